@@ -1,5 +1,5 @@
-//! Lets a server in virtual time sleep while nothing happens. For `zk_testing::tokio::Cluster`, and
-//! not part of the API.
+//! Hooks that let a virtual-time test skip the timers and heartbeats of an idle server. For
+//! `zk_testing::tokio::Cluster`, and not part of the API.
 
 use zk_proto::{Instant, code::OpCode};
 
@@ -7,9 +7,10 @@ use super::{ConnectionId, Phase, Server};
 
 #[doc(hidden)]
 impl Server {
-    /// Returns [`poll_timeout`](Self::poll_timeout) without the checks for overdue nodes that
-    /// cannot find any, which are most timeouts of an idle server. A caller that sleeps until this
-    /// time has to handle a timeout that has passed before it handles input.
+    /// Like [`poll_timeout`](Self::poll_timeout), but omits the periodic check for expired
+    /// containers and TTL nodes if it cannot find any. Those checks are most timeouts of an idle
+    /// server. A caller that sleeps until this time must handle an elapsed timeout before any
+    /// input.
     pub fn poll_next_change(&self) -> Option<Instant> {
         if self.may_have_overdue_nodes() { self.poll_timeout() } else { self.next_deadline() }
     }
@@ -27,12 +28,12 @@ impl Server {
         if self.faults.awaits_heartbeat() || self.read_only.is_some() {
             return false;
         }
-        self.sessions.hold(session);
+        self.sessions.stop_timer(session);
         true
     }
 
-    /// Counts the skipped heartbeats of a connection, and lets its session's time run from the last
-    /// message.
+    /// Counts the skipped heartbeats of a connection, and restarts its session's timeout from the
+    /// last message.
     pub fn resume_heartbeats(&mut self, connection: ConnectionId, count: u64, last: Instant) {
         let Some(connection) = self.connections.slot(connection).and_then(|slot| self.connections.get(slot)) else {
             return;

@@ -1,4 +1,5 @@
-//! Inspection of a server, and faults on demand, outside of the protocol.
+//! Direct access to a server for tests: snapshots of its nodes, sessions and watches, and faults
+//! such as expiries and restarts.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,10 @@ use zk_proto::{
     record::{Acl, Stat},
 };
 
-use super::{ConnectionId, Peaks, ReadOnly, Server, WatchMode, from_ms, watches::List};
+use super::{
+    ConnectionId, Peaks, ReadOnly, Server, WatchMode, from_ms,
+    watches::{List, Watch},
+};
 
 /// A snapshot of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +37,7 @@ pub struct SessionInfo {
     pub id: SessionId,
     /// Its last negotiated timeout, in milliseconds.
     pub timeout_ms: i32,
-    /// When it expires if the client sends nothing more; `None` while its time does not run.
+    /// When it expires if the client sends nothing more; `None` while its timer is stopped.
     pub expires: Option<Instant>,
     /// Its connection, if it has one.
     pub connection: Option<ConnectionId>,
@@ -91,7 +95,7 @@ impl Server {
 
     /// Returns all watches, by session and path.
     pub fn watches(&self) -> Vec<WatchInfo> {
-        let watches = self.watches.all().into_iter().filter_map(|(slot, path, list, mode)| {
+        let watches = self.watches.all().into_iter().filter_map(|Watch { connection: slot, path, list, mode }| {
             let session = self.connections.get(slot)?.session()?;
             let list = match list {
                 List::Data => WatchList::Data,
@@ -214,54 +218,55 @@ mod tests {
     use zk_proto::code::{CreateMode, ErrorCode};
 
     use super::*;
-    use crate::server::testing::{Bench, connect_request};
+    use crate::server::testing::{Harness, connect_request};
 
     #[test]
     fn a_restart_cuts_connections_and_keeps_sessions_and_nodes() {
-        let mut bench = Bench::new();
-        let (connection, session) = bench.connect_with(&connect_request());
-        bench.create(connection, "/e", CreateMode::Ephemeral);
-        bench.advance(Duration::from_secs(9));
+        let mut harness = Harness::new();
+        let (connection, session) = harness.connect_with(&connect_request());
+        harness.create(connection, "/e", CreateMode::Ephemeral);
+        harness.advance(Duration::from_secs(9));
 
-        bench.server.restart(bench.now);
+        harness.server.restart(harness.now);
 
-        assert!(bench.wants_close(connection));
-        bench.advance(Duration::from_secs(9));
-        assert!(bench.server.node("/e").is_some(), "the timeout has begun anew");
-        assert_eq!(bench.resume_session(&session.unwrap()).1.map(|answer| answer.timeout_ms), Some(10_000));
+        assert!(harness.wants_close(connection));
+        harness.advance(Duration::from_secs(9));
+        assert!(harness.server.node("/e").is_some(), "the timeout has restarted");
+        assert_eq!(harness.resume_session(&session.unwrap()).1.map(|answer| answer.timeout_ms), Some(10_000));
     }
 
     #[test]
     fn no_session_expires_while_the_server_is_cut_off() {
-        let mut bench = Bench::new();
-        let (_, session) = bench.connect_with(&connect_request());
-        bench.server.set_read_only(Some(ReadOnly::LocalSessions), bench.now);
+        let mut harness = Harness::new();
+        let (_, session) = harness.connect_with(&connect_request());
+        harness.server.set_read_only(Some(ReadOnly::LocalSessions), harness.now);
 
-        assert_eq!(bench.server.sessions()[0].expires, None);
-        bench.advance(Duration::from_secs(100));
+        assert_eq!(harness.server.sessions()[0].expires, None);
+        harness.advance(Duration::from_secs(100));
         assert!(
-            bench.resume_session(&session.clone().unwrap()).1.is_none(),
-            "a session of the ensemble has no place here"
+            harness.resume_session(&session.clone().unwrap()).1.is_none(),
+            "a read-only server refuses a global session"
         );
-        bench.server.set_read_only(None, bench.now);
+        harness.server.set_read_only(None, harness.now);
 
-        assert!(bench.resume_session(&session.unwrap()).1.is_some_and(|answer| answer.timeout_ms > 0));
-        let due = bench.server.poll_timeout();
-        assert!(due.is_some() && bench.server.sessions()[0].expires == due);
+        assert!(harness.resume_session(&session.unwrap()).1.is_some_and(|answer| answer.timeout_ms > 0));
+        let due = harness.server.poll_timeout();
+        assert!(due.is_some() && harness.server.sessions()[0].expires == due);
     }
 
     #[test]
     fn nodes_children_and_subtrees_can_be_inspected() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
+        let mut harness = Harness::new();
+        let connection = harness.connect();
         for path in ["/b", "/a", "/a/x"] {
-            assert_eq!(bench.create(connection, path, CreateMode::Persistent), ErrorCode::Ok);
+            assert_eq!(harness.create(connection, path, CreateMode::Persistent), ErrorCode::Ok);
         }
 
-        assert_eq!(bench.server.children("/"), Some(["a", "b", "zookeeper"].map(String::from).to_vec()));
-        let dump: Vec<_> = bench.server.dump("/a").into_iter().map(|node| (node.path, node.data)).collect();
+        assert_eq!(harness.server.children("/"), Some(["a", "b", "zookeeper"].map(String::from).to_vec()));
+        let dump: Vec<_> = harness.server.dump("/a").into_iter().map(|node| (node.path, node.data)).collect();
         assert_eq!(dump, ["/a", "/a/x"].map(|path| (path.to_owned(), Some(Bytes::from_static(b"data")))));
-        assert_eq!((bench.server.children("/none"), bench.server.dump("/none")), (None, vec![]));
-        assert_eq!(bench.server.requests()[&OpCode::Create], 3);
+        assert_eq!(harness.server.children("/none"), None);
+        assert_eq!(harness.server.dump("/none"), vec![]);
+        assert_eq!(harness.server.requests()[&OpCode::Create], 3);
     }
 }

@@ -65,8 +65,8 @@ fn surrogate(unit: u16) -> [u8; 3] {
 pub(super) fn split_colons(text: &str) -> impl Iterator<Item = &str> {
     let kept = text.trim_end_matches(':');
     // A text without a colon is one part, even if it is empty.
-    let is_nothing = kept.is_empty() && !text.is_empty();
-    kept.split(':').skip(usize::from(is_nothing))
+    let is_only_colons = kept.is_empty() && !text.is_empty();
+    kept.split(':').skip(usize::from(is_only_colons))
 }
 
 /// Returns a session's password: sixteen bytes of `java.util.Random`, seeded by the session's id.

@@ -12,10 +12,11 @@ use zk_proto::{Instant, SessionId, Zxid, code::OpCode};
 use super::{
     Server, Slot, Tree, Watches,
     requests::is_write,
+    watches::Watch,
     writes::txn::{Action, Txn},
 };
 
-/// How far a follower falls behind, and for how long it then stands still. By default, a leader
+/// How far a follower falls behind, and for how long it then applies nothing. By default, a leader
 /// drops a follower only after 10 s.
 const LAG: Duration = Duration::from_secs(3);
 
@@ -43,8 +44,9 @@ impl History {
         self.followers.values_mut().for_each(|follower| follower.server.watches.forget_connection(slot));
     }
 
-    /// Returns how many transactions every server has whose client has seen this one.
-    fn known(&self, seen: Zxid, now: Instant) -> usize {
+    /// Returns how many transactions a follower must have applied: those up to `seen`, which its
+    /// client has seen, and those older than [`LAG`].
+    fn min_applied(&self, seen: Zxid, now: Instant) -> usize {
         self.txns.partition_point(|(at, txn)| txn.zxid <= seen || *at + LAG < now)
     }
 }
@@ -61,7 +63,8 @@ impl Server {
     /// Returns the transactions after this one that have changed nodes, so recently that a follower
     /// may not know them. The newest comes first.
     pub fn news(&self, seen: Zxid) -> impl Iterator<Item = Zxid> {
-        let recent = self.history.as_ref().map_or(&[][..], |history| &history.txns[history.known(seen, self.now)..]);
+        let recent =
+            self.history.as_ref().map_or(&[][..], |history| &history.txns[history.min_applied(seen, self.now)..]);
         let changes = recent.iter().rev().filter(|(_, txn)| match &txn.action {
             Action::Change(_) | Action::Multi(_) => true,
             Action::End { ephemerals } => !ephemerals.is_empty(),
@@ -78,7 +81,7 @@ impl Server {
         let mut server = Self::new(self.options.clone(), 0);
         server.tree = history.tree.clone();
         server.zxid = history.zxid;
-        let applied = history.known(seen, self.now);
+        let applied = history.min_applied(seen, self.now);
         server.apply_all(&history.txns[..applied]);
         if let Some(slot) = self.sessions.get(session).and_then(|session| session.connection) {
             move_watches(slot, &mut self.watches, &mut server.watches);
@@ -102,7 +105,14 @@ impl Server {
 impl Server {
     /// Lets the session's follower answer a request. Returns false if there is no follower, or if
     /// it had to catch up for the request.
-    pub(super) fn serve_behind(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: &Bytes) -> bool {
+    pub(super) fn serve_on_follower(
+        &mut self,
+        slot: Slot,
+        session: SessionId,
+        xid: i32,
+        op: OpCode,
+        body: &Bytes,
+    ) -> bool {
         let Some(follower) = self.history.as_mut().and_then(|history| history.followers.get_mut(&session)) else {
             return false;
         };
@@ -110,8 +120,9 @@ impl Server {
             self.end_lag(session);
             return false;
         }
+        // Lends the connections to the follower, so that it writes the reply.
         mem::swap(&mut self.connections, &mut follower.server.connections);
-        follower.server.serve_known(slot, session, xid, op, body.clone());
+        follower.server.dispatch(slot, session, xid, op, body.clone());
         mem::swap(&mut self.connections, &mut follower.server.connections);
         true
     }
@@ -135,13 +146,13 @@ impl Server {
     fn apply_all(&mut self, txns: &[(Instant, Txn)]) {
         for (_, txn) in txns {
             // Its client has got the answer from the leader.
-            _ = self.carry_out(txn.clone());
+            _ = self.apply_txn(txn.clone());
         }
     }
 }
 
 fn move_watches(slot: Slot, from: &mut Watches, to: &mut Watches) {
-    for (_, path, list, mode) in from.all().into_iter().filter(|(owner, ..)| *owner == slot) {
+    for Watch { path, list, mode, .. } in from.all().into_iter().filter(|watch| watch.connection == slot) {
         to.add(list, &path, slot, mode);
     }
     from.forget_connection(slot);

@@ -1,4 +1,5 @@
-//! Requests of followers to the leader, and its answers other than transactions.
+//! The leader's side of a simulated ensemble. A follower forwards a [`Proposal`], and the leader
+//! answers with a transaction or a [`Verdict`]. `replica.rs` has the follower's side.
 
 use std::sync::Arc;
 
@@ -53,7 +54,7 @@ pub(crate) struct Write {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// The session lives and can be resumed.
-    Lives,
+    Alive,
     /// The session does not exist.
     Unknown,
     /// The follower has all transactions that were committed before the request.
@@ -73,7 +74,7 @@ impl Server {
         true
     }
 
-    /// Notes that another server has heard from a session.
+    /// Extends a session that a follower has reported as active.
     pub(crate) fn touch_session(&mut self, id: SessionId, timeout_ms: i32, now: Instant) {
         self.advance(now);
         self.touch(id, timeout_ms);
@@ -133,7 +134,7 @@ impl Server {
     pub(crate) fn confirm(&mut self, txn: &Txn) {
         let session = txn.session;
         // There is no client to answer here.
-        _ = self.carry_out(txn.clone());
+        _ = self.apply_txn(txn.clone());
         if let Action::Begin { timeout_ms } = txn.action {
             self.touch(session, timeout_ms);
         }

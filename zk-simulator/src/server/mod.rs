@@ -22,7 +22,9 @@
 //! let connection = server.connect(([127, 0, 0, 1], 50_000).into(), Instant::ORIGIN);
 //!
 //! let mut request = BytesMut::new();
-//! Encoder::new(&mut request).put(&ConnectRequest { timeout_ms: 5000, read_only: Some(false), ..Default::default() });
+//! let connect =
+//!     ConnectRequest { timeout_ms: 5000, read_only: Some(false), ..Default::default() };
+//! Encoder::new(&mut request).put(&connect);
 //! let mut input = BytesMut::from(&(request.len() as u32).to_be_bytes()[..]);
 //! input.unsplit(request);
 //! server.handle_input(connection, &mut input, Instant::ORIGIN);
@@ -42,7 +44,7 @@
 //!
 //! # Limits
 //!
-//! The server never allocates memory by a claimed length, and invalid input costs at most its
+//! The server never allocates memory by a claimed length, and invalid input at worst closes its
 //! connection. While more than [`Options::output_pause_bytes`] wait to be sent to a connection, the
 //! server leaves its requests in the input buffer, and [`wants_input`](Server::wants_input) returns
 //! false. Watch events or a huge reply may still add up to more than
@@ -57,7 +59,7 @@
 //!
 //! # Where to begin reading
 //!
-//! `connections` handles the first message of a client, `requests` all others. Reads look at the
+//! `connections` handles the first message of a client, `requests` all others. Reads use the
 //! `tree`. `writes` turns writes into transactions, which change the tree and fire `watches`. In a
 //! simulated ensemble, `replica` and `leader` pass writes to the leader.
 
@@ -120,6 +122,7 @@ pub struct Server {
     zxid: Zxid,
     read_only: Option<ReadOnly>,
     now: Instant,
+    /// When to check next for containers and TTL nodes that are due for deletion ("overdue").
     next_reaping: Instant,
     /// The last transaction before the last check for overdue nodes.
     checked_zxid: Zxid,
@@ -222,7 +225,7 @@ impl Server {
         for path in self.take_overdue_nodes() {
             let txn = self.decide_reaping(&path);
             // The node exists, because nothing else has run since.
-            _ = self.carry_out(txn);
+            _ = self.apply_txn(txn);
         }
     }
 
@@ -252,7 +255,7 @@ impl Server {
         connection.is_some_and(|connection| match connection.phase {
             Phase::New | Phase::Open { .. } => connection.has_room(self.options.output_pause_bytes),
             Phase::Ignored => true,
-            Phase::Asking { .. } | Phase::Closing | Phase::Closed => false,
+            Phase::AwaitingLeader { .. } | Phase::Closing | Phase::Closed => false,
         })
     }
 
@@ -261,7 +264,7 @@ impl Server {
     pub fn wants_close(&self, connection: ConnectionId) -> bool {
         let connection = self.connections.slot(connection).and_then(|slot| self.connections.get(slot));
         connection.is_none_or(|connection| match connection.phase {
-            Phase::New | Phase::Asking { .. } | Phase::Open { .. } | Phase::Ignored => false,
+            Phase::New | Phase::AwaitingLeader { .. } | Phase::Open { .. } | Phase::Ignored => false,
             Phase::Closing | Phase::Closed => connection.out.is_empty(),
         })
     }
@@ -342,13 +345,13 @@ impl Server {
     fn end_session(&mut self, id: SessionId) {
         match self.decide_end(id) {
             // This cannot fail: nodes that are missing are skipped.
-            Some(txn) => _ = self.carry_out(txn),
+            Some(txn) => _ = self.apply_txn(txn),
             // A local session needs no transaction.
             None => _ = self.sessions.remove(id),
         }
     }
 
-    /// Notes that a session has sent something.
+    /// Records that a session has sent something.
     fn touch(&mut self, session: SessionId, timeout_ms: i32) {
         match &mut self.replica {
             Some(replica) if self.read_only.is_none() => _ = replica.touched.insert(session, timeout_ms),
@@ -390,27 +393,28 @@ mod tests {
     };
 
     use super::*;
-    use testing::{Bench, frame, text};
+    use testing::{Harness, frame, text};
 
     #[test]
-    fn a_session_expires_at_the_tick_after_its_timeout_and_takes_its_nodes_along() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
-        bench.create(connection, "/e", CreateMode::Ephemeral);
-        bench.server.handle_disconnected(connection);
+    fn a_session_and_its_ephemerals_expire_at_the_tick_after_its_timeout() {
+        let mut harness = Harness::new();
+        let connection = harness.connect();
+        harness.create(connection, "/e", CreateMode::Ephemeral);
+        harness.server.handle_disconnected(connection);
 
-        bench.advance(Duration::from_millis(10_499));
-        assert!(bench.server.node("/e").is_some());
-        bench.advance(Duration::from_millis(1));
+        harness.advance(Duration::from_millis(10_499));
+        assert!(harness.server.node("/e").is_some());
+        harness.advance(Duration::from_millis(1));
 
-        assert_eq!((bench.server.node("/e"), bench.server.sessions().len()), (None, 0));
-        assert_eq!(bench.server.zxid(), Zxid(3), "its end is a transaction");
+        assert_eq!(harness.server.node("/e"), None);
+        assert_eq!(harness.server.sessions().len(), 0);
+        assert_eq!(harness.server.zxid(), Zxid(3), "its end is a transaction");
     }
 
     #[test]
     fn requests_wait_while_there_is_no_room_for_their_replies() {
-        let mut bench = Bench::with(|options| options.output_pause_bytes = 1000);
-        let connection = bench.connect();
+        let mut harness = Harness::with(|options| options.output_pause_bytes = 1000);
+        let connection = harness.connect();
         let mut input = BytesMut::new();
         for xid in 0..100 {
             input.unsplit(frame(|out| {
@@ -419,53 +423,53 @@ mod tests {
             }));
         }
 
-        bench.server.handle_input(connection, &mut input, bench.now);
-        assert!(!input.is_empty() && !bench.server.wants_input(connection));
+        harness.server.handle_input(connection, &mut input, harness.now);
+        assert!(!input.is_empty() && !harness.server.wants_input(connection));
         let mut answered = 0;
         while !input.is_empty() {
-            answered += bench.frames(connection).len();
-            assert!(bench.server.wants_input(connection));
-            bench.server.handle_input(connection, &mut input, bench.now);
+            answered += harness.frames(connection).len();
+            assert!(harness.server.wants_input(connection));
+            harness.server.handle_input(connection, &mut input, harness.now);
         }
 
-        assert_eq!(answered + bench.frames(connection).len(), 100);
+        assert_eq!(answered + harness.frames(connection).len(), 100);
     }
 
     #[test]
     fn a_client_that_reads_no_events_is_dropped_at_the_output_limit() {
-        let mut bench = Bench::with(|options| options.output_limit_bytes = 10_000);
-        let watcher = bench.connect();
-        let changer = bench.connect();
+        let mut harness = Harness::with(|options| options.output_limit_bytes = 10_000);
+        let watcher = harness.connect();
+        let changer = harness.connect();
         let watch = AddWatchRequest { path: text("/"), mode: AddWatchMode::Persistent };
-        assert_eq!(bench.call(watcher, OpCode::AddWatch, &watch).header.err, ErrorCode::Ok);
+        assert_eq!(harness.call(watcher, OpCode::AddWatch, &watch).header.err, ErrorCode::Ok);
 
         for _ in 0..1000 {
-            bench.call(changer, OpCode::SetData, &SetDataRequest { path: text("/"), data: None, version: -1 });
+            harness.call(changer, OpCode::SetData, &SetDataRequest { path: text("/"), data: None, version: -1 });
         }
 
-        assert!(bench.wants_close(watcher) && !bench.wants_close(changer));
-        bench.server.handle_disconnected(watcher);
-        assert_eq!(bench.server.watches(), []);
+        assert!(harness.wants_close(watcher) && !harness.wants_close(changer));
+        harness.server.handle_disconnected(watcher);
+        assert_eq!(harness.server.watches(), []);
     }
 
     #[test]
     fn the_ids_of_closed_connections_are_ignored() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
-        bench.server.handle_disconnected(connection);
+        let mut harness = Harness::new();
+        let connection = harness.connect();
+        harness.server.handle_disconnected(connection);
 
-        bench.input(connection, b"ruok");
-        bench.server.handle_disconnected(connection);
+        harness.input(connection, b"ruok");
+        harness.server.handle_disconnected(connection);
 
-        assert!(bench.output(connection).is_empty());
-        assert!(bench.server.wants_close(connection) && !bench.server.wants_input(connection));
+        assert!(harness.output(connection).is_empty());
+        assert!(harness.server.wants_close(connection) && !harness.server.wants_input(connection));
     }
 
     #[test]
     fn an_address_may_have_a_limited_number_of_connections() {
-        let mut bench = Bench::with(|options| options.max_connections_per_address = 2);
-        let connections = [bench.dial(), bench.dial(), bench.dial()];
+        let mut harness = Harness::with(|options| options.max_connections_per_address = 2);
+        let connections = [harness.dial(), harness.dial(), harness.dial()];
 
-        assert_eq!(connections.map(|connection| bench.wants_close(connection)), [false, false, true]);
+        assert_eq!(connections.map(|connection| harness.wants_close(connection)), [false, false, true]);
     }
 }

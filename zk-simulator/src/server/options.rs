@@ -6,7 +6,7 @@ use super::requests::sasl::Users;
 
 /// The release that the server imitates where releases differ.
 ///
-/// They are ordered by their features: those before a release lack all the features that it lacks.
+/// Versions are ordered by their features: an earlier one has no feature that a later one lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Version {
@@ -48,7 +48,7 @@ pub enum Version {
     /// It is not part of the order: it lacks `getEphemerals`, `getAllChildrenNumber`, `whoAmI` and
     /// SASL, and has all other features of 3.9.
     ///
-    /// Lists keep `world:anyone` too, but one that only grants everything to it is stored as empty.
+    /// ACLs keep `world:anyone` too, but one that only grants everything to it is stored as empty.
     /// Sessions, the handshake, authentication, stats and invalid requests are as in
     /// [`Keeper`](Self::Keeper). Each kind of watch is kept separately and sends its own event,
     /// whether the client may read the node or not. The event of a recursive watch has the watched
@@ -90,7 +90,7 @@ pub enum Order {
     Sorted,
     /// A different order each time, from the server's seed.
     Shuffled,
-    /// No name has the place that it has by name. The same list has the same order each time.
+    /// Every name is moved from its sorted position. The same list has the same order each time.
     Unsorted,
 }
 
@@ -134,7 +134,7 @@ pub struct Options {
     /// `-Dzookeeper.watchManagerName=org.apache.zookeeper.server.watch.WatchManagerOptimized`:
     /// without persistent watches, for which the server returns a marshalling error.
     pub optimized_watches: bool,
-    /// Whether a returning client gets no event for what it has missed of a node that it may not
+    /// Whether a reconnecting client gets no event for a missed change of a node that it may not
     /// read, as on ZooKeeper 3.9.6. The watch is used up. Deletions are sent in either case.
     pub withhold_replayed_events: bool,
     /// Whether hard quotas are enforced.

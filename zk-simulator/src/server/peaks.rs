@@ -1,9 +1,9 @@
-//! The largest things that clients have made a server build.
+//! The peak sizes of a server's replies and transactions, and the budget for them.
 
 /// The largest reply and the largest transaction of a server.
 ///
-/// The server in memory survives any size. A real one dies of a reply that does not fit its heap a
-/// few times, and its followers leave the quorum over a transaction that they cannot read. So
+/// The in-memory server survives any size. A real one crashes on a reply that does not fit its heap
+/// a few times, and its followers leave the quorum over a transaction that they cannot read. So
 /// compare [`Server::peaks`](super::Server::peaks) with a budget:
 ///
 /// ```
@@ -25,8 +25,8 @@ pub struct Peaks {
 }
 
 impl Peaks {
-    /// What every real server with default settings and a heap of 256 MB bears: a reply of sixteen
-    /// of the largest nodes, and a transaction that the followers of 3.4 read.
+    /// What every real server with default settings and a heap of 256 MB can handle: a reply of
+    /// sixteen of the largest nodes, and a transaction that the followers of 3.4 read.
     pub const BUDGET: Self = Self { reply_bytes: 17 << 20, transaction_bytes: 0xf_ffff + 1024 };
 
     /// Returns whether neither size exceeds that of the budget.

@@ -26,11 +26,10 @@ use super::{
 pub(super) struct Replica {
     /// Requests that were not sent to the leader yet.
     proposals: Vec<Proposal>,
-    /// Sessions that this server has heard from and not reported to the leader yet, with their
-    /// timeouts.
+    /// Sessions that were active here since the last report to the leader, with their timeouts.
     pub(super) touched: BTreeMap<SessionId, i32>,
     /// Whether the server refuses all clients.
-    is_away: bool,
+    refuses_clients: bool,
     /// The first id of a local session.
     first_local: Option<SessionId>,
 }
@@ -40,7 +39,7 @@ pub(super) enum Waiting {
     /// It was forwarded to the leader.
     Forwarded(Received),
     /// This server answers it, once the earlier ones are answered.
-    Behind(Received),
+    Queued(Received),
 }
 
 /// A received request.
@@ -48,7 +47,7 @@ pub(super) struct Received {
     xid: i32,
     op: OpCode,
     body: Bytes,
-    /// Whether the server refuses it in its turn, and does not forward it.
+    /// Whether the server answers it with `ThrottledOp`, in order, instead of forwarding it.
     is_throttled: bool,
 }
 
@@ -58,7 +57,7 @@ pub(crate) enum ServerRole {
     /// It follows the leader, or leads.
     Member,
     /// It has no leader, and serves no clients.
-    Away,
+    NotServing,
     /// It has no leader, and serves read-only clients.
     ReadOnly(ReadOnly),
 }
@@ -68,32 +67,32 @@ impl Server {
     /// Creates a server that will follow a leader. It serves no clients yet.
     pub(crate) fn replica(options: Options, seed: u64) -> Self {
         let mut server = Self::new(options, seed);
-        server.replica = Some(Box::new(Replica { is_away: true, ..Replica::default() }));
+        server.replica = Some(Box::new(Replica { refuses_clients: true, ..Replica::default() }));
         server
     }
 
     /// Joins or leaves the ensemble. All connections are dropped, and pending requests to the
     /// leader are forgotten.
-    pub(crate) fn take_role(&mut self, role: ServerRole, now: Instant) {
+    pub(crate) fn set_role(&mut self, role: ServerRole, now: Instant) {
         self.advance(now);
         self.cut_all();
         self.sessions.forget_local();
         self.sessions.count_from(self.options.server_id, self.wall_ms());
-        let (is_away, read_only) = match role {
+        let (refuses_clients, read_only) = match role {
             ServerRole::Member => (false, None),
-            ServerRole::Away => (true, None),
+            ServerRole::NotServing => (true, None),
             ServerRole::ReadOnly(read_only) => (false, Some(read_only)),
         };
         self.read_only = read_only;
         let first_local = read_only.map(|_| self.sessions.peek_id());
-        self.replica = Some(Box::new(Replica { is_away, first_local, ..Replica::default() }));
+        self.replica = Some(Box::new(Replica { refuses_clients, first_local, ..Replica::default() }));
     }
 
     /// Returns the role of the server. A single server counts as a member.
     pub(crate) fn role(&self) -> ServerRole {
         match self.read_only {
             Some(read_only) => ServerRole::ReadOnly(read_only),
-            None if self.is_away() => ServerRole::Away,
+            None if self.refuses_clients() => ServerRole::NotServing,
             None => ServerRole::Member,
         }
     }
@@ -107,31 +106,31 @@ impl Server {
         self.replica.as_ref().is_some_and(|replica| !replica.touched.is_empty())
     }
 
-    /// Takes the sessions that this server has heard from, with their timeouts.
+    /// Takes the sessions that were active since the last call, with their timeouts.
     pub(crate) fn take_touched(&mut self) -> BTreeMap<SessionId, i32> {
         self.replica.as_mut().map(|replica| mem::take(&mut replica.touched)).unwrap_or_default()
     }
 
     /// Applies the next transaction, and answers the connection that requested it.
-    pub(crate) fn commit(&mut self, txn: &Txn, asking: Option<ConnectionId>, now: Instant) {
+    pub(crate) fn commit(&mut self, txn: &Txn, requester: Option<ConnectionId>, now: Instant) {
         self.advance(now);
-        let asking = asking.and_then(|connection| self.connections.slot(connection));
+        let requester = requester.and_then(|connection| self.connections.slot(connection));
         if let Action::End { .. } = txn.action {
             let bound = self.sessions.get(txn.session).and_then(|session| session.connection);
-            if let Some(other) = bound.filter(|slot| Some(*slot) != asking) {
+            if let Some(other) = bound.filter(|slot| Some(*slot) != requester) {
                 self.drop_connection(other);
             }
         }
-        let outcome = self.carry_out(txn.clone());
-        let Some(slot) = asking else { return };
-        match self.asked(slot) {
-            Some(Asked::Session(asked)) => self.take_up(slot, asked),
-            Some(Asked::Request(_)) if matches!(txn.action, Action::Failure(ErrorCode::SessionMoved)) => {
+        let outcome = self.apply_txn(txn.clone());
+        let Some(slot) = requester else { return };
+        match self.take_pending(slot) {
+            Some(Pending::Handshake(handshake)) => self.finish_handshake(slot, handshake),
+            Some(Pending::Request(_)) if matches!(txn.action, Action::Failure(ErrorCode::SessionMoved)) => {
                 self.close_connection(slot);
             }
-            Some(Asked::Request(request)) => {
+            Some(Pending::Request(request)) => {
                 self.answer_write(slot, request.xid, request.op, outcome);
-                self.go_on(slot);
+                self.serve_queued(slot);
             }
             None => {}
         }
@@ -141,18 +140,18 @@ impl Server {
     pub(crate) fn handle_verdict(&mut self, connection: ConnectionId, verdict: Verdict, now: Instant) {
         self.advance(now);
         let Some(slot) = self.connections.slot(connection) else { return };
-        match (self.asked(slot), verdict) {
-            (Some(Asked::Session(asked)), Verdict::Lives) => self.take_up(slot, asked),
-            (Some(Asked::Session(asked)), Verdict::Unknown | Verdict::Synced | Verdict::Refused(_)) => {
-                self.refuse_session(slot, asked.read_only);
+        match (self.take_pending(slot), verdict) {
+            (Some(Pending::Handshake(handshake)), Verdict::Alive) => self.finish_handshake(slot, handshake),
+            (Some(Pending::Handshake(handshake)), Verdict::Unknown | Verdict::Synced | Verdict::Refused(_)) => {
+                self.refuse_session(slot, handshake.read_only);
             }
-            (Some(Asked::Request(request)), Verdict::Lives | Verdict::Unknown | Verdict::Synced) => {
+            (Some(Pending::Request(request)), Verdict::Alive | Verdict::Unknown | Verdict::Synced) => {
                 self.serve_waiting(slot, request);
-                self.go_on(slot);
+                self.serve_queued(slot);
             }
-            (Some(Asked::Request(request)), Verdict::Refused(error)) => {
+            (Some(Pending::Request(request)), Verdict::Refused(error)) => {
                 self.answer_write(slot, request.xid, request.op, Err(error));
-                self.go_on(slot);
+                self.serve_queued(slot);
             }
             (None, _) => {}
         }
@@ -160,12 +159,12 @@ impl Server {
 }
 
 /// The pending request of a connection to the leader.
-enum Asked {
-    Session(Session),
+enum Pending {
+    Handshake(Handshake),
     Request(Received),
 }
 
-struct Session {
+struct Handshake {
     id: SessionId,
     timeout_ms: i32,
     read_only: Option<bool>,
@@ -173,8 +172,8 @@ struct Session {
 
 /// # For the rest of the server
 impl Server {
-    pub(super) fn is_away(&self) -> bool {
-        self.replica.as_ref().is_some_and(|replica| replica.is_away)
+    pub(super) fn refuses_clients(&self) -> bool {
+        self.replica.as_ref().is_some_and(|replica| replica.refuses_clients)
     }
 
     pub(super) fn has_proposals(&self) -> bool {
@@ -191,7 +190,7 @@ impl Server {
     }
 
     /// Closes a connection to a server without a leader.
-    pub(super) fn turn_away(&mut self, slot: Slot, input: &mut BytesMut) {
+    pub(super) fn reject_without_leader(&mut self, slot: Slot, input: &mut BytesMut) {
         let text = match &input[..4] {
             b"ruok" => "imok",
             b"isro" => "null",
@@ -208,7 +207,7 @@ impl Server {
     }
 
     /// Asks the leader for a session.
-    pub(super) fn ask(
+    pub(super) fn request_session(
         &mut self,
         slot: Slot,
         session: SessionId,
@@ -217,13 +216,13 @@ impl Server {
         request: Request,
     ) {
         if let Some(connection) = self.connections.get_mut(slot) {
-            connection.phase = Phase::Asking { session, timeout_ms, read_only };
+            connection.phase = Phase::AwaitingLeader { session, timeout_ms, read_only };
         }
         self.propose(slot, session, request);
     }
 
     /// Forwards a request to the leader, or answers it once the earlier ones are answered.
-    pub(super) fn serve_in_turn(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
+    pub(super) fn serve_in_order(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
         let received = Received { xid, op, body, is_throttled: self.faults.is_too_busy(op, self.now) };
         let is_forwarded =
             !received.is_throttled && self.read_only.is_none() && (is_write(op) || op == OpCode::CloseSession);
@@ -231,7 +230,7 @@ impl Server {
         if !is_forwarded {
             match connection.waiting.is_empty() {
                 true => self.serve_waiting(slot, received),
-                false => connection.waiting.push_back(Waiting::Behind(received)),
+                false => connection.waiting.push_back(Waiting::Queued(received)),
             }
             return;
         }
@@ -252,15 +251,15 @@ impl Server {
     }
 
     /// Takes the request that a connection waits for.
-    fn asked(&mut self, slot: Slot) -> Option<Asked> {
+    fn take_pending(&mut self, slot: Slot) -> Option<Pending> {
         let connection = self.connections.get_mut(slot)?;
         match connection.phase {
-            Phase::Asking { session: id, timeout_ms, read_only } => {
-                Some(Asked::Session(Session { id, timeout_ms, read_only }))
+            Phase::AwaitingLeader { session: id, timeout_ms, read_only } => {
+                Some(Pending::Handshake(Handshake { id, timeout_ms, read_only }))
             }
             Phase::Open { .. } => match connection.waiting.pop_front() {
-                Some(Waiting::Forwarded(request)) => Some(Asked::Request(request)),
-                Some(waiting @ Waiting::Behind(_)) => {
+                Some(Waiting::Forwarded(request)) => Some(Pending::Request(request)),
+                Some(waiting @ Waiting::Queued(_)) => {
                     connection.waiting.push_front(waiting);
                     None
                 }
@@ -271,9 +270,9 @@ impl Server {
     }
 
     /// Binds a connection to its session, which may be new to this server.
-    fn take_up(&mut self, slot: Slot, asked: Session) {
-        let Session { id, timeout_ms, read_only } = asked;
-        self.sessions.add(id, timeout_ms, false);
+    fn finish_handshake(&mut self, slot: Slot, handshake: Handshake) {
+        let Handshake { id, timeout_ms, read_only } = handshake;
+        self.sessions.add(id, timeout_ms);
         let bound = self.sessions.get(id).and_then(|session| session.connection);
         if let Some(other) = bound.filter(|other| *other != slot) {
             self.drop_connection(other);
@@ -282,10 +281,10 @@ impl Server {
     }
 
     /// Answers the requests that have waited, up to the next one that needs the leader.
-    fn go_on(&mut self, slot: Slot) {
+    fn serve_queued(&mut self, slot: Slot) {
         while let Some(connection) = self.connections.get_mut(slot) {
             match connection.waiting.pop_front() {
-                Some(Waiting::Behind(request)) => self.serve_waiting(slot, request),
+                Some(Waiting::Queued(request)) => self.serve_waiting(slot, request),
                 Some(waiting @ Waiting::Forwarded(_)) => {
                     connection.waiting.push_front(waiting);
                     break;
@@ -302,6 +301,6 @@ impl Server {
         if request.is_throttled {
             return self.refuse(slot, request.xid, request.op, self.zxid, ErrorCode::ThrottledOp);
         }
-        self.serve_known(slot, session, request.xid, request.op, request.body);
+        self.dispatch(slot, session, request.xid, request.op, request.body);
     }
 }

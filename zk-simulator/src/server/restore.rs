@@ -21,7 +21,7 @@ impl Server {
     pub fn restore(&mut self, from: &storage::Tree) {
         let now_ms = self.now_ms();
         for (id, timeout_ms) in from.sessions() {
-            self.sessions.add(id, timeout_ms, false);
+            self.sessions.add(id, timeout_ms);
             self.sessions.touch(id, timeout_ms, now_ms);
         }
         for (path, node) in from.nodes() {
@@ -42,7 +42,7 @@ impl Server {
 impl Tree {
     /// Restores a node with its `Stat`. Its parent must exist.
     fn restore(&mut self, path: Arc<str>, node: &storage::Node) {
-        // A node without a list in the files was accessible to all clients.
+        // A node without an ACL in the files was accessible to all clients.
         let acl = self.intern(node.acl.clone().unwrap_or_default());
         let owner = match node.owner() {
             storage::Owner::Session(session) => Owner::Session(session),
@@ -82,6 +82,7 @@ mod tests {
 
         server.restore(&Tree::fresh(Scope::All));
 
-        assert_eq!((server.dump("/"), server.zxid), (before, Zxid(0)));
+        assert_eq!(server.dump("/"), before);
+        assert_eq!(server.zxid, Zxid(0));
     }
 }

@@ -21,6 +21,7 @@ pub(super) struct Session {
     pub(super) ephemerals: BTreeSet<Arc<str>>,
     /// The size of those paths in the transaction that ends the session, each with its length.
     pub(super) ephemeral_bytes: usize,
+    /// Zero while its timer is stopped.
     expires_ms: u64,
 }
 
@@ -37,7 +38,7 @@ impl Session {
         }
     }
 
-    /// Returns when the session expires, if its time runs.
+    /// Returns when the session expires, unless its timer is stopped.
     pub(super) fn expires_ms(&self) -> Option<u64> {
         (self.expires_ms > 0).then_some(self.expires_ms)
     }
@@ -74,8 +75,17 @@ impl Sessions {
         SessionId(self.next_id as i64)
     }
 
-    /// Adds a session unless the id exists. It does not expire before it was first touched.
-    pub(super) fn add(&mut self, id: SessionId, timeout_ms: i32, is_local: bool) {
+    /// Adds a global session unless the id exists. It does not expire before it was first touched.
+    pub(super) fn add(&mut self, id: SessionId, timeout_ms: i32) {
+        self.insert(id, timeout_ms, false);
+    }
+
+    /// Like [`add`](Self::add), for a local session of a read-only server.
+    pub(super) fn add_local(&mut self, id: SessionId, timeout_ms: i32) {
+        self.insert(id, timeout_ms, true);
+    }
+
+    fn insert(&mut self, id: SessionId, timeout_ms: i32, is_local: bool) {
         self.by_id.entry(id).or_insert_with(|| Session {
             timeout_ms,
             connection: None,
@@ -105,7 +115,7 @@ impl Sessions {
         ids
     }
 
-    /// Notes that a session has sent something.
+    /// Records that a session has sent something.
     pub(super) fn touch(&mut self, id: SessionId, timeout_ms: i32, now_ms: u64) {
         let expires_ms = expiry_ms(now_ms, timeout_ms, self.tick_ms);
         let Some(session) = self.by_id.get_mut(&id).filter(|session| session.expires_ms != expires_ms) else { return };
@@ -139,20 +149,20 @@ impl Sessions {
         ids.first().copied().filter(|_| *expires_ms <= now_ms)
     }
 
-    /// Stops the time of a session until it is touched.
-    pub(super) fn hold(&mut self, id: SessionId) {
+    /// Stops the timer of a session until it is touched.
+    pub(super) fn stop_timer(&mut self, id: SessionId) {
         let Some(session) = self.by_id.get_mut(&id) else { return };
         let before = std::mem::take(&mut session.expires_ms);
         self.leave_tick(before, id);
     }
 
-    /// Stops the time of all sessions.
+    /// Stops the timer of all sessions.
     pub(super) fn suspend(&mut self) {
         self.ticks.clear();
         self.by_id.values_mut().for_each(|session| session.expires_ms = 0);
     }
 
-    /// Forgets the local sessions, and stops the time of the others.
+    /// Forgets the local sessions, and stops the timers of the others.
     pub(super) fn forget_local(&mut self) {
         self.suspend();
         self.by_id.retain(|_, session| !session.is_local);
@@ -184,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_have_the_servers_number_in_the_upper_byte_and_count() {
+    fn ids_start_with_the_server_id_and_increase() {
         let mut sessions = Sessions::new(100);
         sessions.count_from(1, 0x0123_4567_89AB_CDEF);
 

@@ -1,4 +1,4 @@
-//! Statistics of a server.
+//! Counters of a server's frames and requests, for four-letter words and for tests.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +32,8 @@ impl Default for Statistics {
 impl Statistics {
     pub(super) fn count(&mut self, op: OpCode) {
         self.received += 1;
-        let place = op.code().checked_sub(FIRST_OP).and_then(|place| usize::try_from(place).ok());
-        match place.and_then(|place| self.requests.get_mut(place)) {
+        let index = op.code().checked_sub(FIRST_OP).and_then(|index| usize::try_from(index).ok());
+        match index.and_then(|index| self.requests.get_mut(index)) {
             Some(count) => *count += 1,
             None => self.unknown += 1,
         }
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_operation_is_counted_for_itself_and_the_others_together() {
+    fn known_operations_are_counted_separately_and_unknown_ones_together() {
         let mut statistics = Statistics::default();
         for op in OpCode::NAMED {
             statistics.count(*op);

@@ -1,4 +1,5 @@
-//! A test bench: a server in virtual time, with clients that exchange raw frames.
+//! The harness of the server's unit tests: a server in virtual time, with clients that exchange raw
+//! frames.
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use zk_proto::{
 
 use super::{ConnectionId, Options, Server};
 
-pub(super) struct Bench {
+pub(super) struct Harness {
     pub(super) server: Server,
     pub(super) now: Instant,
     last_xid: i32,
@@ -40,7 +41,7 @@ impl Frame {
     }
 }
 
-impl Bench {
+impl Harness {
     pub(super) fn new() -> Self {
         Self::with(|_| {})
     }
@@ -127,16 +128,16 @@ impl Bench {
     }
 
     /// Sends a request without a body, and returns the reply.
-    pub(super) fn ask(&mut self, connection: ConnectionId, op: OpCode) -> Frame {
-        self.call(connection, op, &NOTHING)
+    pub(super) fn call_without_body(&mut self, connection: ConnectionId, op: OpCode) -> Frame {
+        self.call(connection, op, &NO_BODY)
     }
 
     pub(super) fn create(&mut self, connection: ConnectionId, path: &str, mode: CreateMode) -> ErrorCode {
         self.call(connection, OpCode::Create, &create(path, mode)).header.err
     }
 
-    /// Sends creates of these nodes at once, by these operations. Returns the numbers of those that
-    /// are answered, from 1.
+    /// Sends a create for each node in one write, with xids from 1. Returns the xids that are
+    /// answered.
     pub(super) fn create_at_once(&mut self, connection: ConnectionId, nodes: &[(OpCode, &str)]) -> Vec<i32> {
         let mut bytes = BytesMut::new();
         for (xid, (op, path)) in (1..).zip(nodes) {
@@ -160,8 +161,9 @@ impl Bench {
 }
 
 /// The body of a request that has none.
-pub(crate) const NOTHING: Option<bool> = None;
+pub(crate) const NO_BODY: Option<bool> = None;
 
+/// Returns what `write` encodes, with a length prefix.
 pub(crate) fn frame(write: impl FnOnce(&mut Encoder<'_>)) -> BytesMut {
     let mut frame = BytesMut::new();
     frame.put_i32(0);

@@ -31,8 +31,8 @@ impl Server {
     /// Handles the first message, if it is complete.
     pub(crate) fn handle_first_message(&mut self, slot: Slot, input: &mut BytesMut) {
         let Some(first) = input.first_chunk::<4>() else { return };
-        if self.is_away() {
-            return self.turn_away(slot, input);
+        if self.refuses_clients() {
+            return self.reject_without_leader(slot, input);
         }
         if let Some(word) = words::known(*first) {
             input.clear();
@@ -56,10 +56,10 @@ impl Server {
         }
         if self.options.version == Version::V3_4 && request.passwd.0.is_none() {
             // Such a server fails internally, and never answers.
-            return self.fall_silent(slot, self.options.negotiate(request.timeout_ms));
+            return self.stop_serving(slot, self.options.negotiate(request.timeout_ms));
         }
-        let is_taken_read_only = self.read_only.is_none() || request.read_only == Some(true);
-        if !is_taken_read_only || request.last_zxid_seen > self.zxid {
+        let client_accepts_mode = self.read_only.is_none() || request.read_only == Some(true);
+        if !client_accepts_mode || request.last_zxid_seen > self.zxid {
             return self.close_connection(slot);
         }
         let timeout_ms = self.options.negotiate(request.timeout_ms);
@@ -69,7 +69,7 @@ impl Server {
         }
     }
 
-    /// Creates a new session whichever the client has asked for, as ClickHouse Keeper does.
+    /// Creates a new session even if the client asks to resume one, as ClickHouse Keeper does.
     fn create_new_session(&mut self, slot: Slot, request: &ConnectRequest) {
         if request.passwd.as_bytes().len() != 16 {
             return self.close_connection(slot);
@@ -81,17 +81,17 @@ impl Server {
         let is_local = match self.read_only {
             None => false,
             Some(ReadOnly::LocalSessions) => true,
-            Some(ReadOnly::NoSessions) => return self.ignore(slot, timeout_ms),
+            Some(ReadOnly::NoSessions) => return self.refuse_as_read_only(slot, timeout_ms),
         };
         let session = self.sessions.take_id();
         if is_local {
-            self.sessions.add(session, timeout_ms, true);
+            self.sessions.add_local(session, timeout_ms);
         } else if self.replica.is_some() {
             let request = Request::Begin { timeout_ms };
-            return self.ask(slot, session, timeout_ms, read_only, request);
+            return self.request_session(slot, session, timeout_ms, read_only, request);
         } else {
             // Creating a session cannot fail.
-            _ = self.carry_out(self.decide_begin(session, timeout_ms));
+            _ = self.apply_txn(self.decide_begin(session, timeout_ms));
         }
         self.bind(slot, session, read_only, timeout_ms);
     }
@@ -99,7 +99,8 @@ impl Server {
     fn handle_resume_request(&mut self, slot: Slot, request: &ConnectRequest, timeout_ms: i32) {
         let id = request.session_id;
         let session = self.sessions.get(id).map(|session| (session.connection, session.is_local));
-        if self.read_only.is_some() && session.map_or(!self.may_be_local(id), |(_, is_local)| !is_local) {
+        let may_be_local = session.map_or(self.may_be_local(id), |(_, is_local)| is_local);
+        if self.read_only.is_some() && !may_be_local {
             return self.close_connection(slot);
         }
         // Real servers close the session's other connection first, even if the password turns out
@@ -109,7 +110,7 @@ impl Server {
         }
         let is_password_right = request.passwd.as_bytes() == java::password(id.0);
         if is_password_right && self.replica.is_some() && self.read_only.is_none() {
-            return self.ask(slot, id, timeout_ms, request.read_only, Request::Resume { timeout_ms });
+            return self.request_session(slot, id, timeout_ms, request.read_only, Request::Resume { timeout_ms });
         }
         if session.is_none() || !is_password_right {
             return self.refuse_session(slot, request.read_only);
@@ -124,7 +125,7 @@ impl Server {
 
     /// Binds a connection to a session that has no other connection here.
     pub(crate) fn bind(&mut self, slot: Slot, id: SessionId, read_only: Option<bool>, timeout_ms: i32) {
-        // Otherwise the leader has done so.
+        // In an ensemble, the leader has already touched the session.
         if self.replica.is_none() || self.read_only.is_some() {
             self.touch(id, timeout_ms);
         }
@@ -155,15 +156,15 @@ impl Server {
 
     /// Refuses a session, and keeps the connection open and silent until the session would have
     /// expired.
-    fn ignore(&mut self, slot: Slot, timeout_ms: i32) {
-        self.fall_silent(slot, timeout_ms);
+    fn refuse_as_read_only(&mut self, slot: Slot, timeout_ms: i32) {
+        self.stop_serving(slot, timeout_ms);
         let zxid = self.zxid;
         self.statistics.sent += 1;
         self.connections
             .send(slot, self.options.output_limit_bytes, |out| header(out, 0, zxid, ErrorCode::NotReadOnly));
     }
 
-    fn fall_silent(&mut self, slot: Slot, timeout_ms: i32) {
+    fn stop_serving(&mut self, slot: Slot, timeout_ms: i32) {
         if let Some(connection) = self.connections.get_mut(slot) {
             connection.phase = Phase::Ignored;
         }
@@ -177,50 +178,51 @@ mod tests {
     use zk_proto::{Zxid, record::ReplyHeader};
 
     use super::*;
-    use crate::server::testing::{Bench, connect_request};
+    use crate::server::testing::{Harness, connect_request};
 
     #[test]
     fn keeper_always_creates_a_new_session_and_lets_the_old_one_expire() {
-        let mut bench = Bench::with(|options| options.version = Version::Keeper);
+        let mut harness = Harness::with(|options| options.version = Version::Keeper);
         let request = ConnectRequest { passwd: Secret::from(vec![0; 16]), ..connect_request() };
-        let (_, first) = bench.connect_with(&request);
+        let (_, first) = harness.connect_with(&request);
         let first = first.unwrap();
-        assert_eq!((first.read_only, first.passwd.as_bytes()), (None, &[0; 16][..]));
+        assert_eq!(first.read_only, None);
+        assert_eq!(first.passwd.as_bytes(), &[0; 16][..]);
 
         let seen = Zxid(i64::MAX);
         let again = ConnectRequest { session_id: first.session_id, last_zxid_seen: seen, ..request.clone() };
-        let (_, second) = bench.connect_with(&again);
+        let (_, second) = harness.connect_with(&again);
 
         assert_ne!(second.unwrap().session_id, first.session_id);
-        assert_eq!(bench.server.sessions().len(), 2);
-        let (refused, answer) = bench.connect_with(&ConnectRequest { passwd: Secret::from(Vec::new()), ..request });
-        assert!(answer.is_none() && bench.wants_close(refused));
+        assert_eq!(harness.server.sessions().len(), 2);
+        let (refused, answer) = harness.connect_with(&ConnectRequest { passwd: Secret::from(Vec::new()), ..request });
+        assert!(answer.is_none() && harness.wants_close(refused));
     }
 
     #[test]
     fn without_local_sessions_a_read_only_server_refuses_by_a_bare_header() {
-        let mut bench = Bench::with(|options| options.read_only = Some(ReadOnly::NoSessions));
-        let connection = bench.dial();
+        let mut harness = Harness::with(|options| options.read_only = Some(ReadOnly::NoSessions));
+        let connection = harness.dial();
         let request = ConnectRequest { read_only: Some(true), ..connect_request() };
 
-        bench.input(connection, &crate::server::testing::frame(|out| out.put(&request)));
+        harness.input(connection, &crate::server::testing::frame(|out| out.put(&request)));
 
-        let frames = bench.frames(connection);
+        let frames = harness.frames(connection);
         assert_eq!(frames[0].header, ReplyHeader { xid: 0, zxid: Zxid(0), err: ErrorCode::NotReadOnly });
-        assert!(frames[0].body.is_empty() && !bench.wants_close(connection));
-        bench.advance(Duration::from_secs(60));
-        assert!(bench.wants_close(connection));
+        assert!(frames[0].body.is_empty() && !harness.wants_close(connection));
+        harness.advance(Duration::from_secs(60));
+        assert!(harness.wants_close(connection));
     }
 
     #[test]
     fn a_silent_connection_is_dropped_after_ten_to_twenty_seconds() {
-        let mut bench = Bench::new();
-        bench.advance(Duration::from_secs(5));
-        let connection = bench.dial();
+        let mut harness = Harness::new();
+        harness.advance(Duration::from_secs(5));
+        let connection = harness.dial();
 
-        bench.advance(Duration::from_secs(14));
-        assert!(!bench.wants_close(connection));
-        bench.advance(Duration::from_secs(1));
-        assert!(bench.wants_close(connection));
+        harness.advance(Duration::from_secs(14));
+        assert!(!harness.wants_close(connection));
+        harness.advance(Duration::from_secs(1));
+        assert!(harness.wants_close(connection));
     }
 }

@@ -99,8 +99,8 @@ fn is_kerberos_name(id: &str) -> bool {
     is_part(primary) && instance.is_none_or(is_part) && realm.is_none_or(is_part)
 }
 
-/// Returns whether an id has the form a distinguished name: `type=value`, and others after commas.
-/// Values with commas of their own have them escaped.
+/// Returns whether an id has the form of a distinguished name: `type=value`, and others after
+/// commas. Values with commas of their own have them escaped.
 fn is_distinguished_name(id: &str) -> bool {
     let mut is_escaped = false;
     let parts = id.split(|char| {

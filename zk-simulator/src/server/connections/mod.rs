@@ -1,7 +1,7 @@
 //! The connections with their input and output, and the list of those that are ready.
 //!
 //! `handshake` handles the first message of a connection, and `words` those that are four-letter
-//! words. `identities` tells by which names ACLs know the client.
+//! words. `identities` has the ids of a client that ACLs are checked against.
 
 mod handshake;
 pub(super) mod identities;
@@ -58,7 +58,7 @@ pub(super) enum Phase {
     /// The server has not received the whole first message yet.
     New,
     /// It waits until the leader has decided about its session.
-    Asking { session: SessionId, timeout_ms: i32, read_only: Option<bool> },
+    AwaitingLeader { session: SessionId, timeout_ms: i32, read_only: Option<bool> },
     /// It has a live session.
     Open { session: SessionId, timeout_ms: i32 },
     /// The server has refused it a session, and keeps it open without serving it.
@@ -77,7 +77,7 @@ pub(super) struct Connection {
     pub(super) sasl: Exchange,
     /// Whether it has sent an unknown operation: the server carries out one more request, and then
     /// closes it.
-    pub(super) is_refused: bool,
+    pub(super) has_sent_unknown_op: bool,
     pub(super) out: BytesMut,
     /// Received requests that are not answered yet, because the first one waits for the leader.
     pub(super) waiting: VecDeque<Waiting>,
@@ -110,7 +110,7 @@ impl Connection {
     pub(super) fn session(&self) -> Option<SessionId> {
         match self.phase {
             Phase::Open { session, .. } => Some(session),
-            Phase::New | Phase::Asking { .. } | Phase::Ignored | Phase::Closing | Phase::Closed => None,
+            Phase::New | Phase::AwaitingLeader { .. } | Phase::Ignored | Phase::Closing | Phase::Closed => None,
         }
     }
 
@@ -127,9 +127,10 @@ impl Connection {
     }
 }
 
+/// A slab of all connections, with their deadlines and the queue for `poll_ready`.
 #[derive(Default)]
 pub(super) struct Connections {
-    places: Vec<SlotEntry>,
+    entries: Vec<SlotEntry>,
     free: Vec<Slot>,
     ready: VecDeque<Slot>,
     deadlines: BTreeSet<(Instant, Slot)>,
@@ -146,18 +147,18 @@ struct SlotEntry {
 impl Connections {
     pub(super) fn add(&mut self, peer: SocketAddr, established_ms: i64) -> ConnectionId {
         let slot = self.free.pop().unwrap_or_else(|| {
-            self.places.push(SlotEntry::default());
-            Slot(u32::try_from(self.places.len() - 1).expect("there are fewer than 2^32 connections at a time"))
+            self.entries.push(SlotEntry::default());
+            Slot(u32::try_from(self.entries.len() - 1).expect("there are fewer than 2^32 connections at a time"))
         });
-        let place = &mut self.places[slot.index()];
-        let id = ConnectionId { slot, generation: place.generation };
-        place.connection = Some(Box::new(Connection {
+        let entry = &mut self.entries[slot.index()];
+        let id = ConnectionId { slot, generation: entry.generation };
+        entry.connection = Some(Box::new(Connection {
             id,
             peer,
             phase: Phase::New,
             identities: vec![Identity::of_address(peer.ip())],
             sasl: Exchange::default(),
-            is_refused: false,
+            has_sent_unknown_op: false,
             out: BytesMut::new(),
             waiting: VecDeque::new(),
             record: Record { established_ms, ..Record::default() },
@@ -170,9 +171,9 @@ impl Connections {
 
     pub(super) fn remove(&mut self, slot: Slot) {
         self.set_deadline(slot, None);
-        if let Some(place) = self.places.get_mut(slot.index()) {
-            if place.connection.take().is_some() {
-                place.generation = place.generation.wrapping_add(1);
+        if let Some(entry) = self.entries.get_mut(slot.index()) {
+            if entry.connection.take().is_some() {
+                entry.generation = entry.generation.wrapping_add(1);
                 self.free.push(slot);
             }
         }
@@ -184,15 +185,15 @@ impl Connections {
     }
 
     pub(super) fn get(&self, slot: Slot) -> Option<&Connection> {
-        self.places.get(slot.index())?.connection.as_deref()
+        self.entries.get(slot.index())?.connection.as_deref()
     }
 
     pub(super) fn get_mut(&mut self, slot: Slot) -> Option<&mut Connection> {
-        self.places.get_mut(slot.index())?.connection.as_deref_mut()
+        self.entries.get_mut(slot.index())?.connection.as_deref_mut()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (Slot, &Connection)> {
-        let connections = self.places.iter().filter_map(|place| place.connection.as_deref());
+        let connections = self.entries.iter().filter_map(|entry| entry.connection.as_deref());
         connections.map(|connection| (connection.id.slot, connection))
     }
 
@@ -201,7 +202,7 @@ impl Connections {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.places.len() - self.free.len()
+        self.entries.len() - self.free.len()
     }
 
     /// Queues a frame for a connection, unless it is being closed. Drops the connection if more
@@ -209,7 +210,7 @@ impl Connections {
     pub(super) fn send(&mut self, slot: Slot, limit: usize, write: impl FnOnce(&mut Encoder<'_>)) {
         let Some(connection) = self.get_mut(slot) else { return };
         match connection.phase {
-            Phase::New | Phase::Asking { .. } | Phase::Open { .. } | Phase::Ignored => {}
+            Phase::New | Phase::AwaitingLeader { .. } | Phase::Open { .. } | Phase::Ignored => {}
             Phase::Closing | Phase::Closed => return,
         }
         connection.make_room();
@@ -228,7 +229,7 @@ impl Connections {
         self.mark_ready(slot);
     }
 
-    /// Notes that a connection has output or is to be closed.
+    /// Records that a connection has output or is to be closed.
     pub(super) fn mark_ready(&mut self, slot: Slot) {
         if let Some(connection) = self.get_mut(slot) {
             if !connection.is_ready {

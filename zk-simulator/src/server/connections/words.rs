@@ -32,14 +32,14 @@ impl Server {
     }
 
     /// Returns the answer to a word, or `None` if this server has none.
-    fn text(&mut self, asking: Slot, word: &str) -> Option<String> {
+    fn text(&mut self, requester: Slot, word: &str) -> Option<String> {
         let mut text = String::new();
         match word {
             "ruok" => text.push_str("imok"),
             "isro" => text.push_str(if self.read_only.is_some() { "ro" } else { "rw" }),
             "srvr" => self.status(&mut text, None).ok()?,
-            "stat" => self.status(&mut text, Some(asking)).ok()?,
-            "cons" => self.connections_text(&mut text, asking).ok()?,
+            "stat" => self.status(&mut text, Some(requester)).ok()?,
+            "cons" => self.connections_text(&mut text, requester).ok()?,
             "conf" => self.configuration(&mut text).ok()?,
             "envi" => self.environment(&mut text).ok()?,
             "mntr" => self.monitor(&mut text).ok()?,
@@ -84,16 +84,16 @@ impl Server {
     }
 
     /// Writes the common part of `srvr` and `stat`. `stat` also lists all connections.
-    fn status(&self, text: &mut String, asking: Option<Slot>) -> std::fmt::Result {
+    fn status(&self, text: &mut String, requester: Option<Slot>) -> std::fmt::Result {
         let product = if self.options.version.is_keeper() { "ClickHouse Keeper" } else { "Zookeeper" };
         writeln!(text, "{product} version: {}", self.version_text())?;
         if self.read_only.is_some() {
             writeln!(text, "READ-ONLY mode; serving only read-only clients")?;
         }
-        if let Some(asking) = asking {
+        if let Some(requester) = requester {
             writeln!(text, "Clients:")?;
             for (slot, connection) in self.connections.iter() {
-                writeln!(text, "{})", brief(connection, slot == asking))?;
+                writeln!(text, "{})", brief(connection, slot == requester))?;
             }
             writeln!(text)?;
         }
@@ -113,9 +113,9 @@ impl Server {
         self.tree.len() + 1
     }
 
-    fn connections_text(&self, text: &mut String, asking: Slot) -> std::fmt::Result {
+    fn connections_text(&self, text: &mut String, requester: Slot) -> std::fmt::Result {
         for (slot, connection) in self.connections.iter() {
-            text.push_str(&brief(connection, slot == asking));
+            text.push_str(&brief(connection, slot == requester));
             if let Some((id, session)) = connection.session().and_then(|id| Some((id, self.sessions.get(id)?))) {
                 let record = connection.record;
                 let name = record.last.map_or("NA", |last| short_name(last.op));
@@ -234,9 +234,9 @@ fn signed(ms: u64) -> i64 {
 }
 
 /// Returns the first part of a connection's line, without the details.
-fn brief(connection: &Connection, is_asking: bool) -> String {
+fn brief(connection: &Connection, is_requester: bool) -> String {
     let record = connection.record;
-    let interest = if is_asking { 0 } else { 1 };
+    let interest = if is_requester { 0 } else { 1 };
     format!(" /{}[{interest}](queued=0,recved={},sent={}", connection.peer, record.received, record.sent)
 }
 
@@ -271,36 +271,36 @@ fn short_name(op: zk_proto::code::OpCode) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use crate::server::{ReadOnly, testing::Bench};
+    use crate::server::{ReadOnly, testing::Harness};
 
     #[test]
     fn a_word_is_answered_and_ends_the_connection() {
-        assert_eq!(ask(&mut Bench::new(), b"ruok"), "imok");
-        assert_eq!(ask(&mut Bench::new(), b"ruok and whatever follows"), "imok");
-        assert_eq!(ask(&mut Bench::new(), b"isro"), "rw");
-        let mut read_only = Bench::with(|options| options.read_only = Some(ReadOnly::NoSessions));
+        assert_eq!(ask(&mut Harness::new(), b"ruok"), "imok");
+        assert_eq!(ask(&mut Harness::new(), b"ruok and whatever follows"), "imok");
+        assert_eq!(ask(&mut Harness::new(), b"isro"), "rw");
+        let mut read_only = Harness::with(|options| options.read_only = Some(ReadOnly::NoSessions));
         assert_eq!(ask(&mut read_only, b"isro"), "ro");
     }
 
     #[test]
     fn a_word_may_arrive_in_two_pieces() {
-        let mut bench = Bench::new();
-        let connection = bench.dial();
+        let mut harness = Harness::new();
+        let connection = harness.dial();
         let mut input = bytes::BytesMut::from(&b"ru"[..]);
-        bench.server.handle_input(connection, &mut input, bench.now);
-        assert!(!bench.wants_close(connection));
+        harness.server.handle_input(connection, &mut input, harness.now);
+        assert!(!harness.wants_close(connection));
         input.extend_from_slice(b"ok");
-        bench.server.handle_input(connection, &mut input, bench.now);
+        harness.server.handle_input(connection, &mut input, harness.now);
 
-        assert_eq!(bench.server.poll_transmit(connection).as_deref(), Some(&b"imok"[..]));
-        assert!(bench.wants_close(connection));
+        assert_eq!(harness.server.poll_transmit(connection).as_deref(), Some(&b"imok"[..]));
+        assert!(harness.wants_close(connection));
     }
 
-    fn ask(bench: &mut Bench, word: &[u8]) -> String {
-        let connection = bench.dial();
-        bench.input(connection, word);
-        let answer = bench.server.poll_transmit(connection).unwrap_or_default();
-        assert!(bench.wants_close(connection));
+    fn ask(harness: &mut Harness, word: &[u8]) -> String {
+        let connection = harness.dial();
+        harness.input(connection, word);
+        let answer = harness.server.poll_transmit(connection).unwrap_or_default();
+        assert!(harness.wants_close(connection));
         String::from_utf8(answer.to_vec()).unwrap()
     }
 }

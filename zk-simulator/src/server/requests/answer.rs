@@ -1,4 +1,4 @@
-//! The bodies of replies.
+//! The bodies of the in-memory server's replies, and their encoding.
 
 use std::sync::Arc;
 
@@ -35,8 +35,9 @@ pub(crate) enum Answer<'a> {
 
 impl Answer<'_> {
     /// Estimates the encoded length: at least a tenth of the real one.
-    pub(crate) fn weight(&self) -> usize {
+    pub(crate) fn estimated_len(&self) -> usize {
         match self {
+            // 72 bytes for the data's length field and the `Stat`.
             Self::Data(node) | Self::NeverNullData(node) => node.data_len() + 72,
             Self::Children(names, _) => names.iter().map(|name| name.len() + 4).sum(),
             _ => 16,

@@ -55,17 +55,17 @@ mod tests {
     use zk_proto::wire::Secret;
 
     use super::*;
-    use crate::server::testing::{Bench, text};
+    use crate::server::testing::{Harness, text};
 
     #[test]
     fn auth_packets_do_not_keep_the_session_alive() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
+        let mut harness = Harness::new();
+        let connection = harness.connect();
         let packet = AuthPacket { auth_type: 0, scheme: text("digest"), auth: Secret::from("a:b") };
         for _ in 0..3 {
-            bench.advance(Duration::from_secs(4));
-            bench.exchange(connection, OpCode::Auth, &packet);
+            harness.advance(Duration::from_secs(4));
+            harness.exchange(connection, OpCode::Auth, &packet);
         }
-        assert!(bench.wants_close(connection));
+        assert!(harness.wants_close(connection));
     }
 }

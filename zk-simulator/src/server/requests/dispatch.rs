@@ -1,4 +1,5 @@
-//! Carries out requests of known operations.
+//! Routes each supported request to its handler: reads, writes, watch operations, pings and the
+//! close of a session.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -18,11 +19,11 @@ const PING_XID: i32 = -2;
 
 impl Server {
     /// Carries out a request, and answers it.
-    pub(crate) fn serve_known(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
+    pub(crate) fn dispatch(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
         if self.faults.take_throttling(op) {
             return self.refuse(slot, xid, op, self.zxid, ErrorCode::ThrottledOp);
         }
-        if self.serve_behind(slot, session, xid, op, &body) {
+        if self.serve_on_follower(slot, session, xid, op, &body) {
             return;
         }
         let outcome = match op {
@@ -33,18 +34,20 @@ impl Server {
                 self.end_session(session);
                 return self.answer_write(slot, xid, op, Ok(Answer::Nothing));
             }
-            OpCode::SetWatches => decode(body).and_then(|request| self.set_watches(slot, &with_persistent(request))),
+            OpCode::SetWatches => decode(body).and_then(|request| self.set_watches(slot, &to_set_watches2(request))),
             OpCode::SetWatches2 => decode(body).and_then(|request: SetWatches2| self.set_watches(slot, &request)),
             OpCode::AddWatch => {
                 let outcome = decode(body).and_then(|request: AddWatchRequest| self.add_watch(slot, &request));
+                // The body of a successful reply is an error record with the code `Ok`.
                 return self.reply_outcome(slot, xid, op, outcome.map(|()| Answer::Error(ErrorCode::Ok)));
             }
-            OpCode::CheckWatches | OpCode::RemoveWatches => decode(body)
-                .and_then(|request: CheckWatchesRequest| self.find_watch(slot, &request, op == OpCode::RemoveWatches)),
+            OpCode::CheckWatches | OpCode::RemoveWatches => decode(body).and_then(|request: CheckWatchesRequest| {
+                self.check_or_remove_watch(slot, &request, op == OpCode::RemoveWatches)
+            }),
             _ if is_write(op) && op != OpCode::Sync => {
                 let identities = self.connections.get(slot).map(|connection| connection.identities.clone());
                 let txn = self.decide(session, &identities.unwrap_or_default(), op, body);
-                let outcome = txn.and_then(|txn| self.carry_out(txn));
+                let outcome = txn.and_then(|txn| self.apply_txn(txn));
                 return self.answer_write(slot, xid, op, outcome);
             }
             _ => return self.serve_read(slot, session, xid, op, body),
@@ -65,6 +68,7 @@ impl Server {
         if let Some((list, path)) = watch {
             self.watches.add(list, &path, slot, WatchMode::OneShot);
         }
+        // The reply to a `multiRead` has exceeded the output limit.
         if err == ErrorCode::SystemError {
             return self.drop_connection(slot);
         }
@@ -86,7 +90,7 @@ impl Server {
 }
 
 /// Returns the newer form of the request, without persistent watches.
-fn with_persistent(request: SetWatches) -> SetWatches2 {
+fn to_set_watches2(request: SetWatches) -> SetWatches2 {
     let SetWatches { relative_zxid, data_watches, exist_watches, child_watches } = request;
     SetWatches2 {
         relative_zxid,

@@ -4,7 +4,8 @@ use zk_proto::{Instant, code::OpCode};
 
 use crate::{rng::Rng, server::Server};
 
-/// The operations whose next request meets a fault. One that is listed twice meets it twice.
+/// For each fault, the operations whose next request triggers it. An operation that is listed twice
+/// triggers it twice.
 #[derive(Default)]
 pub(crate) struct RequestFaults {
     swallowed: Vec<OpCode>,
@@ -31,7 +32,7 @@ pub(super) enum ReplyFault {
 }
 
 impl RequestFaults {
-    /// Returns whether the next heartbeat meets a fault.
+    /// Returns whether a fault is pending for the next heartbeat.
     pub(crate) fn awaits_heartbeat(&self) -> bool {
         let lists = [&self.swallowed, &self.cut_after, &self.expire_before, &self.expire_after];
         lists.iter().any(|list| list.contains(&OpCode::Ping))
@@ -47,7 +48,7 @@ impl RequestFaults {
         take(&mut self.expire_after, op)
     }
 
-    /// Takes the fault that the reply to a request meets.
+    /// Takes the pending fault for the reply to a request.
     pub(super) fn take_for_reply(&mut self, op: OpCode) -> Option<ReplyFault> {
         if take(&mut self.cut_after, op) {
             return Some(ReplyFault::Cut);
@@ -126,36 +127,41 @@ mod tests {
     use zk_proto::code::{CreateMode, ErrorCode};
 
     use super::*;
-    use crate::server::testing::Bench;
+    use crate::server::testing::Harness;
 
     #[test]
-    fn a_connection_that_is_cut_after_a_create_has_its_earlier_replies_and_no_more() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
+    fn cut_after_applies_the_create_and_closes_without_a_reply() {
+        let mut harness = Harness::new();
+        let connection = harness.connect();
         let nodes = [(OpCode::CreateContainer, "/a"), (OpCode::Create, "/b"), (OpCode::Create2, "/c")];
-        bench.server.cut_after(OpCode::SetData);
-        bench.server.cut_after(OpCode::Create2);
+        harness.server.cut_after(OpCode::SetData);
+        harness.server.cut_after(OpCode::Create2);
 
-        assert!(bench.create_at_once(connection, &nodes).is_empty());
+        assert!(harness.create_at_once(connection, &nodes).is_empty());
 
-        assert!(bench.wants_close(connection));
-        assert!(bench.server.node("/a").is_some() && bench.server.node("/b").is_none());
-        let connection = bench.connect();
-        assert_eq!(bench.create_at_once(connection, &nodes[1..]), [1, 2], "once for each call");
+        assert!(harness.wants_close(connection));
+        assert!(harness.server.node("/a").is_some() && harness.server.node("/b").is_none());
+        let connection = harness.connect();
+        assert_eq!(harness.create_at_once(connection, &nodes[1..]), [1, 2], "once for each call");
     }
 
     #[test]
     fn a_throttled_request_is_refused_once_and_neither_applied_nor_counted() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
-        bench.server.throttle_request(OpCode::Create);
-        bench.server.throttle_request(OpCode::Ping);
-        let before = bench.server.zxid();
+        let mut harness = Harness::new();
+        let connection = harness.connect();
+        harness.server.throttle_request(OpCode::Create);
+        harness.server.throttle_request(OpCode::Ping);
+        let before = harness.server.zxid();
 
-        assert_eq!(bench.create(connection, "/a", CreateMode::Persistent), ErrorCode::ThrottledOp);
-        assert_eq!((bench.server.zxid(), bench.server.node("/a")), (before, None));
+        assert_eq!(harness.create(connection, "/a", CreateMode::Persistent), ErrorCode::ThrottledOp);
+        assert_eq!(harness.server.zxid(), before);
+        assert_eq!(harness.server.node("/a"), None);
 
-        assert_eq!(bench.create(connection, "/a", CreateMode::Persistent), ErrorCode::Ok);
-        assert_eq!(bench.ask(connection, OpCode::Ping).header.err, ErrorCode::Ok, "pings are never throttled");
+        assert_eq!(harness.create(connection, "/a", CreateMode::Persistent), ErrorCode::Ok);
+        assert_eq!(
+            harness.call_without_body(connection, OpCode::Ping).header.err,
+            ErrorCode::Ok,
+            "pings are never throttled"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Takes requests from the bytes of a connection, and refuses those that are not to be carried out.
+//! Splits a connection's input into requests, and refuses those that are unauthenticated,
+//! unsupported, or writes to a read-only server.
 
 use bytes::{Buf, Bytes, BytesMut};
 use zk_proto::{
@@ -32,12 +33,12 @@ impl Server {
                         return;
                     }
                 }
-                Phase::Asking { .. } => return,
+                Phase::AwaitingLeader { .. } => return,
                 Phase::Open { session, timeout_ms } => {
                     if !connection.has_room(self.options.output_pause_bytes) || self.has_proposals() {
                         return;
                     }
-                    let is_last = connection.is_refused;
+                    let is_last = connection.has_sent_unknown_op;
                     match split_frame(input, self.options.jute_max_buffer) {
                         Ok(None) if is_last => self.close_connection(slot),
                         Ok(None) => return,
@@ -84,19 +85,19 @@ impl Server {
             return self.refuse(slot, xid, op, self.zxid, ErrorCode::NotReadOnly);
         }
         if self.replica.is_some() {
-            return self.serve_in_turn(slot, session, xid, op, body);
+            return self.serve_in_order(slot, session, xid, op, body);
         }
         if self.faults.take_expiry_before(op) {
-            return self.expire_behind_replies(slot, session);
+            return self.expire_after_replies(slot, session);
         }
-        self.serve_known(slot, session, xid, op, body);
+        self.dispatch(slot, session, xid, op, body);
         if self.faults.take_expiry_after(op) {
-            self.expire_behind_replies(slot, session);
+            self.expire_after_replies(slot, session);
         }
     }
 
     /// Expires a session now, and closes its connection once the queued replies are sent.
-    fn expire_behind_replies(&mut self, slot: Slot, session: SessionId) {
+    fn expire_after_replies(&mut self, slot: Slot, session: SessionId) {
         self.close_connection(slot);
         self.expire(session);
     }
@@ -105,10 +106,10 @@ impl Server {
     /// pending replies, which are lost. Then they close the connection.
     fn refuse_unknown(&mut self, slot: Slot, xid: i32, op: OpCode) {
         if let Some(connection) = self.connections.get_mut(slot) {
-            if !connection.is_refused {
+            if !connection.has_sent_unknown_op {
                 connection.out.clear();
             }
-            connection.is_refused = true;
+            connection.has_sent_unknown_op = true;
         }
         self.refuse(slot, xid, op, UNKNOWN_ZXID, ErrorCode::Unimplemented);
     }
@@ -132,40 +133,41 @@ mod tests {
     use zk_proto::record::RequestHeader;
 
     use super::*;
-    use crate::server::testing::{Bench, frame};
+    use crate::server::testing::{Harness, frame};
 
     #[test]
     fn requests_after_the_end_of_a_session_are_dropped() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
+        let mut harness = Harness::new();
+        let connection = harness.connect();
         let close = frame(|out| out.put(&RequestHeader { xid: 1, op: OpCode::CloseSession }));
         let ping = frame(|out| out.put(&RequestHeader { xid: -2, op: OpCode::Ping }));
 
-        bench.input(connection, &[&close[..], &ping].concat());
+        harness.input(connection, &[&close[..], &ping].concat());
 
-        assert_eq!(bench.frames(connection).len(), 1);
-        assert!(bench.wants_close(connection));
-        assert_eq!(bench.server.sessions().len(), 0);
+        assert_eq!(harness.frames(connection).len(), 1);
+        assert!(harness.wants_close(connection));
+        assert_eq!(harness.server.sessions().len(), 0);
     }
 
     #[test]
-    fn an_unknown_operation_is_answered_and_costs_the_connection() {
+    fn an_unknown_operation_is_answered_and_closes_the_connection() {
         for op in [OpCode::Notification, OpCode::Error, OpCode::Unknown(99), OpCode::DeleteContainer] {
-            let mut bench = Bench::new();
-            let connection = bench.connect();
+            let mut harness = Harness::new();
+            let connection = harness.connect();
 
-            let reply = bench.ask(connection, op);
+            let reply = harness.call_without_body(connection, op);
 
-            assert_eq!((reply.header.zxid, reply.header.err), (Zxid(-1), ErrorCode::Unimplemented), "{op}");
-            assert!(bench.wants_close(connection));
-            assert_eq!(bench.server.sessions().len(), 1, "the session stays");
+            assert_eq!(reply.header.zxid, Zxid(-1), "{op}");
+            assert_eq!(reply.header.err, ErrorCode::Unimplemented, "{op}");
+            assert!(harness.wants_close(connection));
+            assert_eq!(harness.server.sessions().len(), 1, "the session stays");
         }
     }
 
     #[test]
     fn an_unknown_operation_loses_pending_replies_and_one_later_request_is_applied() {
-        let mut bench = Bench::with(|options| options.version = Version::V3_4);
-        let connection = bench.connect();
+        let mut harness = Harness::with(|options| options.version = Version::V3_4);
+        let connection = harness.connect();
         let nodes = [
             (OpCode::Create, "/before"),
             (OpCode::Create2, "/unknown"),
@@ -173,10 +175,10 @@ mod tests {
             (OpCode::Create, "/late"),
         ];
 
-        assert_eq!(bench.create_at_once(connection, &nodes), [2]);
+        assert_eq!(harness.create_at_once(connection, &nodes), [2]);
 
-        assert!(bench.wants_close(connection));
-        let names = ["/before", "/unknown", "/behind", "/late"].map(|path| bench.server.node(path).is_some());
+        assert!(harness.wants_close(connection));
+        let names = ["/before", "/unknown", "/behind", "/late"].map(|path| harness.server.node(path).is_some());
         assert_eq!(names, [true, false, true, false]);
     }
 }

@@ -3,7 +3,7 @@
 //! Begin with `input`. It splits the bytes into requests and refuses those that the server must not
 //! or cannot carry out; `operations` says which ones each release supports. `dispatch` carries out
 //! the others: `reads`, [`writes`](super::writes), and requests about [`watches`](super::watches).
-//! `replies` sends what comes of them, an `answer` with a header, unless a test has asked for one
+//! `replies` sends the result, an `answer` with a header, unless a test has asked for one
 //! of the `faults`. `auth` and `sasl` authenticate clients.
 //!
 //! A server that is part of an ensemble may keep a request waiting between `input` and `dispatch`:

@@ -5,7 +5,7 @@ use zk_proto::code::OpCode;
 use crate::server::options::{Options, Version};
 
 impl Options {
-    /// Returns whether the server knows an operation.
+    /// Returns whether the server supports an operation.
     pub(super) fn supports(&self, op: OpCode) -> bool {
         let version = self.version;
         match op {
@@ -59,11 +59,11 @@ mod tests {
     };
 
     use super::*;
-    use crate::server::testing::{Bench, NOTHING, create, text};
+    use crate::server::testing::{Harness, NO_BODY, create, text};
 
     #[test]
     fn each_release_supports_its_own_operations_and_those_of_earlier_ones() {
-        let later: [(Version, &[OpCode]); 4] = [
+        let introduced: [(Version, &[OpCode]); 4] = [
             (Version::V3_4, &[OpCode::SetWatches, OpCode::Sasl]),
             (
                 Version::V3_5,
@@ -90,16 +90,16 @@ mod tests {
             (Version::V3_9, &[]),
         ];
         for version in [Version::Keeper, Version::V3_4, Version::V3_5, Version::V3_8, Version::V3_9] {
-            for (since, ops) in later {
+            for (since, ops) in introduced {
                 for op in ops {
-                    let mut bench = Bench::with(|options| options.version = version);
-                    let connection = bench.connect();
-                    let answers = bench.exchange(connection, *op, &NOTHING);
+                    let mut harness = Harness::with(|options| options.version = version);
+                    let connection = harness.connect();
+                    let answers = harness.exchange(connection, *op, &NO_BODY);
                     let says_unknown = answers.iter().any(|reply| reply.header.err == ErrorCode::Unimplemented);
                     assert_eq!(says_unknown, version > Version::Keeper && version < since, "{op} on {version:?}");
                     if version < since {
-                        assert!(bench.wants_close(connection), "{op} on {version:?}");
-                        assert_eq!(answers.is_empty(), version == Version::Keeper);
+                        assert!(harness.wants_close(connection), "{op} on {version:?}");
+                        assert_eq!(answers.is_empty(), version == Version::Keeper, "{op} on {version:?}");
                     }
                 }
             }
@@ -107,26 +107,26 @@ mod tests {
     }
 
     #[test]
-    fn persistent_watches_are_unknown_to_a_server_that_is_told_so() {
-        let mut bench = Bench::with(|options| options.persistent_watches = false);
+    fn persistent_watches_are_unimplemented_when_disabled() {
+        let mut harness = Harness::with(|options| options.persistent_watches = false);
         for op in [OpCode::AddWatch, OpCode::SetWatches2] {
-            let connection = bench.connect();
+            let connection = harness.connect();
 
-            let reply = bench.ask(connection, op);
+            let reply = harness.call_without_body(connection, op);
 
             assert_eq!(reply.header.err, ErrorCode::Unimplemented, "{op}");
-            assert!(bench.wants_close(connection));
+            assert!(harness.wants_close(connection));
         }
     }
 
     #[test]
-    fn a_check_on_its_own_is_unknown_to_3_9_and_unanswered_by_3_8_when_it_holds() {
+    fn a_standalone_check_is_unimplemented_in_3_9_and_succeeds_silently_in_3_8() {
         let check = CheckVersionRequest { path: text("/"), version: 0 };
-        let mut new = Bench::new();
+        let mut new = Harness::new();
         let connection = new.connect();
         assert_eq!(new.call(connection, OpCode::Check, &check).header.err, ErrorCode::Unimplemented);
 
-        let mut old = Bench::with(|options| options.version = Version::V3_8);
+        let mut old = Harness::with(|options| options.version = Version::V3_8);
         let connection = old.connect();
         assert_eq!(old.exchange(connection, OpCode::Check, &check), []);
         let failing = CheckVersionRequest { version: 7, ..check };
@@ -137,34 +137,40 @@ mod tests {
     fn keeper_disconnects_on_invalid_requests_and_answers_a_check_but_no_close() {
         let keeper = |options: &mut Options| options.version = Version::Keeper;
         let check = CheckVersionRequest { path: text("/"), version: -1 };
-        let mut bench = Bench::with(keeper);
-        let connection = bench.connect();
-        assert_eq!(bench.call(connection, OpCode::Check, &check).header.err, ErrorCode::Ok);
-        assert_eq!(bench.exchange(connection, OpCode::GetData, &NOTHING), []);
-        assert!(bench.wants_close(connection));
+        let mut harness = Harness::with(keeper);
+        let connection = harness.connect();
+        assert_eq!(harness.call(connection, OpCode::Check, &check).header.err, ErrorCode::Ok);
+        assert_eq!(harness.exchange(connection, OpCode::GetData, &NO_BODY), []);
+        assert!(harness.wants_close(connection));
 
-        let connection = bench.connect();
+        let connection = harness.connect();
         let refused = AuthPacket { auth_type: 0, scheme: text("ip"), auth: Secret::from("x") };
-        assert_eq!(bench.call(connection, OpCode::Auth, &refused).header.err, ErrorCode::AuthFailed);
-        assert!(!bench.wants_close(connection));
-        assert_eq!(bench.exchange(connection, OpCode::CloseSession, &NOTHING), []);
-        assert!(bench.wants_close(connection));
-        assert_eq!(bench.server.sessions().len(), 1, "the other one runs out");
+        assert_eq!(harness.call(connection, OpCode::Auth, &refused).header.err, ErrorCode::AuthFailed);
+        assert!(!harness.wants_close(connection));
+        assert_eq!(harness.exchange(connection, OpCode::CloseSession, &NO_BODY), []);
+        assert!(harness.wants_close(connection));
+        assert_eq!(harness.server.sessions().len(), 1, "the first session is left to expire");
     }
 
     #[test]
     fn a_multi_with_an_unknown_operation_is_refused() {
-        for (version, op, err) in [
-            (Version::V3_4, OpCode::Create, ErrorCode::Ok),
-            (Version::V3_4, OpCode::Create2, ErrorCode::MarshallingError),
-            (Version::V3_5, OpCode::Create2, ErrorCode::Ok),
-        ] {
-            let mut bench = Bench::with(|options| options.version = version);
-            let connection = bench.connect();
+        struct Case {
+            version: Version,
+            op: OpCode,
+            err: ErrorCode,
+        }
+        let cases = [
+            Case { version: Version::V3_4, op: OpCode::Create, err: ErrorCode::Ok },
+            Case { version: Version::V3_4, op: OpCode::Create2, err: ErrorCode::MarshallingError },
+            Case { version: Version::V3_5, op: OpCode::Create2, err: ErrorCode::Ok },
+        ];
+        for Case { version, op, err } in cases {
+            let mut harness = Harness::with(|options| options.version = version);
+            let connection = harness.connect();
             let header = MultiHeader { op, done: false, ..MultiHeader::END };
             let body = MultiOp::Create(create("/a", CreateMode::Persistent));
             let request = MultiRequest { entries: vec![MultiEntry { header, body }], end: MultiHeader::END };
-            assert_eq!(bench.call(connection, OpCode::Multi, &request).header.err, err, "{op} on {version:?}");
+            assert_eq!(harness.call(connection, OpCode::Multi, &request).header.err, err, "{op} on {version:?}");
         }
     }
 }

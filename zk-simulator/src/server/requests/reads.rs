@@ -78,10 +78,11 @@ impl<'a> Reader<'a, '_> {
 
     /// Carries out a read that can set a watch. All of these have the same record.
     fn watched(&mut self, op: OpCode, body: Bytes) -> Read<'a> {
-        let GetDataRequest { path: Some(path), watch } = (match decode(body) {
+        let request = match decode(body) {
             Ok(request) => request,
             Err(error) => return Err(error).into(),
-        }) else {
+        };
+        let GetDataRequest { path: Some(path), watch } = request else {
             return Err(ErrorCode::MarshallingError).into();
         };
         let path = java::read(&path);
@@ -90,12 +91,12 @@ impl<'a> Reader<'a, '_> {
             OpCode::GetData => (List::Data, self.data(&path)),
             _ => (List::Children, self.children(&path, op == OpCode::GetChildren2)),
         };
-        let is_left = match result {
+        let may_set_watch = match result {
             Ok(_) => true,
             Err(error) => op == OpCode::Exists && error == ErrorCode::NoNode,
         };
         let mut read = Read::from(result);
-        read.watch = (watch && is_left).then(|| (list, path.into_owned()));
+        read.watch = (watch && may_set_watch).then(|| (list, path.into_owned()));
         read
     }
 
@@ -171,7 +172,7 @@ impl<'a> Reader<'a, '_> {
         }
         let mut results = Vec::new();
         let mut err = ErrorCode::Ok;
-        let mut weight = 0;
+        let mut estimated_len = 0;
         for entry in &request.entries {
             let (path, op) = match &entry.body {
                 MultiOp::GetData(GetDataRequest { path: Some(path), .. }) => (path, OpCode::GetData),
@@ -188,8 +189,8 @@ impl<'a> Reader<'a, '_> {
                 Err(error) if self.options.version.is_keeper() => (op, Answer::BareError(error)),
                 Err(error) => (OpCode::Error, Answer::Error(error)),
             });
-            weight += results.last().map_or(0, |(_, answer)| answer.weight());
-            if weight > self.options.output_limit_bytes {
+            estimated_len += results.last().map_or(0, |(_, answer)| answer.estimated_len());
+            if estimated_len > self.options.output_limit_bytes {
                 // A short request may ask for gigabytes, which no client could receive.
                 err = ErrorCode::SystemError;
                 break;

@@ -1,4 +1,5 @@
-//! Sends replies.
+//! Queues replies on their connections, unless an injected fault or a quirk of the imitated version
+//! suppresses them.
 
 use zk_proto::{
     Zxid,
@@ -12,7 +13,7 @@ use crate::server::{
     connections::{Served, Slot},
 };
 
-/// A reply that is ready to go.
+/// The header fields and the body of a reply.
 pub(super) struct Reply<'a> {
     pub(super) xid: i32,
     pub(super) op: OpCode,

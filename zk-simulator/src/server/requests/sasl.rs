@@ -138,8 +138,8 @@ impl Users {
             nonce_count: b"00000001",
             uri: URI.as_bytes(),
         };
-        let is_right = as_expected && value("response")? == proof.response();
-        is_right.then(|| (user, proof.rspauth()))
+        let is_valid = as_expected && value("response")? == proof.response();
+        is_valid.then(|| (user, proof.rspauth()))
     }
 }
 
@@ -151,10 +151,10 @@ mod tests {
     };
 
     use super::*;
-    use crate::server::testing::{Bench, NOTHING};
+    use crate::server::testing::{Harness, NO_BODY};
 
-    fn bench(required: &[&str]) -> Bench {
-        Bench::with(|options| {
+    fn harness(required: &[&str]) -> Harness {
+        Harness::with(|options| {
             options.sasl_users.add("bob", "secret");
             options.required_auth = required.iter().map(|scheme| (*scheme).to_owned()).collect();
         })
@@ -171,56 +171,56 @@ mod tests {
 
     #[test]
     fn a_client_with_the_password_is_authenticated() {
-        let mut bench = bench(&["sasl"]);
-        let connection = bench.connect();
+        let mut harness = harness(&["sasl"]);
+        let connection = harness.connect();
         let mut bob = mechanism("secret");
 
-        let challenge = bench.call(connection, OpCode::Sasl, &token(bob.step(None))).decode::<SetSaslResponse>();
+        let challenge = harness.call(connection, OpCode::Sasl, &token(bob.step(None))).decode::<SetSaslResponse>();
         let response = token(bob.step(challenge.token.0));
-        let proof = bench.call(connection, OpCode::Sasl, &response).decode::<SetSaslResponse>();
+        let proof = harness.call(connection, OpCode::Sasl, &response).decode::<SetSaslResponse>();
 
         assert_eq!(bob.step(proof.token.0), Step::Done);
-        assert_eq!(bench.ask(connection, OpCode::Ping).header.err, ErrorCode::Ok);
-        let again = bench.call(connection, OpCode::Sasl, &token(mechanism("secret").step(None)));
+        assert_eq!(harness.call_without_body(connection, OpCode::Ping).header.err, ErrorCode::Ok);
+        let again = harness.call(connection, OpCode::Sasl, &token(mechanism("secret").step(None)));
         assert_eq!(again.header.err, ErrorCode::SessionClosedRequireSaslAuth, "once for each connection");
     }
 
     #[test]
     fn old_servers_disconnect_a_client_with_a_wrong_password_without_an_answer() {
-        let mut bench = Bench::with(|options| {
+        let mut harness = Harness::with(|options| {
             options.version = Version::V3_4;
             options.sasl_users.add("bob", "secret");
         });
-        let connection = bench.connect();
+        let connection = harness.connect();
         let mut bob = mechanism("wrong");
-        let challenge = bench.call(connection, OpCode::Sasl, &token(bob.step(None))).decode::<SetSaslResponse>();
+        let challenge = harness.call(connection, OpCode::Sasl, &token(bob.step(None))).decode::<SetSaslResponse>();
 
-        assert_eq!(bench.exchange(connection, OpCode::Sasl, &token(bob.step(challenge.token.0))), []);
-        assert!(bench.wants_close(connection));
+        assert_eq!(harness.exchange(connection, OpCode::Sasl, &token(bob.step(challenge.token.0))), []);
+        assert!(harness.wants_close(connection));
     }
 
     #[test]
     fn a_response_to_another_challenge_is_refused() {
-        let mut bench = bench(&[]);
-        let one = bench.connect();
-        let other = bench.connect();
+        let mut harness = harness(&[]);
+        let one = harness.connect();
+        let other = harness.connect();
         let mut bob = mechanism("secret");
-        let challenge = bench.call(one, OpCode::Sasl, &token(bob.step(None))).decode::<SetSaslResponse>();
+        let challenge = harness.call(one, OpCode::Sasl, &token(bob.step(None))).decode::<SetSaslResponse>();
         let response = token(bob.step(challenge.token.0));
-        bench.call(other, OpCode::Sasl, &GetSaslRequest { token: Vec::new().into() });
+        harness.call(other, OpCode::Sasl, &GetSaslRequest { token: Vec::new().into() });
 
-        assert_eq!(bench.call(other, OpCode::Sasl, &response).header.err, ErrorCode::AuthFailed);
+        assert_eq!(harness.call(other, OpCode::Sasl, &response).header.err, ErrorCode::AuthFailed);
     }
 
     #[test]
-    fn an_invalid_token_costs_only_the_connection() {
+    fn an_invalid_token_fails_only_its_connection() {
         for bytes in [&b"x"[..], b"username=\"bob\"", &[0xff; 5000]] {
-            let mut bench = bench(&[]);
-            let connection = bench.connect();
+            let mut harness = harness(&[]);
+            let connection = harness.connect();
             let request = GetSaslRequest { token: bytes.to_vec().into() };
-            assert_eq!(bench.call(connection, OpCode::Sasl, &request).header.err, ErrorCode::AuthFailed);
-            let connection = bench.connect();
-            assert_eq!(bench.exchange(connection, OpCode::Sasl, &NOTHING), []);
+            assert_eq!(harness.call(connection, OpCode::Sasl, &request).header.err, ErrorCode::AuthFailed);
+            let connection = harness.connect();
+            assert_eq!(harness.exchange(connection, OpCode::Sasl, &NO_BODY), []);
         }
     }
 

@@ -13,7 +13,7 @@ use crate::server::{
     options::{Options, Version},
 };
 
-/// Returns whether a list grants one of the `wanted` permissions to a connection with these
+/// Returns whether an ACL grants one of the `wanted` permissions to a connection with these
 /// identities.
 pub(crate) fn allows(list: &[Acl], wanted: Perms, identities: &[Identity]) -> bool {
     if list.is_empty() || identities.iter().any(Identity::is_super) {
@@ -26,8 +26,8 @@ pub(crate) fn allows(list: &[Acl], wanted: Perms, identities: &[Identity]) -> bo
     })
 }
 
-/// Returns the list as it is stored: without duplicates, `auth` replaced by the identities of the
-/// connection.
+/// Validates an ACL, and returns it as it is stored: without duplicates, `auth` replaced by the
+/// identities of the connection.
 ///
 /// # Errors
 ///
@@ -59,8 +59,8 @@ pub(crate) fn checked(list: Option<&[Acl]>, identities: &[Identity], options: &O
                 let id = id()?;
                 // 3.4 can match addresses against networks, but does not accept networks in a new
                 // list.
-                let is_later = options.version < Version::V3_5 && scheme == "ip" && id.contains('/');
-                if is_later || identities::is_valid(scheme, &id) != Some(true) {
+                let is_unsupported = options.version < Version::V3_5 && scheme == "ip" && id.contains('/');
+                if is_unsupported || identities::is_valid(scheme, &id) != Some(true) {
                     return Err(ErrorCode::InvalidAcl);
                 }
                 stored.push(entry(acl.perms, scheme, &id));
@@ -148,19 +148,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeper_drops_what_it_cannot_use_and_stores_an_open_list_as_empty() {
-        let table = [
-            ("", Some(""), Some("")),
-            ("world:anyone:cdrwa", Some(""), Some("")),
-            ("world:anyone:r", Some(""), Some("world:anyone:r")),
-            ("world:anyone:cdrwa digest:a:1:r", Some("digest:a:1:r"), Some("world:anyone:cdrwa digest:a:1:r")),
-            ("ip:127.0.0.1:r auth::r digest:a:1:r", Some("digest:a:1:r"), Some("digest:a:1:r")),
-            ("ip:127.0.0.1:r auth::r", None, None),
-            ("world:anyone:r digest:a:r", None, None),
+    fn keeper_drops_unusable_entries_and_stores_an_open_acl_as_empty() {
+        /// An ACL, and what each version stores for it; `None` if it is refused.
+        struct Case {
+            given: &'static str,
+            old: Option<&'static str>,
+            current: Option<&'static str>,
+        }
+        let cases = [
+            Case { given: "", old: Some(""), current: Some("") },
+            Case { given: "world:anyone:cdrwa", old: Some(""), current: Some("") },
+            Case { given: "world:anyone:r", old: Some(""), current: Some("world:anyone:r") },
+            Case {
+                given: "world:anyone:cdrwa digest:a:1:r",
+                old: Some("digest:a:1:r"),
+                current: Some("world:anyone:cdrwa digest:a:1:r"),
+            },
+            Case {
+                given: "ip:127.0.0.1:r auth::r digest:a:1:r",
+                old: Some("digest:a:1:r"),
+                current: Some("digest:a:1:r"),
+            },
+            Case { given: "ip:127.0.0.1:r auth::r", old: None, current: None },
+            Case { given: "world:anyone:r digest:a:r", old: None, current: None },
         ];
         let parse = |text: &str| text.split_whitespace().map(|entry| entry.parse().unwrap()).collect::<Vec<Acl>>();
-
-        for (given, old, current) in table {
+        for Case { given, old, current } in cases {
             let stored = [Version::Keeper, Version::Keeper26].map(|version| {
                 checked_by_keeper(&parse(given), &[Identity::of_address([127, 0, 0, 1].into())], version).ok()
             });
@@ -169,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn the_super_user_and_an_empty_list_allow_everything() {
+    fn the_super_user_and_an_empty_acl_allow_everything() {
         let super_user = Identity { scheme: "super", id: String::new() };
 
         assert!(allows(&[Acl::new(Perms::NONE, "world", "anyone")], Perms::WRITE, &[super_user]));

@@ -61,8 +61,8 @@ pub(super) fn parent(path: &str) -> Option<&str> {
 pub(super) struct Tree {
     nodes: FixedMap<Arc<str>, Box<Node>>,
     /// The access control lists in use, by their encoding.
-    lists: FixedMap<Bytes, AclList>,
-    /// Whether there ever was a list that does not let every client read.
+    interned_acls: FixedMap<Bytes, AclList>,
+    /// Whether there ever was an ACL that does not let every client read.
     pub(super) has_denied_reads: bool,
     pub(super) quotas: Quotas,
     pub(super) containers: BTreeSet<Arc<str>>,
@@ -92,7 +92,7 @@ impl Tree {
     pub(super) fn new(version: Version) -> Self {
         let mut tree = Self {
             nodes: FixedMap::default(),
-            lists: FixedMap::default(),
+            interned_acls: FixedMap::default(),
             has_denied_reads: false,
             quotas: Quotas::default(),
             containers: BTreeSet::new(),
@@ -104,7 +104,7 @@ impl Tree {
         let read_only = tree.intern(Acl::read_only().into());
         let empty = |acl: &AclList| Node::new(Some(Box::default()), acl.clone(), Owner::None, Zxid(0), 0);
         tree.nodes.insert("/".into(), Box::new(empty(&open)));
-        let always = [
+        let system_nodes = [
             (SYSTEM_PATH, &open),
             (QUOTA_PATH, &open),
             (CONFIG_PATH, &read_only),
@@ -112,7 +112,7 @@ impl Tree {
             (KEEPER_API_PATH, &open),
             (KEEPER_FLAGS_PATH, &open),
         ];
-        for (path, acl) in always.into_iter().filter(|(path, _)| is_special(path, version)) {
+        for (path, acl) in system_nodes.into_iter().filter(|(path, _)| is_special(path, version)) {
             tree.attach(path.into(), empty(acl));
         }
         if let Some(api) = tree.get_mut(KEEPER_API_PATH) {
@@ -146,19 +146,19 @@ impl Tree {
         self.nodes.get_mut(key(path)).map(AsMut::as_mut)
     }
 
-    /// Returns the shared copy of a list.
+    /// Returns the shared copy of an ACL.
     pub(super) fn intern(&mut self, list: AclList) -> AclList {
         self.has_denied_reads |= !acls::allows(&list, Perms::READ, &[]);
         let mut encoded = BytesMut::new();
         list.iter().for_each(|acl| Encoder::new(&mut encoded).put(acl));
-        if let Some(shared) = self.lists.get(&encoded[..]) {
+        if let Some(shared) = self.interned_acls.get(&encoded[..]) {
             return shared.clone();
         }
-        // Unused lists are removed when the map would have to grow.
-        if self.lists.len() == self.lists.capacity() {
-            self.lists.retain(|_, shared| Arc::strong_count(shared) > 1);
+        // Unused ACLs are removed when the map would have to grow.
+        if self.interned_acls.len() == self.interned_acls.capacity() {
+            self.interned_acls.retain(|_, shared| Arc::strong_count(shared) > 1);
         }
-        self.lists.insert(encoded.freeze(), list.clone());
+        self.interned_acls.insert(encoded.freeze(), list.clone());
         list
     }
 
@@ -281,12 +281,12 @@ impl Tree {
 
     /// Returns a node and its descendants, parents first.
     pub(super) fn below<'a>(&'a self, path: &str) -> impl Iterator<Item = (&'a str, &'a Node)> {
-        let mut waiting: Vec<_> = self.nodes.get_key_value(key(path)).into_iter().collect();
+        let mut stack: Vec<_> = self.nodes.get_key_value(key(path)).into_iter().collect();
         std::iter::from_fn(move || {
-            let (path, node) = waiting.pop()?;
-            let first = waiting.len();
-            waiting.extend(node.children.paths().filter_map(|child| self.nodes.get_key_value(child)));
-            waiting[first..].reverse();
+            let (path, node) = stack.pop()?;
+            let first = stack.len();
+            stack.extend(node.children.paths().filter_map(|child| self.nodes.get_key_value(child)));
+            stack[first..].reverse();
             Some((&**path, &**node))
         })
     }
@@ -302,15 +302,24 @@ mod tests {
 
     #[test]
     fn each_version_has_its_own_initial_nodes() {
-        for (version, config, zookeeper, keeper) in [
-            (Version::Keeper, false, false, true),
-            (Version::V3_4, false, true, false),
-            (Version::V3_5, true, true, false),
-        ] {
+        struct Case {
+            version: Version,
+            config: bool,
+            zookeeper: bool,
+            keeper: bool,
+        }
+        let cases = [
+            Case { version: Version::Keeper, config: false, zookeeper: false, keeper: true },
+            Case { version: Version::V3_4, config: false, zookeeper: true, keeper: false },
+            Case { version: Version::V3_5, config: true, zookeeper: true, keeper: false },
+        ];
+        for Case { version, config, zookeeper, keeper } in cases {
             let tree = Tree::new(version);
             let has = |path: &str| tree.get(path).is_some();
-            assert_eq!((has(CONFIG_PATH), has(QUOTA_PATH)), (config, zookeeper), "{version:?}");
-            assert_eq!((has(KEEPER_PATH), has(KEEPER_API_PATH)), (keeper, keeper), "{version:?}");
+            assert_eq!(has(CONFIG_PATH), config, "{version:?}");
+            assert_eq!(has(QUOTA_PATH), zookeeper, "{version:?}");
+            assert_eq!(has(KEEPER_PATH), keeper, "{version:?}");
+            assert_eq!(has(KEEPER_API_PATH), keeper, "{version:?}");
         }
     }
 
@@ -324,11 +333,13 @@ mod tests {
         tree.delete("/a/b", Zxid(8)).unwrap();
 
         let node = tree.get("/a").unwrap();
-        assert_eq!((node.stat().cversion, node.pzxid, node.cversion), (3, Zxid(6), 1));
+        assert_eq!(node.stat().cversion, 3);
+        assert_eq!(node.pzxid, Zxid(6));
+        assert_eq!(node.cversion, 1);
     }
 
     #[test]
-    fn equal_lists_are_shared_and_unused_ones_removed() {
+    fn equal_acls_are_shared_and_unused_ones_removed() {
         let mut tree = Tree::new(Version::V3_9);
         let one = tree.intern(Acl::creator_all().into());
         assert!(Arc::ptr_eq(&one, &tree.intern(Acl::creator_all().into())));
@@ -338,7 +349,7 @@ mod tests {
             tree.intern([Acl::new(Perms::READ, "digest", &format!("user:{number}"))].into());
         }
 
-        assert!(tree.lists.len() < 100, "{} lists are kept", tree.lists.len());
+        assert!(tree.interned_acls.len() < 100, "{} ACLs are kept", tree.interned_acls.len());
     }
 
     fn create(tree: &mut Tree, path: &str, parent_cversion: i32, zxid: i64) {

@@ -86,6 +86,7 @@ impl Node {
             ctime: self.ctime,
             mtime: self.mtime,
             version: self.version,
+            // Creations plus deletions, where the deletions are the creations minus the children.
             cversion: self.cversion.wrapping_mul(2).wrapping_sub(num_children).wrapping_add(self.child_sets),
             aversion: self.aversion,
             ephemeral_owner: match self.owner {

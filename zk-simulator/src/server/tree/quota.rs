@@ -53,8 +53,8 @@ impl QuotaValues {
         self.0.get(key).copied().unwrap_or(-1)
     }
 
-    fn add(&mut self, key: &str, more: i64) {
-        let value = self.value(key).saturating_add(more);
+    fn add(&mut self, key: &str, delta: i64) {
+        let value = self.value(key).saturating_add(delta);
         self.0.insert(key.to_owned(), value);
     }
 
@@ -73,33 +73,34 @@ impl Tree {
     /// Returns whether a change would exceed a hard limit.
     pub(crate) fn exceeds_quota(&self, path: &str, bytes: i64, count: i64) -> bool {
         let Some(covered) = self.quotas.covering(path) else { return false };
-        let track = |node| self.get(&quota_node(covered, node)).map(|node| QuotaValues::parse(node.data.as_deref()));
-        let (Some(limits), Some(now)) = (track(LIMITS_NODE), track(STATS_NODE)) else { return false };
-        let exceeds = |limit: i64, now: i64, more: i64| more != 0 && limit > -1 && now.saturating_add(more) > limit;
-        exceeds(limits.value(COUNT_HARD_LIMIT), now.value(COUNT), count)
-            || exceeds(limits.value(BYTE_HARD_LIMIT), now.value(BYTES), bytes)
+        let values = |node| self.get(&quota_node(covered, node)).map(|node| QuotaValues::parse(node.data.as_deref()));
+        let (Some(limits), Some(usage)) = (values(LIMITS_NODE), values(STATS_NODE)) else { return false };
+        let exceeds =
+            |limit: i64, usage: i64, delta: i64| delta != 0 && limit > -1 && usage.saturating_add(delta) > limit;
+        exceeds(limits.value(COUNT_HARD_LIMIT), usage.value(COUNT), count)
+            || exceeds(limits.value(BYTE_HARD_LIMIT), usage.value(BYTES), bytes)
     }
 
     pub(crate) fn quota_created(&mut self, path: &str, len: usize) {
         if let Some((covered, node)) = quota_of(path) {
             match node {
                 LIMITS_NODE if !covered.is_empty() => _ = self.quotas.0.insert(covered.to_owned()),
-                STATS_NODE => self.count_anew(covered),
+                STATS_NODE => self.recount(covered),
                 _ => {}
             }
         }
-        self.count(path, signed(len), 1);
+        self.add_usage(path, signed(len), 1);
     }
 
     pub(crate) fn quota_deleted(&mut self, path: &str, len: usize) {
         if let Some((covered, LIMITS_NODE)) = quota_of(path) {
             self.quotas.0.remove(covered);
         }
-        self.count(path, -signed(len), -1);
+        self.add_usage(path, -signed(len), -1);
     }
 
     pub(crate) fn quota_changed(&mut self, path: &str, before: usize, after: usize) {
-        self.count(path, signed(after) - signed(before), 0);
+        self.add_usage(path, signed(after) - signed(before), 0);
     }
 
     /// Finds the quotas of a restored tree, and counts the nodes and bytes that they cover.
@@ -110,20 +111,20 @@ impl Tree {
         });
         self.quotas = Quotas(limited.collect());
         for covered in self.quotas.0.clone() {
-            self.count_anew(&covered);
+            self.recount(&covered);
         }
     }
 
-    fn count(&mut self, path: &str, bytes: i64, count: i64) {
+    fn add_usage(&mut self, path: &str, bytes: i64, count: i64) {
         let Some(covered) = self.quotas.covering(path) else { return };
         let Some(node) = self.get_mut(&quota_node(covered, STATS_NODE)) else { return };
-        let mut track = QuotaValues::parse(node.data.as_deref());
-        track.add(COUNT, count);
-        track.add(BYTES, bytes);
-        node.data = Some(track.to_data());
+        let mut values = QuotaValues::parse(node.data.as_deref());
+        values.add(COUNT, count);
+        values.add(BYTES, bytes);
+        node.data = Some(values.to_data());
     }
 
-    fn count_anew(&mut self, covered: &str) {
+    fn recount(&mut self, covered: &str) {
         let mut count = 0;
         let mut bytes = 0;
         if self.get(covered).is_some() && !covered.is_empty() {
@@ -132,9 +133,9 @@ impl Tree {
                 bytes += signed(node.data_len());
             }
         }
-        let track = QuotaValues([(COUNT.to_owned(), count), (BYTES.to_owned(), bytes)].into());
+        let values = QuotaValues([(COUNT.to_owned(), count), (BYTES.to_owned(), bytes)].into());
         if let Some(node) = self.get_mut(&quota_node(covered, STATS_NODE)) {
-            node.data = Some(track.to_data());
+            node.data = Some(values.to_data());
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Watch events: those of changes, and those that a returning client has missed.
+//! Watch events: those of changes, and those that a reconnecting client has missed.
 //!
 //! A connection gets an event only if it may read the node, by its ACL before a deletion. A
-//! one-shot watch is used up in any case. Events that a returning client has missed carry no zxid,
-//! and their ACL is checked only with `withhold_replayed_events`.
+//! one-shot watch is used up in any case. Events that a reconnecting client has missed carry no
+//! zxid, and their ACL is checked only with `withhold_replayed_events`.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ impl Server {
     /// Sends an event to all connections that watch a path.
     pub(crate) fn fire(&mut self, list: List, path: &str, event: EventType, acl: &AclList, zxid: Zxid) {
         if self.options.version == Version::Keeper26 {
-            for (watched, slot) in self.watches.fire_apart(list, path, event) {
+            for (watched, slot) in self.watches.fire_per_mode(list, path, event) {
                 self.send_event(slot, &Text::from(watched), event, NO_ZXID);
             }
             return;
@@ -90,23 +90,23 @@ impl Server {
         for path in paths(&request.data_watches)? {
             let path = java::read(path?);
             match self.tree.get(&path).map(|node| node.mzxid > since) {
-                None => self.catch_up(slot, &path, EventType::NodeDeleted),
-                Some(true) => self.catch_up(slot, &path, EventType::NodeDataChanged),
+                None => self.send_missed_event(slot, &path, EventType::NodeDeleted),
+                Some(true) => self.send_missed_event(slot, &path, EventType::NodeDataChanged),
                 Some(false) => self.watches.add(List::Data, &path, slot, WatchMode::OneShot),
             }
         }
         for path in paths(&request.exist_watches)? {
             let path = java::read(path?);
             match self.tree.get(&path) {
-                Some(_) => self.catch_up(slot, &path, EventType::NodeCreated),
+                Some(_) => self.send_missed_event(slot, &path, EventType::NodeCreated),
                 None => self.watches.add(List::Data, &path, slot, WatchMode::OneShot),
             }
         }
         for path in paths(&request.child_watches)? {
             let path = java::read(path?);
             match self.tree.get(&path).map(|node| node.pzxid > since) {
-                None => self.catch_up(slot, &path, EventType::NodeDeleted),
-                Some(true) => self.catch_up(slot, &path, EventType::NodeChildrenChanged),
+                None => self.send_missed_event(slot, &path, EventType::NodeDeleted),
+                Some(true) => self.send_missed_event(slot, &path, EventType::NodeChildrenChanged),
                 Some(false) => self.watches.add(List::Children, &path, slot, WatchMode::OneShot),
             }
         }
@@ -125,7 +125,7 @@ impl Server {
         Ok(())
     }
 
-    fn catch_up(&mut self, slot: Slot, path: &str, event: EventType) {
+    fn send_missed_event(&mut self, slot: Slot, path: &str, event: EventType) {
         if self.options.withhold_replayed_events
             && self.tree.get(path).is_some_and(|node| !self.may_read(slot, &node.acl))
         {
@@ -151,11 +151,11 @@ impl Server {
     }
 
     /// Handles `checkWatches` and `removeWatches`, which have the same records.
-    pub(crate) fn find_watch(
+    pub(crate) fn check_or_remove_watch(
         &mut self,
         slot: Slot,
         request: &CheckWatchesRequest,
-        is_removed: bool,
+        should_remove: bool,
     ) -> Result<(), ErrorCode> {
         let kind = request.watcher_type;
         let is_known = match kind {
@@ -167,14 +167,14 @@ impl Server {
             return Err(ErrorCode::MarshallingError);
         }
         let Some(path) = &request.path else {
-            let is_stumbled_over = self.options.version < Version::V3_9 && !is_removed;
-            return Err(if is_stumbled_over { ErrorCode::MarshallingError } else { ErrorCode::NoWatcher });
+            let fails_on_null = self.options.version < Version::V3_9 && !should_remove;
+            return Err(if fails_on_null { ErrorCode::MarshallingError } else { ErrorCode::NoWatcher });
         };
         let path = java::read(path);
-        if self.options.version < Version::V3_9 && !is_removed && self.watches.fails_on(&path, kind) {
+        if self.options.version < Version::V3_9 && !should_remove && self.watches.fails_on(&path, kind) {
             return Err(ErrorCode::MarshallingError);
         }
-        let is_found = match is_removed {
+        let is_found = match should_remove {
             true => self.watches.remove(&path, slot, kind),
             false => self.watches.contains(&path, slot, kind),
         };
@@ -196,25 +196,26 @@ mod tests {
     };
 
     use super::*;
-    use crate::server::testing::{Bench, text};
+    use crate::server::testing::{Harness, text};
 
     #[test]
     fn the_event_of_an_own_change_comes_before_its_reply() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
-        bench.create(connection, "/a", CreateMode::Persistent);
-        bench.watch(connection, OpCode::GetData, "/a");
+        let mut harness = Harness::new();
+        let connection = harness.connect();
+        harness.create(connection, "/a", CreateMode::Persistent);
+        harness.watch(connection, OpCode::GetData, "/a");
 
-        let frames = bench.exchange(connection, OpCode::SetData, &set("/a"));
+        let frames = harness.exchange(connection, OpCode::SetData, &set("/a"));
 
         assert_eq!(frames[0].event(), (NodeDataChanged, "/a".into()));
-        assert_eq!((frames[0].header.zxid, frames.len()), (frames[1].header.zxid, 2));
+        assert_eq!(frames[0].header.zxid, frames[1].header.zxid);
+        assert_eq!(frames.len(), 2);
     }
 
     #[test]
     fn null_is_ignored_in_lists_of_persistent_watches_and_an_error_in_others() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
+        let mut harness = Harness::new();
+        let connection = harness.connect();
         let empty = || Some(Vec::new());
         let nothing = SetWatches2 {
             relative_zxid: Zxid(0),
@@ -225,7 +226,7 @@ mod tests {
             persistent_recursive_watches: empty(),
         };
         let null = || Some(vec![None, text("/a")]);
-        let mut err = |request: &SetWatches2| bench.call(connection, OpCode::SetWatches2, request).header.err;
+        let mut err = |request: &SetWatches2| harness.call(connection, OpCode::SetWatches2, request).header.err;
 
         let both = SetWatches2 { persistent_watches: null(), persistent_recursive_watches: null(), ..nothing.clone() };
         assert_eq!(err(&both), ErrorCode::Ok);
@@ -237,7 +238,7 @@ mod tests {
             assert_eq!(err(&list), ErrorCode::MarshallingError, "{list:?}");
         }
         // The paths after the null are watched, the plain persistent one in both tables.
-        assert_eq!(bench.server.watches().len(), 3);
+        assert_eq!(harness.server.watches().len(), 3);
     }
 
     fn set(path: &str) -> SetDataRequest {

@@ -67,6 +67,7 @@ impl Modes {
 struct Table {
     by_path: FixedMap<Arc<str>, BTreeMap<Slot, Modes>>,
     by_connection: FixedMap<Slot, BTreeSet<Arc<str>>>,
+    /// The number of recursive watches.
     recursive: usize,
 }
 
@@ -115,20 +116,20 @@ impl Table {
 
     /// As [`fire`](Self::fire), but returns each mode separately, with the watched path: recursive
     /// watches first, from the bottom up.
-    fn fire_apart(&mut self, path: &str, event: EventType) -> Vec<(String, Slot)> {
+    fn fire_per_mode(&mut self, path: &str, event: EventType) -> Vec<(String, Slot)> {
         let mut reported = Vec::new();
-        let mut tell = |table: &Self, path: &str, mode| {
+        let mut report = |table: &Self, path: &str, mode| {
             let watchers = table.by_path.get(path).into_iter().flatten();
-            let meant = watchers.filter(|(_, modes)| modes.contains(mode));
-            reported.extend(meant.map(|(connection, _)| (path.to_owned(), *connection)));
+            let matching = watchers.filter(|(_, modes)| modes.contains(mode));
+            reported.extend(matching.map(|(connection, _)| (path.to_owned(), *connection)));
         };
         if event != EventType::NodeChildrenChanged {
-            for path in std::iter::successors(Some(path), |path| above(path)) {
-                tell(self, path, WatchMode::PersistentRecursive);
+            for path in std::iter::successors(Some(path), |path| parent_path(path)) {
+                report(self, path, WatchMode::PersistentRecursive);
             }
         }
-        tell(self, path, WatchMode::OneShot);
-        tell(self, path, WatchMode::Persistent);
+        report(self, path, WatchMode::OneShot);
+        report(self, path, WatchMode::Persistent);
         for connection in self.by_path.get(path).into_iter().flatten().map(|(slot, _)| *slot).collect::<Vec<_>>() {
             self.set_modes(path, connection, self.modes(path, connection).without(WatchMode::OneShot));
         }
@@ -153,8 +154,8 @@ impl Table {
             self.set_modes(path, connection, modes);
         }
         if self.recursive > 0 && event != EventType::NodeChildrenChanged {
-            for above in std::iter::successors(above(path), |path| above(path)) {
-                let watchers = self.by_path.get(above).into_iter().flatten();
+            for ancestor in std::iter::successors(parent_path(path), |path| parent_path(path)) {
+                let watchers = self.by_path.get(ancestor).into_iter().flatten();
                 let recursive = watchers.filter(|(_, modes)| modes.contains(WatchMode::PersistentRecursive));
                 reported.extend(recursive.map(|(connection, _)| *connection));
             }
@@ -164,7 +165,7 @@ impl Table {
 }
 
 /// Returns the parent's path, with `/` for the root.
-fn above(path: &str) -> Option<&str> {
+fn parent_path(path: &str) -> Option<&str> {
     match parent(path)? {
         "" if path.len() > 1 => Some("/"),
         "" => None,
@@ -177,6 +178,14 @@ fn above(path: &str) -> Option<&str> {
 pub(crate) enum List {
     Data,
     Children,
+}
+
+/// One watch of one connection.
+pub(super) struct Watch {
+    pub(super) connection: Slot,
+    pub(super) path: Arc<str>,
+    pub(super) list: List,
+    pub(super) mode: WatchMode,
 }
 
 pub(super) struct Watches {
@@ -199,9 +208,9 @@ impl Watches {
 
     /// Sets a watch in one of the lists.
     pub(super) fn add(&mut self, list: List, path: &str, connection: Slot, mode: WatchMode) {
-        let is_last_set_kept = self.version < Version::V3_9;
+        let replaces_modes = self.version < Version::V3_9;
         let table = self.table(list);
-        let modes = if is_last_set_kept { Modes::default() } else { table.modes(path, connection) };
+        let modes = if replaces_modes { Modes::default() } else { table.modes(path, connection) };
         table.set_modes(path, connection, modes.with(mode));
     }
 
@@ -234,17 +243,17 @@ impl Watches {
         }
     }
 
-    /// Returns whether 3.8 fails while it looks for watches on this path: it may go on to the
+    /// Returns whether 3.8 fails while it looks for watches on this path: it may search the
     /// ancestors, and assumes that the path has a slash.
     pub(super) fn fails_on(&self, path: &str, kind: WatcherType) -> bool {
-        let stumbles = |table: &Table| {
-            let goes_up = table.recursive > 0 && !table.by_path.contains_key(path);
-            !path.is_empty() && (!path.contains('/') || goes_up && !path.starts_with('/'))
+        let fails = |table: &Table| {
+            let searches_ancestors = table.recursive > 0 && !table.by_path.contains_key(path);
+            !path.is_empty() && (!path.contains('/') || searches_ancestors && !path.starts_with('/'))
         };
         match kind {
-            WatcherType::Children => stumbles(&self.children),
-            WatcherType::Data => stumbles(&self.data),
-            _ => stumbles(&self.children) || stumbles(&self.data),
+            WatcherType::Children => fails(&self.children),
+            WatcherType::Data => fails(&self.data),
+            _ => fails(&self.children) || fails(&self.data),
         }
     }
 
@@ -281,8 +290,8 @@ impl Watches {
     }
 
     /// Returns the connections to which ClickHouse Keeper sends an event, with the path in each.
-    pub(super) fn fire_apart(&mut self, list: List, path: &str, event: EventType) -> Vec<(String, Slot)> {
-        self.table(list).fire_apart(path, event)
+    pub(super) fn fire_per_mode(&mut self, list: List, path: &str, event: EventType) -> Vec<(String, Slot)> {
+        self.table(list).fire_per_mode(path, event)
     }
 
     pub(super) fn forget_connection(&mut self, connection: Slot) {
@@ -305,14 +314,14 @@ impl Watches {
         self.data.by_path.iter().map(|(path, watchers)| (&**path, watchers.keys().copied().collect())).collect()
     }
 
-    /// Returns all watches: connection, path, list and mode.
-    pub(super) fn all(&self) -> Vec<(Slot, Arc<str>, List, WatchMode)> {
+    /// Returns all watches.
+    pub(super) fn all(&self) -> Vec<Watch> {
         let mut all = Vec::new();
         for (list, table) in [(List::Data, &self.data), (List::Children, &self.children)] {
             for (path, watchers) in &table.by_path {
                 for (connection, modes) in watchers {
                     let modes = WatchMode::ALL.into_iter().filter(|mode| modes.contains(*mode));
-                    all.extend(modes.map(|mode| (*connection, path.clone(), list, mode)));
+                    all.extend(modes.map(|mode| Watch { connection: *connection, path: path.clone(), list, mode }));
                 }
             }
         }
@@ -335,7 +344,7 @@ mod tests {
         watches.add_persistent("/a/b", ME, WatchMode::Persistent);
         watches.add(List::Data, "/a/b", ME, WatchMode::OneShot);
         let mut fire = |event| -> Vec<String> {
-            watches.fire_apart(List::Data, "/a/b", event).into_iter().map(|(path, _)| path).collect()
+            watches.fire_per_mode(List::Data, "/a/b", event).into_iter().map(|(path, _)| path).collect()
         };
 
         assert_eq!(fire(NodeDataChanged), ["/a", "/a/b", "/a/b"]);
@@ -344,14 +353,14 @@ mod tests {
 
     #[test]
     fn in_3_8_the_last_mode_wins_and_in_3_9_all_are_kept() {
-        for (version, heard) in [(Version::V3_8, 1), (Version::V3_9, 3)] {
+        for (version, expected) in [(Version::V3_8, 1), (Version::V3_9, 3)] {
             let mut watches = Watches::new(version);
             watches.add_persistent("/a", ME, WatchMode::Persistent);
             watches.add(List::Data, "/a", ME, WatchMode::OneShot);
 
             let reported = (0..3).filter(|_| watches.fire(List::Data, "/a", NodeDataChanged).contains(&ME)).count();
 
-            assert_eq!(reported, heard, "{version:?}");
+            assert_eq!(reported, expected, "{version:?}");
             assert_eq!(watches.fire(List::Children, "/a", NodeChildrenChanged), [ME].into(), "{version:?}");
         }
     }
@@ -359,33 +368,39 @@ mod tests {
     #[test]
     fn removal_by_type_removes_the_same_watches_as_the_emulated_release() {
         use WatcherType::{Any, Children, Data, Persistent, PersistentRecursive};
-        let removed = |version, kind| {
+        struct Case {
+            version: Version,
+            kind: WatcherType,
+            is_removed: bool,
+            entries_left: usize,
+        }
+        let cases = [
+            Case { version: Version::V3_9, kind: Children, is_removed: false, entries_left: 2 },
+            Case { version: Version::V3_9, kind: Data, is_removed: false, entries_left: 2 },
+            Case { version: Version::V3_9, kind: Persistent, is_removed: true, entries_left: 0 },
+            Case { version: Version::V3_9, kind: PersistentRecursive, is_removed: false, entries_left: 2 },
+            Case { version: Version::V3_8, kind: Children, is_removed: true, entries_left: 1 },
+            Case { version: Version::V3_8, kind: Data, is_removed: true, entries_left: 1 },
+            Case { version: Version::V3_8, kind: Any, is_removed: true, entries_left: 0 },
+        ];
+        for Case { version, kind, is_removed, entries_left } in cases {
             let mut watches = Watches::new(version);
             watches.add_persistent("/a", ME, WatchMode::Persistent);
-            let is_removed = watches.remove("/a", ME, kind);
-            (is_removed, watches.len())
-        };
-
-        let new =
-            [(Children, (false, 2)), (Data, (false, 2)), (Persistent, (true, 0)), (PersistentRecursive, (false, 2))];
-        for (kind, expected) in new {
-            assert_eq!(removed(Version::V3_9, kind), expected, "{kind:?}");
-        }
-        for (kind, expected) in [(Children, (true, 1)), (Data, (true, 1)), (Any, (true, 0))] {
-            assert_eq!(removed(Version::V3_8, kind), expected, "{kind:?}");
+            assert_eq!(watches.remove("/a", ME, kind), is_removed, "{kind:?} on {version:?}");
+            assert_eq!(watches.len(), entries_left, "{kind:?} on {version:?}");
         }
     }
 
     #[test]
     fn the_search_of_3_8_fails_on_a_path_without_a_slash() {
         let mut watches = Watches::new(Version::V3_8);
-        let stumbles = |watches: &Watches| ["a", "a/b", "/a", ""].map(|path| watches.fails_on(path, WatcherType::Any));
-        assert_eq!(stumbles(&watches), [true, false, false, false]);
+        let fails = |watches: &Watches| ["a", "a/b", "/a", ""].map(|path| watches.fails_on(path, WatcherType::Any));
+        assert_eq!(fails(&watches), [true, false, false, false]);
 
         watches.add_persistent("/x", OTHER, WatchMode::PersistentRecursive);
-        assert_eq!(stumbles(&watches), [true, true, false, false]);
+        assert_eq!(fails(&watches), [true, true, false, false]);
         watches.add_persistent("a/b", OTHER, WatchMode::Persistent);
-        assert_eq!(stumbles(&watches), [true, false, false, false]);
+        assert_eq!(fails(&watches), [true, false, false, false]);
     }
 
     #[test]

@@ -73,9 +73,9 @@ impl Server {
         body: Bytes,
     ) -> Result<Action, ErrorCode> {
         let Ok(operation) = decode(op, body) else {
-            // 3.8 assigns the zxid before it decodes the request, except for this one.
-            let takes_number = self.options.version < Version::V3_9 && op != OpCode::Reconfig;
-            return if takes_number { Ok(UNREADABLE) } else { Err(ErrorCode::MarshallingError) };
+            // 3.8 assigns the zxid before it decodes the request, except for `reconfig`.
+            let takes_zxid = self.options.version < Version::V3_9 && op != OpCode::Reconfig;
+            return if takes_zxid { Ok(UNREADABLE) } else { Err(ErrorCode::MarshallingError) };
         };
         let prepared = Preparation::new(&self.tree, &self.options, session, identities).prepare(&operation);
         Ok(prepared.map_or_else(Action::Failure, Action::Change))
@@ -93,7 +93,7 @@ impl Server {
         for operation in &operations {
             match preparation.prepare(operation) {
                 Ok(change) => {
-                    preparation.expect(&change);
+                    preparation.record_pending(&change);
                     changes.push(change);
                 }
                 Err(ErrorCode::MarshallingError) => return Ok(UNREADABLE),

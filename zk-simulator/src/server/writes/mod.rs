@@ -27,7 +27,7 @@ use txn::{Action, Txn};
 
 impl Server {
     /// Applies the next transaction. Returns the answer.
-    pub(super) fn carry_out(&mut self, txn: Txn) -> Result<Answer<'static>, ErrorCode> {
+    pub(super) fn apply_txn(&mut self, txn: Txn) -> Result<Answer<'static>, ErrorCode> {
         self.statistics.largest_transaction = self.statistics.largest_transaction.max(txn.logged_bytes());
         if let Some(history) = &mut self.history {
             history.push(&txn, self.now);
@@ -36,7 +36,7 @@ impl Server {
         self.zxid = zxid;
         match action {
             Action::Begin { timeout_ms } => {
-                self.sessions.add(session, timeout_ms, false);
+                self.sessions.add(session, timeout_ms);
                 Ok(Answer::Nothing)
             }
             Action::End { ephemerals } => {
@@ -128,47 +128,48 @@ mod tests {
     use super::*;
     use crate::server::{
         Options, Version,
-        testing::{Bench, create, text},
+        testing::{Harness, create, text},
     };
 
     #[test]
     fn an_invalid_write_takes_a_zxid_only_in_3_8() {
         for (version, zxid) in [(Version::V3_8, 2), (Version::V3_9, 1)] {
-            let mut bench = Bench::with(|options: &mut Options| options.version = version);
-            let connection = bench.connect();
+            let mut harness = Harness::with(|options: &mut Options| options.version = version);
+            let connection = harness.connect();
 
-            let reply = bench.ask(connection, OpCode::SetData);
+            let reply = harness.call_without_body(connection, OpCode::SetData);
 
-            assert_eq!((reply.header.err, reply.header.zxid), (ErrorCode::MarshallingError, Zxid(zxid)), "{version:?}");
+            assert_eq!(reply.header.err, ErrorCode::MarshallingError, "{version:?}");
+            assert_eq!(reply.header.zxid, Zxid(zxid), "{version:?}");
         }
     }
 
     #[test]
     fn the_sequence_counter_stays_at_its_maximum() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
-        bench.create(connection, "/s", CreateMode::Persistent);
-        assert!(bench.server.set_sequence("/s", i32::MAX - 1));
+        let mut harness = Harness::new();
+        let connection = harness.connect();
+        harness.create(connection, "/s", CreateMode::Persistent);
+        assert!(harness.server.set_sequence("/s", i32::MAX - 1));
 
         for expected in ["/s/x2147483646", "/s/x2147483647"] {
-            let reply = bench.call(connection, OpCode::Create, &create("/s/x", CreateMode::PersistentSequential));
+            let reply = harness.call(connection, OpCode::Create, &create("/s/x", CreateMode::PersistentSequential));
             assert_eq!(reply.decode::<CreateResponse>().path, text(expected));
         }
         for _ in 0..2 {
-            let error = bench.create(connection, "/s/x", CreateMode::PersistentSequential);
+            let error = harness.create(connection, "/s/x", CreateMode::PersistentSequential);
             assert_eq!(error, ErrorCode::NodeExists);
         }
     }
 
     #[test]
-    fn a_malformed_ttl_is_refused_and_the_server_lives() {
-        let mut bench = Bench::new();
-        let connection = bench.connect();
+    fn a_malformed_ttl_is_refused_without_a_crash() {
+        let mut harness = Harness::new();
+        let connection = harness.connect();
         for (mode, ttl) in [(0, -1), (1, i64::MIN), (4, -5), (5, 0), (6, -1), (5, 1 << 40), (9, 5)] {
             let CreateRequest { path, data, acl, .. } = create("/a", CreateMode::Persistent);
             let request = CreateTtlRequest { path, data, acl, mode: CreateMode::from(mode), ttl };
 
-            let reply = bench.call(connection, OpCode::CreateTtl, &request);
+            let reply = harness.call(connection, OpCode::CreateTtl, &request);
 
             assert_eq!(reply.header.err, ErrorCode::BadArguments, "mode {mode}, ttl {ttl}");
         }

@@ -6,7 +6,7 @@
 
 use zk_proto::{
     code::{CreateMode, ErrorCode, OpCode},
-    record::{CreateRequest, MultiEntry, MultiOp, MultiRequest},
+    record::{CreateRequest, CreateTtlRequest, MultiEntry, MultiOp, MultiRequest},
 };
 
 use super::prepare::{Change, Create, Kind, Operation};
@@ -15,7 +15,7 @@ use crate::server::{
     requests::answer::Answer,
 };
 
-/// Why a whole multi is refused, and whether that uses a transaction.
+/// A multi that is refused as malformed. The variants say whether it still consumes a zxid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     WithZxid,
@@ -59,8 +59,8 @@ pub(crate) fn operations(request: MultiRequest, options: &Options) -> Result<Vec
 
 fn operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Operation, Refusal> {
     let op = entry.header.op;
-    let is_later = matches!(op, OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl);
-    if is_later && options.version < Version::V3_5 {
+    let needs_3_5 = matches!(op, OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl);
+    if needs_3_5 && options.version < Version::V3_5 {
         return Err(Refusal::WithZxid);
     }
     Ok(match entry.body {
@@ -77,10 +77,7 @@ fn operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Operation,
                 CreateMode::Container => (Kind::Container, -1),
                 _ => (Kind::Plain, -1),
             };
-            let path = request.path;
-            let data = request.data;
-            let acl = request.acl;
-            let mode = request.mode;
+            let CreateTtlRequest { path, data, acl, mode, .. } = request;
             Operation::Create(Create { kind, path, data, acl, mode, ttl })
         }
         MultiOp::Delete(request) => Operation::Delete(request),
@@ -140,7 +137,7 @@ mod tests {
     use zk_proto::record::{Acl, GetDataRequest, MultiHeader};
 
     use super::*;
-    use crate::server::testing::{Bench, text};
+    use crate::server::testing::{Harness, text};
 
     #[test]
     fn version_3_9_checks_the_mode_before_the_acl_and_the_ttl_after_it() {
@@ -148,15 +145,19 @@ mod tests {
             let request = CreateRequest { path: text("/a"), data: None, acl, mode };
             create(OpCode::Create, request, Version::V3_9).map(|create| create.kind).err()
         };
-        let table = [
-            (CreateMode::Unknown(7), None, Some(Refusal::WithZxid)),
-            (CreateMode::PersistentWithTtl, None, Some(Refusal::WithoutZxid)),
-            (CreateMode::Container, None, Some(Refusal::WithoutZxid)),
-            (CreateMode::PersistentWithTtl, Some(Acl::open()), Some(Refusal::WithZxid)),
-            (CreateMode::Container, Some(Acl::open()), None),
+        struct Case {
+            mode: CreateMode,
+            acl: Option<Vec<Acl>>,
+            expected: Option<Refusal>,
+        }
+        let cases = [
+            Case { mode: CreateMode::Unknown(7), acl: None, expected: Some(Refusal::WithZxid) },
+            Case { mode: CreateMode::PersistentWithTtl, acl: None, expected: Some(Refusal::WithoutZxid) },
+            Case { mode: CreateMode::Container, acl: None, expected: Some(Refusal::WithoutZxid) },
+            Case { mode: CreateMode::PersistentWithTtl, acl: Some(Acl::open()), expected: Some(Refusal::WithZxid) },
+            Case { mode: CreateMode::Container, acl: Some(Acl::open()), expected: None },
         ];
-
-        for (mode, acl, expected) in table {
+        for Case { mode, acl, expected } in cases {
             assert_eq!(outcome(mode, acl.clone()), expected, "{mode} {acl:?}");
         }
     }
@@ -188,11 +189,11 @@ mod tests {
             header: MultiHeader { op: OpCode::Create, done: false, ..MultiHeader::END },
             body: MultiOp::Create(CreateRequest { path: text("/none/a"), data: None, acl: Some(Acl::open()), mode }),
         };
-        let mut bench = Bench::with(|options| options.version = Version::V3_8);
-        let connection = bench.connect();
+        let mut harness = Harness::with(|options| options.version = Version::V3_8);
+        let connection = harness.connect();
         let mut err = |modes: [CreateMode; 2]| {
             let request = MultiRequest { entries: modes.map(create).into(), ..MultiRequest::default() };
-            bench.call(connection, OpCode::Multi, &request).header.err
+            harness.call(connection, OpCode::Multi, &request).header.err
         };
 
         assert_eq!(err([CreateMode::Persistent, CreateMode::PersistentWithTtl]), ErrorCode::Ok);

@@ -128,11 +128,11 @@ impl<'a> Preparation<'a> {
         }
     }
 
-    /// Notes a change for the checks of later operations.
-    pub(crate) fn expect(&mut self, change: &Change) {
+    /// Records a change for the checks of later operations.
+    pub(crate) fn record_pending(&mut self, change: &Change) {
         match change {
             Change::Create { path, data, acl, owner, parent_cversion, .. } => {
-                self.expect_parent(path, |parent| {
+                self.update_pending_parent(path, |parent| {
                     parent.children += 1;
                     parent.cversion = *parent_cversion;
                 });
@@ -148,17 +148,17 @@ impl<'a> Preparation<'a> {
                 self.pending.insert(path.clone(), Some(facts));
             }
             Change::Delete { path } => {
-                self.expect_parent(path, |parent| parent.children = parent.children.saturating_sub(1));
+                self.update_pending_parent(path, |parent| parent.children = parent.children.saturating_sub(1));
                 self.pending.insert(path.clone(), None);
             }
             Change::SetData { path, data, version } => {
-                self.expect_change(path, |node| {
+                self.update_pending(path, |node| {
                     node.version = *version;
                     node.data_len = data.as_ref().map_or(0, Bytes::len);
                 });
             }
             Change::SetAcl { path, acl, version } => {
-                self.expect_change(path, |node| {
+                self.update_pending(path, |node| {
                     node.aversion = *version;
                     node.acl = acl.clone();
                 });
@@ -167,12 +167,12 @@ impl<'a> Preparation<'a> {
         }
     }
 
-    fn expect_parent(&mut self, path: &str, change: impl FnOnce(&mut NodeFacts)) {
+    fn update_pending_parent(&mut self, path: &str, change: impl FnOnce(&mut NodeFacts)) {
         let parent = parent(path).unwrap_or_default();
-        self.expect_change(if parent.is_empty() { "/" } else { parent }, change);
+        self.update_pending(if parent.is_empty() { "/" } else { parent }, change);
     }
 
-    fn expect_change(&mut self, path: &str, change: impl FnOnce(&mut NodeFacts)) {
+    fn update_pending(&mut self, path: &str, change: impl FnOnce(&mut NodeFacts)) {
         if let Ok(mut facts) = self.facts(path) {
             change(&mut facts);
             self.pending.insert(path.to_owned(), Some(facts));
@@ -196,13 +196,13 @@ impl<'a> Preparation<'a> {
         })
     }
 
-    fn permit(&self, facts: &NodeFacts, wanted: Perms) -> Result<(), ErrorCode> {
+    fn check_permission(&self, facts: &NodeFacts, wanted: Perms) -> Result<(), ErrorCode> {
         if acls::allows(&facts.acl, wanted, self.identities) { Ok(()) } else { Err(ErrorCode::NoAuth) }
     }
 
-    /// Returns the list to store. ZooKeeper refuses an invalid one first, by the outer error, and
-    /// ClickHouse Keeper last.
-    fn checked_list(&self, list: Option<&[Acl]>) -> Result<Result<Vec<Acl>, ErrorCode>, ErrorCode> {
+    /// Returns the ACL to store. ZooKeeper refuses an invalid one before the remaining checks (the
+    /// outer error), and ClickHouse Keeper after them (the inner error).
+    fn checked_acl(&self, list: Option<&[Acl]>) -> Result<Result<Vec<Acl>, ErrorCode>, ErrorCode> {
         let checked = acls::checked(list, self.identities, self.options);
         if self.options.version.is_keeper() { Ok(checked) } else { checked.map(Ok) }
     }
@@ -211,20 +211,20 @@ impl<'a> Preparation<'a> {
         self.check_mode(create)?;
         let mut path = required(create.path.as_ref())?.into_owned();
         let parent = parent(&path).filter(|_| !path.contains('\0')).ok_or(ErrorCode::BadArguments)?;
-        let acl = self.checked_list(create.acl.as_deref())?;
-        let above = self.facts(parent)?;
-        self.permit(&above, Perms::CREATE)?;
+        let acl = self.checked_acl(create.acl.as_deref())?;
+        let parent_node = self.facts(parent)?;
+        self.check_permission(&parent_node, Perms::CREATE)?;
         if create.mode.is_sequential() {
-            path = format!("{path}{:010}", above.cversion);
+            path = format!("{path}{:010}", parent_node.cversion);
         }
         validate(&path)?;
         if self.facts(&path).is_ok() {
             return Err(ErrorCode::NodeExists);
         }
-        if self.options.version == Version::Keeper26 && matches!(above.owner, Owner::Ttl(_)) {
+        if self.options.version == Version::Keeper26 && matches!(parent_node.owner, Owner::Ttl(_)) {
             return Err(ErrorCode::BadArguments);
         }
-        if above.owner.is_session() {
+        if parent_node.owner.is_session() {
             return Err(ErrorCode::NoChildrenForEphemerals);
         }
         let len = create.data.as_ref().map_or(0, Bytes::len);
@@ -235,7 +235,7 @@ impl<'a> Preparation<'a> {
             Kind::Plain | Kind::WithStat if create.mode.is_ephemeral() => Owner::Session(self.session),
             Kind::Plain | Kind::WithStat => Owner::None,
         };
-        let parent_cversion = above.cversion.wrapping_add(1);
+        let parent_cversion = parent_node.cversion.wrapping_add(1);
         Ok(Change::Create {
             kind: create.kind,
             path,
@@ -249,27 +249,27 @@ impl<'a> Preparation<'a> {
     /// Checks mode and TTL. Real servers accept a negative TTL with a mode without TTL, and never
     /// recover from that.
     fn check_mode(&self, create: &Create) -> Result<(), ErrorCode> {
-        let is_later =
+        let is_unsupported =
             self.options.version < Version::V3_5 && (create.mode == CreateMode::Container || create.mode.has_ttl());
-        if matches!(create.mode, CreateMode::Unknown(_)) || is_later {
+        if matches!(create.mode, CreateMode::Unknown(_)) || is_unsupported {
             return Err(ErrorCode::BadArguments);
         }
         if create.mode.has_ttl() && !self.options.extended_types {
             return Err(ErrorCode::Unimplemented);
         }
-        let is_right = match (create.kind, create.mode.has_ttl()) {
+        let is_valid = match (create.kind, create.mode.has_ttl()) {
             (Kind::Ttl, true) => (1..=MAX_TTL_MS).contains(&create.ttl),
             (Kind::Ttl, false) | (_, true) => false,
             (_, false) => true,
         };
-        if is_right { Ok(()) } else { Err(ErrorCode::BadArguments) }
+        if is_valid { Ok(()) } else { Err(ErrorCode::BadArguments) }
     }
 
     fn delete(&self, request: &DeleteRequest) -> Result<Change, ErrorCode> {
         let path = required(request.path.as_ref())?;
         let parent = parent(&path).filter(|_| !path.contains('\0') && !is_special(&path, self.options.version));
-        let above = self.facts(parent.ok_or(ErrorCode::BadArguments)?)?;
-        self.permit(&above, Perms::DELETE)?;
+        let parent_node = self.facts(parent.ok_or(ErrorCode::BadArguments)?)?;
+        self.check_permission(&parent_node, Perms::DELETE)?;
         let node = self.facts(&path)?;
         next_version(node.version, request.version)?;
         if node.children > 0 {
@@ -281,7 +281,7 @@ impl<'a> Preparation<'a> {
     fn set_data(&self, request: &SetDataRequest) -> Result<Change, ErrorCode> {
         let path = valid(request.path.as_ref())?;
         let node = self.facts(&path)?;
-        self.permit(&node, Perms::WRITE)?;
+        self.check_permission(&node, Perms::WRITE)?;
         let len = request.data.as_ref().map_or(0, Bytes::len);
         self.check_quota(&path, signed(len) - signed(node.data_len), 0)?;
         let version = next_version(node.version, request.version)?;
@@ -290,9 +290,9 @@ impl<'a> Preparation<'a> {
 
     fn set_acl(&self, request: &SetAclRequest) -> Result<Change, ErrorCode> {
         let path = valid(request.path.as_ref())?;
-        let acl = self.checked_list(request.acl.as_deref())?;
+        let acl = self.checked_acl(request.acl.as_deref())?;
         let node = self.facts(&path)?;
-        self.permit(&node, Perms::ADMIN)?;
+        self.check_permission(&node, Perms::ADMIN)?;
         let version = next_version(node.aversion, request.version)?;
         Ok(Change::SetAcl { path: path.into_owned(), acl: acl?.into(), version })
     }
@@ -300,7 +300,7 @@ impl<'a> Preparation<'a> {
     fn check(&self, request: &CheckVersionRequest) -> Result<Change, ErrorCode> {
         let path = valid(request.path.as_ref())?;
         let node = self.facts(&path)?;
-        self.permit(&node, Perms::READ)?;
+        self.check_permission(&node, Perms::READ)?;
         next_version(node.version, request.version).map(|_| Change::Check)
     }
 

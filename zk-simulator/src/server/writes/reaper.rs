@@ -1,4 +1,5 @@
-//! The deletion of overdue containers and TTL nodes.
+//! The periodic check for overdue nodes: empty containers and expired TTL nodes, which the server
+//! deletes by itself.
 
 use std::{sync::Arc, time::Duration};
 
@@ -40,21 +41,21 @@ impl Server {
         let now = self.wall_ms();
         let limit = self.options.container_max_never_used.map(|limit| i64::try_from(millis(limit)).unwrap_or(i64::MAX));
         let candidates = self.tree.containers.iter().chain(&self.tree.with_ttl);
-        let is_over = |path: &str| self.tree.get(path).is_some_and(|node| is_over(node, now, limit));
-        candidates.filter(|path| is_over(path)).cloned().collect()
+        let is_overdue = |path: &str| self.tree.get(path).is_some_and(|node| is_overdue(node, now, limit));
+        candidates.filter(|path| is_overdue(path)).cloned().collect()
     }
 }
 
 /// Returns whether a node is overdue: a container that has lost its last child, or never had one
 /// for longer than the limit; or a TTL node without children that was not changed for its TTL.
-fn is_over(node: &Node, now: i64, never_used_limit: Option<i64>) -> bool {
-    let unchanged = now.saturating_sub(node.mtime);
-    let is_left = match node.owner {
+fn is_overdue(node: &Node, now: i64, never_used_limit: Option<i64>) -> bool {
+    let unchanged_ms = now.saturating_sub(node.mtime);
+    let has_expired = match node.owner {
         Owner::None | Owner::Session(_) => false,
-        Owner::Container => node.cversion > 0 || never_used_limit.is_some_and(|limit| unchanged > limit),
-        Owner::Ttl(ttl) => unchanged > ttl,
+        Owner::Container => node.cversion > 0 || never_used_limit.is_some_and(|limit| unchanged_ms > limit),
+        Owner::Ttl(ttl) => unchanged_ms > ttl,
     };
-    is_left && node.children.is_empty()
+    has_expired && node.children.is_empty()
 }
 
 #[cfg(test)]
@@ -65,17 +66,17 @@ mod tests {
 
     #[test]
     fn a_container_that_never_had_a_child_is_deleted_if_there_is_a_limit() {
-        assert!(!is_over(&node(Owner::Container), 500, Some(500)));
-        assert!(is_over(&node(Owner::Container), 501, Some(500)));
+        assert!(!is_overdue(&node(Owner::Container), 500, Some(500)));
+        assert!(is_overdue(&node(Owner::Container), 501, Some(500)));
     }
 
     #[test]
     fn a_ttl_node_is_deleted_after_its_ttl_without_a_change() {
         let mut node = node(Owner::Ttl(500));
-        assert!(!is_over(&node, 500, None));
-        assert!(is_over(&node, 501, None));
+        assert!(!is_overdue(&node, 500, None));
+        assert!(is_overdue(&node, 501, None));
         node.mtime = 100;
-        assert!(!is_over(&node, 501, None));
+        assert!(!is_overdue(&node, 501, None));
     }
 
     fn node(owner: Owner) -> Node {

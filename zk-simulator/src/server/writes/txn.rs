@@ -1,4 +1,5 @@
-//! Transactions. Applying one always succeeds after all earlier ones were applied.
+//! The transactions of the in-memory server: what they do, and how large a real server would log
+//! them. Applying one always succeeds after all earlier ones were applied.
 
 use std::sync::Arc;
 
@@ -94,7 +95,9 @@ impl Txn {
     }
 }
 
-/// Returns the size of a change's record. The path of a check is not known here.
+/// Returns the size of a change's record. The path of a check is not known here. Lengths, versions
+/// and permissions take 4 bytes each. A create ends with 5 bytes: the ephemeral flag and the
+/// parent's `cversion`.
 fn logged_bytes(change: &Change) -> usize {
     let data_bytes = |data: &Option<Bytes>| 4 + data.as_ref().map_or(0, Bytes::len);
     let text_bytes = |text: Option<&str>| 4 + text.map_or(0, str::len);

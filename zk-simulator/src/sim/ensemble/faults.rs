@@ -1,4 +1,4 @@
-//! Faults of servers, and their end.
+//! Server faults in the simulated ensemble: crashes, isolation, overload and leader changes.
 
 use bytes::BytesMut;
 use zk_proto::{
@@ -16,36 +16,36 @@ impl Ensemble {
     pub(crate) fn crash(&mut self, server: usize, now: Instant) {
         self.advance(now);
         let Some(member) = self.members.get_mut(server).filter(|member| !member.is_crashed()) else { return };
-        member.leave(State::Crashed, ServerRole::Away, self.now);
-        self.reconsider(self.now);
+        member.leave(State::Crashed, ServerRole::NotServing, self.now);
+        self.update_leadership(self.now);
     }
 
     /// Starts a server that has crashed. It serves clients once it has caught up with a leader.
     pub(crate) fn restart(&mut self, server: usize, now: Instant) {
         self.advance(now);
         if self.members.get(server).is_some_and(|member| member.is_crashed()) {
-            self.look(server, self.now);
-            self.reconsider(self.now);
+            self.start_looking(server, self.now);
+            self.update_leadership(self.now);
         }
     }
 
     /// Cuts a server off from the other servers, but not from its clients.
     ///
     /// It answers reads, and requests that need the leader wait. If it rejoins within the sync
-    /// limit, it goes on as if messages had only been slow. After that, it drops its clients, and
+    /// limit, it continues as if messages had only been slow. After that, it drops its clients, and
     /// messages in transit are lost. A leader without a majority, because it or too many others are
     /// cut off, decides nothing meanwhile.
     pub(crate) fn isolate(&mut self, server: usize, now: Instant) {
         self.advance(now);
-        let gives_up = self.now + self.options.sync_limit;
+        let gives_up_at = self.now + self.options.sync_limit;
         let Some(member) = self.members.get_mut(server).filter(|member| !member.is_isolated) else { return };
         member.is_isolated = true;
         match member.state {
-            State::Serving { .. } => member.state = State::Serving { gives_up: Some(gives_up) },
-            State::Joining(_) => self.look(server, self.now),
+            State::Serving { .. } => member.state = State::Serving { gives_up_at: Some(gives_up_at) },
+            State::Joining(_) => self.start_looking(server, self.now),
             State::Crashed | State::Looking => {}
         }
-        self.reconsider(self.now);
+        self.update_leadership(self.now);
     }
 
     /// Connects a server with the others again.
@@ -53,12 +53,12 @@ impl Ensemble {
         self.advance(now);
         let Some(member) = self.members.get_mut(server).filter(|member| member.is_isolated) else { return };
         member.is_isolated = false;
-        member.settled = self.now;
+        member.stable_since = self.now;
         match member.state {
-            State::Serving { .. } => member.state = State::Serving { gives_up: None },
+            State::Serving { .. } => member.state = State::Serving { gives_up_at: None },
             State::Crashed | State::Looking | State::Joining(_) => {}
         }
-        self.reconsider(self.now);
+        self.update_leadership(self.now);
         self.deliver();
     }
 

@@ -13,9 +13,9 @@ use crate::server::ServerRole;
 /// The state of the leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Leadership {
-    /// Server `by` leads. While it has no majority, it decides nothing, and it gives up at
-    /// `gives_up`.
-    Led { by: usize, gives_up: Option<Instant> },
+    /// Server `by` leads. While it has no majority, it commits nothing, and it steps down at
+    /// `gives_up_at`.
+    Led { by: usize, gives_up_at: Option<Instant> },
     /// A majority elects a leader until `until`. It prefers any other server to the last leader.
     Electing { until: Instant, last: Option<usize> },
     /// There is no connected majority, so no election.
@@ -42,70 +42,71 @@ impl Ensemble {
     /// Returns whether there is a leader with a majority.
     pub(super) fn is_deciding(&self) -> bool {
         match self.leadership {
-            Leadership::Led { gives_up, .. } => gives_up.is_none(),
+            Leadership::Led { gives_up_at, .. } => gives_up_at.is_none(),
             Leadership::Electing { .. } | Leadership::Vacant { .. } => false,
         }
     }
 
     /// Returns when the leadership or the state of a server changes next.
-    pub(super) fn next_turn(&self) -> Option<Instant> {
+    pub(super) fn next_state_change(&self) -> Option<Instant> {
         let leader = match self.leadership {
-            Leadership::Led { gives_up, .. } => gives_up,
+            Leadership::Led { gives_up_at, .. } => gives_up_at,
             Leadership::Electing { until, .. } => Some(until),
             Leadership::Vacant { .. } => None,
         };
         let members = self.members.iter().map(|member| match member.state {
             State::Crashed | State::Looking => None,
             State::Joining(at) => Some(at),
-            State::Serving { gives_up } => gives_up,
+            State::Serving { gives_up_at } => gives_up_at,
         });
         members.chain([leader]).flatten().min()
     }
 
     /// Applies the changes of leadership and of servers that are due.
-    pub(super) fn lead(&mut self, now: Instant) {
+    pub(super) fn apply_due_state_changes(&mut self, now: Instant) {
         match self.leadership {
-            Leadership::Led { gives_up: Some(at), .. } if at <= now => self.step_down(now),
+            Leadership::Led { gives_up_at: Some(at), .. } if at <= now => self.step_down(now),
             Leadership::Electing { until, last } if until <= now => self.elect(last, now),
             Leadership::Led { .. } | Leadership::Electing { .. } | Leadership::Vacant { .. } => {}
         }
         for index in 0..self.members.len() {
             match self.members[index].state {
                 State::Joining(at) if at <= now => self.members[index].join(&self.log, &self.committed, now),
-                State::Serving { gives_up: Some(at) } if at <= now => self.look(index, now),
+                State::Serving { gives_up_at: Some(at) } if at <= now => self.start_looking(index, now),
                 State::Crashed | State::Looking | State::Joining(_) | State::Serving { .. } => {}
             }
         }
     }
 
     /// Updates the leadership after a server has joined or left.
-    pub(super) fn reconsider(&mut self, now: Instant) {
+    pub(super) fn update_leadership(&mut self, now: Instant) {
         let has_majority = self.is_majority(|member| member.is_connected());
         match self.leadership {
-            Leadership::Led { by, gives_up } => {
-                let is_gone = self.members[by].is_crashed() || !self.is_majority(|member| !member.is_crashed());
-                let is_heard = has_majority && self.members[by].is_connected();
-                if is_gone {
+            Leadership::Led { by, gives_up_at } => {
+                let has_failed = self.members[by].is_crashed() || !self.is_majority(|member| !member.is_crashed());
+                let has_quorum = has_majority && self.members[by].is_connected();
+                if has_failed {
                     return self.step_down(now);
                 }
-                if gives_up.is_some() {
+                if gives_up_at.is_some() {
                     self.decides_since = now;
                 }
-                let gives_up = if is_heard { None } else { Some(gives_up.unwrap_or(now + self.options.sync_limit)) };
-                self.leadership = Leadership::Led { by, gives_up };
-                if is_heard {
-                    self.admit(now);
+                let gives_up_at =
+                    if has_quorum { None } else { Some(gives_up_at.unwrap_or(now + self.options.sync_limit)) };
+                self.leadership = Leadership::Led { by, gives_up_at };
+                if has_quorum {
+                    self.admit_followers(now);
                 }
             }
             Leadership::Electing { last, .. } if !has_majority => {
                 self.leadership = Leadership::Vacant { last };
-                self.look_anew(now);
+                self.update_looking_roles(now);
             }
             Leadership::Vacant { last } if has_majority => {
                 self.leadership = Leadership::Electing { until: now + self.options.election, last };
-                self.look_anew(now);
+                self.update_looking_roles(now);
             }
-            Leadership::Electing { .. } | Leadership::Vacant { .. } => self.look_anew(now),
+            Leadership::Electing { .. } | Leadership::Vacant { .. } => self.update_looking_roles(now),
         }
     }
 
@@ -120,45 +121,45 @@ impl Ensemble {
         };
         for index in 0..self.members.len() {
             if !self.members[index].is_crashed() {
-                self.look(index, now);
+                self.start_looking(index, now);
             }
         }
     }
 
     fn elect(&mut self, last: Option<usize>, now: Instant) {
-        let mut able: Vec<_> = self.members.iter().filter(|member| member.is_connected()).collect();
-        if able.len() > 1 {
-            able.retain(|member| Some(member.index) != last);
+        let mut candidates: Vec<_> = self.members.iter().filter(|member| member.is_connected()).collect();
+        if candidates.len() > 1 {
+            candidates.retain(|member| Some(member.index) != last);
         }
-        let by = able[self.rng.below(able.len())].index;
-        self.leadership = Leadership::Led { by, gives_up: None };
+        let by = candidates[self.rng.below(candidates.len())].index;
+        self.leadership = Leadership::Led { by, gives_up_at: None };
         self.decides_since = now;
-        self.homes.clear();
+        self.session_owners.clear();
         self.committed.begin_epoch();
         self.committed.restart(now);
         self.members[by].join(&self.log, &self.committed, now);
-        self.admit(now);
+        self.admit_followers(now);
     }
 
     /// Lets all servers join the leader that can reach it.
-    fn admit(&mut self, now: Instant) {
+    fn admit_followers(&mut self, now: Instant) {
         for member in &mut self.members {
             if member.is_connected() && member.state == State::Looking {
                 // A round trip.
                 let delay = member.delay(&mut self.rng) + member.delay(&mut self.rng);
-                member.leave(State::Joining(now + delay), ServerRole::Away, now);
+                member.leave(State::Joining(now + delay), ServerRole::NotServing, now);
             }
         }
     }
 
-    /// Lets a server look for a leader, and meanwhile serve read-only clients if it may.
-    pub(super) fn look(&mut self, index: usize, now: Instant) {
+    /// Puts a server into the `Looking` state, in which it serves read-only clients if it may.
+    pub(super) fn start_looking(&mut self, index: usize, now: Instant) {
         let role = self.role_without_leader(index);
         self.members[index].leave(State::Looking, role, now);
     }
 
     /// Starts or ends read-only service at the servers without a leader.
-    fn look_anew(&mut self, now: Instant) {
+    fn update_looking_roles(&mut self, now: Instant) {
         for index in 0..self.members.len() {
             let role = self.role_without_leader(index);
             let member = &mut self.members[index];
@@ -169,11 +170,11 @@ impl Ensemble {
     }
 
     fn role_without_leader(&self, index: usize) -> ServerRole {
-        let is_hopeless = match self.leadership {
+        let is_without_quorum = match self.leadership {
             Leadership::Led { .. } | Leadership::Electing { .. } => self.members[index].is_isolated,
             Leadership::Vacant { .. } => true,
         };
-        self.options.read_only.filter(|_| is_hopeless).map_or(ServerRole::Away, ServerRole::ReadOnly)
+        self.options.read_only.filter(|_| is_without_quorum).map_or(ServerRole::NotServing, ServerRole::ReadOnly)
     }
 
     fn is_majority(&self, counts: impl Fn(&super::Member) -> bool) -> bool {

@@ -25,11 +25,12 @@ pub(super) struct Member {
     pub(super) to_leader: Channel<ToLeader>,
     pub(super) from_leader: Channel<FromLeader>,
     pub(super) stall: Option<Stall>,
-    /// When it next reports the sessions that it has heard from to the leader.
+    /// When it next reports its active sessions to the leader.
     pub(super) report_due: Option<Instant>,
+    /// The maximum latency of its messages to and from the leader.
     pub(super) lag: Duration,
     /// When the last change in how it serves clients takes full effect.
-    pub(super) settled: Instant,
+    pub(super) stable_since: Instant,
     /// The position in the log up to which it has applied transactions.
     pub(super) applied: Position,
 }
@@ -43,21 +44,22 @@ pub(super) enum State {
     Looking,
     /// The server has found a leader, and will have caught up with it at this time.
     Joining(Instant),
-    /// The server serves clients. If it is cut off, it gives up at `gives_up`.
-    Serving { gives_up: Option<Instant> },
+    /// The server serves clients. If it is cut off, it gives up at `gives_up_at`.
+    Serving { gives_up_at: Option<Instant> },
 }
 
 pub(super) enum ToLeader {
     Proposal(Proposal),
-    /// A request that a stalled server has held back while its session went on elsewhere.
+    /// A request that a stalled server has held back while its session moved to another server.
     Late(Proposal),
-    /// The server has heard from these sessions, which have these timeouts.
+    /// The sessions that were active on this server, with their timeouts in milliseconds.
     Touched(BTreeMap<SessionId, i32>),
 }
 
 pub(super) enum FromLeader {
     /// The log is committed up to this position.
     Committed(Position),
+    /// The answer to a proposal that produced no transaction.
     Verdict(ConnectionId, Verdict),
 }
 
@@ -105,7 +107,7 @@ impl Member {
             stall: None,
             report_due: None,
             lag,
-            settled: Instant::ORIGIN,
+            stable_since: Instant::ORIGIN,
             applied: 0,
         }
     }
@@ -126,7 +128,7 @@ impl Member {
     /// Returns whether it serves clients without any fault.
     pub(super) fn is_healthy(&self) -> bool {
         let is_quick = self.lag <= Duration::from_millis(20);
-        !self.is_isolated && is_quick && self.state == State::Serving { gives_up: None }
+        !self.is_isolated && is_quick && self.state == State::Serving { gives_up_at: None }
     }
 
     /// Draws the latency of the next message: between half the lag and all of it.
@@ -137,17 +139,17 @@ impl Member {
     /// Leaves the ensemble: drops all clients and all messages in transit.
     pub(super) fn leave(&mut self, state: State, role: ServerRole, now: Instant) {
         self.state = state;
-        self.settled = now;
+        self.stable_since = now;
         self.to_leader.clear();
         self.from_leader.clear();
         self.stall = None;
         self.report_due = None;
-        self.machine.take_role(role, now);
+        self.machine.set_role(role, now);
     }
 
     /// Applies the rest of the log, and begins to serve.
     pub(super) fn join(&mut self, log: &Log, leader: &Server, now: Instant) {
-        self.leave(State::Serving { gives_up: None }, ServerRole::Member, now);
+        self.leave(State::Serving { gives_up_at: None }, ServerRole::Member, now);
         self.apply(log, log.end(), now);
         self.machine.set_zxid(leader.zxid());
     }
@@ -155,11 +157,12 @@ impl Member {
     /// Applies the log up to a position, and answers the clients that wait for it.
     pub(super) fn apply(&mut self, log: &Log, until: Position, now: Instant) {
         while self.applied < until {
-            let Some((txn, asking)) = log.get(self.applied) else { return };
+            let Some((txn, requester)) = log.get(self.applied) else { return };
             self.applied += 1;
             // Connection ids are only valid at their own server.
-            let asking = asking.filter(|asking| asking.server == self.index).map(|asking| asking.connection);
-            self.machine.commit(txn, asking, now);
+            let requester =
+                requester.filter(|requester| requester.server == self.index).map(|requester| requester.connection);
+            self.machine.commit(txn, requester, now);
         }
     }
 }

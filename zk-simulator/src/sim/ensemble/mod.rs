@@ -94,7 +94,7 @@ pub(crate) struct Ensemble {
     /// The committed state, with all sessions and their deadlines.
     committed: Server,
     /// The server of each session. A new leader learns it again.
-    homes: BTreeMap<SessionId, usize>,
+    session_owners: BTreeMap<SessionId, usize>,
     /// Sessions of which a connection was broken because the session had moved to another server.
     moved: BTreeSet<SessionId>,
     log: Log,
@@ -120,10 +120,10 @@ impl Ensemble {
         let mut ensemble = Self {
             options,
             members,
-            leadership: Leadership::Led { by: leader, gives_up: None },
+            leadership: Leadership::Led { by: leader, gives_up_at: None },
             decides_since: Instant::ORIGIN,
             committed,
-            homes: BTreeMap::new(),
+            session_owners: BTreeMap::new(),
             moved: BTreeSet::new(),
             log: Log::default(),
             history: Vec::new(),
@@ -181,8 +181,8 @@ impl Ensemble {
     /// deletes containers and TTL nodes, and drops connections that make no progress.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         self.advance(now);
-        self.lead(self.now);
-        self.report();
+        self.apply_due_state_changes(self.now);
+        self.report_sessions();
         self.deliver();
         self.expire_overdue();
         for member in &mut self.members {
@@ -196,7 +196,7 @@ impl Ensemble {
         let leader = self.is_deciding().then(|| self.committed.poll_timeout()).flatten();
         let arrival = self.next_arrival().map(|(arrival, _)| arrival);
         let members = self.members.iter().flat_map(|member| [member.machine.poll_timeout(), member.report_due]);
-        members.chain([leader, arrival, self.next_turn()]).flatten().min()
+        members.chain([leader, arrival, self.next_state_change()]).flatten().min()
     }
 
     /// Returns a connection that has output or is to be closed, each once for any number of
@@ -256,8 +256,8 @@ impl Ensemble {
 
     /// Returns since when at least one server has served its clients normally, without a break.
     pub(crate) fn serves_since(&self) -> Option<Instant> {
-        let well = self.members.iter().filter(|member| member.is_healthy()).map(|member| member.settled);
-        Some(well.min()?.max(self.decides_since)).filter(|_| self.is_deciding())
+        let healthy_since = self.members.iter().filter(|member| member.is_healthy()).map(|member| member.stable_since);
+        Some(healthy_since.min()?.max(self.decides_since)).filter(|_| self.is_deciding())
     }
 
     /// Returns all watches of a server, by session and path.
@@ -303,7 +303,7 @@ impl Ensemble {
     pub(crate) fn set_lag(&mut self, server: usize, lag: Duration) {
         if let Some(member) = self.members.get_mut(server) {
             // Messages in transit keep the old latency.
-            member.settled = self.now + member.lag;
+            member.stable_since = self.now + member.lag;
             member.lag = lag;
         }
     }

@@ -22,7 +22,7 @@ pub(crate) struct Transaction {
     pub(crate) session: SessionId,
     /// Its effects, in order. A write that failed has none.
     pub(crate) effects: Vec<Effect>,
-    /// Whether a stalled server has held it back while its session went on elsewhere.
+    /// Whether a stalled server has held it back while its session moved to another server.
     pub(crate) is_late: bool,
 }
 
@@ -38,8 +38,8 @@ pub(super) struct Log {
 
 impl Log {
     /// Adds a transaction. Returns the position after it.
-    pub(super) fn push(&mut self, txn: Txn, asking: Option<Endpoint>) -> Position {
-        self.entries.push_back((txn, asking));
+    pub(super) fn push(&mut self, txn: Txn, requester: Option<Endpoint>) -> Position {
+        self.entries.push_back((txn, requester));
         self.end()
     }
 
@@ -67,8 +67,8 @@ pub(super) enum Arrival {
 }
 
 impl Ensemble {
-    /// Sends a server's requests to the leader. The sessions that it has heard from are reported
-    /// later, unless it leads itself.
+    /// Sends a server's requests to the leader. Its active sessions are reported later, unless it
+    /// is the leader itself.
     pub(super) fn forward(&mut self, from: usize) {
         let is_leader = self.leader() == Some(from);
         let half_tick = (self.options.server.tick_time / 2).max(Duration::from_millis(1));
@@ -87,12 +87,12 @@ impl Ensemble {
             member.report_due = Some(due);
         }
         if is_leader {
-            self.report();
+            self.report_sessions();
         }
     }
 
-    /// Reports the sessions that servers have heard from to the leader, when that is due.
-    pub(super) fn report(&mut self) {
+    /// Reports each server's active sessions to the leader, when that is due.
+    pub(super) fn report_sessions(&mut self) {
         let leader = self.leader();
         for member in &mut self.members {
             if member.report_due.is_none_or(|due| due > self.now) {
@@ -149,42 +149,43 @@ impl Ensemble {
                 }
             }
         }
-        let behind = self.members.iter().map(|member| member.applied).min();
-        self.log.forget_before(behind.unwrap_or_default());
+        let applied_by_all = self.members.iter().map(|member| member.applied).min();
+        self.log.forget_before(applied_by_all.unwrap_or_default());
     }
 
+    /// Handles a proposal at the leader: commits a transaction, or sends a [`Verdict`] back.
     fn decide(&mut self, from: usize, proposal: Proposal) {
         let Proposal { connection, session, request } = proposal;
-        let asking = Endpoint { server: from, connection };
+        let requester = Endpoint { server: from, connection };
         let verdict = match request {
             Request::Begin { timeout_ms } => {
-                self.homes.insert(session, from);
+                self.session_owners.insert(session, from);
                 let txn = self.committed.propose_begin(session, timeout_ms, self.now);
-                return self.commit(txn, Some(asking));
+                return self.commit(txn, Some(requester));
             }
             Request::Resume { timeout_ms } => match self.committed.resume_session(session, timeout_ms, self.now) {
                 true => {
-                    self.homes.insert(session, from);
-                    Verdict::Lives
+                    self.session_owners.insert(session, from);
+                    Verdict::Alive
                 }
                 false => Verdict::Unknown,
             },
             Request::End => match self.committed.propose_end(session, self.now) {
-                Some(txn) => return self.commit(txn, Some(asking)),
+                Some(txn) => return self.commit(txn, Some(requester)),
                 None => Verdict::Refused(ErrorCode::SessionExpired),
             },
             Request::Sync => Verdict::Synced,
             Request::Write(write) => {
-                let has_moved = match self.homes.get(&session) {
+                let has_moved = match self.session_owners.get(&session) {
                     Some(home) => *home != from,
-                    None if self.committed.has_session(session) => self.homes.insert(session, from).is_some(),
+                    None if self.committed.has_session(session) => self.session_owners.insert(session, from).is_some(),
                     None => false,
                 };
                 if has_moved {
                     self.moved.insert(session);
                 }
                 match self.committed.propose_write(session, write, has_moved, self.now) {
-                    Ok(txn) => return self.commit(txn, Some(asking)),
+                    Ok(txn) => return self.commit(txn, Some(requester)),
                     Err(error) => Verdict::Refused(error),
                 }
             }
@@ -193,14 +194,14 @@ impl Ensemble {
     }
 
     /// Commits a transaction, and sends it to all servers.
-    pub(super) fn commit(&mut self, txn: Txn, asking: Option<Endpoint>) {
+    pub(super) fn commit(&mut self, txn: Txn, requester: Option<Endpoint>) {
         self.committed.confirm(&txn);
         let effects = txn.effects();
         if effects.contains(&Effect::Ended) {
-            self.homes.remove(&txn.session);
+            self.session_owners.remove(&txn.session);
         }
         self.history.push(Transaction { zxid: txn.zxid, at: self.now, session: txn.session, effects, is_late: false });
-        let committed = self.log.push(txn, asking);
+        let committed = self.log.push(txn, requester);
         for to in 0..self.members.len() {
             if self.members[to].is_serving() {
                 self.send_to_member(to, FromLeader::Committed(committed));

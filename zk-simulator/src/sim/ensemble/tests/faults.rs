@@ -7,11 +7,11 @@ use zk_proto::{
     record::{ConnectRequest, GetDataRequest, WhoAmIResponse},
 };
 
-use super::{Bench, LAG, set};
+use super::{Harness, LAG, set};
 use crate::{
     server::{
         ReadOnly,
-        testing::{NOTHING, connect_request, create, text},
+        testing::{NO_BODY, connect_request, create, text},
     },
     sim::ensemble::EnsembleOptions,
 };
@@ -21,256 +21,260 @@ const SETTLED: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_server_that_lags_shows_old_data_until_a_sync() {
-    let mut bench = Bench::new();
-    let leader = bench.leader();
-    let follower = bench.followers()[0];
-    let writer = bench.connect(leader);
-    let reader = bench.connect(follower);
-    bench.create(writer, "/a", CreateMode::Persistent);
-    bench.set(writer, "/a", "old");
-    bench.sync(reader);
-    bench.ensemble.set_lag(follower, Duration::from_millis(900));
+    let mut harness = Harness::new();
+    let leader = harness.leader();
+    let follower = harness.followers()[0];
+    let writer = harness.connect(leader);
+    let reader = harness.connect(follower);
+    harness.create(writer, "/a", CreateMode::Persistent);
+    harness.set(writer, "/a", "old");
+    harness.sync(reader);
+    harness.ensemble.set_lag(follower, Duration::from_millis(900));
 
-    bench.set(writer, "/a", "new");
+    harness.set(writer, "/a", "new");
 
-    assert_eq!(bench.committed("/a").as_deref(), Some("new"));
-    assert_eq!(bench.data(writer, "/a").as_deref(), Some("new"));
-    assert_eq!(bench.data(reader, "/a").as_deref(), Some("old"));
-    bench.ensemble.set_lag(follower, LAG);
-    assert_eq!(bench.sync(reader), ErrorCode::Ok);
-    assert_eq!(bench.data(reader, "/a").as_deref(), Some("new"));
+    assert_eq!(harness.committed("/a").as_deref(), Some("new"));
+    assert_eq!(harness.data(writer, "/a").as_deref(), Some("new"));
+    assert_eq!(harness.data(reader, "/a").as_deref(), Some("old"));
+    harness.ensemble.set_lag(follower, LAG);
+    assert_eq!(harness.sync(reader), ErrorCode::Ok);
+    assert_eq!(harness.data(reader, "/a").as_deref(), Some("new"));
 }
 
 #[test]
 fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
-    let mut bench = Bench::new();
-    let fast = bench.followers()[0];
-    let slow = bench.followers()[1];
-    let early = bench.connect(fast);
-    let late = bench.connect(slow);
-    bench.ensemble.set_lag(fast, Duration::from_millis(100));
-    bench.ensemble.set_lag(slow, Duration::from_millis(500));
-    bench.send(early, OpCode::Create, &create("/committed", CreateMode::Persistent));
-    bench.send(late, OpCode::Create, &create("/lost", CreateMode::Persistent));
-    bench.advance(Duration::from_millis(100));
-    assert!(bench.committed("/committed").is_some());
+    let mut harness = Harness::new();
+    let fast = harness.followers()[0];
+    let slow = harness.followers()[1];
+    let early = harness.connect(fast);
+    let late = harness.connect(slow);
+    harness.ensemble.set_lag(fast, Duration::from_millis(100));
+    harness.ensemble.set_lag(slow, Duration::from_millis(500));
+    harness.send(early, OpCode::Create, &create("/committed", CreateMode::Persistent));
+    harness.send(late, OpCode::Create, &create("/lost", CreateMode::Persistent));
+    harness.advance(Duration::from_millis(100));
+    assert!(harness.committed("/committed").is_some());
 
-    bench.ensemble.change_leader(bench.now);
+    harness.ensemble.change_leader(harness.now);
 
-    assert_eq!((bench.frames(early), bench.frames(late)), (vec![], vec![]), "neither is answered");
-    assert!(bench.is_dropped(early) && bench.is_dropped(late));
-    bench.ensemble.set_lag(slow, LAG);
-    bench.advance(SETTLED);
+    assert_eq!(harness.frames(early), vec![], "neither is answered");
+    assert_eq!(harness.frames(late), vec![], "neither is answered");
+    assert!(harness.is_dropped(early) && harness.is_dropped(late));
+    harness.ensemble.set_lag(slow, LAG);
+    harness.advance(SETTLED);
     for server in 0..3 {
-        let client = bench.connect(server);
-        let found = [bench.data(client, "/committed").is_some(), bench.data(client, "/lost").is_some()];
+        let client = harness.connect(server);
+        let found = [harness.data(client, "/committed").is_some(), harness.data(client, "/lost").is_some()];
         assert_eq!(found, [true, false], "server {server}");
     }
 }
 
 #[test]
 fn another_server_becomes_leader_and_begins_an_epoch() {
-    let mut bench = Bench::new();
-    let old = bench.leader();
-    let at = bench.followers()[0];
-    let client = bench.connect(at);
-    bench.create(client, "/a", CreateMode::Persistent);
+    let mut harness = Harness::new();
+    let old = harness.leader();
+    let follower = harness.followers()[0];
+    let client = harness.connect(follower);
+    harness.create(client, "/a", CreateMode::Persistent);
 
-    bench.ensemble.change_leader(bench.now);
-    assert_eq!(bench.ensemble.leader(), None);
+    harness.ensemble.change_leader(harness.now);
+    assert_eq!(harness.ensemble.leader(), None);
     for server in 0..3 {
-        let (at, answer) = bench.connect_with(server, &connect_request());
-        assert!(answer.is_none() && bench.is_dropped(at), "server {server} serves during the election");
+        let (client, answer) = harness.connect_with(server, &connect_request());
+        assert!(answer.is_none() && harness.is_dropped(client), "server {server} serves during the election");
     }
-    bench.advance(SETTLED);
+    harness.advance(SETTLED);
 
-    assert_ne!(bench.ensemble.leader(), Some(old));
-    assert_eq!(bench.ensemble.zxid().0, 1 << 32);
-    let client = bench.connect(at);
-    let reply = bench.call(client, OpCode::SetData, &set("/a", "x"));
-    assert_eq!((reply.header.err, reply.header.zxid.0), (ErrorCode::Ok, (1 << 32) + 2));
+    assert_ne!(harness.ensemble.leader(), Some(old));
+    assert_eq!(harness.ensemble.zxid().0, 1 << 32);
+    let client = harness.connect(follower);
+    let reply = harness.call(client, OpCode::SetData, &set("/a", "x"));
+    assert_eq!(reply.header.err, ErrorCode::Ok);
+    assert_eq!(reply.header.zxid.0, (1 << 32) + 2);
 }
 
 #[test]
 fn a_new_leader_gives_sessions_their_full_timeout() {
-    let mut bench = Bench::new();
-    let at = bench.followers()[0];
-    let (client, session) = bench.connect_with(at, &connect_request());
-    bench.create(client, "/e", CreateMode::Ephemeral);
-    bench.advance(Duration::from_secs(9));
+    let mut harness = Harness::new();
+    let follower = harness.followers()[0];
+    let (client, session) = harness.connect_with(follower, &connect_request());
+    harness.create(client, "/e", CreateMode::Ephemeral);
+    harness.advance(Duration::from_secs(9));
 
-    bench.ensemble.change_leader(bench.now);
-    bench.advance(Duration::from_secs(9));
+    harness.ensemble.change_leader(harness.now);
+    harness.advance(Duration::from_secs(9));
 
-    assert!(bench.committed("/e").is_some());
-    assert!(bench.resume_session(at, &session.unwrap()).1.is_some_and(|answer| answer.timeout_ms > 0));
+    assert!(harness.committed("/e").is_some());
+    assert!(harness.resume_session(follower, &session.unwrap()).1.is_some_and(|answer| answer.timeout_ms > 0));
 }
 
 #[test]
-fn a_crashed_server_accepts_no_connections_and_the_others_go_on() {
-    let mut bench = Bench::new();
-    let one = bench.followers()[0];
-    let other = bench.followers()[1];
-    let lost = bench.connect(one);
-    let kept = bench.connect(other);
+fn a_crashed_server_accepts_no_connections_and_the_others_keep_serving() {
+    let mut harness = Harness::new();
+    let one = harness.followers()[0];
+    let other = harness.followers()[1];
+    let lost = harness.connect(one);
+    let kept = harness.connect(other);
 
-    bench.ensemble.crash(one, bench.now);
+    harness.ensemble.crash(one, harness.now);
 
-    assert!(bench.is_dropped(lost) && bench.ensemble.wants_drop(lost));
-    assert_eq!(bench.dial(one), None);
-    assert_eq!(bench.create(kept, "/a", CreateMode::Persistent), ErrorCode::Ok);
+    assert!(harness.is_dropped(lost) && harness.ensemble.wants_drop(lost));
+    assert_eq!(harness.dial(one), None);
+    assert_eq!(harness.create(kept, "/a", CreateMode::Persistent), ErrorCode::Ok);
 }
 
 #[test]
 fn without_a_majority_no_client_is_served_and_no_session_expires() {
-    let mut bench = Bench::new();
-    let leader = bench.leader();
-    let followers = bench.followers();
-    let (client, session) = bench.connect_with(leader, &connect_request());
+    let mut harness = Harness::new();
+    let leader = harness.leader();
+    let followers = harness.followers();
+    let (client, session) = harness.connect_with(leader, &connect_request());
 
-    bench.ensemble.crash(followers[0], bench.now);
-    assert_eq!(bench.create(client, "/e", CreateMode::Ephemeral), ErrorCode::Ok);
-    bench.ensemble.crash(followers[1], bench.now);
+    harness.ensemble.crash(followers[0], harness.now);
+    assert_eq!(harness.create(client, "/e", CreateMode::Ephemeral), ErrorCode::Ok);
+    harness.ensemble.crash(followers[1], harness.now);
 
-    assert!(bench.is_dropped(client));
-    bench.advance(Duration::from_secs(100));
-    assert_eq!(bench.ensemble.leader(), None);
-    bench.ensemble.restart(followers[1], bench.now);
-    bench.advance(SETTLED);
-    let (client, _) = bench.resume_session(followers[1], &session.unwrap());
-    assert!(bench.data(client, "/e").is_some());
+    assert!(harness.is_dropped(client));
+    harness.advance(Duration::from_secs(100));
+    assert_eq!(harness.ensemble.leader(), None);
+    harness.ensemble.restart(followers[1], harness.now);
+    harness.advance(SETTLED);
+    let (client, _) = harness.resume_session(followers[1], &session.unwrap());
+    assert!(harness.data(client, "/e").is_some());
 }
 
 #[test]
 fn a_server_that_is_cut_off_serves_reads_until_it_gives_up() {
-    let mut bench = Bench::new();
-    let leader = bench.leader();
-    let at = bench.followers()[0];
-    let writer = bench.connect(leader);
-    let client = bench.connect(at);
-    bench.create(writer, "/a", CreateMode::Persistent);
-    bench.sync(client);
+    let mut harness = Harness::new();
+    let leader = harness.leader();
+    let follower = harness.followers()[0];
+    let writer = harness.connect(leader);
+    let client = harness.connect(follower);
+    harness.create(writer, "/a", CreateMode::Persistent);
+    harness.sync(client);
 
-    bench.ensemble.isolate(at, bench.now);
-    bench.set(writer, "/a", "new");
-    bench.advance(Duration::from_millis(2000));
-    assert_eq!(bench.data(client, "/a").as_deref(), Some("data"));
-    bench.call(client, OpCode::Ping, &NOTHING);
-    bench.send(client, OpCode::SetData, &set("/a", "lost"));
-    bench.advance(Duration::from_millis(500));
+    harness.ensemble.isolate(follower, harness.now);
+    harness.set(writer, "/a", "new");
+    harness.advance(Duration::from_millis(2000));
+    assert_eq!(harness.data(client, "/a").as_deref(), Some("data"));
+    harness.call(client, OpCode::Ping, &NO_BODY);
+    harness.send(client, OpCode::SetData, &set("/a", "lost"));
+    harness.advance(Duration::from_millis(500));
 
-    assert!(bench.is_dropped(client) && bench.frames(client).is_empty());
-    assert!(bench.connect_with(at, &connect_request()).1.is_none());
-    bench.ensemble.rejoin(at, bench.now);
-    bench.advance(SETTLED);
-    let client = bench.connect(at);
-    assert_eq!(bench.data(client, "/a").as_deref(), Some("new"));
-    assert_eq!(bench.committed("/a").as_deref(), Some("new"));
+    assert!(harness.is_dropped(client) && harness.frames(client).is_empty());
+    assert!(harness.connect_with(follower, &connect_request()).1.is_none());
+    harness.ensemble.rejoin(follower, harness.now);
+    harness.advance(SETTLED);
+    let client = harness.connect(follower);
+    assert_eq!(harness.data(client, "/a").as_deref(), Some("new"));
+    assert_eq!(harness.committed("/a").as_deref(), Some("new"));
 }
 
 #[test]
 fn a_server_that_is_cut_off_for_a_moment_keeps_its_clients() {
-    let mut bench = Bench::new();
-    let at = bench.followers()[0];
-    let client = bench.connect(at);
-    bench.ensemble.isolate(at, bench.now);
-    bench.send(client, OpCode::Create, &create("/a", CreateMode::Persistent));
-    bench.advance(Duration::from_secs(2));
-    assert_eq!(bench.committed("/a"), None);
+    let mut harness = Harness::new();
+    let follower = harness.followers()[0];
+    let client = harness.connect(follower);
+    harness.ensemble.isolate(follower, harness.now);
+    harness.send(client, OpCode::Create, &create("/a", CreateMode::Persistent));
+    harness.advance(Duration::from_secs(2));
+    assert_eq!(harness.committed("/a"), None);
 
-    bench.ensemble.rejoin(at, bench.now);
-    bench.advance(LAG * 2);
+    harness.ensemble.rejoin(follower, harness.now);
+    harness.advance(LAG * 2);
 
-    assert_eq!(bench.frames(client).pop().map(|frame| frame.header.err), Some(ErrorCode::Ok));
-    assert!(bench.committed("/a").is_some());
+    assert_eq!(harness.frames(client).pop().map(|frame| frame.header.err), Some(ErrorCode::Ok));
+    assert!(harness.committed("/a").is_some());
 }
 
 #[test]
 fn pings_that_a_cut_off_server_answers_do_not_keep_a_session_alive() {
-    let mut bench = Bench::with(|options| options.sync_limit = Duration::from_secs(30));
-    let at = bench.followers()[0];
-    let client = bench.connect(at);
-    bench.ensemble.isolate(at, bench.now);
+    let mut harness = Harness::with(|options| options.sync_limit = Duration::from_secs(30));
+    let follower = harness.followers()[0];
+    let client = harness.connect(follower);
+    harness.ensemble.isolate(follower, harness.now);
 
     for _ in 0..11 {
-        bench.advance(Duration::from_secs(1));
-        bench.call(client, OpCode::Ping, &NOTHING);
+        harness.advance(Duration::from_secs(1));
+        harness.call(client, OpCode::Ping, &NO_BODY);
     }
 
-    assert!(bench.ensemble.sessions().is_empty() && !bench.is_dropped(client));
+    assert!(harness.ensemble.sessions().is_empty() && !harness.is_dropped(client));
 }
 
 #[test]
 fn a_leader_that_is_cut_off_decides_nothing_and_is_replaced() {
-    let mut bench = Bench::new();
-    let old = bench.leader();
-    let at = bench.followers()[0];
-    let client = bench.connect(old);
-    let other = bench.connect(at);
-    bench.ensemble.isolate(old, bench.now);
+    let mut harness = Harness::new();
+    let old = harness.leader();
+    let follower = harness.followers()[0];
+    let client = harness.connect(old);
+    let other = harness.connect(follower);
+    harness.ensemble.isolate(old, harness.now);
 
-    bench.send(client, OpCode::Create, &create("/a", CreateMode::Persistent));
-    bench.send(other, OpCode::Create, &create("/b", CreateMode::Persistent));
-    bench.advance(Duration::from_millis(2499));
-    assert!(!bench.is_dropped(client) && !bench.is_dropped(other));
-    bench.advance(SETTLED);
+    harness.send(client, OpCode::Create, &create("/a", CreateMode::Persistent));
+    harness.send(other, OpCode::Create, &create("/b", CreateMode::Persistent));
+    harness.advance(Duration::from_millis(2499));
+    assert!(!harness.is_dropped(client) && !harness.is_dropped(other));
+    harness.advance(SETTLED);
 
-    assert!(bench.is_dropped(client) && bench.is_dropped(other));
-    assert_eq!((bench.committed("/a"), bench.committed("/b")), (None, None));
-    assert!(bench.followers().contains(&old));
-    bench.connect(at);
-    assert!(bench.connect_with(old, &connect_request()).1.is_none());
-    bench.ensemble.rejoin(old, bench.now);
-    bench.advance(SETTLED);
-    bench.connect(old);
+    assert!(harness.is_dropped(client) && harness.is_dropped(other));
+    assert_eq!(harness.committed("/a"), None);
+    assert_eq!(harness.committed("/b"), None);
+    assert!(harness.followers().contains(&old));
+    harness.connect(follower);
+    assert!(harness.connect_with(old, &connect_request()).1.is_none());
+    harness.ensemble.rejoin(old, harness.now);
+    harness.advance(SETTLED);
+    harness.connect(old);
 }
 
 #[test]
-fn a_leader_that_rejoins_in_time_goes_on() {
-    let mut bench = Bench::new();
-    let leader = bench.leader();
-    let client = bench.connect(leader);
-    bench.ensemble.isolate(leader, bench.now);
-    bench.send(client, OpCode::Create, &create("/a", CreateMode::Persistent));
-    bench.advance(Duration::from_secs(2));
+fn a_leader_that_rejoins_in_time_stays_leader() {
+    let mut harness = Harness::new();
+    let leader = harness.leader();
+    let client = harness.connect(leader);
+    harness.ensemble.isolate(leader, harness.now);
+    harness.send(client, OpCode::Create, &create("/a", CreateMode::Persistent));
+    harness.advance(Duration::from_secs(2));
 
-    bench.ensemble.rejoin(leader, bench.now);
-    bench.advance(Duration::from_secs(5));
+    harness.ensemble.rejoin(leader, harness.now);
+    harness.advance(Duration::from_secs(5));
 
-    assert_eq!((bench.ensemble.leader(), bench.ensemble.zxid().0 >> 32), (Some(leader), 0));
-    assert!(bench.committed("/a").is_some() && !bench.is_dropped(client));
+    assert_eq!(harness.ensemble.leader(), Some(leader));
+    assert_eq!(harness.ensemble.zxid().0 >> 32, 0);
+    assert!(harness.committed("/a").is_some() && !harness.is_dropped(client));
 }
 
 #[test]
 fn a_server_that_is_cut_off_may_serve_read_only_clients() {
     let local = |options: &mut EnsembleOptions| options.read_only = Some(ReadOnly::LocalSessions);
-    let mut bench = Bench::with(local);
-    let leader = bench.leader();
-    let at = bench.followers()[0];
-    let (writer, global) = bench.connect_with(leader, &connect_request());
-    bench.create(writer, "/a", CreateMode::Persistent);
-    bench.advance(LAG);
-    bench.ensemble.isolate(at, bench.now);
-    bench.advance(Duration::from_secs(3));
+    let mut harness = Harness::with(local);
+    let leader = harness.leader();
+    let follower = harness.followers()[0];
+    let (writer, global) = harness.connect_with(leader, &connect_request());
+    harness.create(writer, "/a", CreateMode::Persistent);
+    harness.advance(LAG);
+    harness.ensemble.isolate(follower, harness.now);
+    harness.advance(Duration::from_secs(3));
 
-    assert!(bench.connect_with(at, &connect_request()).1.is_none(), "a client that may write is refused");
+    assert!(harness.connect_with(follower, &connect_request()).1.is_none(), "a client that may write is refused");
     let reading = ConnectRequest { read_only: Some(true), ..connect_request() };
-    let (reader, answer) = bench.connect_with(at, &reading);
+    let (reader, answer) = harness.connect_with(follower, &reading);
     let session = answer.unwrap();
     assert_eq!(session.read_only, Some(true));
-    assert!(bench.data(reader, "/a").is_some());
-    assert_eq!(bench.set(reader, "/a", "x"), ErrorCode::NotReadOnly);
+    assert!(harness.data(reader, "/a").is_some());
+    assert_eq!(harness.set(reader, "/a", "x"), ErrorCode::NotReadOnly);
     let again = ConnectRequest { session_id: session.session_id, passwd: session.passwd.clone(), ..reading.clone() };
-    assert!(bench.connect_with(at, &again).1.is_some_and(|answer| answer.timeout_ms > 0));
+    assert!(harness.connect_with(follower, &again).1.is_some_and(|answer| answer.timeout_ms > 0));
     let global = global.unwrap();
     let moved = ConnectRequest { session_id: global.session_id, passwd: global.passwd, ..reading };
-    assert!(bench.connect_with(at, &moved).1.is_none(), "a session of the ensemble is hung up on");
+    assert!(harness.connect_with(follower, &moved).1.is_none(), "a global session is disconnected");
 
-    bench.ensemble.rejoin(at, bench.now);
-    assert!(bench.is_dropped(reader));
-    bench.advance(SETTLED);
+    harness.ensemble.rejoin(follower, harness.now);
+    assert!(harness.is_dropped(reader));
+    harness.advance(SETTLED);
     assert_eq!(
-        bench.connect_with(at, &again).1.map(|answer| answer.timeout_ms),
+        harness.connect_with(follower, &again).1.map(|answer| answer.timeout_ms),
         Some(0),
         "no other server knows a local session"
     );
@@ -278,57 +282,68 @@ fn a_server_that_is_cut_off_may_serve_read_only_clients() {
 
 #[test]
 fn a_local_session_expires_at_its_own_server() {
-    let mut bench = Bench::with(|options| options.read_only = Some(ReadOnly::LocalSessions));
-    let at = bench.followers()[0];
-    bench.ensemble.isolate(at, bench.now);
-    bench.advance(Duration::from_secs(3));
+    let mut harness = Harness::with(|options| options.read_only = Some(ReadOnly::LocalSessions));
+    let follower = harness.followers()[0];
+    harness.ensemble.isolate(follower, harness.now);
+    harness.advance(Duration::from_secs(3));
     let reading = ConnectRequest { read_only: Some(true), ..connect_request() };
-    let (reader, answer) = bench.connect_with(at, &reading);
+    let (reader, answer) = harness.connect_with(follower, &reading);
     let session = answer.unwrap();
 
-    bench.advance(Duration::from_secs(12));
+    harness.advance(Duration::from_secs(12));
 
-    assert!(bench.is_dropped(reader));
+    assert!(harness.is_dropped(reader));
     let again = ConnectRequest { session_id: session.session_id, passwd: session.passwd, ..reading };
-    assert_eq!(bench.connect_with(at, &again).1.map(|answer| answer.timeout_ms), Some(0));
+    assert_eq!(harness.connect_with(follower, &again).1.map(|answer| answer.timeout_ms), Some(0));
 }
 
 #[test]
 fn four_letter_words_show_whether_a_server_has_a_leader() {
-    let mut bench = Bench::new();
-    for (is_serving, word, expected) in [(true, "isro", "rw"), (false, "isro", "null"), (false, "ruok", "imok")] {
+    let mut harness = Harness::new();
+    struct Case {
+        is_serving: bool,
+        word: &'static str,
+        expected: &'static str,
+    }
+    let cases = [
+        Case { is_serving: true, word: "isro", expected: "rw" },
+        Case { is_serving: false, word: "isro", expected: "null" },
+        Case { is_serving: false, word: "ruok", expected: "imok" },
+    ];
+    for Case { is_serving, word, expected } in cases {
         if !is_serving {
-            bench.ensemble.change_leader(bench.now);
+            harness.ensemble.change_leader(harness.now);
         }
-        let at = bench.dial(0).unwrap();
-        bench.input(at, word.as_bytes());
-        let answer = bench.ensemble.poll_transmit(at).unwrap();
-        assert_eq!((&answer[..], bench.is_dropped(at)), (expected.as_bytes(), true), "{word}");
-        bench.advance(SETTLED);
+        let client = harness.dial(0).unwrap();
+        harness.input(client, word.as_bytes());
+        let answer = harness.ensemble.poll_transmit(client).unwrap();
+        assert_eq!(&answer[..], expected.as_bytes(), "{word}");
+        assert!(harness.is_dropped(client), "{word}");
+        harness.advance(SETTLED);
     }
 }
 
 #[test]
 fn a_forwarded_write_keeps_the_identities_of_its_client() {
-    let mut bench = Bench::new();
-    let at = bench.followers()[0];
-    let client = bench.connect(at);
+    let mut harness = Harness::new();
+    let follower = harness.followers()[0];
+    let client = harness.connect(follower);
     let packet = zk_proto::record::AuthPacket {
         auth_type: 0,
         scheme: text("digest"),
         auth: zk_proto::wire::Secret::from("ann:secret"),
     };
-    bench.send(client, OpCode::Auth, &packet);
+    harness.send(client, OpCode::Auth, &packet);
     let mut request = create("/private", CreateMode::Persistent);
     request.acl = Some(zk_proto::record::Acl::creator_all());
 
-    assert_eq!(bench.call(client, OpCode::Create, &request).header.err, ErrorCode::Ok);
+    assert_eq!(harness.call(client, OpCode::Create, &request).header.err, ErrorCode::Ok);
 
     let read = GetDataRequest { path: text("/private"), watch: false };
-    let stranger = bench.connect(at);
-    assert_eq!(bench.call(stranger, OpCode::GetData, &read).header.err, ErrorCode::NoAuth);
-    assert_eq!(bench.call(stranger, OpCode::SetData, &set("/private", "x")).header.err, ErrorCode::NoAuth);
-    assert_eq!(bench.set(client, "/private", "x"), ErrorCode::Ok);
-    let known = bench.call(client, OpCode::WhoAmI, &NOTHING).decode::<WhoAmIResponse>();
+    let stranger = harness.connect(follower);
+    assert_eq!(harness.call(stranger, OpCode::GetData, &read).header.err, ErrorCode::NoAuth);
+    assert_eq!(harness.call(stranger, OpCode::SetData, &set("/private", "x")).header.err, ErrorCode::NoAuth);
+    assert_eq!(harness.set(client, "/private", "x"), ErrorCode::Ok);
+    let known = harness.call(client, OpCode::WhoAmI, &NO_BODY).decode::<WhoAmIResponse>();
     assert_eq!(known.client_info.map(|info| info.len()), Some(2));
 }

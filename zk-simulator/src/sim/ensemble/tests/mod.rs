@@ -1,7 +1,7 @@
 //! Tests of the ensemble in virtual time, with clients that exchange raw frames.
 //!
-//! They show that it behaves as badly as a real one may. That it keeps ZooKeeper's guarantees,
-//! every simulated run checks.
+//! They show that it can behave as badly as a real one. Every simulated run checks that it keeps
+//! ZooKeeper's guarantees.
 
 mod faults;
 mod sessions;
@@ -29,13 +29,14 @@ const LAG: Duration = Duration::from_millis(100);
 /// How long to wait for a reply: less than the sync limit.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-struct Bench {
+/// An ensemble with a virtual clock.
+struct Harness {
     ensemble: Ensemble,
     now: Instant,
     last_xid: i32,
 }
 
-impl Bench {
+impl Harness {
     fn new() -> Self {
         Self::with(|_| {})
     }
@@ -75,22 +76,22 @@ impl Bench {
 
     /// Opens a connection and a session of 10 seconds.
     fn connect(&mut self, server: usize) -> Endpoint {
-        let (at, answer) = self.connect_with(server, &connect_request());
+        let (endpoint, answer) = self.connect_with(server, &connect_request());
         assert!(answer.is_some_and(|answer| answer.timeout_ms > 0), "server {server} makes no session");
-        at
+        endpoint
     }
 
     /// Opens a connection with this connect request. Returns the response, if there is one.
     fn connect_with(&mut self, server: usize, request: &ConnectRequest) -> (Endpoint, Option<ConnectResponse>) {
-        let at = self.dial(server).expect("the server listens");
-        self.input(at, &frame(|out| out.put(request)));
+        let endpoint = self.dial(server).expect("the server listens");
+        self.input(endpoint, &frame(|out| out.put(request)));
         let until = self.now + REPLY_TIMEOUT;
         loop {
-            if let Some(answer) = self.output(at).first() {
-                return (at, Some(Decoder::new(answer.clone()).get().unwrap()));
+            if let Some(answer) = self.output(endpoint).first() {
+                return (endpoint, Some(Decoder::new(answer.clone()).get().unwrap()));
             }
-            if self.ensemble.wants_close(at) || !self.step(until) {
-                return (at, None);
+            if self.ensemble.wants_close(endpoint) || !self.step(until) {
+                return (endpoint, None);
             }
         }
     }
@@ -101,84 +102,84 @@ impl Bench {
         self.connect_with(server, &ConnectRequest { session_id: response.session_id, passwd, ..connect_request() })
     }
 
-    fn input(&mut self, at: Endpoint, bytes: &[u8]) {
+    fn input(&mut self, endpoint: Endpoint, bytes: &[u8]) {
         let mut input = BytesMut::from(bytes);
-        self.ensemble.handle_input(at, &mut input, self.now);
+        self.ensemble.handle_input(endpoint, &mut input, self.now);
         assert!(input.is_empty(), "input is left: {input:?}");
     }
 
     /// Returns the frames that the server has for a connection.
-    fn output(&mut self, at: Endpoint) -> Vec<Bytes> {
+    fn output(&mut self, endpoint: Endpoint) -> Vec<Bytes> {
         while self.ensemble.poll_ready().is_some() {}
         let mut output = BytesMut::new();
-        while let Some(bytes) = self.ensemble.poll_transmit(at) {
+        while let Some(bytes) = self.ensemble.poll_transmit(endpoint) {
             output.extend_from_slice(&bytes);
         }
         std::iter::from_fn(|| split_frame(&mut output, usize::MAX).unwrap()).collect()
     }
 
-    fn frames(&mut self, at: Endpoint) -> Vec<Frame> {
+    fn frames(&mut self, endpoint: Endpoint) -> Vec<Frame> {
         let frame = |mut body: Bytes| {
             let header = Decoder::new(body.split_to(16)).get().unwrap();
             Frame { header, body }
         };
-        self.output(at).into_iter().map(frame).collect()
+        self.output(endpoint).into_iter().map(frame).collect()
     }
 
     /// Sends a request, and returns its xid.
-    fn send<T: Jute>(&mut self, at: Endpoint, op: OpCode, request: &T) -> i32 {
+    fn send<T: Jute>(&mut self, endpoint: Endpoint, op: OpCode, request: &T) -> i32 {
         self.last_xid += 1;
         let xid = self.last_xid;
         let request = frame(|out| {
             out.put(&RequestHeader { xid, op });
             out.put(request);
         });
-        self.input(at, &request);
+        self.input(endpoint, &request);
         xid
     }
 
     /// Sends a request, and returns all frames up to its reply, which is the last. Returns nothing
     /// if no reply comes.
-    fn exchange<T: Jute>(&mut self, at: Endpoint, op: OpCode, request: &T) -> Vec<Frame> {
+    fn exchange<T: Jute>(&mut self, endpoint: Endpoint, op: OpCode, request: &T) -> Vec<Frame> {
         let xid = if op == OpCode::Ping { -2 } else { self.last_xid + 1 };
-        self.send(at, op, request);
+        self.send(endpoint, op, request);
         let until = self.now + REPLY_TIMEOUT;
         let mut frames = Vec::new();
         loop {
-            frames.extend(self.frames(at));
+            frames.extend(self.frames(endpoint));
             if frames.last().is_some_and(|frame: &Frame| frame.header.xid == xid) {
                 return frames;
             }
-            if self.ensemble.wants_close(at) || !self.step(until) {
+            if self.ensemble.wants_close(endpoint) || !self.step(until) {
                 return Vec::new();
             }
         }
     }
 
     /// Sends a request, and returns the reply.
-    fn call<T: Jute>(&mut self, at: Endpoint, op: OpCode, request: &T) -> Frame {
-        self.exchange(at, op, request).pop().unwrap_or_else(|| panic!("{op} is not answered"))
+    fn call<T: Jute>(&mut self, endpoint: Endpoint, op: OpCode, request: &T) -> Frame {
+        self.exchange(endpoint, op, request).pop().unwrap_or_else(|| panic!("{op} is not answered"))
     }
 
-    fn create(&mut self, at: Endpoint, path: &str, mode: CreateMode) -> ErrorCode {
-        self.call(at, OpCode::Create, &create(path, mode)).header.err
+    fn create(&mut self, endpoint: Endpoint, path: &str, mode: CreateMode) -> ErrorCode {
+        self.call(endpoint, OpCode::Create, &create(path, mode)).header.err
     }
 
-    fn set(&mut self, at: Endpoint, path: &str, data: &str) -> ErrorCode {
-        self.call(at, OpCode::SetData, &set(path, data)).header.err
+    fn set(&mut self, endpoint: Endpoint, path: &str, data: &str) -> ErrorCode {
+        self.call(endpoint, OpCode::SetData, &set(path, data)).header.err
     }
 
     /// Returns a node's data as a server reads it.
-    fn data(&mut self, at: Endpoint, path: &str) -> Option<String> {
-        let reply = self.call(at, OpCode::GetData, &GetDataRequest { path: text(path), watch: false });
+    fn data(&mut self, endpoint: Endpoint, path: &str) -> Option<String> {
+        let reply = self.call(endpoint, OpCode::GetData, &GetDataRequest { path: text(path), watch: false });
         (reply.header.err == ErrorCode::Ok).then(|| {
             let data = reply.decode::<GetDataResponse>().data.unwrap_or_default();
             String::from_utf8(data.chunk().to_vec()).unwrap()
         })
     }
 
-    fn sync(&mut self, at: Endpoint) -> ErrorCode {
-        self.call(at, OpCode::Sync, &SyncRequest { path: text("/") }).header.err
+    fn sync(&mut self, endpoint: Endpoint) -> ErrorCode {
+        self.call(endpoint, OpCode::Sync, &SyncRequest { path: text("/") }).header.err
     }
 
     /// Returns a node's committed data.
@@ -187,8 +188,8 @@ impl Bench {
         Some(String::from_utf8(node.data.unwrap_or_default().to_vec()).unwrap())
     }
 
-    fn is_dropped(&self, at: Endpoint) -> bool {
-        self.ensemble.wants_close(at)
+    fn is_dropped(&self, endpoint: Endpoint) -> bool {
+        self.ensemble.wants_close(endpoint)
     }
 }
 
@@ -199,7 +200,7 @@ impl Ensemble {
         self.committed.zxid()
     }
 
-    /// Returns when a session expires if the leader does not hear of it.
+    /// Returns when a session expires if the leader gets no more heartbeats.
     fn expiry(&self, session: SessionId) -> Option<Instant> {
         self.sessions().into_iter().find(|info| info.id == session)?.expires
     }
