@@ -1,5 +1,5 @@
-//! The simulator finds each of the deliberate mistakes in `zk-tests/mistakes`, in the same worlds
-//! that check the client in CI. `.ci/nightly mistakes` builds and runs this.
+//! Checks that the simulator finds each injected bug ("mistake") in `zk-tests/mistakes`, with the
+//! same workloads that check the client in CI. `.ci/nightly mistakes` builds and runs this.
 #![cfg(zk_broken)]
 
 use std::env;
@@ -9,7 +9,7 @@ use std::thread;
 use zk_proto::mistakes::{MISTAKES, set, was_reached};
 use zk_simulator::sim::{Config, Workload, run, workload};
 
-/// The number of worlds in which a mistake must be found.
+/// The number of seeds within which an injected bug must be found.
 const SEEDS: u64 = 2_000;
 
 /// Returns the number of runs of a workload in `.ci/test`.
@@ -17,11 +17,11 @@ fn runs_in_ci(workload: &dyn Workload) -> u64 {
     if workload.name() == "mixed" { 300 } else { 50 }
 }
 
-/// The mistakes that only an unlucky order of threads brings out, so no simulator finds them.
+/// The group of bugs that depend on thread interleavings, so the simulator cannot find them.
 /// `.ci/nightly interleavings` does.
 const HANDOVERS: &str = "handovers";
 
-/// The mistakes that the table of costs finds.
+/// The group of bugs that the cost table finds.
 const COSTS: &str = "costs";
 
 /// Mistakes that an application rarely sees: the client distributes everything that one read has
@@ -32,7 +32,7 @@ const RARELY_VISIBLE: &[&str] = &["tells a reply before the event that comes fir
 struct Outcome {
     mistake: &'static str,
     was_reached: bool,
-    /// The first world that finds the mistake, and the message of its failure.
+    /// The first seed that finds the bug, and the message of its failure.
     caught: Option<(u64, String)>,
     /// Whether `.ci/test` has that run.
     is_found_in_ci: bool,
@@ -44,7 +44,7 @@ impl Outcome {
     }
 }
 
-fn try_out(mistake: &'static str, workload: &dyn Workload) -> Outcome {
+fn search_for(mistake: &'static str, workload: &dyn Workload) -> Outcome {
     set(Some(mistake));
     let config = Config::default();
     let caught = (0..SEEDS).find_map(|seed| Some((seed, run(seed, &config, workload).err()?.to_string())));
@@ -76,7 +76,7 @@ fn the_simulator_finds_every_mistake() {
     let work = || {
         let mut outcomes = Vec::new();
         while let Some((mistake, workload)) = mistakes.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let outcome = try_out(mistake, *workload);
+            let outcome = search_for(mistake, *workload);
             let how = match &outcome.caught {
                 Some((seed, failure)) => format!("seed {seed}: {failure}"),
                 None => "NOT CAUGHT".to_owned(),

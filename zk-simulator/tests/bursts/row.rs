@@ -1,8 +1,9 @@
-//! A row of the table, and the limits that it must keep.
+//! A row of the burst table. It runs a pair of bursts of one call, the second [`FACTOR`] times as
+//! large, and checks that the cost grows as the row declares.
 
 use crate::burst::{Burst, Cost, Fallible, Paths, Setup};
 
-/// The larger burst of a pair has so many times the calls of the smaller one.
+/// The ratio between the numbers of calls in the two bursts of a pair.
 const FACTOR: usize = 10;
 
 /// The servers' default `jute.maxbuffer`, which limits the transaction that ends a session.
@@ -13,7 +14,7 @@ const MAX_EPHEMERAL_BYTES: usize = 1 << 20;
 struct Size {
     /// The calls in the larger burst.
     calls: usize,
-    /// In a linear row, the larger burst costs at most so many times as much as the smaller one.
+    /// In a linear row, the larger burst costs at most this many times as much as the smaller one.
     max_ratio: usize,
     max_ephemeral_bytes: usize,
 }
@@ -21,7 +22,7 @@ struct Size {
 const SMALL: Size = Size { calls: 200, max_ratio: 12, max_ephemeral_bytes: MAX_EPHEMERAL_BYTES };
 /// For superlinear rows, which are slow.
 const TINY: Size = Size { calls: 60, ..SMALL };
-/// Leaves room for what only the calls of a large burst pay, such as the early delete of a receipt.
+/// Allows for costs that only large bursts have, such as the early delete of a receipt.
 const LARGE: Size = Size { calls: 30_000, max_ratio: 20, ..SMALL };
 /// For rows with a node per call. A new holder scans the send queue, so 30,000 take minutes.
 const MEDIUM: Size = Size { calls: LARGE.calls / FACTOR, max_ephemeral_bytes: MAX_EPHEMERAL_BYTES / FACTOR, ..LARGE };
@@ -46,17 +47,19 @@ impl Row {
     /// Prints the row's costs. Fails if they grow faster or slower than the row says.
     pub(crate) fn check(&self, is_large: bool) -> Fallible {
         let nightly_size = match self.growth {
-            Growth::Superlinear => return self.expect(TINY, Growth::Superlinear),
+            Growth::Superlinear => return self.check_growth(TINY, Growth::Superlinear),
             Growth::NodePerCall => MEDIUM,
             Growth::Linear => LARGE,
         };
         // The small size goes first, because a large superlinear burst would not end.
-        self.expect(SMALL, Growth::Linear)?;
-        if is_large { self.expect(nightly_size, self.growth) } else { Ok(()) }
+        self.check_growth(SMALL, Growth::Linear)?;
+        if is_large { self.check_growth(nightly_size, self.growth) } else { Ok(()) }
     }
 
-    fn expect(&self, size: Size, expected: Growth) -> Fallible {
-        let measured = self.measure(size, false)?.max(self.measure(size, true)?);
+    fn check_growth(&self, size: Size, expected: Growth) -> Fallible {
+        let without_stall = self.measure(size, false)?;
+        let with_stall = self.measure(size, true)?;
+        let measured = without_stall.max(with_stall);
         if measured != expected {
             return Err(format!("expected {expected:?} at {} calls, measured {measured:?}", size.calls).into());
         }

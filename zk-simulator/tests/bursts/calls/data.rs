@@ -1,4 +1,7 @@
-//! Updates, numbers, shared values, releases, and operations on nodes and trees.
+//! The burst table's rows for updates, numbers, shared values, releases, nodes and trees.
+//!
+//! `recipe` sets up a recipe. Each `call` names a method that is started many times at once, and
+//! how its cost is [`Expected`] to grow with the number of calls.
 
 use std::num::NonZeroU32;
 
@@ -17,19 +20,23 @@ pub(super) fn add(table: &mut Table) {
 fn updates(table: &mut Table) {
     table
         .recipe("data", with_tree)
-        .call("update", CONFLICTS, async |at, text| update(&at.client, &at.path, |_| Change::set(text.clone())).await)
-        .call("try_update", SUPERLINEAR, async |at, text| {
-            try_update(&at.client, &at.path, |_| Fallible::Ok(Change::set(text.clone()))).await
+        .call("update", CONFLICTS, async |target, text| {
+            update(&target.client, &target.path, |_| Change::set(text.clone())).await
         })
-        .call("transact", CONFLICTS, async |at, _| {
-            transact(&at.client, RetryPolicy::default(), async |nodes| rewrite(nodes, &at.path).await).await
+        .call("try_update", SUPERLINEAR, async |target, text| {
+            try_update(&target.client, &target.path, |_| Fallible::Ok(Change::set(text.clone()))).await
         })
-        .call("transact_owned", SUPERLINEAR, async |at, _| {
-            let compute = |mut nodes| async move { rewrite(&mut nodes, &at.path).await };
-            transact_owned(&at.client, RetryPolicy::default(), compute).await
+        .call("transact", CONFLICTS, async |target, _| {
+            transact(&target.client, RetryPolicy::default(), async |nodes| rewrite(nodes, &target.path).await).await
+        })
+        .call("transact_owned", SUPERLINEAR, async |target, _| {
+            let compute = |mut nodes| async move { rewrite(&mut nodes, &target.path).await };
+            transact_owned(&target.client, RetryPolicy::default(), compute).await
         });
     table
-        .recipe("Update(exact)", async |at| Ok(Update::new(&at.client, &at.path)?.effect(Effect::ExactlyOnce)))
+        .recipe("Update(exact)", async |target| {
+            Ok(Update::new(&target.client, &target.path)?.effect(Effect::ExactlyOnce))
+        })
         .call("run", CONFLICTS, async |update, text| update.run(|_| Change::set(text.clone())).await)
         .call("try_run", SUPERLINEAR, async |update, text| {
             update.try_run(|_| Fallible::Ok(Change::set(text.clone()))).await
@@ -43,18 +50,18 @@ async fn rewrite(nodes: &mut Transaction, path: &str) -> Result<(), client::Erro
 
 fn numbers(table: &mut Table) {
     table
-        .recipe("AtomicNumber", async |at| Ok(AtomicNumber::new(&at.client, &at.path)?))
+        .recipe("AtomicNumber", async |target| Ok(AtomicNumber::new(&target.client, &target.path)?))
         .call("get", LINEAR, async |number, _| number.get().await)
         .call("add", LINEAR, async |number, _| number.add(1).await)
         .call("set", CONFLICTS, async |number, _| number.set(1).await)
         .call("update", SUPERLINEAR, async |number, _| number.update(|old| Some(old + 1)).await)
         .call("compare_and_set", LINEAR, async |number, _| number.compare_and_set(0, 1).await);
     table
-        .recipe("AtomicNumber(exact)", async |at| {
-            Ok(AtomicNumber::new(&at.client, &at.path)?.effect(Effect::ExactlyOnce))
+        .recipe("AtomicNumber(exact)", async |target| {
+            Ok(AtomicNumber::new(&target.client, &target.path)?.effect(Effect::ExactlyOnce))
         })
         .call("add", ALWAYS_LINEAR, async |number, _| number.add(1).await);
-    table.recipe("IdAllocator", async |at| Ok(AtomicNumber::new(&at.client, &at.path)?)).call(
+    table.recipe("IdAllocator", async |target| Ok(AtomicNumber::new(&target.client, &target.path)?)).call(
         "take",
         LINEAR,
         async |number, _| IdAllocator::new(number.clone(), NonZeroU32::MIN).take().await,
@@ -63,8 +70,8 @@ fn numbers(table: &mut Table) {
 
 fn values(table: &mut Table) {
     table
-        .recipe("SharedValue", async |at| {
-            let value = SharedValue::new(&at.client, &at.path, Utf8)?;
+        .recipe("SharedValue", async |target| {
+            let value = SharedValue::new(&target.client, &target.path, Utf8)?;
             Ok((value.ready().await?, value))
         })
         .call("set", SUPERLINEAR, async |(_, value), text| value.set(&text).await)
@@ -75,8 +82,8 @@ fn values(table: &mut Table) {
             value.try_update(|_| Fallible::Ok(Some(text.clone()))).await
         });
     table
-        .recipe("SharedMap", async |at| {
-            let map = SharedMap::new(&at.client, &at.path, Utf8)?;
+        .recipe("SharedMap", async |target| {
+            let map = SharedMap::new(&target.client, &target.path, Utf8)?;
             Ok((map.ready().await?, map))
         })
         .call("set(one key)", SUPERLINEAR, async |(_, map), text| map.set("key", &text).await)
@@ -101,8 +108,8 @@ fn settings(value: &str) -> Settings {
 
 fn releases(table: &mut Table) {
     table
-        .recipe("ConfigReleases", async |at| {
-            let releases = ConfigReleases::new(&at.client, &at.path, RawSettings)?;
+        .recipe("ConfigReleases", async |target| {
+            let releases = ConfigReleases::new(&target.client, &target.path, RawSettings)?;
             let older = releases.publish(&settings("older")).await?.applied().ok_or("not published")?;
             _ = releases.publish(&settings("newer")).await?;
             let current = releases.follow()?.ready().await?;
@@ -118,37 +125,41 @@ fn releases(table: &mut Table) {
 }
 
 fn nodes(table: &mut Table) {
-    fn below(at: &Place, name: &str) -> String {
-        format!("{}/{name}", at.path)
+    fn child_path(target: &Target, name: &str) -> String {
+        format!("{}/{name}", target.path)
     }
     table
         .recipe("data", with_tree)
-        .call("ensure_path", LINEAR, async |at, name| ensure_path(&at.client, &below(at, &name), None).await)
-        .call("delete_recursive", ALWAYS_LINEAR, async |at, _| delete_recursive(&at.client, &at.path).await);
+        .call("ensure_path", LINEAR, async |target, name| {
+            ensure_path(&target.client, &child_path(target, &name), None).await
+        })
+        .call("delete_recursive", ALWAYS_LINEAR, async |target, _| {
+            delete_recursive(&target.client, &target.path).await
+        });
     table
         .recipe("Call", with_tree)
-        .call("parents", LINEAR, async |at, name| {
-            at.client.create(&below(at, &format!("new/{name}")), b"").parents().await
+        .call("parents", LINEAR, async |target, name| {
+            target.client.create(&child_path(target, &format!("new/{name}")), b"").parents().await
         })
-        .call("protected", HOLDS_NODE, async |at, name| {
-            at.client.create(&below(at, &name), b"").ephemeral().sequential().protected().await
+        .call("protected", HOLDS_NODE, async |target, name| {
+            target.client.create(&child_path(target, &name), b"").ephemeral().sequential().protected().await
         })
-        .call("idempotent", LINEAR, async |at, name| {
-            let path = below(at, &name);
-            at.client.create(&path, b"").idempotent().await?;
-            at.client.set_data(&path, b"new").version(0).idempotent().await?;
-            at.client.delete(&path).idempotent().await
+        .call("idempotent", LINEAR, async |target, name| {
+            let path = child_path(target, &name);
+            target.client.create(&path, b"").idempotent().await?;
+            target.client.set_data(&path, b"new").version(0).idempotent().await?;
+            target.client.delete(&path).idempotent().await
         });
-    table.recipe("TreeWalk", with_tree).call("next", LINEAR, async |at, _| {
-        let mut walk = TreeWalk::new(&at.client, &at.path)?;
+    table.recipe("TreeWalk", with_tree).call("next", LINEAR, async |target, _| {
+        let mut walk = TreeWalk::new(&target.client, &target.path)?;
         while walk.next().await.transpose()?.is_some() {}
         Fallible::Ok(())
     });
-    table.recipe("BulkWrites", with_tree).call("next", LINEAR, async |at, name| {
-        let mut writes = BulkWrites::new(&at.client, [Op::create(below(at, &name), b"")]);
+    table.recipe("BulkWrites", with_tree).call("next", LINEAR, async |target, name| {
+        let mut writes = BulkWrites::new(&target.client, [Op::create(child_path(target, &name), b"")]);
         Fallible::Ok(writes.next().await.ok_or("no result")?.result?)
     });
-    table.recipe("WriteBatcher", async |at| Ok(WriteBatcher::new(&at.client))).call(
+    table.recipe("WriteBatcher", async |target| Ok(WriteBatcher::new(&target.client))).call(
         "write",
         LINEAR,
         async |batcher, name| batcher.write(Op::create(format!("/{name}"), b"")).await,

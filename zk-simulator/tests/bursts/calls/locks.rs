@@ -1,4 +1,7 @@
-//! Locks, semaphores, leases and barriers.
+//! The burst table's rows for locks, semaphores, leases and barriers.
+//!
+//! `recipe` sets up a recipe. Each `call` names a method that is started many times at once, and
+//! how its cost is [`Expected`] to grow with the number of calls.
 
 use zk_proto::recipes::locks::*;
 
@@ -8,39 +11,45 @@ const LEASES: u32 = 4;
 
 pub(super) fn add(table: &mut Table) {
     locks(table);
-    semaphore(table, "Semaphore", async |at| Ok(Semaphore::new(&at.client, &at.path, LEASES)?));
-    semaphore(table, "Semaphore(kazoo)", async |at| {
-        Ok(Semaphore::new(&at.client, &at.path, LEASES)?.layout(SemaphoreLayout::Kazoo))
+    semaphore(table, "Semaphore", async |target| Ok(Semaphore::new(&target.client, &target.path, LEASES)?));
+    semaphore(table, "Semaphore(kazoo)", async |target| {
+        Ok(Semaphore::new(&target.client, &target.path, LEASES)?.layout(SemaphoreLayout::Kazoo))
     });
-    semaphore(table, "Semaphore(node)", async |at| {
-        let (maximum, _) = at.operator.create(&format!("{}-max", at.path), &LEASES.to_be_bytes()).await?;
-        Ok(Semaphore::new(&at.client, &at.path, Maximum::Node(maximum.into()))?)
+    semaphore(table, "Semaphore(node)", async |target| {
+        let (maximum, _) = target.operator.create(&format!("{}-max", target.path), &LEASES.to_be_bytes()).await?;
+        Ok(Semaphore::new(&target.client, &target.path, Maximum::Node(maximum.into()))?)
     });
     time_leases(table);
     barriers(table);
 }
 
+struct HeldLock {
+    guard: LockGuard,
+    lock: Lock,
+    target: Target,
+}
+
 fn locks(table: &mut Table) {
     table
-        .recipe("Lock", async |at| Ok(Lock::new(&at.client, &at.path)?))
+        .recipe("Lock", async |target| Ok(Lock::new(&target.client, &target.path)?))
         .call("acquire+release", CONTENDS, async |lock, _| lock.acquire().await?.release().await)
         .call("acquire_timeout", SUPERLINEAR, async |lock, _| lock.acquire_timeout(HOUR).await)
         .call("try_acquire", TRIES, async |lock, _| lock.try_acquire().await);
     table
-        .recipe("Lock(prefix)", async |at| Ok(Lock::new(&at.client, &at.path)?.node_prefix("lock_")?))
+        .recipe("Lock(prefix)", async |target| Ok(Lock::new(&target.client, &target.path)?.node_prefix("lock_")?))
         .call("acquire", SUPERLINEAR, async |lock, _| lock.acquire().await)
         .call("try_acquire", LINEAR, async |lock, _| lock.try_acquire().await);
     table
-        .recipe("Lock(held)", async |at| {
-            let lock = Lock::new(&at.client, &at.path)?;
-            Ok((lock.acquire().await?, lock, at))
+        .recipe("Lock(held)", async |target| {
+            let lock = Lock::new(&target.client, &target.path)?;
+            Ok(HeldLock { guard: lock.acquire().await?, lock, target })
         })
-        .call("contenders", LINEAR, async |(_, lock, _), _| lock.contenders().await)
-        .call("participants", LINEAR, async |(_, lock, _), _| lock.participants().await)
-        .call("transaction", LINEAR, async |(guard, ..), _| guard.transaction().set_data("/", b"", None).await)
-        .call("revoke", LINEAR, async |(guard, _, at), _| revoke(&at.client, guard.path()).await);
+        .call("contenders", LINEAR, async |held, _| held.lock.contenders().await)
+        .call("participants", LINEAR, async |held, _| held.lock.participants().await)
+        .call("transaction", LINEAR, async |held, _| held.guard.transaction().set_data("/", b"", None).await)
+        .call("revoke", LINEAR, async |held, _| revoke(&held.target.client, held.guard.path()).await);
     table
-        .recipe("RwLock", async |at| Ok(RwLock::new(&at.client, &at.path)?))
+        .recipe("RwLock", async |target| Ok(RwLock::new(&target.client, &target.path)?))
         .call("read", CONTENDS, async |lock, _| lock.read().await)
         .call("read_timeout", SUPERLINEAR, async |lock, _| lock.read_timeout(HOUR).await)
         .call("try_read", SUPERLINEAR, async |lock, _| lock.try_read().await)
@@ -50,7 +59,9 @@ fn locks(table: &mut Table) {
         .call("try_write", LINEAR, async |lock, _| lock.try_write().await)
         .call("contenders", LINEAR, async |lock, _| lock.contenders().await);
     table
-        .recipe("MultiLock", async |at| Ok(MultiLock::new(&at.client, [format!("{}-b", at.path), at.path])?))
+        .recipe("MultiLock", async |target| {
+            Ok(MultiLock::new(&target.client, [format!("{}-b", target.path), target.path])?)
+        })
         .call("acquire+release", CONTENDS, async |locks, _| locks.acquire().await?.release().await)
         .call("acquire_timeout", SUPERLINEAR, async |locks, _| locks.acquire_timeout(HOUR).await)
         .call("try_acquire", LINEAR, async |locks, _| locks.try_acquire().await);
@@ -59,7 +70,7 @@ fn locks(table: &mut Table) {
 fn semaphore(
     table: &mut Table,
     name: &'static str,
-    open: impl AsyncFn(Place) -> Fallible<Semaphore> + Copy + Send + Sync + 'static,
+    open: impl AsyncFn(Target) -> Fallible<Semaphore> + Copy + Send + Sync + 'static,
 ) {
     table
         .recipe(name, open)
@@ -73,38 +84,36 @@ fn semaphore(
 }
 
 fn time_leases(table: &mut Table) {
-    table.recipe("TimeLease", async |at| Ok(TimeLease::new(&at.client, &at.path, "host", wall_clock)?)).call(
-        "try_obtain",
-        CONTENDS,
-        async |lease, _| lease.try_obtain(HOUR).await,
-    );
     table
-        .recipe("TimeLease(held)", async |at| {
-            let lease = TimeLease::new(&at.client, &at.path, "host", wall_clock)?;
+        .recipe("TimeLease", async |target| Ok(TimeLease::new(&target.client, &target.path, "host", wall_clock)?))
+        .call("try_obtain", CONTENDS, async |lease, _| lease.try_obtain(HOUR).await);
+    table
+        .recipe("TimeLease(held)", async |target| {
+            let lease = TimeLease::new(&target.client, &target.path, "host", wall_clock)?;
             _ = lease.try_obtain(HOUR).await?;
             Ok(lease)
         })
         .call("give_up", SUPERLINEAR, async |lease, _| lease.give_up().await);
     table
-        .recipe("MultiTimeLease", async |at| Ok(MultiTimeLease::new(&at.client, &at.path, 2, "host", wall_clock)?))
+        .recipe("MultiTimeLease", async |target| {
+            Ok(MultiTimeLease::new(&target.client, &target.path, 2, "host", wall_clock)?)
+        })
         .call("try_obtain", SUPERLINEAR, async |leases, _| leases.try_obtain(HOUR).await);
 }
 
 fn barriers(table: &mut Table) {
-    table.recipe("Barrier", async |at| Ok(Barrier::new(&at.client, &at.path)?)).call(
+    table.recipe("Barrier", async |target| Ok(Barrier::new(&target.client, &target.path)?)).call(
         "set",
         LINEAR,
         async |barrier, _| barrier.set().await,
     );
-    table.recipe("Barrier(ephemeral)", async |at| Ok(Barrier::new(&at.client, &at.path)?.ephemeral())).call(
-        "set",
-        TRIES,
-        async |barrier, _| barrier.set().await,
-    );
     table
-        .recipe("Barrier(set)", async |at| {
-            Barrier::new(&at.operator, &at.path)?.set().await?;
-            Ok(Barrier::new(&at.client, &at.path)?)
+        .recipe("Barrier(ephemeral)", async |target| Ok(Barrier::new(&target.client, &target.path)?.ephemeral()))
+        .call("set", TRIES, async |barrier, _| barrier.set().await);
+    table
+        .recipe("Barrier(set)", async |target| {
+            Barrier::new(&target.operator, &target.path)?.set().await?;
+            Ok(Barrier::new(&target.client, &target.path)?)
         })
         .call("wait+is_set+remove", LINEAR, async |barrier, _| {
             // The read puts the removal behind the first requests of the other waiters.
@@ -112,7 +121,7 @@ fn barriers(table: &mut Table) {
             futures_util::future::try_join(barrier.wait(), remove).await
         });
     table
-        .recipe("DoubleBarrier", async |at| Ok(DoubleBarrier::new(&at.client, &at.path, at.calls)?))
+        .recipe("DoubleBarrier", async |target| Ok(DoubleBarrier::new(&target.client, &target.path, target.calls)?))
         .call("enter+leave", CONTENDS, async |barrier, _| barrier.enter().await?.leave().await)
         .call("enter_timeout+leave", SUPERLINEAR, async |barrier, _| {
             Fallible::Ok(barrier.enter_timeout(HOUR).await?.ok_or("timed out")?.leave().await?)

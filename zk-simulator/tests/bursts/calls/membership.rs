@@ -1,4 +1,7 @@
-//! Elections, registrations, and the views that follow nodes.
+//! The burst table's rows for elections, registrations and caches.
+//!
+//! `recipe` sets up a recipe. Each `call` names a method that is started many times at once, and
+//! how its cost is [`Expected`] to grow with the number of calls.
 
 use zk_proto::recipes::{
     discovery::{Discovery, ServiceInstance, Strategy},
@@ -25,15 +28,15 @@ struct Leader {
 
 fn elections(table: &mut Table) {
     table
-        .recipe("LeaderLatch", async |at| Ok(LeaderLatch::new(&at.client, &at.path)?))
+        .recipe("LeaderLatch", async |target| Ok(LeaderLatch::new(&target.client, &target.path)?))
         .call("campaign+gained", CONTENDS, async |latch, _| latch.campaign().gained().await)
         .call("campaign+lead", SUPERLINEAR, async |latch, _| latch.campaign().lead(|_| async {}).await);
     table
-        .recipe("LeaderLatch(leading)", async |at| {
-            let latch = LeaderLatch::new(&at.client, &at.path)?;
+        .recipe("LeaderLatch(leading)", async |target| {
+            let latch = LeaderLatch::new(&target.client, &target.path)?;
             let candidate = latch.campaign();
             let term = candidate.gained().await?;
-            Ok(Leader { latch, observer: LeaderObserver::new(&at.client, &at.path)?, candidate, term })
+            Ok(Leader { latch, observer: LeaderObserver::new(&target.client, &target.path)?, candidate, term })
         })
         .call("participants", LINEAR, async |leader, _| leader.latch.participants().await)
         .call("proclaim", LINEAR, async |leader, text| leader.candidate.proclaim(&leader.term, text.as_bytes()).await)
@@ -45,13 +48,13 @@ fn elections(table: &mut Table) {
 }
 
 fn registrations(table: &mut Table) {
-    table.recipe("KeptNode", with_tree).call("keep+established+remove", HOLDS_NODE, async |at, name| {
-        let kept = KeptNode::new(&at.client, &format!("{}/{name}", at.path))?.keep();
+    table.recipe("KeptNode", with_tree).call("keep+established+remove", HOLDS_NODE, async |target, name| {
+        let kept = KeptNode::new(&target.client, &format!("{}/{name}", target.path))?.keep();
         kept.established().await?;
         kept.remove().await
     });
     table
-        .recipe("Group", async |at| Ok(Group::new(&at.client, &at.path)?))
+        .recipe("Group", async |target| Ok(Group::new(&target.client, &target.path)?))
         .call("join+joined+leave", HOLDS_NODE, async |group, id| {
             let membership = group.join(&id, b"")?;
             membership.joined().await?;
@@ -59,7 +62,7 @@ fn registrations(table: &mut Table) {
         })
         .call("members+synced", ONE_PER_PATH, async |group, _| group.members()?.synced().await);
     table
-        .recipe("Discovery", async |at| Ok(Discovery::new(&at.client, &at.path)?))
+        .recipe("Discovery", async |target| Ok(Discovery::new(&target.client, &target.path)?))
         .call("register+registered+unregister", HOLDS_NODE, async |discovery, id| {
             let registration = discovery.register(&ServiceInstance::new("db", &id))?;
             registration.registered().await?;
@@ -70,8 +73,8 @@ fn registrations(table: &mut Table) {
             discovery.directory("db")?.provider(Strategy::RoundRobin).synced().await
         });
     table
-        .recipe("Partitioner", async |at| {
-            Ok(Partitioner::new(&at.client, &at.path, (0..at.calls).map(|number| number.to_string()))?)
+        .recipe("Partitioner", async |target| {
+            Ok(Partitioner::new(&target.client, &target.path, (0..target.calls).map(|number| number.to_string()))?)
         })
         .call("join+next+release+leave", CONTENDS, async |partitioner, id| {
             let share = partitioner.join(&id)?;
@@ -81,21 +84,21 @@ fn registrations(table: &mut Table) {
 }
 
 fn views(table: &mut Table) {
-    table.recipe("NodeCache", with_tree).call("when", ONE_PER_PATH, async |at, _| {
-        NodeCache::new(&at.client, &at.path)?.when(|view| (!view.is_stale).then_some(())).await
+    table.recipe("NodeCache", with_tree).call("when", ONE_PER_PATH, async |target, _| {
+        NodeCache::new(&target.client, &target.path)?.when(|view| (!view.is_stale).then_some(())).await
     });
-    table.recipe("ChildrenCache", with_tree).call("synced+settled", ONE_PER_PATH, async |at, _| {
-        let cache = ChildrenCache::new(&at.client, &at.path)?;
+    table.recipe("ChildrenCache", with_tree).call("synced+settled", ONE_PER_PATH, async |target, _| {
+        let cache = ChildrenCache::new(&target.client, &target.path)?;
         cache.synced().await?;
         cache.settled(Duration::from_millis(100)).await
     });
     table
         .recipe("TreeCache", with_tree)
-        .call("synced", ONE_PER_PATH, async |at, _| TreeCache::new(&at.client, &at.path)?.synced().await);
-    table
-        .recipe("SharedValue", with_tree)
-        .call("ready", ONE_PER_PATH, async |at, _| SharedValue::new(&at.client, &at.path, Utf8)?.ready().await);
-    table
-        .recipe("SharedMap", with_tree)
-        .call("ready", ONE_PER_PATH, async |at, _| SharedMap::new(&at.client, &at.path, Utf8)?.ready().await);
+        .call("synced", ONE_PER_PATH, async |target, _| TreeCache::new(&target.client, &target.path)?.synced().await);
+    table.recipe("SharedValue", with_tree).call("ready", ONE_PER_PATH, async |target, _| {
+        SharedValue::new(&target.client, &target.path, Utf8)?.ready().await
+    });
+    table.recipe("SharedMap", with_tree).call("ready", ONE_PER_PATH, async |target, _| {
+        SharedMap::new(&target.client, &target.path, Utf8)?.ready().await
+    });
 }

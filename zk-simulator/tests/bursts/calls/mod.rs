@@ -1,4 +1,5 @@
-//! The calls, each with the growth that is expected of it.
+//! Builds the burst table: every recipe call, with how its cost is expected to grow when many such
+//! calls start at once. The submodules list the calls.
 
 mod data;
 mod locks;
@@ -16,7 +17,7 @@ use crate::{
     burst::{
         Call, Fallible,
         Paths::{self, Separate, Shared},
-        Place, Setup,
+        Setup, Target,
     },
     row::{
         Growth::{self, Linear, NodePerCall, Superlinear},
@@ -24,7 +25,7 @@ use crate::{
     },
 };
 
-/// The rows of one call.
+/// The expected growth of a call, on one shared path or on separate paths. Each pair becomes a row.
 type Expected = &'static [(Paths, Growth)];
 
 const LINEAR: Expected = &[(Shared, Linear)];
@@ -54,7 +55,7 @@ struct Table(Vec<Row>);
 
 impl Table {
     /// Begins the rows of a recipe. `open` runs before the burst, and its cost is not counted.
-    fn recipe<R, O: AsyncFn(Place) -> Fallible<R>>(&mut self, name: &'static str, open: O) -> Recipe<'_, O> {
+    fn recipe<R, O: AsyncFn(Target) -> Fallible<R>>(&mut self, name: &'static str, open: O) -> Recipe<'_, O> {
         Recipe { table: self, name, open }
     }
 }
@@ -74,7 +75,7 @@ impl<O: Copy + Send + Sync + 'static> Recipe<'_, O> {
         call: impl AsyncFn(&R, String) -> Result<T, E> + Copy + Send + Sync + 'static,
     ) -> Self
     where
-        O: AsyncFn(Place) -> Fallible<R>,
+        O: AsyncFn(Target) -> Fallible<R>,
     {
         let open = self.open;
         let bind = move |recipe: Rc<R>| -> Call {
@@ -95,8 +96,8 @@ fn wall_clock() -> SystemTime {
     SystemTime::UNIX_EPOCH + HOUR
 }
 
-/// Creates the place's node with one child.
-async fn with_tree(at: Place) -> Fallible<Place> {
-    at.operator.multi().create(&at.path, b"").create(&format!("{}/child", at.path), b"").await?;
-    Ok(at)
+/// Creates the target's node with one child.
+async fn with_tree(target: Target) -> Fallible<Target> {
+    target.operator.multi().create(&target.path, b"").create(&format!("{}/child", target.path), b"").await?;
+    Ok(target)
 }

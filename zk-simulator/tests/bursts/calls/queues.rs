@@ -1,4 +1,7 @@
-//! Queues.
+//! The burst table's rows for queues.
+//!
+//! `recipe` sets up a queue. Each `call` names a method that is started many times at once, and how
+//! its cost is [`Expected`] to grow with the number of calls.
 
 use zk_proto::recipes::queue::*;
 
@@ -6,7 +9,7 @@ use super::*;
 
 const ITEM: &[u8] = b"item";
 
-/// So many more items than calls let a consumer keep its child list throughout the burst.
+/// With this many more items than calls, a consumer keeps its child list throughout the burst.
 const BACKLOG: usize = 110;
 
 /// The items in a queue that is only read.
@@ -27,76 +30,76 @@ async fn fill(items: usize, put: impl AsyncFn() -> Result<Put, zk_proto::client:
     futures_util::future::try_join_all((0..items).map(|_| put())).await?.into_iter().try_for_each(done)
 }
 
-async fn queue(at: &Place, items: usize) -> Fallible<Queue> {
-    let producer = Queue::new(&at.operator, &at.path)?;
+async fn queue(target: &Target, items: usize) -> Fallible<Queue> {
+    let producer = Queue::new(&target.operator, &target.path)?;
     fill(items, async || producer.put(ITEM).await).await?;
-    Ok(Queue::new(&at.client, &at.path)?)
+    Ok(Queue::new(&target.client, &target.path)?)
 }
 
-async fn work_queue(at: &Place, items: usize) -> Fallible<WorkQueue> {
-    let producer = WorkQueue::new(&at.operator, &at.path)?;
+async fn work_queue(target: &Target, items: usize) -> Fallible<WorkQueue> {
+    let producer = WorkQueue::new(&target.operator, &target.path)?;
     fill(items, async || producer.put(ITEM).await).await?;
-    Ok(WorkQueue::new(&at.client, &at.path)?)
+    Ok(WorkQueue::new(&target.client, &target.path)?)
 }
 
-async fn id_queue(at: &Place, items: usize) -> Fallible<IdQueue> {
-    let producer = IdQueue::new(&at.operator, &at.path)?;
+async fn id_queue(target: &Target, items: usize) -> Fallible<IdQueue> {
+    let producer = IdQueue::new(&target.operator, &target.path)?;
     fill(items, async || producer.put("id", ITEM).await).await?;
-    Ok(IdQueue::new(&at.client, &at.path)?)
+    Ok(IdQueue::new(&target.client, &target.path)?)
 }
 
 fn puts(table: &mut Table) {
     let put = async |queue: &Queue, _| done(queue.put(ITEM).await?);
-    table.recipe("Queue", async |at| queue(&at, 0).await).call("put", LINEAR, put);
-    table.recipe("Queue(exact)", async |at| Ok(queue(&at, 0).await?.exact())).call("put", ALWAYS_LINEAR, put);
+    table.recipe("Queue", async |target| queue(&target, 0).await).call("put", LINEAR, put);
+    table.recipe("Queue(exact)", async |target| Ok(queue(&target, 0).await?.exact())).call("put", ALWAYS_LINEAR, put);
     table
-        .recipe("Queue(limit)", async |at| Ok(queue(&at, 0).await?.limit(at.calls, WhenFull::Wait)))
+        .recipe("Queue(limit)", async |target| Ok(queue(&target, 0).await?.limit(target.calls, WhenFull::Wait)))
         .call("put", LINEAR, put);
-    table.recipe("PriorityQueue", async |at| Ok(PriorityQueue::new(&at.client, &at.path)?)).call(
+    table.recipe("PriorityQueue", async |target| Ok(PriorityQueue::new(&target.client, &target.path)?)).call(
         "put",
         LINEAR,
         async |queue, _| done(queue.put(1, ITEM).await?),
     );
-    table.recipe("DelayQueue", async |at| Ok(DelayQueue::new(&at.client, &at.path, wall_clock)?)).call(
+    table.recipe("DelayQueue", async |target| Ok(DelayQueue::new(&target.client, &target.path, wall_clock)?)).call(
         "put",
         LINEAR,
         async |queue, _| done(queue.put(wall_clock(), ITEM).await?),
     );
     table
-        .recipe("WorkQueue", async |at| work_queue(&at, 0).await)
+        .recipe("WorkQueue", async |target| work_queue(&target, 0).await)
         .call("put", LINEAR, async |queue, _| done(queue.put(ITEM).await?))
         .call("put_with_priority", LINEAR, async |queue, _| done(queue.put_with_priority(1, ITEM).await?));
-    table.recipe("WorkQueue(exact)", async |at| Ok(work_queue(&at, 0).await?.exact())).call(
+    table.recipe("WorkQueue(exact)", async |target| Ok(work_queue(&target, 0).await?.exact())).call(
         "put_all",
         LINEAR,
         async |queue, _| done(queue.put_all(&[ITEM, ITEM]).await?),
     );
     table
-        .recipe("IdQueue", async |at| id_queue(&at, 0).await)
+        .recipe("IdQueue", async |target| id_queue(&target, 0).await)
         .call("put", LINEAR, async |queue, id| done(queue.put(&id, ITEM).await?));
 }
 
 fn takes(table: &mut Table) {
     table
-        .recipe("Queue", async |at| queue(&at, at.calls).await)
+        .recipe("Queue", async |target| queue(&target, target.calls).await)
         .call("take", CONFLICTS, async |queue, _| queue.take().await)
         .call("take_timeout", SUPERLINEAR, async |queue, _| queue.take_timeout(HOUR).await)
         .call("try_take", SUPERLINEAR, async |queue, _| queue.try_take().await);
-    table.recipe("Queue(in_turn)", async |at| Ok(queue(&at, at.calls).await?.in_turn())).call(
+    table.recipe("Queue(in_turn)", async |target| Ok(queue(&target, target.calls).await?.in_turn())).call(
         "take",
         SUPERLINEAR,
         async |queue, _| queue.take().await,
     );
-    table.recipe("Queue(exact)", async |at| Ok(queue(&at, at.calls).await?.exact())).call(
+    table.recipe("Queue(exact)", async |target| Ok(queue(&target, target.calls).await?.exact())).call(
         "take",
         CONFLICTS,
         async |queue, _| queue.take().await,
     );
     table
-        .recipe("Queue(exact,kept)", async |at| {
-            let queue = queue(&at, at.calls + BACKLOG).await?.exact();
+        .recipe("Queue(exact,kept)", async |target| {
+            let queue = queue(&target, target.calls + BACKLOG).await?.exact();
             // The server might delete a container during one burst of a pair, and not the other.
-            at.operator.create(&format!("{}-receipts", at.path), b"").await?;
+            target.operator.create(&format!("{}-receipts", target.path), b"").await?;
             // The second take from a long queue keeps the child list.
             _ = queue.take().await?;
             _ = queue.take().await?;
@@ -104,16 +107,16 @@ fn takes(table: &mut Table) {
         })
         .call("take", LINEAR, async |queue, _| queue.take().await);
     table
-        .recipe("PriorityQueue", async |at| {
-            let queue = PriorityQueue::new(&at.client, &at.path)?;
-            fill(at.calls, async || queue.put(1, ITEM).await).await?;
+        .recipe("PriorityQueue", async |target| {
+            let queue = PriorityQueue::new(&target.client, &target.path)?;
+            fill(target.calls, async || queue.put(1, ITEM).await).await?;
             Ok(queue)
         })
         .call("take", SUPERLINEAR, async |queue, _| queue.take().await);
     table
-        .recipe("DelayQueue", async |at| {
-            let queue = DelayQueue::new(&at.client, &at.path, wall_clock)?;
-            fill(at.calls, async || queue.put(wall_clock(), ITEM).await).await?;
+        .recipe("DelayQueue", async |target| {
+            let queue = DelayQueue::new(&target.client, &target.path, wall_clock)?;
+            fill(target.calls, async || queue.put(wall_clock(), ITEM).await).await?;
             Ok(queue)
         })
         .call("take", SUPERLINEAR, async |queue, _| queue.take().await);
@@ -128,14 +131,14 @@ async fn ack(delivery: Option<Delivery>) -> Fallible {
 
 fn claims(table: &mut Table) {
     table
-        .recipe("WorkQueue", async |at| work_queue(&at, at.calls).await)
+        .recipe("WorkQueue", async |target| work_queue(&target, target.calls).await)
         .call("take+ack", CONTENDS, async |queue, _| queue.take().await?.ack().await)
         .call("take+nack", CONTENDS, async |queue, _| queue.take().await?.nack().await)
         .call("take+requeue_at_tail", CONTENDS, async |queue, _| queue.take().await?.requeue_at_tail().await)
         .call("take_timeout+ack", SUPERLINEAR, async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
         .call("try_take+ack", SUPERLINEAR, async |queue, _| ack(queue.try_take().await?).await);
     table
-        .recipe("IdQueue", async |at| id_queue(&at, at.calls).await)
+        .recipe("IdQueue", async |target| id_queue(&target, target.calls).await)
         .call("take+ack", SUPERLINEAR, async |queue, _| queue.take().await?.ack().await)
         .call("take_timeout+ack", SUPERLINEAR, async |queue, _| ack(queue.take_timeout(HOUR).await?).await)
         .call("try_take+ack", SUPERLINEAR, async |queue, _| ack(queue.try_take().await?).await)
@@ -144,7 +147,7 @@ fn claims(table: &mut Table) {
 
 fn reads(table: &mut Table) {
     table
-        .recipe("Queue", async |at| queue(&at, FEW).await)
+        .recipe("Queue", async |target| queue(&target, FEW).await)
         .call("peek", LINEAR, async |queue, _| queue.peek().await)
         .call("len", LINEAR, async |queue, _| queue.len().await)
         .call("is_empty", LINEAR, async |queue, _| queue.is_empty().await);
