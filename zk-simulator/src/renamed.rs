@@ -1,5 +1,5 @@
-//! Names of the first release. Programs that use them still compile, and the compiler tells the new
-//! name.
+//! Deprecated aliases for names of the first release. Programs that use them still compile, with a
+//! warning that gives the new name.
 #![expect(missing_docs, reason = "the new names have the documentation")]
 
 #[deprecated(note = "renamed to `Rng`")]

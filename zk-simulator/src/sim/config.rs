@@ -1,4 +1,4 @@
-//! Settings of simulated worlds.
+//! Settings of simulated runs.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::faults::Faults;
 use crate::server::{Options, Peaks};
 
-/// Settings of the worlds of a run. The seed decides the rest.
+/// Settings of a simulated run. The seed determines everything else.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
@@ -14,8 +14,8 @@ pub struct Config {
     pub clients: RangeInclusive<usize>,
     /// How many servers the ensemble has. Default 1 to 5.
     pub servers: RangeInclusive<usize>,
-    /// How long faults happen, in the time of the world. Then all faults end, and the world must
-    /// come to rest. Default 40 s.
+    /// How long faults are injected, in simulated time. Then all faults end, and the clients must
+    /// finish their work. Default 40 s.
     pub trouble: Duration,
     /// The kinds of faults that happen. Default all.
     pub faults: Faults,

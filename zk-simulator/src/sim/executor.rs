@@ -1,4 +1,4 @@
-//! Runs the futures of all processes, one at a time.
+//! A deterministic, single-threaded executor for the tasks of all simulated processes.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -46,13 +46,13 @@ impl Wake for TaskWaker {
     }
 }
 
-/// All tasks of a world.
+/// All tasks of a run.
 #[derive(Default)]
 pub(crate) struct Executor {
     tasks: BTreeMap<u64, Task>,
     queue: Queue,
     new: NewJobs,
-    next: u64,
+    next_task: u64,
     /// Tasks that were woken while their process was paused.
     paused: BTreeMap<u32, Vec<u64>>,
 }
@@ -63,10 +63,10 @@ impl Executor {
         self.new.clone()
     }
 
-    fn take_new(&mut self) {
+    fn start_new_jobs(&mut self) {
         for (process, job) in self.new.take() {
-            let task = self.next;
-            self.next += 1;
+            let task = self.next_task;
+            self.next_task += 1;
             let task_waker = Arc::new(TaskWaker { task, is_queued: AtomicBool::new(false), queue: self.queue.clone() });
             task_waker.wake_by_ref();
             self.tasks.insert(task, Task { process, job, waker: Waker::from(task_waker.clone()), task_waker });
@@ -77,7 +77,7 @@ impl Executor {
     /// no task waits.
     pub(crate) fn step(&mut self, rng: &mut Rng) -> Option<u32> {
         loop {
-            self.take_new();
+            self.start_new_jobs();
             let id = {
                 let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
                 // Prefers the first task, so that a task that wakes itself cannot starve the
@@ -114,7 +114,7 @@ impl Executor {
 
     /// Drops all tasks of a process, in the order in which they were started.
     pub(crate) fn kill(&mut self, process: u32) {
-        self.take_new();
+        self.start_new_jobs();
         self.paused.remove(&process);
         let of_process = self.tasks.iter().filter(|(_, task)| task.process == process).map(|(id, _)| *id);
         for id in of_process.collect::<Vec<_>>() {
@@ -151,6 +151,7 @@ mod tests {
         executor.resume(1);
         while executor.step(&mut rng).is_some() {}
 
-        assert_eq!((&done.borrow()[..], executor.count(1)), (&[2, 1][..], 0));
+        assert_eq!(*done.borrow(), [2, 1]);
+        assert_eq!(executor.count(1), 0);
     }
 }

@@ -63,7 +63,7 @@ pub enum Fault {
     Kill,
     /// A process and its computer vanish at once: not even connections are closed.
     PowerLoss,
-    /// The clock of a process runs faster or slower than the world's.
+    /// The clock of a process runs faster or slower than simulated time.
     Skew,
 }
 
@@ -142,7 +142,7 @@ impl Fault {
     }
 }
 
-/// A kind of fault in which servers refuse requests. Half of all worlds have some of these.
+/// A kind of fault in which servers refuse requests. Half of all runs have some of these.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -242,9 +242,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_has_a_name_of_its_own_and_a_place_in_the_set() {
+    fn each_fault_has_a_unique_name_and_bit() {
         for (index, fault) in Fault::ALL.into_iter().enumerate() {
-            assert_eq!((fault as usize, Fault::named(fault.name())), (index, Some(fault)));
+            assert_eq!(fault as usize, index, "{fault:?}");
+            assert_eq!(Fault::named(fault.name()), Some(fault));
             assert!(Faults::NONE.with(fault).iter().eq([fault]));
             assert!(!Faults::ALL.without(fault).contains(fault));
         }

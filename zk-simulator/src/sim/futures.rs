@@ -1,4 +1,4 @@
-//! The ways in which workloads wait for futures, and drop them.
+//! Future combinators with which workloads cancel calls at arbitrary points.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use super::{Phase, Process};
 
 /// Waits for a future, and drops it if `stop` ends first.
-pub(super) async fn unless<T>(future: impl Future<Output = T>, stop: impl Future) -> Option<T> {
+pub(super) async fn cancel_on<T>(future: impl Future<Output = T>, stop: impl Future) -> Option<T> {
     let mut future = pin!(future);
     let mut stop = pin!(stop);
     poll_fn(|cx| match future.as_mut().poll(cx) {
@@ -17,15 +17,15 @@ pub(super) async fn unless<T>(future: impl Future<Output = T>, stop: impl Future
     .await
 }
 
-/// Waits for a future, and drops it when the world reaches a phase.
-pub(super) fn before<T>(
+/// Waits for a future, and drops it when the run reaches a phase.
+pub(super) fn until_phase<T>(
     process: &Process,
     phase: Phase,
     future: impl Future<Output = T>,
 ) -> impl Future<Output = Option<T>> {
     // Boxed, because an unoptimized build would fill the stack with copies of it.
     let future = Box::pin(future);
-    async move { unless(future, process.reached(phase)).await }
+    async move { cancel_on(future, process.reached(phase)).await }
 }
 
 /// Polls a future once.
@@ -37,7 +37,7 @@ pub(super) fn now_or_never<T>(future: impl Future<Output = T>) -> Option<T> {
 }
 
 /// Waits for a future, and drops it after a number of polls.
-pub(super) async fn for_some_polls<T>(future: impl Future<Output = T>, mut polls: usize) -> Option<T> {
+pub(super) async fn cancel_after_polls<T>(future: impl Future<Output = T>, mut polls: usize) -> Option<T> {
     let mut future: Pin<Box<dyn Future<Output = T>>> = Box::pin(future);
     poll_fn(move |cx| {
         if polls == 0 {

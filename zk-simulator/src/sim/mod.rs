@@ -1,19 +1,18 @@
 //! A deterministic simulation of clients, servers and the network between them, in virtual time.
 //!
-//! One number, the seed, determines everything in a simulated world: how many servers it has, what
+//! One number, the seed, determines everything in a simulated run: how many servers it has, what
 //! the clients do, how long each byte takes, which connection breaks in the middle of which frame,
 //! which process has a fast clock, when the leader changes. There are no threads and there is no
-//! real clock, and nothing depends on memory addresses. So a world that fails, fails in the same
+//! real clock, and nothing depends on memory addresses. So a run that fails, fails in the same
 //! way each time, and its seed is enough to reproduce it.
 //!
-//! The clients are those that programs use: `drive` runs a
-//! `Driver` on a simulated `Io`, and the tasks
-//! of the world call `Client`. The servers are instances of
-//! [`Server`](crate::Server) that replicate, with lag, elections, crashes and isolation. [`Fault`]
-//! and [`Refusal`] list the faults that happen. After a time all faults end, and the world must
-//! come to rest.
+//! The clients are those that programs use: `drive` runs a `Driver` on a simulated `Io`, and the
+//! tasks of the workload call `Client`. The servers are instances of [`Server`](crate::Server) that
+//! replicate, with lag, elections, crashes and isolation. [`Fault`] and [`Refusal`] list the faults
+//! that happen. After a time all faults end, and the run must come to *rest*: every call has
+//! returned, and the clients are idle.
 //!
-//! Checks run after each event. Some apply to every world: they compare what each client writes and
+//! Checks run after each event. Some apply to every run: they compare what each client writes and
 //! reads with what the ensemble has committed ([`Oracle`]), and check how long a client relies on
 //! its session, how many connections it has, and what is left when all processes have ended. Others
 //! belong to the [`Workload`]: [`Mixed`] makes every call of the client, and checks every outcome,
@@ -26,33 +25,35 @@
 //! |---|---|
 //! | each call ends, and ends once | `pending`, `rest` |
 //! | replies come in the order of requests | `wire`, `order` |
-//! | the zxids that a session sees never decrease, and connect requests name the last one | `wire` |
-//! | a write that certainly failed was not applied, and one that succeeded was applied once | `writes` |
+//! | a session's zxids never decrease, and connect requests name the last one | `wire` |
+//! | a write that certainly failed was not applied; a successful one was applied once | `writes` |
 //! | reads return committed states, none older than the session has seen | `reads`, `wire` |
 //! | a watch event comes before any reply that shows the change | `watch order`, `watches` |
-//! | no watch is lost: it fires, asks to read again, or ends with its session | `watches`, `events` |
+//! | no watch is lost: it fires, asks for a resync, or ends with its session | `watches`, `events` |
 //! | ephemeral nodes live as long as their session | `history` |
 //! | no client relies on a session that has expired | `validity` |
 //! | a client saves its session whenever it can | `saved` |
 //! | a [holder](Holders) keeps its guard if a server is reachable in time | `guard` |
-//! | a guard is lost from its `valid_until` on, even in a paused process, and stays lost | `guard` |
+//! | a guard is lost from `valid_until` on, even in a paused process, and stays lost | `guard` |
 //! | every client is connected soon after the last fault | `back` |
 //! | a client leaves a silent server after two thirds of the session timeout | `silence` |
 //! | a client that ends in an orderly way closes its session | `close` |
-//! | no reply and no transaction is larger than a real server bears | `budget` |
-//! | [load](Load) alone costs no guard and no connection, and every call ends | `progress`, `liveness` |
+//! | no reply and no transaction is larger than a real server can handle | `budget` |
+//! | [load](Load) alone loses no guard or connection; every call ends | `progress`, `liveness` |
 //! | under load, a server holds no more replies than a connection carries in 3 s | `held replies` |
 //! | timeouts hold | `time limits` |
 //! | bytes of one connection never reach another, and credentials come before requests | `wire` |
 //! | connections and queues are bounded, and nothing is left behind | `bounds`, `rest` |
-//! | the same seed gives the same world | the digest of a [`Report`] |
+//! | the same seed gives the same run | the digest of a [`Report`] |
 //!
 //! # Writing a workload
 //!
 //! ```
 //! # use zk_simulator as zk_testing;
 //! use zk_proto::client::Client;
-//! use zk_testing::sim::{self, Application, Config, Oracle, Phase, Process, Rng, Violation, Workload};
+//! use zk_testing::sim::{
+//!     self, Application, Config, Oracle, Phase, Process, Rng, Violation, Workload,
+//! };
 //!
 //! /// All clients count up, by conditional writes, and no count is lost.
 //! struct Counting;
@@ -80,7 +81,8 @@
 //!                 match client.get_data("/count").await {
 //!                     Ok((count, stat)) => {
 //!                         let next = count.len() + 1;
-//!                         if client.set_data("/count", vec![b'|'; next]).version(stat.version).await.is_ok() {
+//!                         let set = client.set_data("/count", vec![b'|'; next]);
+//!                         if set.version(stat.version).await.is_ok() {
 //!                             process.count("counted");
 //!                         }
 //!                     }
@@ -95,8 +97,9 @@
 //!     }
 //!
 //!     fn check(&mut self, oracle: &Oracle) -> Result<(), Violation> {
-//!         match oracle.node("/count") {
-//!             Some(node) if node.data.as_ref().is_some_and(|data| data.len() as i32 != node.version) => {
+//!         let Some(node) = oracle.node("/count") else { return Ok(()) };
+//!         match &node.data {
+//!             Some(data) if data.len() as i32 != node.version => {
 //!                 Err(Violation::new("counting", format!("{node:?}")))
 //!             }
 //!             _ => Ok(()),
@@ -108,13 +111,13 @@
 //! assert!(report.coverage.get("workload", "counted") > 0);
 //! ```
 //!
-//! A failing seed makes a test of one line. [`shrink`] finds the smallest world that fails in the
+//! A failing seed makes a test of one line. [`shrink`] finds the smallest run that fails in the
 //! same way.
 //!
 //! # Where to begin reading
 //!
-//! `world` has the main loop and the faults, `net` the network, `ensemble` the servers, and `check`
-//! the checks that apply to every world.
+//! `simulation` has the main loop and the faults, `net` the network, `ensemble` the servers, and
+//! `check` the checks that apply to every run.
 
 mod check;
 mod config;
@@ -129,8 +132,8 @@ mod oracle;
 mod recipes;
 mod report;
 mod shrink;
+mod simulation;
 mod workload;
-mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -153,9 +156,9 @@ pub use workload::{Application, Phase, Process, Workload};
 #[expect(deprecated, reason = "programs may still use them")]
 pub use crate::renamed::{Dice, Truth};
 
-use world::World;
+use simulation::Simulation;
 #[doc(hidden)]
-pub use world::scripted;
+pub use simulation::scripted;
 
 /// Returns all workloads.
 pub fn workloads() -> impl Iterator<Item = &'static dyn Workload> {
@@ -168,15 +171,15 @@ pub fn workload(name: &str) -> Option<&'static dyn Workload> {
     workloads().find(|workload| workload.name() == name)
 }
 
-/// Runs one world from its beginning to its end.
+/// Runs the simulation of one seed to its end.
 ///
 /// # Errors
 ///
 /// When a check fails.
 pub fn run(seed: u64, config: &Config, workload: &dyn Workload) -> Result<Report, Failure> {
-    let world = World::new(seed, config, workload);
-    let net = world.net.clone();
-    catch_unwind(AssertUnwindSafe(|| world.run())).unwrap_or_else(|panic| {
+    let simulation = Simulation::new(seed, config, workload);
+    let net = simulation.net.clone();
+    catch_unwind(AssertUnwindSafe(|| simulation.run())).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
         let violation = Violation::new("panic", text.unwrap_or("without a message"));
         let mut net = net.borrow_mut();

@@ -1,7 +1,8 @@
-//! The names of operations, errors and events that a run of many worlds must have seen.
+//! The names under which [`Coverage`](super::Coverage) counts operations, errors and events, and
+//! the list of those that are [`expected`] to occur over many seeds.
 //!
-//! When the protocol or the client gets a new one, the tests here fail until it is decided whether
-//! worlds must produce it or cannot.
+//! When the protocol or the client gains a new one, the tests here fail until it is classified as
+//! either expected or impossible in a simulation.
 
 use super::{
     faults::{Fault, Refusal},
@@ -13,7 +14,7 @@ use zk_proto::{
     session::{End, Sent, WatchedEventKind},
 };
 
-/// The name of anything that has no decision below. It must never be seen.
+/// The name of anything that the functions below do not classify. It must never be counted.
 pub(crate) const UNDECIDED: &str = "undecided";
 
 /// The name of operations that no client sends.
@@ -25,7 +26,7 @@ macro_rules! steps {
     };
 }
 
-/// The state transitions of a connection, with their names.
+/// The state transitions of a connection, as `(from, to, name)`.
 const STEPS: &[(&str, &str, &str)] = steps! {
     Offline to Dialing,
     Offline to Ended,
@@ -160,11 +161,11 @@ pub(crate) fn end(end: End) -> &'static str {
     }
 }
 
-/// Returns what a run of many worlds must have seen, by class and name.
+/// Returns the coverage counters, as `(class, name)`, that a workload must hit over many seeds.
 ///
-/// Comments name what worlds cannot produce, with the reason.
+/// Comments in the source explain what a simulation cannot produce.
 pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
-    const ONE_SHOT_END: &str = "its session is over";
+    const SESSION_ENDED: &str = "its session is over";
     let mut expected = Vec::new();
     let mut class =
         |class: &'static str, names: &[&'static str]| expected.extend(names.iter().map(|name| (class, *name)));
@@ -180,8 +181,8 @@ pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
     let operations: Vec<_> = OpCode::NAMED.iter().map(|op| operation(*op)).filter(|name| *name != NEVER).collect();
     class("operation", &operations);
     class("operation", &["unknown to servers"]);
-    // Not `Malformed`: servers are honest. Not `Watch`, `Connect` and `ConnectString`: no call of a
-    // client fails with them.
+    // Not `Malformed`: servers send only valid replies. Not `Watch`, `Connect` and `ConnectString`:
+    // no call of a client fails with them.
     class(
         "error",
         &["Server", "Multi", "Lost", "TimedOut, not sent", "TimedOut, perhaps carried out", "SessionChanged"],
@@ -211,11 +212,11 @@ pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
     );
     // Not `Rejected`: no ensemble loses what it has committed.
     class("end", &["Closed", "Expired", "AuthFailed"]);
-    // Not `Unsupported`: all servers know persistent watches.
-    class("data", &["NodeDataChanged", "NodeDeleted", ONE_SHOT_END]);
-    class("exists", &["NodeCreated", ONE_SHOT_END]);
-    class("children", &["NodeChildrenChanged", "NodeDeleted", ONE_SHOT_END]);
-    let changes = ["NodeCreated", "NodeDeleted", "NodeDataChanged", "Resync", ONE_SHOT_END];
+    // Not `Unsupported`: all servers support persistent watches.
+    class("data", &["NodeDataChanged", "NodeDeleted", SESSION_ENDED]);
+    class("exists", &["NodeCreated", SESSION_ENDED]);
+    class("children", &["NodeChildrenChanged", "NodeDeleted", SESSION_ENDED]);
+    let changes = ["NodeCreated", "NodeDeleted", "NodeDataChanged", "Resync", SESSION_ENDED];
     class("persistent", &changes);
     class("persistent", &["NodeChildrenChanged"]);
     class("recursive", &changes);

@@ -1,7 +1,7 @@
 //! The committed history of the ensemble, as a tree with all past states.
 //!
 //! It is built from the committed transactions by the rules of the protocol, independently of the
-//! server's code, so that a fault in either shows as a difference. Every node keeps all its past
+//! server's code, so that a bug in either shows as a difference. Every node keeps all its past
 //! states, so a check can ask for the state at any transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,22 +85,24 @@ pub struct Deed {
     pub paths: BTreeSet<Arc<str>>,
 }
 
-/// Everything that was committed in a world: the source of truth for all checks.
+/// Everything that was committed in a run: the source of truth for all checks.
 #[derive(Debug, Default)]
 pub struct Oracle {
     /// The lost writes that have reached the leader after later requests of their sessions.
     late: BTreeSet<Zxid>,
     /// The session whose writes a stalled server holds back.
     pub(crate) stalled: Option<SessionId>,
+    /// Each node's states, with the transaction that caused them. `None` marks a deletion.
     nodes: BTreeMap<Arc<str>, Vec<(Zxid, Option<NodeState>)>>,
     children: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     sessions: BTreeMap<SessionId, Life>,
     changes: Vec<Change>,
     deeds: BTreeMap<Zxid, Deed>,
+    /// The transactions that wrote each non-empty value.
     payloads: BTreeMap<Bytes, Vec<Zxid>>,
     /// The nodes that no client may read.
     hidden: BTreeSet<Arc<str>>,
-    /// The last transaction at which a node that is no longer hidden still was.
+    /// For each formerly hidden node, the last transaction at which it was hidden.
     hidden_until: BTreeMap<Arc<str>, Zxid>,
     /// The transactions that changed a hidden node or its list of children, with that node.
     withheld: Vec<(Zxid, Arc<str>)>,
@@ -122,7 +124,7 @@ impl Oracle {
     }
 
     /// Adds a node that existed from the beginning.
-    pub(crate) fn found(&mut self, at: &str, data: Option<Bytes>, stat: &Stat) {
+    pub(crate) fn add_initial_node(&mut self, at: &str, data: Option<Bytes>, stat: &Stat) {
         let state = NodeState {
             data,
             czxid: stat.czxid,
@@ -180,10 +182,10 @@ impl Oracle {
 
     /// Returns the paths of all nodes.
     pub fn paths(&self) -> impl Iterator<Item = &str> {
-        let is_there = |(_, states): &(&Arc<str>, &Vec<(Zxid, Option<NodeState>)>)| {
+        let exists = |(_, states): &(&Arc<str>, &Vec<(Zxid, Option<NodeState>)>)| {
             states.last().is_some_and(|(_, state)| state.is_some())
         };
-        self.nodes.iter().filter(is_there).map(|(path, _)| path.as_ref())
+        self.nodes.iter().filter(exists).map(|(path, _)| path.as_ref())
     }
 
     /// Returns the paths of a node's children.
@@ -226,7 +228,7 @@ impl Oracle {
         self.payloads.get(data).map_or(&[], Vec::as_slice)
     }
 
-    /// Notes whether clients may read a node from now on.
+    /// Records whether clients may read a node from now on.
     pub(crate) fn set_hidden(&mut self, path: &str, is_hidden: bool) {
         if is_hidden {
             self.hidden.insert(path.into());
@@ -245,7 +247,7 @@ impl Oracle {
         self.withheld.iter().rev().take_while(move |(at, _)| *at > zxid).map(|(_, path)| &**path)
     }
 
-    /// Notes a change, and the events that servers withhold of it.
+    /// Records a change, and the watch events for it that servers withhold from clients.
     fn note_change(&mut self, zxid: Zxid, path: &Arc<str>, kind: WatchedEventKind) {
         let parent = path::parent(path).filter(|_| kind != WatchedEventKind::NodeDataChanged);
         let hidden = parent.into_iter().chain([&**path]).filter_map(|path| self.hidden.get(path));
@@ -266,7 +268,7 @@ impl Oracle {
         let zxid = *zxid;
         let session = *session;
         if zxid <= self.last {
-            return Err(wrong(zxid, format!("it comes behind {}", self.last)));
+            return Err(violation(zxid, format!("it comes behind {}", self.last)));
         }
         self.last = zxid;
         self.late.extend(is_late.then_some(zxid));
@@ -276,12 +278,14 @@ impl Oracle {
                 Effect::Began { timeout_ms } => {
                     let life = Life { began: zxid, timeout_ms: *timeout_ms, ended: None, ephemerals: BTreeSet::new() };
                     if self.sessions.insert(session, life).is_some() {
-                        return Err(wrong(zxid, format!("session {session} begins again")));
+                        return Err(violation(zxid, format!("session {session} begins again")));
                     }
                 }
                 Effect::Ended => match self.sessions.get_mut(&session) {
                     Some(life) if life.ended.is_none() => life.ended = Some((zxid, *at)),
-                    Some(_) | None => return Err(wrong(zxid, format!("session {session} ends without being there"))),
+                    Some(_) | None => {
+                        return Err(violation(zxid, format!("session {session} ends without being there")));
+                    }
                 },
                 Effect::Created { path, data, owner } => {
                     deed.paths.insert(path.clone());
@@ -297,19 +301,19 @@ impl Oracle {
                 }
                 Effect::AclSet { path, version } => {
                     deed.paths.insert(path.clone());
-                    let mut state = self.present(zxid, path)?;
+                    let mut state = self.existing_node(zxid, path)?;
                     state.aversion = state.aversion.wrapping_add(1);
                     if state.aversion != *version {
-                        return Err(wrong(zxid, format!("{path} gets ACL version {version}")));
+                        return Err(violation(zxid, format!("{path} gets ACL version {version}")));
                     }
-                    self.put(zxid, path, Some(state));
+                    self.push_state(zxid, path, Some(state));
                 }
             }
         }
         self.deeds.insert(zxid, deed);
-        let over = self.sessions.get(&session).filter(|life| life.ended.is_some_and(|(ended, _)| ended == zxid));
-        match over.and_then(|life| life.ephemerals.first()) {
-            Some(left) => Err(wrong(zxid, format!("{left} outlives its session {session}"))),
+        let just_ended = self.sessions.get(&session).filter(|life| life.ended.is_some_and(|(ended, _)| ended == zxid));
+        match just_ended.and_then(|life| life.ephemerals.first()) {
+            Some(left) => Err(violation(zxid, format!("{left} outlives its session {session}"))),
             None => Ok(()),
         }
     }
@@ -322,24 +326,24 @@ impl Oracle {
         owner: Option<SessionId>,
     ) -> Result<(), Violation> {
         if self.node(path).is_some() {
-            return Err(wrong(zxid, format!("{path} is created although it is there")));
+            return Err(violation(zxid, format!("{path} is created although it is there")));
         }
         let parent: Arc<str> = path::parent(path).unwrap_or("/").into();
-        let mut above = self.present(zxid, &parent)?;
+        let mut parent_state = self.existing_node(zxid, &parent)?;
         if let Some(owner) = owner {
             match self.sessions.get_mut(&owner) {
                 Some(life) if life.ended.is_none() => _ = life.ephemerals.insert(path.clone()),
                 Some(_) | None => {
-                    return Err(wrong(zxid, format!("{path} is created by session {owner}, which is not there")));
+                    return Err(violation(zxid, format!("{path} is created by session {owner}, which is not there")));
                 }
             }
         }
-        above.cversion = above.cversion.wrapping_add(1);
-        above.children += 1;
-        above.pzxid = zxid;
-        self.put(zxid, &parent, Some(above));
+        parent_state.cversion = parent_state.cversion.wrapping_add(1);
+        parent_state.children += 1;
+        parent_state.pzxid = zxid;
+        self.push_state(zxid, &parent, Some(parent_state));
         self.children.entry(parent).or_default().insert(path.clone());
-        self.remember(zxid, data.as_ref());
+        self.index_payload(zxid, data.as_ref());
         let state = NodeState {
             data,
             czxid: zxid,
@@ -351,58 +355,58 @@ impl Oracle {
             owner: owner.unwrap_or_default(),
             children: 0,
         };
-        self.put(zxid, path, Some(state));
+        self.push_state(zxid, path, Some(state));
         self.note_change(zxid, path, WatchedEventKind::NodeCreated);
         Ok(())
     }
 
     fn delete(&mut self, zxid: Zxid, path: &Arc<str>) -> Result<(), Violation> {
-        let state = self.present(zxid, path)?;
+        let state = self.existing_node(zxid, path)?;
         if state.children > 0 {
-            return Err(wrong(zxid, format!("{path} is deleted although it has children")));
+            return Err(violation(zxid, format!("{path} is deleted although it has children")));
         }
         let parent: Arc<str> = path::parent(path).unwrap_or("/").into();
-        let mut above = self.present(zxid, &parent)?;
-        above.cversion = above.cversion.wrapping_add(1);
-        above.children -= 1;
-        above.pzxid = zxid;
-        self.put(zxid, &parent, Some(above));
+        let mut parent_state = self.existing_node(zxid, &parent)?;
+        parent_state.cversion = parent_state.cversion.wrapping_add(1);
+        parent_state.children -= 1;
+        parent_state.pzxid = zxid;
+        self.push_state(zxid, &parent, Some(parent_state));
         if let Some(children) = self.children.get_mut(&parent) {
             children.remove(path);
         }
         if let Some(life) = self.sessions.get_mut(&state.owner) {
             life.ephemerals.remove(path);
         }
-        self.put(zxid, path, None);
+        self.push_state(zxid, path, None);
         self.note_change(zxid, path, WatchedEventKind::NodeDeleted);
         Ok(())
     }
 
     fn set_data(&mut self, zxid: Zxid, path: &Arc<str>, data: Option<Bytes>, version: i32) -> Result<(), Violation> {
-        let mut state = self.present(zxid, path)?;
+        let mut state = self.existing_node(zxid, path)?;
         state.version = state.version.wrapping_add(1);
         if state.version != version {
-            return Err(wrong(zxid, format!("{path} gets version {version} where {} is due", state.version)));
+            return Err(violation(zxid, format!("{path} gets version {version} where {} is due", state.version)));
         }
-        self.remember(zxid, data.as_ref());
+        self.index_payload(zxid, data.as_ref());
         state.data = data;
         state.mzxid = zxid;
-        self.put(zxid, path, Some(state));
+        self.push_state(zxid, path, Some(state));
         self.note_change(zxid, path, WatchedEventKind::NodeDataChanged);
         Ok(())
     }
 
-    fn remember(&mut self, zxid: Zxid, data: Option<&Bytes>) {
+    fn index_payload(&mut self, zxid: Zxid, data: Option<&Bytes>) {
         if let Some(data) = data.filter(|data| !data.is_empty()) {
             self.payloads.entry(data.clone()).or_default().push(zxid);
         }
     }
 
-    fn present(&self, zxid: Zxid, path: &str) -> Result<NodeState, Violation> {
-        self.node(path).cloned().ok_or_else(|| wrong(zxid, format!("{path} is changed although it is not there")))
+    fn existing_node(&self, zxid: Zxid, path: &str) -> Result<NodeState, Violation> {
+        self.node(path).cloned().ok_or_else(|| violation(zxid, format!("{path} is changed although it is not there")))
     }
 
-    fn put(&mut self, zxid: Zxid, path: &Arc<str>, state: Option<NodeState>) {
+    fn push_state(&mut self, zxid: Zxid, path: &Arc<str>, state: Option<NodeState>) {
         let states = self.nodes.entry(path.clone()).or_default();
         // The parts of one transaction make one new state.
         match states.last_mut() {
@@ -412,7 +416,7 @@ impl Oracle {
     }
 }
 
-fn wrong(zxid: Zxid, what: String) -> Violation {
+fn violation(zxid: Zxid, what: String) -> Violation {
     Violation::new("history", format!("transaction {zxid}: {what}"))
 }
 
@@ -423,11 +427,16 @@ mod tests {
     const SESSION: SessionId = SessionId(7);
 
     impl Oracle {
-        /// Returns a history of one transaction a step: `+/a` creates a node, `=/a` sets its data,
-        /// and `-/a` deletes it.
-        pub(crate) fn with_history(tells_zxid: bool, steps: &str) -> Self {
-            let mut oracle = Self::new(tells_zxid);
-            oracle.found("/", None, &Stat::default());
+        /// Like [`Self::with_history`], for servers whose watch events carry no zxid.
+        pub(crate) fn with_history_before_3_9(steps: &str) -> Self {
+            Self { tells_zxid: false, ..Self::with_history(steps) }
+        }
+
+        /// Returns a history with one transaction for each step: `+/a` creates a node, `=/a` sets
+        /// its data, and `-/a` deletes it.
+        pub(crate) fn with_history(steps: &str) -> Self {
+            let mut oracle = Self { tells_zxid: true, ..Self::default() };
+            oracle.add_initial_node("/", None, &Stat::default());
             for (zxid, step) in (1..).zip(steps.split_whitespace()) {
                 let effect = match step.split_at(1) {
                     ("+", path) => created(path, None),
@@ -444,8 +453,8 @@ mod tests {
         }
     }
 
-    fn world() -> Oracle {
-        let mut oracle = Oracle::with_history(true, "");
+    fn oracle_with_session() -> Oracle {
+        let mut oracle = Oracle::with_history("");
         commit(&mut oracle, 1, vec![Effect::Began { timeout_ms: 5_000 }]).unwrap();
         oracle
     }
@@ -464,12 +473,12 @@ mod tests {
 
     #[test]
     fn an_ephemeral_node_lives_as_long_as_its_session_and_no_longer() {
-        let mut oracle = world();
+        let mut oracle = oracle_with_session();
         commit(&mut oracle, 2, vec![created("/e", Some(SESSION))]).unwrap();
         let left = commit(&mut oracle, 3, vec![Effect::Ended]);
         assert!(left.unwrap_err().what.contains("outlives"));
 
-        let mut oracle = world();
+        let mut oracle = oracle_with_session();
         commit(&mut oracle, 2, vec![created("/e", Some(SESSION))]).unwrap();
         commit(&mut oracle, 3, vec![Effect::Ended, deleted("/e")]).unwrap();
         let late = commit(&mut oracle, 4, vec![created("/f", Some(SESSION))]);
@@ -479,19 +488,29 @@ mod tests {
     #[test]
     fn an_impossible_history_is_rejected() {
         let set = |version| Effect::DataSet { path: "/a".into(), data: None, version };
-        let table = [
-            (2, vec![created("/a", None), created("/a", None)], "is created although"),
-            (2, vec![deleted("/a")], "is changed although"),
-            (2, vec![created("/a/b", None)], "is changed although"),
-            (2, vec![created("/a", None), created("/a/b", None), deleted("/a")], "it has children"),
-            (2, vec![created("/a", None), set(2)], "gets version 2"),
-            (1, vec![], "comes behind"),
-            (2, vec![Effect::Began { timeout_ms: 1 }], "begins again"),
-            (2, vec![Effect::Ended, Effect::Ended], "ends without"),
+        struct Case {
+            zxid: i64,
+            effects: Vec<Effect>,
+            error: &'static str,
+        }
+        let cases = [
+            Case { zxid: 2, effects: vec![created("/a", None), created("/a", None)], error: "is created although" },
+            Case { zxid: 2, effects: vec![deleted("/a")], error: "is changed although" },
+            Case { zxid: 2, effects: vec![created("/a/b", None)], error: "is changed although" },
+            Case {
+                zxid: 2,
+                effects: vec![created("/a", None), created("/a/b", None), deleted("/a")],
+                error: "it has children",
+            },
+            Case { zxid: 2, effects: vec![created("/a", None), set(2)], error: "gets version 2" },
+            Case { zxid: 1, effects: vec![], error: "comes behind" },
+            Case { zxid: 2, effects: vec![Effect::Began { timeout_ms: 1 }], error: "begins again" },
+            Case { zxid: 2, effects: vec![Effect::Ended, Effect::Ended], error: "ends without" },
         ];
-        for (zxid, effects, expected) in table {
-            let what = commit(&mut world(), zxid, effects).unwrap_err().what;
-            assert!(what.contains(expected), "{what}");
+        for Case { zxid, effects, error } in cases {
+            let name = format!("{effects:?}");
+            let what = commit(&mut oracle_with_session(), zxid, effects).expect_err(&name).what;
+            assert!(what.contains(error), "{name}: {what}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a world reports: a violation, or counts of what has happened; and its trace.
+//! The results of a simulated run: its report or failure, its trace, and its coverage counters.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,11 +6,15 @@ use std::time::Duration;
 
 use zk_proto::Instant;
 
-/// The result of a world without a violation.
+// The digest is a variant of the 64-bit FNV-1a hash.
+const FNV_OFFSET_BASIS: u64 = 0xCBF2_9CE4_8422_2325;
+const FNV_PRIME: u64 = 0x0000_0100_0000_01B3;
+
+/// The result of a run without a violation.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Report {
-    /// How much time has passed in the world.
+    /// How much simulated time has passed.
     pub simulated: Duration,
     /// What has happened, in counts.
     pub coverage: Coverage,
@@ -21,15 +25,15 @@ pub struct Report {
     pub trace: Vec<String>,
 }
 
-/// The violation that ended a world.
+/// The violation that ended a run.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Failure {
-    /// The seed of the world.
+    /// The seed of the run.
     pub seed: u64,
     /// The violation.
     pub violation: Violation,
-    /// When it was found, in the time of the world.
+    /// When it was found, in simulated time.
     pub at: Duration,
     /// How many faults had happened until then.
     pub faults: usize,
@@ -85,7 +89,7 @@ pub(crate) struct Trace {
 
 impl Trace {
     pub(crate) fn new(is_kept: bool) -> Self {
-        Self { lines: is_kept.then(Vec::new), digest: 0xCBF2_9CE4_8422_2325 }
+        Self { lines: is_kept.then(Vec::new), digest: FNV_OFFSET_BASIS }
     }
 
     /// Adds a line.
@@ -95,10 +99,10 @@ impl Trace {
         }
     }
 
-    /// Mixes numbers into the digest, which tell this run from another one.
+    /// Mixes numbers into the digest.
     pub(crate) fn mix(&mut self, numbers: impl IntoIterator<Item = u64>) {
         for number in numbers {
-            self.digest = (self.digest ^ number).wrapping_mul(0x0000_0100_0000_01B3).rotate_left(17);
+            self.digest = (self.digest ^ number).wrapping_mul(FNV_PRIME).rotate_left(17);
         }
     }
 
@@ -151,8 +155,7 @@ impl Coverage {
         expected.into_iter().filter(|key| !self.counts.contains_key(key)).collect()
     }
 
-    /// Returns whether something was counted for which [`expected`](super::expected) has no
-    /// decision.
+    /// Returns whether something was counted that [`expected`](super::expected) does not classify.
     pub fn has_undecided(&self) -> bool {
         self.counts.keys().any(|(_, name)| *name == super::names::UNDECIDED)
     }

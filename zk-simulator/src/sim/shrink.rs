@@ -1,18 +1,18 @@
-//! Shrinks a failing world to a smaller one that fails in the same way.
+//! Shrinks a failing run to a smaller one that fails in the same way.
 
 use std::time::Duration;
 
 use super::{Config, Failure, Workload, faults::Faults, run};
 
-/// Runs the world of a failure again and again with fewer faults, kinds of faults, clients and
-/// servers, and less time. Returns the smallest world in which the same check fails, and that
-/// failure with its trace.
+/// Reruns a failing seed with fewer faults, kinds of faults, clients and servers, and less time.
+/// Returns the smallest configuration in which the same check fails, and that failure with its
+/// trace.
 pub fn shrink(failure: &Failure, config: &Config, workload: &dyn Workload) -> (Config, Failure) {
     let mut smallest =
         SmallestFailure { config: Config { trace: false, ..config.clone() }, failure: failure.clone(), workload };
     for _ in 0..2 {
-        smallest.cut_faults();
-        smallest.leave_out_kinds();
+        smallest.minimize_fault_limit();
+        smallest.disable_unneeded_faults();
         for clients in 1..*config.clients.end() {
             if smallest.try_change(|config| config.clients = clients..=clients) {
                 break;
@@ -41,8 +41,7 @@ struct SmallestFailure<'a> {
 }
 
 impl SmallestFailure<'_> {
-    /// Makes the world smaller in one respect, if the same check still fails. Returns whether it
-    /// does.
+    /// Keeps a change of the configuration if the same check still fails. Returns whether it does.
     fn try_change(&mut self, change: impl FnOnce(&mut Config)) -> bool {
         let mut config = self.config.clone();
         change(&mut config);
@@ -56,8 +55,8 @@ impl SmallestFailure<'_> {
         }
     }
 
-    /// Searches for the last fault that is needed.
-    fn cut_faults(&mut self) {
+    /// Bisects for the lowest fault limit that still fails.
+    fn minimize_fault_limit(&mut self) {
         let mut least = 0;
         let mut most = self.failure.faults;
         while least < most {
@@ -67,7 +66,7 @@ impl SmallestFailure<'_> {
     }
 
     /// Switches off all kinds of faults that are not needed.
-    fn leave_out_kinds(&mut self) {
+    fn disable_unneeded_faults(&mut self) {
         if self.try_change(|config| config.faults = Faults::NONE) {
             return;
         }

@@ -1,4 +1,4 @@
-//! Workloads: what the clients of a simulated world do, and the checks on it.
+//! Workloads: the programs that simulated clients run, and the checks of their invariants.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
@@ -13,40 +13,41 @@ use zk_proto::{
 
 use super::{
     Rng,
-    check::excuses::Scope,
+    check::exceptions::Scope,
     executor::NewJobs,
     net::{Clock, Net},
     oracle::Oracle,
     report::Violation,
 };
 
-/// A kind of program that clients run in worlds. Each world has an [`Application`] of its own.
+/// A kind of program that simulated clients execute. Each run has its own [`Application`].
 pub trait Workload: Sync {
     /// Returns its name.
     fn name(&self) -> &'static str;
 
-    /// Returns the names of events that must have been [counted](Process::count) after many worlds.
+    /// Returns the names of events that must be [counted](Process::count) at least once over many
+    /// seeds.
     fn counters(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// Returns whether the workload makes every call of the client. If so, a run of many worlds
-    /// must have seen each operation, error and event too. Default no.
+    /// Returns whether the workload makes every call of the client. If so, each operation, error
+    /// and event must also occur over many seeds. Default no.
     fn is_thorough(&self) -> bool {
         false
     }
 
-    /// Returns whether its worlds have slow connections and servers instead of faults. No client
+    /// Returns whether its runs have slow connections and servers instead of faults. No client
     /// may then lose its connection, or let replies pile up in a server. Default no.
     fn is_load_test(&self) -> bool {
         false
     }
 
-    /// Creates the application of one world.
+    /// Creates the application of one run.
     fn begin(&self, rng: Rng) -> Box<dyn Application>;
 }
 
-/// The program that runs in the many processes of one world, and the checks on it.
+/// The program that all processes of one run execute, and the checks of its invariants.
 pub trait Application {
     /// Configures the client of a process. The builder has its servers already.
     fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
@@ -81,13 +82,13 @@ pub trait Application {
         Ok(())
     }
 
-    /// Is told that a process was killed, with all its tasks.
+    /// Called after a process was killed, with all its tasks.
     fn killed(&mut self, process: u32) {
         let _ = process;
     }
 }
 
-/// The phases of a world.
+/// The phases of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// Faults happen.
@@ -99,7 +100,8 @@ pub enum Phase {
     Leaving,
 }
 
-/// How often a workload meets a lost write that lands after later requests.
+/// How often a workload faces a late write: one whose connection was lost, and that is applied
+/// after later requests of its session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LateWrites {
     /// Its checks do not allow for one.
@@ -107,18 +109,18 @@ pub(crate) enum LateWrites {
     Never,
     /// As one fault among all others.
     Rare,
-    /// In some worlds, most faults are stalls. Only few of them catch the write that a remedy is
-    /// for.
+    /// In some runs, most faults are server stalls, because few stalls hit a write that the recipe
+    /// has to guard against.
     Frequent,
 }
 
-/// State shared by all processes of a world.
+/// State shared by all processes of a run.
 #[derive(Default)]
 pub(crate) struct Common {
     pub(crate) phase: Cell<Phase>,
     pub(crate) late_writes: Cell<LateWrites>,
     /// Whether the workload is known to leave the servers, timeouts and back-off of clients alone.
-    pub(crate) has_default_pace: Cell<bool>,
+    pub(crate) has_default_timing: Cell<bool>,
     waiting: RefCell<Vec<Waker>>,
 }
 
@@ -129,13 +131,13 @@ impl Common {
     }
 }
 
-/// An application's handle to a process of a world. Cheap to clone.
+/// An application's handle to a simulated process. Cheap to clone.
 #[derive(Clone)]
 pub struct Process {
     pub(crate) number: u32,
-    /// The session timeout that the world has drawn for its client.
+    /// The randomly chosen session timeout of its client.
     pub(crate) session_timeout: Duration,
-    /// How many processes run at a time in its world.
+    /// How many processes run at a time in its run.
     pub(crate) concurrent_clients: usize,
     /// The clock of the process, if its client can read that without the driver.
     pub(crate) lent_clock: Option<Clock>,
@@ -146,7 +148,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Returns its number, which no other process of this world has.
+    /// Returns its number, which no other process of this run has.
     pub fn number(&self) -> u32 {
         self.number
     }
@@ -156,7 +158,7 @@ impl Process {
         self.jobs.borrow_mut().push((self.number, Box::pin(future)));
     }
 
-    /// Returns the time of the world. The process's own clock may differ.
+    /// Returns the simulated time. The process's own clock may differ.
     pub fn now(&self) -> Instant {
         self.net.borrow().now
     }
@@ -167,7 +169,7 @@ impl Process {
         self.net.borrow().has_paused_since(self.number, since)
     }
 
-    /// Returns whether a [`Refusal`](super::Refusal) that has begun in this world explains an
+    /// Returns whether a [`Refusal`](super::Refusal) that has begun in this run explains an
     /// error.
     pub fn is_refusal(&self, error: &Error) -> bool {
         self.net.borrow().refusals.refusals().any(|refusal| error.code() == Some(refusal.code()))
@@ -182,7 +184,7 @@ impl Process {
     /// explains that.
     pub(crate) fn is_refusal_in(&self, scope: &Scope, error: &Error) -> bool {
         let net = self.net.borrow();
-        self.is_refusal(error) && error.code().is_some_and(|code| net.wire.excuses().has_refused(scope, code))
+        self.is_refusal(error) && error.code().is_some_and(|code| net.wire.refusal_log().has_refused(scope, code))
     }
 
     /// Returns whether a server was too busy to set the client's watches again on its latest
@@ -216,9 +218,9 @@ impl Process {
         self.rng(|rng| rng.millis(least, most))
     }
 
-    /// Looks at what the ensemble has committed.
-    pub fn oracle<T>(&self, look: impl FnOnce(&Oracle) -> T) -> T {
-        look(&self.net.borrow().wire.oracle)
+    /// Calls a function with the ensemble's committed history.
+    pub fn oracle<T>(&self, read: impl FnOnce(&Oracle) -> T) -> T {
+        read(&self.net.borrow().wire.oracle)
     }
 
     #[doc(hidden)]
@@ -229,8 +231,8 @@ impl Process {
 
     #[doc(hidden)]
     #[deprecated(note = "renamed to `oracle`")]
-    pub fn truth<T>(&self, look: impl FnOnce(&Oracle) -> T) -> T {
-        self.oracle(look)
+    pub fn truth<T>(&self, read: impl FnOnce(&Oracle) -> T) -> T {
+        self.oracle(read)
     }
 
     /// Counts an event that a run must have seen. The name is one of [`Workload::counters`].
@@ -242,13 +244,13 @@ impl Process {
         self.net.borrow_mut().coverage.count(class, name);
     }
 
-    /// Writes a line into the trace of this world, if one is kept.
+    /// Writes a line into the trace of this run, if one is kept.
     pub fn note(&self, line: impl FnOnce() -> String) {
         let number = self.number;
         self.net.borrow_mut().note(|| format!("P{number} {}", line()));
     }
 
-    /// Ends the world if a check has found a violation.
+    /// Ends the run if a check has found a violation.
     pub fn expect(&self, found: Result<(), Violation>) {
         let number = self.number;
         let found =
@@ -256,24 +258,24 @@ impl Process {
         self.net.borrow_mut().report(found);
     }
 
-    /// Ends the world with a violation.
+    /// Ends the run with a violation.
     pub(crate) fn fail(&self, check: &'static str, what: impl Into<String>) {
         self.expect(Err(Violation::new(check, what)));
     }
 
-    /// Ends the world with a violation unless a condition holds.
+    /// Ends the run with a violation unless a condition holds.
     pub(crate) fn ensure(&self, holds: bool, check: &'static str, what: impl FnOnce() -> String) {
         if !holds {
             self.fail(check, what());
         }
     }
 
-    /// Returns the current phase of the world.
+    /// Returns the current phase of the run.
     pub fn phase(&self) -> Phase {
         self.common.phase.get()
     }
 
-    /// Waits until the world has reached a phase.
+    /// Waits until the run has reached a phase.
     pub async fn reached(&self, phase: Phase) {
         poll_fn(|cx| {
             if self.phase() >= phase {

@@ -1,11 +1,11 @@
 //! Tracks which heartbeats of a session the leader has learned of.
 //!
-//! The leader expires sessions by what it has heard of them. The other servers answer pings and
-//! reads by themselves, and report the sessions that they have heard from to the leader every half
-//! tick. So a session may expire although its client got an answer, and the client cannot know: if
-//! the server that answered lost the leader before its report, or if the client had been silent for
-//! so long that the leader expired the session before the report. The checks do not blame a client
-//! for a session that ends like this.
+//! The leader expires sessions by the heartbeats that it knows of. The other servers answer pings
+//! and reads by themselves, and report their active sessions to the leader every half tick. So a
+//! session may expire although its client got an answer, and the client cannot know: if the server
+//! that answered lost the leader before its report, or if the client had been silent for so long
+//! that the leader expired the session before the report. The checks do not blame a client for a
+//! session that ends like this.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,6 +14,9 @@ use zk_proto::{Instant, SessionId};
 
 /// The longest time until the leader has learned of a heartbeat.
 const REPORT_DELAY: Duration = Duration::from_millis(1_200);
+
+/// After a silence of this share of the session timeout, the next report may come too late.
+const LONG_SILENCE_PERCENT: u32 = 65;
 
 /// The last heartbeat of a session.
 #[derive(Clone, Copy, Debug)]
@@ -37,23 +40,24 @@ pub(crate) struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// Notes a session that was created or resumed, by a connect request that was written at `at`.
+    /// Records a session that was created or resumed, by a connect request that was written at
+    /// `at`.
     pub(crate) fn connected(&mut self, session: SessionId, timeout: Duration, at: Instant) {
         let heartbeat = Heartbeat { timeout, at, server: None, since: Instant::ORIGIN, is_lost: false };
         self.by_session.insert(session, heartbeat);
     }
 
-    /// Notes that a server has heard from a session.
-    pub(crate) fn heard(&mut self, session: SessionId, server: usize, at: Instant) {
+    /// Records that a server has received a heartbeat of a session.
+    pub(crate) fn record_heartbeat(&mut self, session: SessionId, server: usize, at: Instant) {
         let is_lost = self.cut_off.contains(&server);
         let Some(heartbeat) = self.by_session.get_mut(&session) else { return };
-        if heartbeat.is_lost || at.saturating_since(heartbeat.at) > heartbeat.timeout * 65 / 100 {
+        if heartbeat.is_lost || at.saturating_since(heartbeat.at) > heartbeat.timeout * LONG_SILENCE_PERCENT / 100 {
             heartbeat.since = at;
         }
         *heartbeat = Heartbeat { at: heartbeat.at.max(at), server: Some(server), is_lost, ..*heartbeat };
     }
 
-    /// Notes that a server has crashed, or is cut off from the others.
+    /// Records that a server has crashed, or is cut off from the others.
     pub(crate) fn lost_leader(&mut self, server: usize, at: Instant) {
         self.cut_off.insert(server);
         let of_server = self.by_session.values_mut().filter(|heartbeat| heartbeat.server == Some(server));
@@ -62,12 +66,12 @@ impl Heartbeats {
         }
     }
 
-    /// Notes that a server can reach the others again.
+    /// Records that a server can reach the others again.
     pub(crate) fn rejoined(&mut self, server: usize) {
         self.cut_off.remove(&server);
     }
 
-    /// Returns the timeout of a session, and when a server last heard from it.
+    /// Returns the timeout of a session, and the time of its last heartbeat.
     pub(crate) fn last(&self, session: SessionId) -> Option<(Duration, Instant)> {
         self.by_session.get(&session).map(|heartbeat| (heartbeat.timeout, heartbeat.at))
     }
@@ -99,7 +103,7 @@ mod tests {
     fn a_heartbeat_in_time_reaches_the_leader() {
         let mut heartbeats = connected();
         for ms in [11_000, 14_000, 17_000] {
-            heartbeats.heard(SESSION, 0, at(ms));
+            heartbeats.record_heartbeat(SESSION, 0, at(ms));
             assert!(!heartbeats.may_be_unreported(SESSION, at(ms)), "{ms}");
         }
     }
@@ -107,7 +111,7 @@ mod tests {
     #[test]
     fn a_heartbeat_after_a_long_silence_may_reach_the_leader_too_late() {
         let mut heartbeats = connected();
-        heartbeats.heard(SESSION, 0, at(14_000));
+        heartbeats.record_heartbeat(SESSION, 0, at(14_000));
         assert!(heartbeats.may_be_unreported(SESSION, at(15_000)));
         assert!(!heartbeats.may_be_unreported(SESSION, at(15_300)));
     }
@@ -115,16 +119,16 @@ mod tests {
     #[test]
     fn a_server_that_loses_the_leader_loses_the_latest_heartbeats() {
         let mut heartbeats = connected();
-        heartbeats.heard(SESSION, 1, at(11_000));
+        heartbeats.record_heartbeat(SESSION, 1, at(11_000));
         heartbeats.lost_leader(0, at(11_100));
-        assert!(!heartbeats.may_be_unreported(SESSION, at(16_000)), "another one");
+        assert!(!heartbeats.may_be_unreported(SESSION, at(16_000)), "another server lost the leader");
         heartbeats.lost_leader(1, at(12_500));
-        assert!(!heartbeats.may_be_unreported(SESSION, at(16_000)), "it was passed on");
+        assert!(!heartbeats.may_be_unreported(SESSION, at(16_000)), "the heartbeat was already reported");
 
-        heartbeats.heard(SESSION, 1, at(12_600));
-        assert!(heartbeats.may_be_unreported(SESSION, at(16_000)), "it is cut off");
+        heartbeats.record_heartbeat(SESSION, 1, at(12_600));
+        assert!(heartbeats.may_be_unreported(SESSION, at(16_000)), "the server is cut off");
         heartbeats.rejoined(1);
-        heartbeats.heard(SESSION, 1, at(16_100));
+        heartbeats.record_heartbeat(SESSION, 1, at(16_100));
 
         assert!(!heartbeats.may_be_unreported(SESSION, at(17_500)));
     }

@@ -1,6 +1,6 @@
-//! Checks that apply to every world, with any workload.
+//! Checks that apply to every run, with any workload.
 
-pub(crate) mod excuses;
+pub(crate) mod exceptions;
 mod heartbeats;
 pub(crate) mod progress;
 pub(crate) mod sessions;

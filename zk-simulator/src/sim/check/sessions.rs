@@ -29,7 +29,7 @@ pub(crate) fn check_validity(
 pub(crate) struct Expired {
     pub(crate) session: SessionId,
     pub(crate) timeout: Duration,
-    /// How long no server had heard from the client.
+    /// How long no server had received anything from the client.
     pub(crate) silent_for: Duration,
     /// How long the client could have reached a server, without a break.
     pub(crate) reachable_for: Duration,
@@ -49,25 +49,25 @@ pub(crate) fn check_saved(process: u32, expired: Expired) -> Result<(), Violatio
     // After that time, the session can only survive if the ensemble was restarted, so the client
     // tries less often.
     let is_overdue = silent_for > timeout * 14 / 10;
-    let share = match (is_overdue, is_taken_over) {
+    let time_to_reconnect = match (is_overdue, is_taken_over) {
         // Every fourth round, one silent server gets as much time as a new client would give it.
         (true, _) => timeout * 9 / 10 + longest_dial.saturating_sub(timeout / 2),
         (false, true) => timeout / 2,
         (false, false) => timeout / 10,
     };
-    ensure(reachable_for <= share + LATENCY, "saved", || {
+    ensure(reachable_for <= time_to_reconnect + LATENCY, "saved", || {
         format!("client P{process} let {session} expire, and could reach a server for the last {reachable_for:?}")
     })
 }
 
 /// Checks that the tree of every server equals the one that results from the history.
 pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Violation> {
-    let wrong = |what: String| Violation::new("history", what);
+    let violation = |what: String| Violation::new("history", what);
     if let Some(server) = ensemble.diverged_server() {
-        return Err(wrong(format!("server S{server} does not serve the committed state")));
+        return Err(violation(format!("server S{server} does not serve the committed state")));
     }
     if let Some(path) = oracle.paths().find(|path| ensemble.node(path).is_none()) {
-        return Err(wrong(format!("{path} was created and never deleted, and is not there")));
+        return Err(violation(format!("{path} was created and never deleted, and is not there")));
     }
     for path in ensemble.paths() {
         let node = ensemble.node(&path);
@@ -100,28 +100,28 @@ pub(crate) fn check_closed(left: &[(u32, SessionId)], oracle: &Oracle) -> Result
 }
 
 /// Checks that clients that have ended leave nothing behind.
-pub(crate) fn check_gone(ensemble: &Ensemble, net: &Net) -> Result<(), Violation> {
-    let wrong = |what: String| Err(Violation::new("rest", what));
+pub(crate) fn check_nothing_left(ensemble: &Ensemble, net: &Net) -> Result<(), Violation> {
+    let violation = |what: String| Err(Violation::new("rest", what));
     if let Some(session) = ensemble.sessions().first() {
-        return wrong(format!("session {} is left after its clients have ended", session.id));
+        return violation(format!("session {} is left after its clients have ended", session.id));
     }
     let oracle = &net.wire.oracle;
     if let Some((session, life)) = oracle.sessions().find(|(_, life)| life.ended.is_none()) {
-        return wrong(format!("session {session}, begun with {}, has never ended", life.began));
+        return violation(format!("session {session}, begun with {}, has never ended", life.began));
     }
     if let Some(path) = oracle.paths().find(|path| oracle.node(path).is_some_and(|node| node.owner != SessionId(0))) {
-        return wrong(format!("the ephemeral node {path} is left when all sessions are over"));
+        return violation(format!("the ephemeral node {path} is left when all sessions are over"));
     }
     for server in 0..ensemble.len() {
         if let Some(watch) = ensemble.watches(server).first() {
-            return wrong(format!("server S{server} has a watch left: {watch:?}"));
+            return violation(format!("server S{server} has a watch left: {watch:?}"));
         }
         if let Some(connection) = ensemble.connections(server).first() {
-            return wrong(format!("server S{server} has a connection left: {connection:?}"));
+            return violation(format!("server S{server} has a connection left: {connection:?}"));
         }
     }
     match net.connections.keys().next() {
-        Some(connection) => wrong(format!("connection C{connection} is left when its client has gone")),
+        Some(connection) => violation(format!("connection C{connection} is left when its client has gone")),
         None => Ok(()),
     }
 }
@@ -140,25 +140,29 @@ mod tests {
 
     #[test]
     fn a_client_must_not_rely_on_an_expired_session() {
-        for (valid_until, is_right) in [(None, true), (Some(at(4)), true), (Some(at(5)), true), (Some(at(6)), false)] {
-            assert_eq!(check_validity(1, SESSION, valid_until, at(5)).is_ok(), is_right, "{valid_until:?}");
+        for (valid_until, is_valid) in [(None, true), (Some(at(4)), true), (Some(at(5)), true), (Some(at(6)), false)] {
+            assert_eq!(check_validity(1, SESSION, valid_until, at(5)).is_ok(), is_valid, "{valid_until:?}");
         }
     }
 
     #[test]
     fn a_session_that_could_have_been_saved_must_not_expire() {
         let millis = Duration::from_millis;
-        // How long the client was silent, and how long a server was within reach.
-        // And whether the session was another client's.
-        let table = [
-            (10_200, 1_050, false, true),
-            (10_200, 1_051, false, false),
-            (10_200, 5_050, true, true),
-            (10_200, 5_051, true, false),
-            (15_000, 9_050, true, true),
-            (15_000, 9_051, false, false),
+        struct Case {
+            silent_ms: u64,
+            reachable_ms: u64,
+            is_taken_over: bool,
+            is_valid: bool,
+        }
+        let cases = [
+            Case { silent_ms: 10_200, reachable_ms: 1_050, is_taken_over: false, is_valid: true },
+            Case { silent_ms: 10_200, reachable_ms: 1_051, is_taken_over: false, is_valid: false },
+            Case { silent_ms: 10_200, reachable_ms: 5_050, is_taken_over: true, is_valid: true },
+            Case { silent_ms: 10_200, reachable_ms: 5_051, is_taken_over: true, is_valid: false },
+            Case { silent_ms: 15_000, reachable_ms: 9_050, is_taken_over: true, is_valid: true },
+            Case { silent_ms: 15_000, reachable_ms: 9_051, is_taken_over: false, is_valid: false },
         ];
-        for (silent_ms, reachable_ms, is_taken_over, is_right) in table {
+        for Case { silent_ms, reachable_ms, is_taken_over, is_valid } in cases {
             let expired = Expired {
                 session: SESSION,
                 timeout: millis(10_000),
@@ -167,7 +171,7 @@ mod tests {
                 longest_dial: millis(5_000),
                 is_taken_over,
             };
-            assert_eq!(check_saved(1, expired).is_ok(), is_right, "{expired:?}");
+            assert_eq!(check_saved(1, expired).is_ok(), is_valid, "{expired:?}");
         }
     }
 

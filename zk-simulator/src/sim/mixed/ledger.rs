@@ -1,4 +1,5 @@
-//! All calls and writes of a world, with the outcomes that applications saw.
+//! Records the calls and writes of the mixed workload, to check that every call returns and that
+//! every write was applied as often as its result says.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,7 @@ struct Open {
     since: Instant,
 }
 
-/// All calls and writes of a world.
+/// All calls and writes of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     writes: BTreeMap<Bytes, Write>,
@@ -59,14 +60,14 @@ impl Ledger {
         self.next
     }
 
-    /// Notes that a call begins. Returns its number.
+    /// Records that a call begins. Returns its number.
     pub(super) fn begin(&mut self, process: u32, what: &str, since: Instant) -> u64 {
         let call = self.number();
         self.open.insert(call, Open { process, what: what.to_owned(), since });
         call
     }
 
-    /// Notes that a call has ended.
+    /// Records that a call has ended.
     pub(super) fn end(&mut self, call: u64) {
         self.open.remove(&call);
     }
@@ -80,12 +81,12 @@ impl Ledger {
             .for_each(|write| write.outcome = WriteOutcome::InDoubt);
     }
 
-    /// Notes a write with a unique payload.
+    /// Records a write with a unique payload.
     pub(super) fn write(&mut self, process: u32, payload: &Bytes, what: &str) {
         self.writes.insert(payload.clone(), Write { process, what: what.to_owned(), outcome: WriteOutcome::Open });
     }
 
-    /// Notes the outcome of a write that the application saw.
+    /// Records the outcome of a write that the application saw.
     pub(super) fn record_outcome(
         &mut self,
         payload: &Bytes,
@@ -116,12 +117,12 @@ impl Ledger {
 
 impl Write {
     fn check(&self, times: usize) -> Result<(), Violation> {
-        let is_right = match self.outcome {
+        let is_valid = match self.outcome {
             WriteOutcome::Open | WriteOutcome::InDoubt => times <= 1,
             WriteOutcome::Done => times == 1,
             WriteOutcome::NotApplied => times == 0,
         };
-        if is_right {
+        if is_valid {
             return Ok(());
         }
         let Self { process, what, outcome } = self;
@@ -146,8 +147,8 @@ mod tests {
             (WriteOutcome::InDoubt, [true, true, false]),
         ];
         for (outcome, expected) in table {
-            for (times, is_right) in expected.into_iter().enumerate() {
-                assert_eq!(write(outcome).check(times).is_ok(), is_right, "{outcome:?} {times}");
+            for (times, is_valid) in expected.into_iter().enumerate() {
+                assert_eq!(write(outcome).check(times).is_ok(), is_valid, "{outcome:?} {times}");
             }
         }
     }

@@ -25,7 +25,7 @@ use zk_proto::{
     session::State,
 };
 
-use super::{Application, Oracle, Phase, Process, Rng, Violation, Workload, futures::before, names};
+use super::{Application, Oracle, Phase, Process, Rng, Violation, Workload, futures::until_phase, names};
 use actor::Actor;
 use ledger::Ledger;
 use unusual::Sasl;
@@ -63,7 +63,7 @@ impl Workload for Mixed {
     }
 }
 
-/// How long the owner of a watch waits before it repeats a read that a server has refused.
+/// The back-off before the owner of a watch retries a read that a server has refused.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
 
 /// State shared by all processes.
@@ -148,13 +148,13 @@ impl Application for MixedApp {
         let actor = Actor { process: process.clone(), client: client.clone(), shared: self.shared.clone(), watch_set };
         for _ in 0..self.rng.between(1, 3) {
             let root = self.rng.choose(&["/", "/", "/a"]);
-            let client = client.chroot(root).expect("the root is fine");
+            let client = client.chroot(root).expect("the root is valid");
             process.spawn(Actor { client, ..actor.clone() }.run());
         }
         if self.makes_tokens.remove(&process.number()) {
             process.spawn(answer_challenges(process.clone(), client.clone()));
         }
-        process.spawn(listen(actor));
+        process.spawn(poll_watches(actor));
     }
 
     fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
@@ -188,11 +188,11 @@ async fn answer_challenges(process: Process, client: Client) {
             client.answer_sasl(challenge.link, Step::Send("token".into()));
         }
     };
-    before(&process, Phase::Leaving, answering).await;
+    until_phase(&process, Phase::Leaving, answering).await;
 }
 
 /// Polls all watches of a process until it must leave, or its client has ended.
-async fn listen(actor: Actor) {
+async fn poll_watches(actor: Actor) {
     let Actor { process, client, watch_set, .. } = &actor;
     let mut states = client.states();
     let mut leave = pin!(process.reached(Phase::Leaving));
@@ -208,8 +208,8 @@ async fn listen(actor: Actor) {
             return Poll::Ready(());
         }
         let to_read = std::mem::take(&mut watch_set.borrow_mut().to_read);
-        for (watch, time) in to_read {
-            process.spawn(read_again(actor.clone(), watch, time));
+        for (watch, resync) in to_read {
+            process.spawn(read_again(actor.clone(), watch, resync));
         }
         loop {
             match pin!(states.next()).poll(cx) {
@@ -234,7 +234,7 @@ async fn listen(actor: Actor) {
 }
 
 /// Reads the nodes of a persistent watch again, to learn what it has missed.
-async fn read_again(Actor { process, client, shared, watch_set }: Actor, watch: u64, time: u64) {
+async fn read_again(Actor { process, client, shared, watch_set }: Actor, watch: u64, resync: u64) {
     let path = watch_set.borrow().path(watch);
     let Some((root, path)) = path else { return };
     let client = if root.is_none() { Ok(client) } else { client.chroot(root.as_str()) };
@@ -248,9 +248,9 @@ async fn read_again(Actor { process, client, shared, watch_set }: Actor, watch: 
     if read.is_ok() {
         let covered = client.last_zxid();
         // Events from before the reply were delivered before it.
-        let heard = watch_set.borrow_mut().poll_events(&process, client.session());
-        process.expect(heard);
-        process.oracle(|oracle| watch_set.borrow_mut().read_again(watch, time, covered, oracle));
+        let events_checked = watch_set.borrow_mut().poll_events(&process, client.session());
+        process.expect(events_checked);
+        process.oracle(|oracle| watch_set.borrow_mut().read_again(watch, resync, covered, oracle));
     }
 }
 

@@ -1,4 +1,7 @@
-//! Checks the events of a persistent watch against the events that are due.
+//! Checks that a persistent watch reports exactly the committed changes, in order.
+//!
+//! The expected events come from the [`Oracle`]. A `Resync` event interrupts the sequence: it asks
+//! the watch's owner to read the nodes again, and checking resumes from the zxid of that read.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +9,13 @@ use zk_proto::{Zxid, path, session::WatchedEventKind};
 
 use crate::sim::{Change, Oracle, Violation};
 
-/// An event that is due.
-type Due = (Zxid, WatchedEventKind, String);
+/// An event that the watch must report.
+#[derive(Debug)]
+struct ExpectedEvent {
+    zxid: Zxid,
+    kind: WatchedEventKind,
+    path: String,
+}
 
 /// The events of one persistent watch.
 #[derive(Debug)]
@@ -17,15 +25,15 @@ pub(super) struct Stream {
     /// Every change after this transaction must be reported; `None` if the owner has to read again
     /// first.
     covered: Option<Zxid>,
-    /// The events that are due, up to `looked`.
-    due: Vec<Due>,
+    /// The expected events, up to transaction `loaded_until`.
+    expected: Vec<ExpectedEvent>,
     /// The last transaction that was taken from the oracle.
-    looked: Zxid,
-    /// Which events of `due` may be next. Events of servers before 3.9 do not carry the zxid of the
-    /// change, so there may be several.
+    loaded_until: Zxid,
+    /// Which events of `expected` may be next. Events of servers before 3.9 do not carry the zxid
+    /// of the change, so there may be several.
     next: Vec<usize>,
     /// Events since the owner was asked to read again.
-    early: Vec<(WatchedEventKind, String, Option<Zxid>)>,
+    during_resync: Vec<(WatchedEventKind, String, Option<Zxid>)>,
     /// Whether the children changed without an event before the owner read again. A session that
     /// follows the list by its `cversion` may still report that, once.
     may_catch_up: bool,
@@ -41,15 +49,15 @@ impl Stream {
             path: path.to_owned(),
             is_recursive,
             covered: Some(covered),
-            due: Vec::new(),
-            looked: Zxid(0),
+            expected: Vec::new(),
+            loaded_until: Zxid(0),
             next: Vec::new(),
-            early: Vec::new(),
+            during_resync: Vec::new(),
             may_catch_up: false,
             resyncs: 0,
         };
-        stream.look(oracle);
-        stream.next = (0..=stream.first_behind(covered)).collect();
+        stream.load_changes(oracle);
+        stream.next = (0..=stream.first_after(covered)).collect();
         stream
     }
 
@@ -58,7 +66,7 @@ impl Stream {
     }
 
     /// Returns whether the watch reports changes to a node's data.
-    pub(super) fn is_about(&self, path: &str) -> bool {
+    pub(super) fn covers_path(&self, path: &str) -> bool {
         path == self.path || (self.is_recursive && path::ancestors(path).any(|above| above == self.path))
     }
 
@@ -66,29 +74,33 @@ impl Stream {
         self.covered.is_some()
     }
 
-    /// Notes that the owner was asked to read again.
+    /// Records that the owner was asked to read again.
     pub(super) fn resync(&mut self) {
         self.covered = None;
-        self.early.clear();
+        self.during_resync.clear();
         self.resyncs += 1;
     }
 
-    /// Notes that the owner has read again, and knows all changes up to `covered`.
+    /// Records that the owner has read again, and knows all changes up to `covered`.
     pub(super) fn read_again(&mut self, covered: Zxid, oracle: &Oracle) {
-        self.look(oracle);
+        self.load_changes(oracle);
         self.covered = Some(covered);
-        let first = self.first_behind(covered);
-        let unreported = self.next.first().and_then(|next| self.due.get(*next..first)).unwrap_or_default();
-        self.may_catch_up = unreported.iter().any(|due| due.1 == WatchedEventKind::NodeChildrenChanged);
-        let early = std::mem::take(&mut self.early);
+        let first = self.first_after(covered);
+        let unreported = self.next.first().and_then(|next| self.expected.get(*next..first)).unwrap_or_default();
+        self.may_catch_up = unreported.iter().any(|expected| expected.kind == WatchedEventKind::NodeChildrenChanged);
+        // The last events that arrived during the resync may be for changes after `covered`.
+        let during_resync = std::mem::take(&mut self.during_resync);
         let is_reported = |count: &usize| {
-            let reported = &early[early.len() - count..];
-            let due = self.due.get(first..first + count);
-            due.is_some_and(|due| {
-                reported.iter().zip(due).all(|((kind, path, zxid), due)| is_it(due, *kind, path, *zxid))
+            let reported = &during_resync[during_resync.len() - count..];
+            let expected = self.expected.get(first..first + count);
+            expected.is_some_and(|expected| {
+                reported
+                    .iter()
+                    .zip(expected)
+                    .all(|((kind, path, zxid), expected)| is_match(expected, *kind, path, *zxid))
             })
         };
-        self.next = (0..=early.len()).filter(is_reported).map(|count| first + count).collect();
+        self.next = (0..=during_resync.len()).filter(is_reported).map(|count| first + count).collect();
     }
 
     /// Checks an event. `path` is the server's path.
@@ -99,10 +111,11 @@ impl Stream {
         zxid: Option<Zxid>,
         oracle: &Oracle,
     ) -> Result<(), Violation> {
-        self.look(oracle);
-        let is_its = self.is_about(path) && !(self.is_recursive && kind == WatchedEventKind::NodeChildrenChanged);
-        if !is_its {
-            return Err(self.wrong(kind, path, zxid));
+        self.load_changes(oracle);
+        let is_in_scope =
+            self.covers_path(path) && !(self.is_recursive && kind == WatchedEventKind::NodeChildrenChanged);
+        if !is_in_scope {
+            return Err(self.unexpected_event(kind, path, zxid));
         }
         // Late events for one-shot watches of the same path reach all watches. Without zxids they
         // cannot be told from other events.
@@ -110,62 +123,66 @@ impl Stream {
             return Ok(());
         }
         if self.covered.is_none() {
-            self.early.push((kind, path.to_owned(), zxid));
-            let is_known = zxid.is_none() || self.due.iter().any(|due| is_it(due, kind, path, zxid));
-            return if is_known { Ok(()) } else { Err(self.wrong(kind, path, zxid)) };
+            self.during_resync.push((kind, path.to_owned(), zxid));
+            let is_known = zxid.is_none() || self.expected.iter().any(|expected| is_match(expected, kind, path, zxid));
+            return if is_known { Ok(()) } else { Err(self.unexpected_event(kind, path, zxid)) };
         }
-        let fits = |index: &&usize| self.due.get(**index).is_some_and(|due| is_it(due, kind, path, zxid));
+        let fits =
+            |index: &&usize| self.expected.get(**index).is_some_and(|expected| is_match(expected, kind, path, zxid));
         // A change of a node's children may be reported twice if both a recursive watch and one on
         // the node itself feed this one.
-        let is_again = |index: &&usize| {
-            let before = index.checked_sub(1).and_then(|index| self.due.get(index));
-            before.is_some_and(|due| kind == WatchedEventKind::NodeChildrenChanged && is_it(due, kind, path, zxid))
+        let is_duplicate = |index: &&usize| {
+            let before = index.checked_sub(1).and_then(|index| self.expected.get(index));
+            before.is_some_and(|expected| {
+                kind == WatchedEventKind::NodeChildrenChanged && is_match(expected, kind, path, zxid)
+            })
         };
         let advanced = self.next.iter().filter(fits).map(|index| index + 1);
-        let next: BTreeSet<usize> = advanced.chain(self.next.iter().filter(is_again).copied()).collect();
+        let next: BTreeSet<usize> = advanced.chain(self.next.iter().filter(is_duplicate).copied()).collect();
         if next.is_empty() {
-            let is_of_list = kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none();
-            let catches_up = is_of_list && std::mem::take(&mut self.may_catch_up);
-            return if catches_up { Ok(()) } else { Err(self.wrong(kind, path, zxid)) };
+            let is_child_event = kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none();
+            let catches_up = is_child_event && std::mem::take(&mut self.may_catch_up);
+            return if catches_up { Ok(()) } else { Err(self.unexpected_event(kind, path, zxid)) };
         }
         self.next = next.into_iter().collect();
         Ok(())
     }
 
-    fn wrong(&self, kind: WatchedEventKind, path: &str, zxid: Option<Zxid>) -> Violation {
-        let due = self.next.last().and_then(|next| self.due.get(*next));
-        let what = format!("the watch on {} tells {kind:?} of {path} at {zxid:?}, due is {due:?}", self.path);
+    fn unexpected_event(&self, kind: WatchedEventKind, path: &str, zxid: Option<Zxid>) -> Violation {
+        let expected = self.next.last().and_then(|next| self.expected.get(*next));
+        let what = format!("the watch on {} tells {kind:?} of {path} at {zxid:?}, due is {expected:?}", self.path);
         Violation::new("events", what)
     }
 
     /// Checks that all changes up to `seen` were reported.
     pub(super) fn check(&mut self, seen: Zxid, oracle: &Oracle) -> Result<(), Violation> {
-        self.look(oracle);
+        self.load_changes(oracle);
         let Some(covered) = self.covered else { return Ok(()) };
-        let after = self.first_behind(seen);
-        if after <= self.first_behind(covered) || self.next.iter().any(|next| *next >= after) {
+        let after = self.first_after(seen);
+        if after <= self.first_after(covered) || self.next.iter().any(|next| *next >= after) {
             return Ok(());
         }
-        let missing = self.next.last().and_then(|next| self.due.get(*next));
+        let missing = self.next.last().and_then(|next| self.expected.get(*next));
         Err(Violation::new("watches", format!("the watch on {} has not told {missing:?}", self.path)))
     }
 
     /// Returns the index of the first event after a transaction.
-    fn first_behind(&self, zxid: Zxid) -> usize {
-        self.due.partition_point(|due| due.0 <= zxid)
+    fn first_after(&self, zxid: Zxid) -> usize {
+        self.expected.partition_point(|expected| expected.zxid <= zxid)
     }
 
-    fn look(&mut self, oracle: &Oracle) {
-        for change in oracle.changes_since(self.looked) {
-            if let Some((kind, path)) = self.view(change) {
-                self.due.push((change.zxid, kind, path));
+    /// Appends the expected events for the changes that were committed since the last call.
+    fn load_changes(&mut self, oracle: &Oracle) {
+        for change in oracle.changes_since(self.loaded_until) {
+            if let Some((kind, path)) = self.event_for(change) {
+                self.expected.push(ExpectedEvent { zxid: change.zxid, kind, path });
             }
         }
-        self.looked = oracle.last().max(self.looked);
+        self.loaded_until = oracle.last().max(self.loaded_until);
     }
 
-    /// Returns the event that is due for a change.
-    fn view(&self, change: &Change) -> Option<(WatchedEventKind, String)> {
+    /// Returns the event that the watch must report for a change, if any.
+    fn event_for(&self, change: &Change) -> Option<(WatchedEventKind, String)> {
         let Change { path, kind, .. } = change;
         if path.as_ref() == self.path {
             return Some((*kind, self.path.clone()));
@@ -179,8 +196,9 @@ impl Stream {
     }
 }
 
-fn is_it(due: &Due, kind: WatchedEventKind, path: &str, zxid: Option<Zxid>) -> bool {
-    due.1 == kind && due.2 == path && zxid.is_none_or(|zxid| zxid == due.0)
+/// Returns whether a reported event is the expected one. A missing zxid matches any.
+fn is_match(expected: &ExpectedEvent, kind: WatchedEventKind, path: &str, zxid: Option<Zxid>) -> bool {
+    expected.kind == kind && expected.path == path && zxid.is_none_or(|zxid| zxid == expected.zxid)
 }
 
 #[cfg(test)]
@@ -216,7 +234,7 @@ mod tests {
 
     #[test]
     fn a_watch_must_report_every_change() {
-        let oracle = Oracle::with_history(true, HISTORY);
+        let oracle = Oracle::with_history(HISTORY);
         for (is_recursive, events) in [(false, PERSISTENT), (true, RECURSIVE)] {
             let stream = || Stream::new("/a", is_recursive, Zxid(0), &Oracle::new(true));
             let mut complete = stream();
@@ -224,17 +242,17 @@ mod tests {
             assert_eq!(complete.check(Zxid(5), &oracle), Ok(()));
 
             for left_out in 0..events.len() {
-                let mut lacking = stream();
+                let mut incomplete = stream();
                 let rest = [&events[..left_out], &events[left_out + 1..]].concat();
-                let reported = check_event(&mut lacking, &rest, &oracle);
-                assert!(reported.is_err() || lacking.check(Zxid(5), &oracle).is_err(), "{is_recursive}: {left_out}");
+                let reported = check_event(&mut incomplete, &rest, &oracle);
+                assert!(reported.is_err() || incomplete.check(Zxid(5), &oracle).is_err(), "{is_recursive}: {left_out}");
             }
         }
     }
 
     #[test]
     fn a_watch_must_not_report_a_change_that_did_not_happen() {
-        let oracle = Oracle::with_history(true, HISTORY);
+        let oracle = Oracle::with_history(HISTORY);
         for event in [(NodeDeleted, "/a", 1), (NodeCreated, "/b", 1), (NodeCreated, "/a", 2)] {
             let mut stream = Stream::new("/a", false, Zxid(0), &Oracle::new(true));
             assert_eq!(check_event(&mut stream, &[event], &oracle).unwrap_err().check, "events");
@@ -242,8 +260,8 @@ mod tests {
     }
 
     #[test]
-    fn an_event_without_a_zxid_may_be_a_repetition_although_it_fits_an_older_change() {
-        let oracle = Oracle::with_history(false, "+/a +/a/b +/a/c =/a +/a/d =/a");
+    fn an_event_without_a_zxid_may_be_a_duplicate() {
+        let oracle = Oracle::with_history_before_3_9("+/a +/a/b +/a/c =/a +/a/d =/a");
         let mut stream = Stream::new("/a", false, Zxid(4), &oracle);
 
         stream.check_event(NodeChildrenChanged, "/a", None, &oracle).unwrap();
@@ -257,7 +275,7 @@ mod tests {
     #[test]
     fn a_change_of_the_list_during_a_resync_may_be_reported_late_once() {
         for (history, allowed) in [("+/a +/a/b =/a", 1), ("+/a =/a =/a", 0)] {
-            let oracle = Oracle::with_history(false, history);
+            let oracle = Oracle::with_history_before_3_9(history);
             let mut stream = Stream::new("/a", false, Zxid(1), &oracle);
             stream.resync();
             stream.read_again(Zxid(3), &oracle);
@@ -270,7 +288,7 @@ mod tests {
 
     #[test]
     fn after_a_resync_a_watch_must_report_unread_changes() {
-        let oracle = Oracle::with_history(true, HISTORY);
+        let oracle = Oracle::with_history(HISTORY);
         let resynced = || {
             let mut stream = Stream::new("/a", false, Zxid(0), &Oracle::new(true));
             stream.resync();
@@ -281,11 +299,11 @@ mod tests {
         silent.read_again(Zxid(3), &oracle);
         assert_eq!(silent.check(Zxid(5), &oracle).unwrap_err().check, "watches");
 
-        let mut early = resynced();
-        check_event(&mut early, &PERSISTENT[2..4], &oracle).unwrap();
-        early.read_again(Zxid(3), &oracle);
-        assert!(early.check(Zxid(5), &oracle).is_err());
-        check_event(&mut early, &PERSISTENT[4..], &oracle).unwrap();
-        assert_eq!(early.check(Zxid(5), &oracle), Ok(()));
+        let mut during_resync = resynced();
+        check_event(&mut during_resync, &PERSISTENT[2..4], &oracle).unwrap();
+        during_resync.read_again(Zxid(3), &oracle);
+        assert!(during_resync.check(Zxid(5), &oracle).is_err());
+        check_event(&mut during_resync, &PERSISTENT[4..], &oracle).unwrap();
+        assert_eq!(during_resync.check(Zxid(5), &oracle), Ok(()));
     }
 }

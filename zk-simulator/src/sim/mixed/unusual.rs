@@ -1,4 +1,4 @@
-//! Unusual requests: operations that no server knows, and SASL.
+//! Test doubles for the mixed workload: an unsupported operation, and SASL mechanisms.
 
 use std::{future::poll_fn, sync::Arc, task::Poll};
 
@@ -11,7 +11,7 @@ use zk_proto::{
     wire::{DecodeError, Decoder, Encoder},
 };
 
-/// An operation that no server knows. The server answers at once, ahead of other replies, and
+/// An operation that no server supports. The server answers at once, ahead of other replies, and
 /// closes the connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Unknown;
@@ -85,12 +85,12 @@ impl Mechanism for Exchange {
     }
 
     fn deferred(&mut self) -> Option<Work> {
-        (self.sasl == Sasl::Slow).then(|| Box::pin(a_while_later(Step::Send("token".into()))) as Work)
+        (self.sasl == Sasl::Slow).then(|| Box::pin(after_a_few_polls(Step::Send("token".into()))) as Work)
     }
 }
 
 /// Returns the step after a few polls.
-async fn a_while_later(step: Step) -> Step {
+async fn after_a_few_polls(step: Step) -> Step {
     for _ in 0..3 {
         let mut is_first = true;
         poll_fn(|cx| {

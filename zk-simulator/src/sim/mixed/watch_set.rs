@@ -58,7 +58,7 @@ struct ActiveWatch {
 /// All watches of a process.
 #[derive(Default)]
 pub(super) struct WatchSet {
-    armed: BTreeMap<u64, ActiveWatch>,
+    active: BTreeMap<u64, ActiveWatch>,
     /// Wakes the task that polls the watches.
     pub(super) waker: Option<Waker>,
     /// Watches that need their nodes read again, with the number of the resync.
@@ -70,7 +70,7 @@ pub(super) struct WatchSet {
 
 impl WatchSet {
     pub(super) fn len(&self) -> usize {
-        self.armed.len()
+        self.active.len()
     }
 
     /// Adds a watch, for which the client has asked after transaction `since`.
@@ -91,7 +91,7 @@ impl WatchSet {
         let path = root.to_server(path).into_owned();
         let session = client.session();
         let may_repeat = process.has_deferred_watches();
-        self.armed.insert(self.next, ActiveWatch { watcher, root, path, session, known, since, may_repeat });
+        self.active.insert(self.next, ActiveWatch { watcher, root, path, session, known, since, may_repeat });
         if let Some(waker) = &self.waker {
             waker.wake_by_ref();
         }
@@ -99,7 +99,7 @@ impl WatchSet {
 
     /// Removes the oldest watch.
     pub(super) fn remove_oldest(&mut self) -> Option<Watcher> {
-        self.armed.pop_first().map(|(_, armed)| armed.watcher)
+        self.active.pop_first().map(|(_, active)| active.watcher)
     }
 
     /// Asks the task that polls the watches to end.
@@ -117,19 +117,19 @@ impl WatchSet {
 
     /// Removes all watches.
     pub(super) fn take_all(&mut self) -> Vec<Watcher> {
-        std::mem::take(&mut self.armed).into_values().map(|armed| armed.watcher).collect()
+        std::mem::take(&mut self.active).into_values().map(|active| active.watcher).collect()
     }
 
     /// Returns the client's path of a watch, and the chroot.
     pub(super) fn path(&self, watch: u64) -> Option<(Chroot, String)> {
-        let armed = self.armed.get(&watch)?;
-        Some((armed.root.clone(), armed.root.to_client(&armed.path)?.to_owned()))
+        let active = self.active.get(&watch)?;
+        Some((active.root.clone(), active.root.to_client(&active.path)?.to_owned()))
     }
 
-    /// Notes that the owner of a persistent watch has read again.
-    pub(super) fn read_again(&mut self, watch: u64, time: u64, covered: Zxid, oracle: &Oracle) {
-        if let Some(ActiveWatch { known: KnownState::Everything(stream), .. }) = self.armed.get_mut(&watch) {
-            if stream.resyncs == time {
+    /// Records that the owner of a persistent watch has read again.
+    pub(super) fn read_again(&mut self, watch: u64, resync: u64, covered: Zxid, oracle: &Oracle) {
+        if let Some(ActiveWatch { known: KnownState::Everything(stream), .. }) = self.active.get_mut(&watch) {
+            if stream.resyncs == resync {
                 stream.read_again(covered, oracle);
             }
         }
@@ -137,70 +137,74 @@ impl WatchSet {
 
     /// Gives up the watches of which a server has withheld an event: they guarantee nothing more.
     fn remove_withheld(&mut self, oracle: &Oracle) {
-        self.armed.retain(|_, armed| !oracle.withheld_since(armed.since).any(|path| armed.depends_on(path)));
+        self.active.retain(|_, active| !oracle.withheld_since(active.since).any(|path| active.depends_on(path)));
     }
 
     /// Takes and checks all events that are ready.
-    pub(super) fn poll_events(&mut self, process: &Process, client: Option<SessionId>) -> Result<(), Violation> {
+    pub(super) fn poll_events(
+        &mut self,
+        process: &Process,
+        current_session: Option<SessionId>,
+    ) -> Result<(), Violation> {
         let Some(waker) = self.waker.clone() else { return Ok(()) };
         process.oracle(|oracle| self.remove_withheld(oracle));
         let mut cx = Context::from_waker(&waker);
-        let mut over = Vec::new();
-        for (watch, armed) in &mut self.armed {
+        let mut ended = Vec::new();
+        for (watch, active) in &mut self.active {
             loop {
-                let reported = pin!(armed.watcher.changed()).poll(&mut cx);
+                let reported = pin!(active.watcher.changed()).poll(&mut cx);
                 match reported {
                     Poll::Pending => break,
                     Poll::Ready(Ok(event)) => {
-                        process.count_in(armed.known.name(), names::event(event.kind));
+                        process.count_in(active.known.name(), names::event(event.kind));
                         process.note(|| format!("hears {:?} of {}", event.kind, event.path));
-                        process.oracle(|oracle| armed.check_event(&event, oracle))?;
-                        match &armed.known {
+                        process.oracle(|oracle| active.check_event(&event, oracle))?;
+                        match &active.known {
                             KnownState::Everything(stream) => {
                                 if event.kind == WatchedEventKind::Resync {
                                     self.to_read.push((*watch, stream.resyncs));
                                 }
                             }
                             KnownState::Data(_) | KnownState::Missing(_) | KnownState::Children(..) => {
-                                over.push(*watch);
+                                ended.push(*watch);
                                 break;
                             }
                         }
                     }
                     Poll::Ready(Err(end)) => {
-                        process.count_in(armed.known.name(), end_name(end));
-                        process.note(|| format!("hears of {}: {end}", armed.path));
-                        over.push(*watch);
+                        process.count_in(active.known.name(), end_name(end));
+                        process.note(|| format!("hears of {}: {end}", active.path));
+                        ended.push(*watch);
                         break;
                     }
                 }
             }
-            if !over.contains(watch) && client.is_some() && armed.session != client {
+            if !ended.contains(watch) && current_session.is_some() && active.session != current_session {
                 // The session that follows a local one of a read-only server takes over its
                 // watches.
-                if armed.session.is_none_or(|session| process.oracle(|oracle| oracle.session(session).is_none())) {
-                    armed.session = client;
+                if active.session.is_none_or(|session| process.oracle(|oracle| oracle.session(session).is_none())) {
+                    active.session = current_session;
                     continue;
                 }
-                let what = format!("the watch on {} of an old session is not told that this is over", armed.path);
+                let what = format!("the watch on {} of an old session is not told that this is over", active.path);
                 return Err(Violation::new("watches", what));
             }
         }
-        for watch in over {
-            self.armed.remove(&watch);
+        for watch in ended {
+            self.active.remove(&watch);
         }
         Ok(())
     }
 
     /// Checks that every watch on an older state has fired before a read shows a newer one.
-    pub(super) fn check_shown(&mut self, path: &str, stat: &Stat, oracle: &Oracle) -> Result<(), Violation> {
-        for armed in self.armed.values_mut() {
-            let is_late = match &mut armed.known {
-                KnownState::Data(mzxid) => armed.path == path && stat.mzxid > *mzxid,
-                KnownState::Missing(zxid) => armed.path == path && stat.czxid > *zxid,
-                KnownState::Children(_, pzxid) => armed.path == path && stat.pzxid > *pzxid,
+    pub(super) fn check_reply_state(&mut self, path: &str, stat: &Stat, oracle: &Oracle) -> Result<(), Violation> {
+        for active in self.active.values_mut() {
+            let is_late = match &mut active.known {
+                KnownState::Data(mzxid) => active.path == path && stat.mzxid > *mzxid,
+                KnownState::Missing(zxid) => active.path == path && stat.czxid > *zxid,
+                KnownState::Children(_, pzxid) => active.path == path && stat.pzxid > *pzxid,
                 KnownState::Everything(stream) => {
-                    if stream.is_about(path) {
+                    if stream.covers_path(path) {
                         stream.check(stat.mzxid, oracle)?;
                     }
                     false
@@ -208,19 +212,19 @@ impl WatchSet {
             };
             if is_late {
                 let what =
-                    format!("{path} is shown as {stat:?}, and a watch that knows {:?} did not tell", armed.known);
+                    format!("{path} is shown as {stat:?}, and a watch that knows {:?} did not tell", active.known);
                 return Err(Violation::new("watch order", what));
             }
         }
         Ok(())
     }
 
-    /// Checks that no watch has missed a change, once the world is at rest.
+    /// Checks that no watch has missed a change, once the run is at rest.
     pub(super) fn check_at_rest(&mut self, oracle: &Oracle) -> Result<(), Violation> {
         self.remove_withheld(oracle);
-        for armed in self.armed.values_mut() {
-            let node = oracle.node(&armed.path);
-            let is_so = match &mut armed.known {
+        for active in self.active.values_mut() {
+            let node = oracle.node(&active.path);
+            let is_current = match &mut active.known {
                 KnownState::Data(mzxid) => node.is_some_and(|node| node.mzxid == *mzxid),
                 KnownState::Missing(_) => node.is_none(),
                 KnownState::Children(czxid, pzxid) => {
@@ -231,8 +235,8 @@ impl WatchSet {
                     stream.is_covered()
                 }
             };
-            if !is_so {
-                let what = format!("the watch on {} knows {:?}, and does not tell {node:?}", armed.path, armed.known);
+            if !is_current {
+                let what = format!("the watch on {} knows {:?}, and does not tell {node:?}", active.path, active.known);
                 return Err(Violation::new("watches", what));
             }
         }
@@ -244,27 +248,27 @@ impl ActiveWatch {
     /// Returns whether the watch needs the events of a node.
     fn depends_on(&self, path: &str) -> bool {
         match &self.known {
-            KnownState::Everything(stream) => stream.is_about(path),
+            KnownState::Everything(stream) => stream.covers_path(path),
             KnownState::Data(_) | KnownState::Missing(_) | KnownState::Children(..) => path == self.path,
         }
     }
 
     fn check_event(&mut self, event: &WatchedEvent, oracle: &Oracle) -> Result<(), Violation> {
         let path = self.root.to_server(event.path.as_str()).into_owned();
-        let wrong = |what: String| Err(Violation::new("events", what));
+        let violation = |what: String| Err(Violation::new("events", what));
         if let KnownState::Everything(stream) = &mut self.known {
             if event.kind == WatchedEventKind::Resync {
                 stream.resync();
                 return if path == self.path {
                     Ok(())
                 } else {
-                    wrong(format!("{path} is to be read again, not {}", self.path))
+                    violation(format!("{path} is to be read again, not {}", self.path))
                 };
             }
             return stream.check_event(event.kind, &path, event.zxid, oracle);
         }
         if path != self.path {
-            return wrong(format!("the watch on {} tells of {path}", self.path));
+            return violation(format!("the watch on {} tells of {path}", self.path));
         }
         let is_plausible = match (&self.known, event.kind) {
             (KnownState::Data(mzxid), WatchedEventKind::NodeDataChanged | WatchedEventKind::NodeDeleted) => oracle
@@ -285,7 +289,7 @@ impl ActiveWatch {
         if is_plausible || (self.may_repeat && event.zxid.is_none()) {
             return Ok(());
         }
-        wrong(format!("the watch on {} knows {:?} and tells {:?}", self.path, self.known, event.kind))
+        violation(format!("the watch on {} knows {:?} and tells {:?}", self.path, self.known, event.kind))
     }
 }
 

@@ -25,7 +25,7 @@ const HELD_SECONDS: usize = 3;
 const LENGTH_BYTES: usize = 4;
 const HEAD_BYTES: usize = 12;
 
-/// How fast the connections and servers of a world are.
+/// How fast the connections and servers of a run are.
 #[derive(Clone, Copy, Debug)]
 pub struct Capacity {
     /// The bandwidth of each connection.
@@ -189,6 +189,8 @@ mod tests {
 
     #[test]
     fn the_end_of_a_request_is_found_wherever_it_is_split() {
+        // A `setData` frame of 15 bytes (length, xid, opcode, body), and the start of the next
+        // frame.
         let bytes = b"\0\0\0\x0b\0\0\0\x01\0\0\0\x05abc\0\0";
         let mut usage = Usage::default();
         for split in 0..15 {

@@ -21,9 +21,9 @@ pub(crate) struct NetworkConditions {
     /// The shortest and longest latency.
     pub(crate) latency: (Duration, Duration),
     /// How many of a hundred dials or look-ups fail with each fault.
-    pub(crate) percents: BTreeMap<Fault, usize>,
+    pub(crate) failure_percents: BTreeMap<Fault, usize>,
     /// The most bytes that arrive at once.
-    pub(crate) piece: usize,
+    pub(crate) max_chunk_size: usize,
     /// Processes that reach no server, and until when.
     cut_off: BTreeMap<u32, Instant>,
     /// For each server, whether its name also resolves to a dead address.
@@ -34,8 +34,8 @@ impl NetworkConditions {
     pub(crate) fn new(has_dead_address: Vec<bool>) -> Self {
         Self {
             latency: NORMAL_LATENCY,
-            percents: BTreeMap::new(),
-            piece: usize::MAX,
+            failure_percents: BTreeMap::new(),
+            max_chunk_size: usize::MAX,
             cut_off: BTreeMap::new(),
             has_dead_address,
         }
@@ -50,13 +50,13 @@ impl NetworkConditions {
     /// Ends all faults of the network, but leaves processes cut off.
     pub(crate) fn restore_except_cut_offs(&mut self) {
         self.latency = NORMAL_LATENCY;
-        self.percents.clear();
-        self.piece = usize::MAX;
+        self.failure_percents.clear();
+        self.max_chunk_size = usize::MAX;
     }
 
     /// Returns whether a fault affects names, dials or latencies.
     pub(crate) fn is_degraded(&self) -> bool {
-        !self.percents.is_empty() || self.latency != NORMAL_LATENCY
+        !self.failure_percents.is_empty() || self.latency != NORMAL_LATENCY
     }
 
     /// Cuts a process off from all servers.
@@ -79,7 +79,7 @@ impl NetworkConditions {
 
     /// Draws the most bytes that a read or write of a new connection takes.
     pub(super) fn chunk_size(&self, rng: &mut Rng) -> usize {
-        if self.piece == usize::MAX { usize::MAX / 8 } else { rng.between(1, self.piece) }
+        if self.max_chunk_size == usize::MAX { usize::MAX / 8 } else { rng.between(1, self.max_chunk_size) }
     }
 
     pub(super) fn name_fault(&self, rng: &mut Rng) -> Option<(Fault, Duration)> {
@@ -92,7 +92,10 @@ impl NetworkConditions {
     }
 
     fn draw_fault(&self, faults: &[Fault], rng: &mut Rng) -> Option<Fault> {
-        faults.iter().copied().find(|fault| self.percents.get(fault).is_some_and(|percent| rng.below(100) < *percent))
+        faults
+            .iter()
+            .copied()
+            .find(|fault| self.failure_percents.get(fault).is_some_and(|percent| rng.below(100) < *percent))
     }
 
     /// Returns the addresses of a name, `zk1` for instance.
@@ -118,8 +121,8 @@ impl NetworkConditions {
     }
 }
 
-/// When a fault last kept processes from reaching servers. By this a check tells a session that its
-/// client could not save from one that it let expire.
+/// When a fault last kept processes from reaching servers. The checks use it to distinguish a
+/// session that its client could not save from one that it let expire.
 #[derive(Debug, Default)]
 pub(crate) struct Obstacles {
     of_all: Instant,
@@ -127,13 +130,13 @@ pub(crate) struct Obstacles {
 }
 
 impl Net {
-    /// Notes that a process could not reach servers until `until`.
+    /// Records that a process could not reach servers until `until`.
     pub(crate) fn obstruct(&mut self, process: u32, until: Instant) {
         let last = self.obstacles.of_process.entry(process).or_default();
         *last = (*last).max(until);
     }
 
-    /// Notes that no process could reach servers until now.
+    /// Records that no process could reach servers until now.
     pub(crate) fn obstruct_all(&mut self) {
         self.obstacles.of_all = self.obstacles.of_all.max(self.now);
     }
@@ -167,7 +170,7 @@ impl Net {
         let mut since = self.obstacles.of_all.max(resumed).max(self.conditions.last_cut_off(process));
         since = since.max(self.obstacles.of_process.get(&process).copied().unwrap_or_default());
         for connection in self.connections.values().filter(|connection| connection.process == process) {
-            if connection.is_held {
+            if connection.is_open_at_client {
                 since = since.max(connection.unimpeded_since(self.now)?);
             }
         }
@@ -189,6 +192,7 @@ mod tests {
 
         assert_eq!(servers("zk1"), [Some(0)]);
         assert_eq!(servers("zk2"), [None, Some(1)]);
-        assert_eq!((servers("zk3"), servers("elsewhere")), (vec![], vec![]));
+        assert_eq!(servers("zk3"), vec![]);
+        assert_eq!(servers("elsewhere"), vec![]);
     }
 }

@@ -1,4 +1,6 @@
-//! Connections: the process reads and writes at one end, the server at the other.
+//! Simulated TCP connections: a process reads and writes at one end, a server at the other.
+//!
+//! "Up" is the direction from the client to the server, and "down" the opposite one.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::task::{Poll, Waker};
@@ -8,7 +10,16 @@ use bytes::{BufMut, Bytes, BytesMut};
 use zk_proto::Instant;
 
 use super::{Close, Net, SimEvent, capacity::Usage, pipe::Pipe};
-use crate::sim::{check::wire::Notes, ensemble::Endpoint, faults::Fault};
+use crate::sim::{check::wire::Recorder, ensemble::Endpoint, faults::Fault};
+
+/// A direction of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Direction {
+    /// From the client to the server.
+    Up,
+    /// From the server to the client.
+    Down,
+}
 
 /// A connection between a process and a server.
 #[derive(Debug)]
@@ -19,7 +30,7 @@ pub(crate) struct Connection {
     pub(crate) up: Pipe,
     pub(crate) down: Pipe,
     /// Whether the process has it open still.
-    pub(crate) is_held: bool,
+    pub(crate) is_open_at_client: bool,
     /// Bytes that the server was offered and has not taken.
     pub(crate) input: BytesMut,
     /// The latency of this connection.
@@ -28,7 +39,7 @@ pub(crate) struct Connection {
     /// The most bytes that a read or a write takes.
     pub(super) chunk_size: usize,
     /// Whether to cut it when the next bytes have reached the server.
-    pub(crate) is_doomed: bool,
+    pub(crate) cuts_after_request: bool,
     /// Whether to drop the next reply.
     pub(crate) drops_next_reply: bool,
     pub(super) reader: Option<Waker>,
@@ -50,8 +61,8 @@ impl Net {
         if connection.down.closed == Some(Close::Reset) {
             return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
         }
-        let there = connection.down.arrived.len();
-        if there == 0 {
+        let available = connection.down.arrived.len();
+        if available == 0 {
             if connection.down.closed.is_some() {
                 return Poll::Ready(Ok(0));
             }
@@ -59,11 +70,11 @@ impl Net {
             return Poll::Pending;
         }
         let room = input.capacity() - input.len();
-        let count = there.min(room).min(self.rng.between(1, piece_limit(connection.chunk_size, there)));
+        let count = available.min(room).min(self.rng.between(1, piece_limit(connection.chunk_size, available)));
         let bytes = connection.down.arrived.split_to(count);
         input.put_slice(&bytes);
-        let notes = Notes { now: self.now, coverage: &mut self.coverage, trace: &mut self.trace };
-        let found = self.wire.read(id, &bytes, notes);
+        let recorder = Recorder { now: self.now, coverage: &mut self.coverage, trace: &mut self.trace };
+        let found = self.wire.read(id, &bytes, recorder);
         self.report(found);
         Poll::Ready(Ok(count))
     }
@@ -89,8 +100,8 @@ impl Net {
             bytes.put_slice(&chunk[..taken]);
         }
         let bytes = bytes.freeze();
-        let notes = Notes { now: self.now, coverage: &mut self.coverage, trace: &mut self.trace };
-        let found = self.wire.sent(id, &bytes, notes);
+        let recorder = Recorder { now: self.now, coverage: &mut self.coverage, trace: &mut self.trace };
+        let found = self.wire.sent(id, &bytes, recorder);
         if connection.up.closed.is_none() {
             self.transmit_up(id, bytes);
         }
@@ -103,7 +114,7 @@ impl Net {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let was_impeded = connection.unimpeded_since(now).is_none();
-        connection.is_held = false;
+        connection.is_open_at_client = false;
         connection.reader = None;
         connection.writer = None;
         let at = self.now + connection.latency;
@@ -119,14 +130,16 @@ impl Net {
         }
         self.note(|| format!("P{process} lets go of C{id}"));
         self.wire.close(id, self.now);
-        self.forget_if_over(id);
+        self.remove_if_closed(id);
     }
 
     /// Removes a connection that is closed on both sides.
-    pub(crate) fn forget_if_over(&mut self, id: u32) {
-        let is_over =
-            self.connections.get(&id).is_some_and(|connection| !connection.is_held && connection.endpoint.is_none());
-        if is_over {
+    pub(crate) fn remove_if_closed(&mut self, id: u32) {
+        let is_closed = self
+            .connections
+            .get(&id)
+            .is_some_and(|connection| !connection.is_open_at_client && connection.endpoint.is_none());
+        if is_closed {
             self.connections.remove(&id);
         }
     }
@@ -135,11 +148,11 @@ impl Net {
     pub(crate) fn send_down(&mut self, id: u32, bytes: Bytes) {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        let without = if connection.drops_next_reply { without_first_reply(&bytes) } else { None };
-        let is_swallowed = without.is_some();
-        let bytes = without.unwrap_or(bytes);
-        connection.drops_next_reply &= !is_swallowed;
+        let without_reply = if connection.drops_next_reply { without_first_reply(&bytes) } else { None };
+        let is_swallowed = without_reply.is_some();
+        let bytes = without_reply.unwrap_or(bytes);
         if is_swallowed {
+            connection.drops_next_reply = false;
             self.wire.drop_reply(id);
             self.coverage.count("fault", Fault::Swallow.name());
             self.trace.note(now, || format!("C{id} loses a reply"));
@@ -158,7 +171,7 @@ impl Net {
         }
         endpoint.map(|endpoint| self.by_endpoint.remove(&endpoint));
         self.note(|| format!("the server closes C{id}"));
-        self.forget_if_over(id);
+        self.remove_if_closed(id);
     }
 
     /// Delivers what has arrived at the client.
@@ -175,14 +188,14 @@ impl Net {
     pub(crate) fn arrive_up(&mut self, id: u32) -> bool {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return false };
-        let any = connection.up.arrive(now);
-        if any {
+        let has_arrived = connection.up.arrive(now);
+        if has_arrived {
             if let Some(endpoint) = connection.endpoint {
-                self.wire.heard(id, endpoint.server, now);
+                self.wire.record_heartbeat(id, endpoint.server, now);
             }
             connection.writer.take().into_iter().for_each(Waker::wake);
         }
-        any
+        has_arrived
     }
 
     /// Breaks a connection. Each side notices somewhat later, and gets a random part of the bytes
@@ -202,12 +215,11 @@ impl Net {
     }
 
     /// Holds back the bytes in transit to the server, or to the client.
-    pub(crate) fn stall(&mut self, id: u32, upwards: bool, until: Instant) {
+    pub(crate) fn stall(&mut self, id: u32, direction: Direction, until: Instant) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
-        let (pipe, event) = if upwards {
-            (&mut connection.up, SimEvent::ArriveUp(id))
-        } else {
-            (&mut connection.down, SimEvent::ArriveDown(id))
+        let (pipe, event) = match direction {
+            Direction::Up => (&mut connection.up, SimEvent::ArriveUp(id)),
+            Direction::Down => (&mut connection.down, SimEvent::ArriveDown(id)),
         };
         let at = pipe.hold(until);
         self.event_queue.add(at, event);
@@ -230,13 +242,16 @@ impl Net {
 
     /// Returns how many connections a process has open.
     pub(crate) fn open_connections(&self, process: u32) -> usize {
-        self.connections.values().filter(|connection| connection.process == process && connection.is_held).count()
+        self.connections
+            .values()
+            .filter(|connection| connection.process == process && connection.is_open_at_client)
+            .count()
     }
 
     /// Returns the connections that are open on both sides, of one process or of all.
     pub(crate) fn live(&self, process: Option<u32>) -> Vec<u32> {
         let is_live = |connection: &Connection| {
-            connection.is_held
+            connection.is_open_at_client
                 && connection.endpoint.is_some()
                 && process.is_none_or(|process| connection.process == process)
         };
@@ -260,8 +275,8 @@ fn without_first_reply(bytes: &Bytes) -> Option<Bytes> {
     }
 }
 
-/// Returns the most bytes that one read or write takes of those that wait. A megabyte in tiny
-/// pieces would only make the run slow, so the pieces are tiny towards its end.
+/// Returns how many of the `waiting` bytes one read or write may take. A megabyte in tiny pieces
+/// would only make the run slow, so only its last bytes are limited to `chunk_size`.
 fn piece_limit(chunk_size: usize, waiting: usize) -> usize {
     const TINY_PIECES_BYTES: usize = 16 << 10;
     chunk_size.max(waiting.saturating_sub(TINY_PIECES_BYTES))

@@ -1,4 +1,4 @@
-//! Name resolution and dials.
+//! Simulated name resolution and connection attempts (dials), with their faults.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -11,11 +11,14 @@ use zk_proto::Instant;
 use super::{Connection, Net, SimEvent, capacity::Usage, pipe::Pipe};
 use crate::sim::{ensemble::Endpoint, faults::Fault};
 
+/// A connection attempt in progress.
 #[derive(Debug)]
 pub(super) struct Dial {
     process: u32,
     since: Instant,
+    /// The id of the new connection or the error, once the dial is answered.
     outcome: Option<Result<u32, ErrorKind>>,
+    /// The server that it will reach, or `None` if a fault prevents that.
     server: Option<usize>,
     waker: Option<Waker>,
 }
@@ -42,10 +45,10 @@ impl Net {
 
     /// Starts to dial an address.
     pub(super) fn dial(&mut self, process: u32, address: SocketAddr) -> u32 {
-        let id = self.new_number();
-        let there = self.now + self.conditions.latency(&mut self.rng);
+        let id = self.next_id();
+        let arrival = self.now + self.conditions.latency(&mut self.rng);
         let mut dial = Dial { process, since: self.now, outcome: None, server: None, waker: None };
-        let fate = match self.conditions.server_at(address) {
+        let injected = match self.conditions.server_at(address) {
             None => Some(Fault::DeadAddress),
             Some(_) if self.conditions.is_cut_off(process, self.now) => Some(Fault::Offline),
             Some(server) => {
@@ -53,7 +56,7 @@ impl Net {
                 self.conditions.dial_fault(&mut self.rng)
             }
         };
-        if let Some(fault) = fate {
+        if let Some(fault) = injected {
             dial.server = None;
             self.record_fault(fault);
             let is_refused = match fault {
@@ -69,7 +72,7 @@ impl Net {
         }
         self.note(|| format!("P{process} dials {address}"));
         self.dials.insert(id, dial);
-        self.event_queue.add(there, SimEvent::Dialled(id));
+        self.event_queue.add(arrival, SimEvent::Dialled(id));
         id
     }
 
@@ -88,7 +91,7 @@ impl Net {
     pub(crate) fn answer_dial(&mut self, id: u32, endpoint: Option<Endpoint>) {
         let latency = self.conditions.latency(&mut self.rng);
         let chunk_size = self.conditions.chunk_size(&mut self.rng);
-        let number = self.new_number();
+        let number = self.next_id();
         let Some(dial) = self.dials.get_mut(&id) else { return };
         let process = dial.process;
         dial.outcome = Some(match endpoint {
@@ -99,12 +102,12 @@ impl Net {
                     endpoint: Some(endpoint),
                     up: Pipe::default(),
                     down: Pipe::default(),
-                    is_held: true,
+                    is_open_at_client: true,
                     input: BytesMut::new(),
                     latency,
                     usage: Usage::default(),
                     chunk_size,
-                    is_doomed: false,
+                    cuts_after_request: false,
                     drops_next_reply: false,
                     reader: None,
                     writer: None,

@@ -58,8 +58,8 @@ impl SimIo {
 
     /// Waits until `at` by the simulation's clock, not by that of the process.
     pub(crate) async fn until(&self, at: Instant) {
-        let alarm = self.timer();
-        poll_fn(|cx| self.net.borrow_mut().poll_until(alarm.timer, at, cx.waker())).await;
+        let sleep = self.timer();
+        poll_fn(|cx| self.net.borrow_mut().poll_until(sleep.timer, at, cx.waker())).await;
     }
 }
 
@@ -105,7 +105,7 @@ impl Io for SimIo {
     }
 
     fn timer(&self) -> SimTimer {
-        let timer = self.net.borrow_mut().new_number();
+        let timer = self.net.borrow_mut().next_id();
         SimTimer { net: self.net.clone(), timer }
     }
 
@@ -114,12 +114,12 @@ impl Io for SimIo {
     }
 }
 
-/// The clock of a process. It has an offset from the world's time, and runs slightly faster or
+/// The clock of a process. It has an offset from simulated time, and runs slightly faster or
 /// slower.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     origin: u64,
-    /// How many nanoseconds it advances in a million nanoseconds of the world.
+    /// How many nanoseconds it advances in a million simulated nanoseconds.
     rate: u64,
 }
 
@@ -130,13 +130,13 @@ impl Clock {
         Self { origin, rate: rate.max(1) }
     }
 
-    /// Returns what the clock shows at a time of the world.
+    /// Returns what the clock shows at a simulated time.
     pub(crate) fn read(self, at: Instant) -> Instant {
         let passed = u128::from(at.as_nanos()) * u128::from(self.rate) / u128::from(Self::EXACT);
         Instant::from_nanos(u64::try_from(u128::from(self.origin) + passed).unwrap_or(u64::MAX))
     }
 
-    /// Returns the first time of the world at which the clock shows at least `shows`.
+    /// Returns the first simulated time at which the clock shows at least `shows`.
     pub(crate) fn when(self, shows: Instant) -> Instant {
         let passed = u128::from(shows.as_nanos().saturating_sub(self.origin)) * u128::from(Self::EXACT);
         Instant::from_nanos(u64::try_from(passed.div_ceil(u128::from(self.rate))).unwrap_or(u64::MAX))
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_world_time_of_a_deadline_is_the_first_at_which_the_clock_shows_it() {
+    fn when_returns_the_first_instant_at_which_the_clock_reaches_a_deadline() {
         for rate in [920_000, 999_999, Clock::EXACT, 1_000_001, 1_080_000] {
             let clock = Clock::new(12_345, rate);
             for shows in [12_345, 12_346, 1_000_000_007, 86_400_000_000_000].map(Instant::from_nanos) {

@@ -1,9 +1,9 @@
 //! The simulated network: name resolution, dials, connections and timers, with latency and faults.
 //!
 //! Processes use it through [`SimIo`] while they are polled. On the other side, the
-//! [world](super::world) moves bytes between connections and the ensemble when they are due.
-//! Nothing here knows ZooKeeper's protocol but the [tap](super::check::wire), which sees everything
-//! that a client writes and reads.
+//! [simulation](super::simulation) moves bytes between connections and the ensemble when they are
+//! due. Nothing here knows ZooKeeper's protocol but the [tap](super::check::wire), which sees
+//! everything that a client writes and reads.
 //!
 //! Begin with [`Net`], which has the state of the network, and with `connections`. A connection has
 //! a [`pipe`] for each direction. `dials` opens it, `conditions` says how fast and how reliable the
@@ -36,11 +36,12 @@ pub use capacity::{Capacity, Traffic};
 pub(crate) use conditions::NetworkConditions;
 use conditions::Obstacles;
 use connections::Connection;
+pub(crate) use connections::Direction;
 use dials::Dial;
 pub(crate) use io::{Clock, SimIo};
 pub(crate) use pipe::Close;
 
-/// The process that prepares and observes a [scripted](super::scripted) world. No [`Capacity`]
+/// The process that prepares and observes a [scripted](super::scripted) run. No [`Capacity`]
 /// limits it. Other processes count from 1.
 pub(crate) const OPERATOR: u32 = 0;
 
@@ -64,21 +65,28 @@ pub(crate) enum SimEvent {
     Recovery(Recovery),
     /// A process starts.
     Start,
-    /// The checks are due whether clients leave silent servers, and come back.
+    /// The periodic check that clients leave silent servers and reconnect.
     CheckSilence,
     /// All faults end.
     Heal,
 }
 
-/// How a fault ends.
+/// The scheduled end of a fault, or its next stage.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Recovery {
+    /// This crashed server starts again.
     Restart(usize),
+    /// This isolated server reaches the others again.
     Rejoin(usize),
+    /// This server stops lagging.
     CatchUp(usize),
+    /// This paused process resumes.
     Resume(u32),
+    /// This connection is reset.
     CutOff(u32),
+    /// This connection starts to lose all bytes to the server.
     LoseUp(u32),
+    /// The stalled server delivers what it has held back.
     LateHandshake,
     /// Ends faults of names, dials and latencies.
     Network,
@@ -114,11 +122,12 @@ impl EventQueue {
 
 #[derive(Debug, Default)]
 struct Timer {
-    /// In the time of the world.
+    /// In simulated time.
     deadline: Option<Instant>,
     waker: Option<Waker>,
 }
 
+/// The network and the clock of a run, with its trace, coverage counters and first violation.
 pub(crate) struct Net {
     /// Changed only by [`advance_to`](Self::advance_to).
     pub(crate) now: Instant,
@@ -188,7 +197,7 @@ impl Net {
         }
     }
 
-    /// Advances the time of the world, unless it is later already.
+    /// Advances the simulated time, unless it is later already.
     pub(crate) fn advance_to(&mut self, time: Instant) {
         self.now = self.now.max(time);
         self.shared_now.store(self.now.as_nanos(), Ordering::Relaxed);
@@ -210,12 +219,12 @@ impl Net {
         }
     }
 
-    fn new_number(&mut self) -> u32 {
+    fn next_id(&mut self) -> u32 {
         self.next += 1;
         self.next
     }
 
-    /// Waits until a time of the world.
+    /// Waits until a simulated time.
     fn poll_until(&mut self, timer: u32, deadline: Instant, waker: &Waker) -> Poll<()> {
         if deadline <= self.now {
             return Poll::Ready(());
@@ -229,7 +238,7 @@ impl Net {
         Poll::Pending
     }
 
-    pub(crate) fn alarm(&mut self, timer: u32) {
+    pub(crate) fn fire_timer(&mut self, timer: u32) {
         let now = self.now;
         if let Some(timer) = self.timers.get_mut(&timer).filter(|timer| timer.deadline == Some(now)) {
             timer.deadline = None;

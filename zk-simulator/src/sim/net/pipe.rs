@@ -108,15 +108,15 @@ impl Pipe {
         if self.held_until > now || self.is_lost {
             return false;
         }
-        let mut any = false;
+        let mut has_arrived = false;
         while let Some((at, _)) = self.sent.front() {
             if *at > now {
-                return any;
+                return has_arrived;
             }
             if let Some((_, bytes)) = self.sent.pop_front() {
                 self.len = self.len.saturating_sub(bytes.len());
                 self.arrived.extend_from_slice(&bytes);
-                any = true;
+                has_arrived = true;
             }
         }
         if let Some((_, close)) = self.close.filter(|(at, _)| *at <= now && self.closed.is_none()) {
@@ -124,9 +124,9 @@ impl Pipe {
                 self.arrived.clear();
             }
             self.closed = Some(close);
-            any = true;
+            has_arrived = true;
         }
-        any
+        has_arrived
     }
 }
 
@@ -147,7 +147,8 @@ mod tests {
         pipe.cut(4, Close::Fin, at(9));
         pipe.arrive(at(9));
 
-        assert_eq!((&pipe.arrived[..], pipe.closed), (&b"abcd"[..], Some(Close::Fin)));
+        assert_eq!(&pipe.arrived[..], &b"abcd"[..]);
+        assert_eq!(pipe.closed, Some(Close::Fin));
         assert_eq!(pipe.send("more".into(), at(10)), None);
     }
 
@@ -161,6 +162,7 @@ mod tests {
 
         pipe.lose();
         assert_eq!(pipe.send("b".into(), at(21)), None);
-        assert_eq!((pipe.close(Close::Fin, at(22)), pipe.arrive(at(99))), (None, false));
+        assert_eq!(pipe.close(Close::Fin, at(22)), None);
+        assert!(!pipe.arrive(at(99)));
     }
 }

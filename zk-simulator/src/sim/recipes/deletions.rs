@@ -1,5 +1,7 @@
-//! Recursive deletions: several clients delete trees at the same time while others create nodes in
-//! them.
+//! The [`delete_recursive`] workload: several clients delete trees at the same time while others
+//! create nodes in them.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::time::Duration;
 
@@ -44,7 +46,10 @@ impl Worker<Deletions> {
         let delete = async || {
             let tree = self.choose(&TREES);
             if self.once_in(6) {
-                self.count_if(self.cancel(12, delete_recursive(&self.client, tree)).await.is_none(), "dropped");
+                self.count_if(
+                    self.cancel_within_polls(12, delete_recursive(&self.client, tree)).await.is_none(),
+                    "dropped",
+                );
             } else {
                 self.delete_once(tree).await;
             }
@@ -56,14 +61,14 @@ impl Worker<Deletions> {
         if self.sleep(Duration::from_secs(10)).await && self.delete_once(TREES[0]).await {
             self.count("deleted at rest");
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     /// Deletes a tree, and checks the result. Returns whether it was deleted.
     async fn delete_once(&self, tree: &str) -> bool {
         // From here on, its server has caught up with the nodes that exist now.
-        let since = self.committed();
-        let _call = self.begin(format!("to delete {tree}"));
+        let since = self.last_committed();
+        let _call = self.track_call(format!("to delete {tree}"));
         if self.client.sync(tree).resend().await.is_err() {
             return false;
         }
@@ -74,7 +79,7 @@ impl Worker<Deletions> {
             _ => "deleted several nodes",
         });
         self.expect(self.oracle(|oracle| check_deleted(oracle, tree, since, count)));
-        self.count_if(self.created(tree).is_some(), "made anew since");
+        self.count_if(self.czxid_of(tree).is_some(), "made anew since");
         true
     }
 }

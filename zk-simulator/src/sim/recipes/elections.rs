@@ -1,10 +1,12 @@
-//! Elections: clients campaign in a few elections, lead, and act as leaders. Others observe, and
-//! operators interfere.
+//! The [`LeaderLatch`] workload: clients campaign in a few elections, lead, and act as leaders.
+//! Others observe, and operators interfere.
 //!
 //! A leader writes its fencing token to a node that the election guards, in a transaction of its
-//! term. The tokens in that node never go back. Once faults have ended, candidates stay in their
-//! elections. So at rest each election has one leader, the first in the queue, and every observer
-//! sees it.
+//! term. The tokens in that node must never decrease. Once faults have ended, candidates stay in
+//! their elections. So at rest each election has one leader, the first in the queue, and every
+//! observer sees it.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -20,8 +22,8 @@ use zk_proto::{
 };
 
 use super::script::{Script, Worker};
-use crate::sim::check::excuses::Scope;
-use crate::sim::futures::for_some_polls;
+use crate::sim::check::exceptions::Scope;
+use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
 
 /// An election, the node that its leader writes to, and the node that counts its terms.
@@ -58,7 +60,7 @@ workload! {
     /// Elections that clients campaign in.
     pub struct Elections;
     name: "elections",
-    script: Entrants::default(),
+    script: Participants::default(),
     counters: [
         "leads",
         "leads again in the same term",
@@ -87,12 +89,18 @@ workload! {
 }
 
 #[derive(Default)]
-struct Entrants {
-    /// The candidates and observers that remain once faults have ended, with their processes and
-    /// elections.
-    last: RefCell<Vec<(u32, usize, Role)>>,
+struct Participants {
+    /// The candidates and observers that remain once faults have ended.
+    remaining: RefCell<Vec<Participant>>,
     /// The last epoch of each election, with the token of its term.
     epochs: [Cell<(u64, u64)>; ELECTIONS.len()],
+}
+
+struct Participant {
+    process: u32,
+    /// An index into [`ELECTIONS`].
+    election: usize,
+    role: Role,
 }
 
 enum Role {
@@ -100,7 +108,7 @@ enum Role {
     Observer(Observation),
 }
 
-impl Script for Entrants {
+impl Script for Participants {
     const CHECK: &'static str = "election";
 
     fn configure(&self, process: &Process, builder: Builder) -> Builder {
@@ -127,50 +135,50 @@ impl Script for Entrants {
         let mut numbers = text.split(' ').map(|number| number.parse().unwrap_or(0));
         let epoch = numbers.next().unwrap_or(0);
         let token = numbers.next().unwrap_or(0);
-        let (last, before) = self.epochs[index].replace((epoch, token));
-        let is_next = epoch == last + 1 && token > before;
-        ensure(is_next, "epoch", || format!("epoch {epoch} of {token} follows epoch {last} of {before}"))
+        let (last_epoch, before) = self.epochs[index].replace((epoch, token));
+        let is_next = epoch == last_epoch + 1 && token > before;
+        ensure(is_next, "epoch", || format!("epoch {epoch} of {token} follows epoch {last_epoch} of {before}"))
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         for (index, election) in ELECTIONS.iter().enumerate() {
-            let wrong = |what: String| Err(Violation::new(Self::CHECK, format!("{}: {what}", election.path)));
-            let line: Vec<&str> = oracle.children(election.path).collect();
-            let first = line.iter().copied().min_by_key(|path| oracle.node(path).map(|node| node.czxid));
-            let mut standing = 0;
+            let violation = |what: String| Err(Violation::new(Self::CHECK, format!("{}: {what}", election.path)));
+            let queue: Vec<&str> = oracle.children(election.path).collect();
+            let first = queue.iter().copied().min_by_key(|path| oracle.node(path).map(|node| node.czxid));
+            let mut candidates = 0;
             let mut leading = Vec::new();
-            for (process, _, role) in self.last.borrow().iter().filter(|(_, election, _)| *election == index) {
+            for Participant { process, role, .. } in self.remaining.borrow().iter().filter(|it| it.election == index) {
                 match role {
                     Role::Candidate(candidate) => match candidate.leadership() {
                         Leadership::Over => {}
                         Leadership::Leading(term) => {
-                            standing += 1;
+                            candidates += 1;
                             leading.push(term.path().to_owned());
                         }
-                        Leadership::Refused(error) => return wrong(format!("P{process} is refused: {error}")),
-                        _ => standing += 1,
+                        Leadership::Refused(error) => return violation(format!("P{process} is refused: {error}")),
+                        _ => candidates += 1,
                     },
                     Role::Observer(observation) => match observation.now() {
                         Observed::Over => {}
                         Observed::Leader(leader)
                             if Some(leader.path.as_str()) == first && leader.data == oracle.data(&leader.path) => {}
                         Observed::Nobody if first.is_none() => {}
-                        seen => return wrong(format!("P{process} sees {seen:?}, the first is {first:?}")),
+                        seen => return violation(format!("P{process} sees {seen:?}, the first is {first:?}")),
                     },
                 }
             }
-            if line.len() != standing {
-                return wrong(format!("{standing} stand, and the nodes are {line:?}"));
+            if queue.len() != candidates {
+                return violation(format!("{candidates} stand, and the nodes are {queue:?}"));
             }
             if leading != first.as_slice() {
-                return wrong(format!("the first is {first:?}, and these lead: {leading:?}"));
+                return violation(format!("the first is {first:?}, and these lead: {leading:?}"));
             }
         }
         Ok(())
     }
 
     fn killed(&self, process: u32) {
-        self.last.borrow_mut().retain(|(other, ..)| *other != process);
+        self.remaining.borrow_mut().retain(|participant| participant.process != process);
     }
 }
 
@@ -182,14 +190,14 @@ struct Campaign {
     scope: Scope,
 }
 
-impl Worker<Entrants> {
+impl Worker<Participants> {
     /// Observes elections until all processes must leave.
     async fn run_observer(self) {
         while self.is_active() {
             let observation = self.observe(self.below(ELECTIONS.len()));
             let mut known = observation.now();
             for _ in 0..self.between(1, 8) {
-                if let Ok(now) = self.within(4_000, observation.changed(&known)).await {
+                if let Ok(now) = self.with_random_timeout(4_000, observation.changed(&known)).await {
                     self.count_if(matches!(now, Observed::Leader(_)), "observed a leader");
                     self.count_if(matches!(now, Observed::Nobody), "observed nobody");
                     known = now;
@@ -197,19 +205,21 @@ impl Worker<Entrants> {
             }
         }
         let roles = (0..ELECTIONS.len()).map(|index| (index, Role::Observer(self.observe(index)))).collect();
-        self.stay_as(roles).await;
+        self.keep_roles(roles).await;
     }
 
     fn observe(&self, election: usize) -> Observation {
         let Election { path, layouts, .. } = ELECTIONS[election];
-        LeaderObserver::new(&self.client, path).expect("the path is fine").layout(self.choose(&layouts)).observe()
+        LeaderObserver::new(&self.client, path).expect("the path is valid").layout(self.choose(&layouts)).observe()
     }
 
     /// Keeps roles in elections, but no handle of the client, until all processes must leave.
-    async fn stay_as(self, roles: Vec<(usize, Role)>) {
+    async fn keep_roles(self, roles: Vec<(usize, Role)>) {
         let process = self.process.clone();
         let shared = self.shared.clone();
-        shared.last.borrow_mut().extend(roles.into_iter().map(|(election, role)| (process.number(), election, role)));
+        for (election, role) in roles {
+            shared.remaining.borrow_mut().push(Participant { process: process.number(), election, role });
+        }
         drop(self);
         process.reached(Phase::Leaving).await;
         shared.killed(process.number());
@@ -224,7 +234,7 @@ impl Worker<Entrants> {
             match self.below(6) {
                 0 => {
                     // Withdraws at any moment, even while the node is being created.
-                    let led = for_some_polls(campaign.candidate.lead(|_| async {}), self.below(12));
+                    let led = cancel_after_polls(campaign.candidate.lead(|_| async {}), self.below(12));
                     let led = self.client.timeout(self.millis(1, 3_000), led).await;
                     self.count_if(matches!(led, Ok(None)), "withdrawn at once");
                 }
@@ -236,18 +246,18 @@ impl Worker<Entrants> {
             }
             drop(campaign);
             self.count("withdrawn");
-            if !self.pause(500).await {
+            if !self.sleep_up_to(500).await {
                 break;
             }
         }
         let Campaign { election, candidate, .. } = self.campaign();
-        self.stay_as(vec![(election, Role::Candidate(candidate))]).await;
+        self.keep_roles(vec![(election, Role::Candidate(candidate))]).await;
     }
 
     fn campaign(&self) -> Campaign {
         let election = self.below(ELECTIONS.len());
         let Election { path, layouts, .. } = ELECTIONS[election];
-        let latch = LeaderLatch::new(&self.client, path).expect("the path is fine").layout(self.choose(&layouts));
+        let latch = LeaderLatch::new(&self.client, path).expect("the path is valid").layout(self.choose(&layouts));
         let latch = if self.number() % 2 == 0 { latch.fast_handover() } else { latch };
         let on_suspend = self.choose(&POLICIES);
         let latch = latch.on_suspend(on_suspend).data(format!("P{}", self.number()).as_bytes());
@@ -255,7 +265,7 @@ impl Worker<Entrants> {
     }
 
     /// Returns whether a read-only server, a quota or an ACL explains an error.
-    fn is_excused(&self, campaign: &Campaign, error: &Error) -> bool {
+    fn is_expected_error(&self, campaign: &Campaign, error: &Error) -> bool {
         error.code() == Some(ErrorCode::NotReadOnly) || self.is_refused(&campaign.scope, error)
     }
 
@@ -267,7 +277,7 @@ impl Worker<Entrants> {
             if self.is_settling() {
                 return;
             }
-            if let Ok(now) = self.within(6_000, campaign.candidate.changed(&known)).await {
+            if let Ok(now) = self.with_random_timeout(6_000, campaign.candidate.changed(&known)).await {
                 self.check_transition(campaign, &known, &now, &mut newest);
                 known = now;
             }
@@ -282,27 +292,29 @@ impl Worker<Entrants> {
 
     /// Checks that gains and losses alternate, and that tokens grow.
     fn check_transition(&self, campaign: &Campaign, known: &Leadership, now: &Leadership, newest: &mut Option<Term>) {
-        let wrong = |what: &str| self.fail("alternation", format!("{what}: {known:?}, then {now:?}"));
+        let violation = |what: &str| self.fail("alternation", format!("{what}: {known:?}, then {now:?}"));
         match now {
             Leadership::Leading(term) => {
                 if known.is_leading() {
-                    wrong("gains what it has");
+                    violation("gains what it has");
                 }
                 match newest.replace(term.clone()) {
                     Some(before) if before == *term => self.count("leads again in the same term"),
-                    Some(before) if before.fencing_token() >= term.fencing_token() => wrong("the token does not grow"),
+                    Some(before) if before.fencing_token() >= term.fencing_token() => {
+                        violation("the token does not grow")
+                    }
                     Some(_) | None => self.count("leads"),
                 }
                 if self
-                    .created(term.path())
+                    .czxid_of(term.path())
                     .is_some_and(|created| u64::try_from(created.0) != Ok(term.fencing_token().0))
                 {
-                    wrong("the token is not that of the node");
+                    violation("the token is not that of the node");
                 }
             }
             Leadership::Lost(token, loss) => {
                 if newest.as_ref().is_some_and(|term| *token < term.fencing_token()) {
-                    wrong("loses an old term");
+                    violation("loses an old term");
                 }
                 self.count(match loss {
                     LeadershipLoss::Suspended => "lost: Suspended",
@@ -310,11 +322,11 @@ impl Worker<Entrants> {
                     LeadershipLoss::SessionOver => "lost: SessionOver",
                     LeadershipLoss::Removed => "lost: Removed",
                     LeadershipLoss::GivenUp => "lost: GivenUp",
-                    _ => return wrong("an unknown loss"),
+                    _ => return violation("an unknown loss"),
                 });
             }
-            Leadership::Refused(error) if self.is_excused(campaign, error) => self.count("refused"),
-            Leadership::Refused(_) => wrong("is refused"),
+            Leadership::Refused(error) if self.is_expected_error(campaign, error) => self.count("refused"),
+            Leadership::Refused(_) => violation("is refused"),
             Leadership::Over => self.count("over"),
             _ => {}
         }
@@ -347,7 +359,7 @@ impl Worker<Entrants> {
             0 => _ = self.client.delete(term.path()).await,
             1 => wipe(&self.client, election.path).await,
             2 => {
-                // Writes to another candidate's node. A client that waits for that node must go on
+                // Writes to another candidate's node. A client that waits for that node must keep
                 // waiting.
                 let Ok(all) = candidate.participants().await else { return };
                 self.count("participants");
@@ -380,8 +392,8 @@ impl Worker<Entrants> {
             match self.client.timeout(self.millis(1, 9_000), campaign.candidate.lead(work)).await {
                 Ok(Ok(LeadOutcome::Done(()))) => self.count("led to the end of the work"),
                 Ok(Ok(LeadOutcome::Lost(_))) => self.count("work cut short"),
-                Ok(Err(error)) if self.is_over() || self.is_excused(campaign, &error) => return,
-                Ok(Err(error)) => self.violate(error.to_string()),
+                Ok(Err(error)) if self.has_ended() || self.is_expected_error(campaign, &error) => return,
+                Ok(Err(error)) => self.report_violation(error.to_string()),
                 Err(_) => self.count("work given up"),
             }
             if self.is_settling() {

@@ -1,7 +1,10 @@
-//! Idempotent writes: each task creates, changes and deletes a node that no other task writes.
+//! The workload of `idempotent()` writes: each task creates, changes and deletes a node that no
+//! other task writes.
 //!
 //! A lost reply must not fail such a call. When it succeeds, the node is in the requested state,
 //! and stays so until the task's next call: no lost attempt may land later.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use zk_proto::{Zxid, client::Error, code::ErrorCode, record::Stat};
 
@@ -46,7 +49,7 @@ impl Worker<IdempotentWrites> {
             nodes += 1;
             self.write_until_error(&format!("{ROOT}/{}-{task}-{nodes}", self.number())).await;
         };
-        self.repeat_and_stay(500, write_next).await;
+        self.repeat_then_wait(500, write_next).await;
     }
 
     async fn write_until_error(&self, path: &str) {
@@ -60,8 +63,8 @@ impl Worker<IdempotentWrites> {
             };
             let Ok(written) = self.write_and_check(path, step).await else { return self.count("failed") };
             stat = written;
-            let returned = self.committed();
-            if !self.pause(300).await {
+            let returned = self.last_committed();
+            if !self.sleep_up_to(300).await {
                 return;
             }
             self.check_unchanged(path, returned);
@@ -70,10 +73,10 @@ impl Worker<IdempotentWrites> {
 
     /// Makes a call, and checks its result against the committed state.
     async fn write_and_check(&self, path: &str, step: Step) -> Result<Option<Stat>, Error> {
-        let _call = self.begin(format!("for {step:?} of {path}"));
+        let _call = self.track_call(format!("for {step:?} of {path}"));
         let scope = self.scope(&[path]);
         let data = format!("{:?}", self.now());
-        let before = self.committed();
+        let before = self.last_committed();
         let disconnects = self.client.metrics().links_lost;
 
         let result = self.write(path, step, data.as_bytes()).await;
@@ -92,7 +95,7 @@ impl Worker<IdempotentWrites> {
                     self.check_error(&scope, error);
                 }
             }
-            // The server has refused the repeat or the read that would tell.
+            // The server has refused the resent write, or the read that would show the outcome.
             Err(Error::Lost) if self.is_refusal_in(&scope, &Error::Server(ErrorCode::NoAuth)) => {}
             Err(Error::Lost) if self.is_refusal_in(&scope, &Error::Server(ErrorCode::QuotaExceeded)) => {}
             Err(error) => self.check_error(&scope, error),
@@ -113,12 +116,12 @@ impl Worker<IdempotentWrites> {
     /// Checks that the node has `data`, or is absent if the call has returned no `stat`.
     fn check_state(&self, path: &str, data: &[u8], stat: Option<Stat>) {
         let node = self.oracle(|oracle| oracle.node(path).cloned());
-        let is_right = match (&node, stat) {
+        let is_valid = match (&node, stat) {
             (Some(node), Some(stat)) => node.data.as_deref() == Some(data) && node.czxid == stat.czxid,
             (None, None) => true,
             (Some(_), None) | (None, Some(_)) => false,
         };
-        self.require(is_right, || format!("a call has returned {stat:?}, but {path} is {node:?}"));
+        self.require(is_valid, || format!("a call has returned {stat:?}, but {path} is {node:?}"));
     }
 
     fn check_unchanged(&self, path: &str, since: Zxid) {

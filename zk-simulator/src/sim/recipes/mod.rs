@@ -6,10 +6,13 @@
 //! and [`queues`] are families like that. The other recipes have a file each.
 //!
 //! In every fourth run of `barriers`, `kept-nodes`, `numbers` and `queues`, most faults are server
-//! stalls. These workloads cover the four remedies for a late write, in this order: waiting,
-//! deleting its node, creating its marker first, and resending it with a receipt.
+//! stalls. These workloads cover the four remedies for a late write (one that is applied after
+//! later requests of its session), in this order: waiting, deleting its node, creating its marker
+//! first, and resending it with a receipt.
 
-/// Defines a workload, each run of which begins with a new [`Script`](script::Script).
+/// Defines a workload, each run of which begins with a new [`Script`](script::Script). `counters`
+/// lists the events that the script must [count](super::Process::count) at least once over many
+/// seeds, which shows that it reaches those cases.
 macro_rules! workload {
     ($(#[$doc:meta])* pub struct $type:ident; name: $name:literal, script: $script:expr, counters: $counters:expr,) => {
         $(#[$doc])*

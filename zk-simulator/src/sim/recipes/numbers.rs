@@ -1,8 +1,11 @@
-//! Numbers and other nodes that all clients change by reading, computing and writing.
+//! The workload of read-modify-write recipes: [`AtomicNumber`], [`IdAllocator`], [`Update`] and
+//! [`transact`].
 //!
 //! Each process makes one change at a time. So the committed history shows how often each change
 //! was carried out, and that is compared with what the client reported. Only [`SHARED`] gets
 //! several additions of a process at once.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,17 +26,25 @@ use zk_proto::{
 
 use super::script::{Script, Worker, check_none_left};
 use super::task::Task;
-use crate::sim::check::excuses::Scope;
-use crate::sim::futures::{for_some_polls, now_or_never};
+use crate::sim::check::exceptions::Scope;
+use crate::sim::futures::{cancel_after_polls, now_or_never};
 use crate::sim::workload::LateWrites;
 use crate::sim::{Oracle, Rng, Violation, report::ensure};
 
-/// The numbers, the layout of each, and whether a change may be carried out twice.
-const NUMBERS: [(&str, NumberLayout, bool); 4] = [
-    ("/numbers/long", NumberLayout::CuratorLong, false),
-    ("/numbers/text", NumberLayout::Decimal, false),
-    ("/numbers/twice", NumberLayout::CuratorInt, true),
-    ("/numbers/shared", NumberLayout::CuratorLong, false),
+/// A number that all clients add to.
+#[derive(Clone, Copy)]
+struct NumberSpec {
+    path: &'static str,
+    layout: NumberLayout,
+    /// Whether a change may be applied twice.
+    is_at_least_once: bool,
+}
+
+const NUMBERS: [NumberSpec; 4] = [
+    NumberSpec { path: "/numbers/long", layout: NumberLayout::CuratorLong, is_at_least_once: false },
+    NumberSpec { path: "/numbers/text", layout: NumberLayout::Decimal, is_at_least_once: false },
+    NumberSpec { path: "/numbers/twice", layout: NumberLayout::CuratorInt, is_at_least_once: true },
+    NumberSpec { path: "/numbers/shared", layout: NumberLayout::CuratorLong, is_at_least_once: false },
 ];
 
 /// The index of the number whose additions share writes: the last.
@@ -51,7 +62,7 @@ const ACCOUNTS: [&str; 2] = ["/accounts/a", "/accounts/b"];
 /// A node that never exists, which a transaction reads.
 const ABSENT: &str = "/accounts/nobody/at/all";
 
-/// The most entries of the log.
+/// The size in bytes at which the log starts over.
 const LOG_LIMIT: usize = 60;
 
 workload! {
@@ -89,17 +100,19 @@ workload! {
 /// What is known about one number.
 #[derive(Default)]
 struct NumberRecord {
+    /// The sum of the additions that were reported as applied.
     applied: i64,
     /// The sum of additions that are under way, or have an unknown outcome.
-    perhaps: i64,
+    in_doubt: i64,
+    /// The values that additions have reported. Each may be reported only once.
     results: BTreeSet<i64>,
 }
 
 impl NumberRecord {
-    /// Notes the outcome of an addition that was under way.
+    /// Records the outcome of an addition that was under way.
     fn settle(&mut self, delta: i64, reported: Reported) {
         if !matches!(reported, Reported::Unknown | Reported::Dropped) {
-            self.perhaps -= delta;
+            self.in_doubt -= delta;
         }
         if reported == Reported::Applied {
             self.applied += delta;
@@ -122,11 +135,12 @@ impl Script for Ledger {
     }
 
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
-        for ((path, layout, is_twice), record) in NUMBERS.into_iter().zip(&self.numbers) {
-            let NumberRecord { applied, perhaps, .. } = *record.borrow();
+        for (NumberSpec { path, layout, is_at_least_once }, record) in NUMBERS.into_iter().zip(&self.numbers) {
+            let NumberRecord { applied, in_doubt, .. } = *record.borrow();
             let value = read(layout, oracle.data(path));
-            let is_right = value.is_some_and(|value| value >= applied && (is_twice || value <= applied + perhaps));
-            ensure(is_right, "sum", || format!("{path} is {value:?}: {applied} and perhaps {perhaps} were added"))?;
+            let is_valid =
+                value.is_some_and(|value| value >= applied && (is_at_least_once || value <= applied + in_doubt));
+            ensure(is_valid, "sum", || format!("{path} is {value:?}: {applied} and perhaps {in_doubt} were added"))?;
         }
         let balances = ACCOUNTS.map(|path| read(NumberLayout::Decimal, oracle.data(path)));
         ensure(matches!(balances, [Some(a), Some(b)] if a + b == 0), "sum", || {
@@ -135,7 +149,7 @@ impl Script for Ledger {
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        let mut paths = NUMBERS.iter().map(|(path, ..)| *path).chain([LOG]);
+        let mut paths = NUMBERS.iter().map(|number| number.path).chain([LOG]);
         paths.try_for_each(|path| check_none_left(oracle.children(&format!("{path}-ops")), "nothing is changed"))
     }
 }
@@ -154,7 +168,7 @@ fn read(layout: NumberLayout, data: &[u8]) -> Option<i64> {
 struct Audit {
     states: States,
     sessions: BTreeSet<SessionId>,
-    accounts: BTreeMap<&'static str, NodeChanges>,
+    nodes: BTreeMap<&'static str, NodeChanges>,
 }
 
 /// A client's changes to one node.
@@ -192,38 +206,42 @@ impl Audit {
         if has_met_stall {
             self.note_stall(path, reported, effect);
         }
-        let account = self.accounts.entry(path).or_default();
+        let node = self.nodes.entry(path).or_default();
         let is_own =
             |oracle: &Oracle, zxid| oracle.deed(zxid).is_some_and(|deed| self.sessions.contains(&deed.session));
         let (kinds, last) = task.oracle(|oracle| {
-            let changes = oracle.changes_since(account.counted).iter().filter(|change| &*change.path == path);
+            let changes = oracle.changes_since(node.counted).iter().filter(|change| &*change.path == path);
             let own = changes.filter(|change| is_own(oracle, change.zxid));
             (Vec::from_iter(own.map(|change| change.kind)), oracle.last())
         });
         let changes = kinds.len();
-        let stalled = match account.stalled {
+        let stalled = match node.stalled {
             StalledWrite::Nothing => 0,
             StalledWrite::SetData => usize::from(kinds.contains(&WatchedEventKind::NodeDataChanged)),
             StalledWrite::Anything => 1,
         };
-        task.note(|| format!("{reported:?} of {path}, changed {changes} times, {} may be late", account.late));
-        let is_true = (0..=(account.late + stalled).min(changes)).any(|late| reported.matches(changes - late, effect));
-        task.ensure(is_true, "outcome", || format!("{reported:?} of {path}, which was carried out {changes} times"));
-        account.counted = last;
-        account.late = match reported {
+        task.note(|| format!("{reported:?} of {path}, changed {changes} times, {} may be late", node.late));
+        // Some of the committed changes may be late writes of earlier calls.
+        let is_consistent =
+            (0..=(node.late + stalled).min(changes)).any(|late| reported.matches(changes - late, effect));
+        task.ensure(is_consistent, "outcome", || {
+            format!("{reported:?} of {path}, which was carried out {changes} times")
+        });
+        node.counted = last;
+        node.late = match reported {
             // Requests of one session keep their order, and servers refuse those of an earlier
             // session.
             Reported::Applied => 0,
-            Reported::NotApplied(_) | Reported::Failed => account.late.saturating_sub(changes),
-            Reported::Unknown | Reported::Dropped => (account.late + 1).saturating_sub(changes),
+            Reported::NotApplied(_) | Reported::Failed => node.late.saturating_sub(changes),
+            Reported::Unknown | Reported::Dropped => (node.late + 1).saturating_sub(changes),
         };
         changes
     }
 
-    /// Notes that the client has left a stalled server during this change. Only the log is ever
+    /// Records that the client has left a stalled server during this change. Only the log is ever
     /// deleted, so only there can the conditions of an overtaken write hold again.
     fn note_stall(&mut self, path: &str, reported: Reported, effect: Effect) {
-        let log = self.accounts.entry(LOG).or_default();
+        let log = self.nodes.entry(LOG).or_default();
         log.stalled = log.stalled.max(match (reported, effect) {
             _ if log.late > 0 => StalledWrite::Anything,
             _ if path != LOG => StalledWrite::Nothing,
@@ -271,7 +289,7 @@ impl Reported {
     }
 }
 
-fn policy(rng: &mut Rng) -> RetryPolicy {
+fn random_policy(rng: &mut Rng) -> RetryPolicy {
     let policy = if rng.once_in(2) { RetryPolicy::default() } else { RetryPolicy::fixed(rng.millis(0, 50)) };
     match rng.below(8) {
         0 => RetryPolicy::never(),
@@ -284,14 +302,14 @@ fn policy(rng: &mut Rng) -> RetryPolicy {
 impl Worker<Ledger> {
     /// Changes numbers until no more faults happen, or the client has ended.
     async fn run(self) {
-        let mut audit = Audit { states: self.client.states(), sessions: BTreeSet::new(), accounts: BTreeMap::new() };
+        let mut audit = Audit { states: self.client.states(), sessions: BTreeSet::new(), nodes: BTreeMap::new() };
         let block = NonZeroU32::new(self.choose(&[1, 2, 3, 4])).expect("it is not zero");
         let mut ids = IdAllocator::new(self.atomic(IDS), block);
         self.create_all(&["/accounts"]).await;
         while self.is_active() {
-            let call = self.begin("to count");
+            let call = self.track_call("to count");
             if self.once_in(25) {
-                self.add_at_once();
+                self.spawn_concurrent_adds();
             }
             match self.below(9) {
                 8 => self.transfer(&mut audit).await,
@@ -300,41 +318,44 @@ impl Worker<Ledger> {
                 _ => self.add(&mut audit).await,
             }
             drop(call);
-            if !self.pause(self.choose(&[0, 20, 400])).await {
+            if !self.sleep_up_to(self.choose(&[0, 20, 400])).await {
                 return;
             }
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     fn atomic(&self, path: &str) -> AtomicNumber {
-        AtomicNumber::new(&self.client, path).expect("the path is fine")
+        AtomicNumber::new(&self.client, path).expect("the path is valid")
     }
 
     fn check_number_error(&self, scope: &Scope, error: &NumberError) {
         match error {
             NumberError::Client(error) => self.check_error(scope, error),
-            error => self.violate(error.to_string()),
+            error => self.report_violation(error.to_string()),
         }
     }
 
     /// Adds to a random number.
     async fn add(&self, audit: &mut Audit) {
         let index = self.below(SHARED);
-        let (path, layout, is_twice) = NUMBERS[index];
+        let NumberSpec { path, layout, is_at_least_once } = NUMBERS[index];
         let record = &self.shared.numbers[index];
-        let effect =
-            if is_twice { Effect::AtLeastOnce } else { self.choose(&[Effect::AtMostOnce, Effect::ExactlyOnce]) };
-        let retry = self.rng(policy);
+        let effect = if is_at_least_once {
+            Effect::AtLeastOnce
+        } else {
+            self.choose(&[Effect::AtMostOnce, Effect::ExactlyOnce])
+        };
+        let retry = self.rng(random_policy);
         let number = self.atomic(path).layout(layout).effect(effect).retry(retry);
         let delta = self.choose(&[1, 1, 1, 2]);
         let declines = self.once_in(20);
 
         let session = self.client.session();
         let scope = self.scope(&[path]);
-        record.borrow_mut().perhaps += delta;
+        record.borrow_mut().in_doubt += delta;
         let adding = number.update(|before| if declines { None } else { before.checked_add(delta) });
-        let outcome = for_some_polls(adding, self.rarely_few_polls(8, 8)).await;
+        let outcome = cancel_after_polls(adding, self.draw_poll_limit(8, 8)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
         let changes = audit.check(self, path, reported, effect);
@@ -351,40 +372,40 @@ impl Worker<Ledger> {
         if reported == Reported::Unknown && effect == Effect::ExactlyOnce {
             self.count("unknown, of what was to be once");
             let had_no_time = retry.pause(1, Duration::MAX, 0).is_none();
-            let was_refused = self.has_refused_repeat(&scope);
+            let was_refused = self.has_refused_resend(&scope);
             self.ensure(
-                had_no_time || was_refused || self.client.session() != session || self.is_over(),
+                had_no_time || was_refused || self.client.session() != session || self.has_ended(),
                 "exactly once",
                 || format!("the outcome of {path} is unknown, in the same session and with time enough"),
             );
         }
         if let Some(Ok(Outcome::Applied(counted))) = outcome {
-            let is_right = record.borrow_mut().results.insert(counted.after) && counted.after == counted.before + delta;
-            self.require(is_right, || {
+            let is_valid = record.borrow_mut().results.insert(counted.after) && counted.after == counted.before + delta;
+            self.require(is_valid, || {
                 format!("adding {delta} to {path} gives {counted:?}, which another client has got")
             });
         }
     }
 
     /// Starts tasks that add to one number at about the same time, and with the same settings.
-    fn add_at_once(&self) {
+    fn spawn_concurrent_adds(&self) {
         let effect = self.choose(&[Effect::AtMostOnce, Effect::ExactlyOnce]);
-        let number = self.atomic(NUMBERS[SHARED].0).effect(effect).retry(self.rng(policy));
+        let number = self.atomic(NUMBERS[SHARED].path).effect(effect).retry(self.rng(random_policy));
         for _ in 0..self.between(2, 4) {
-            self.spawn(self.clone().add_beside_others(number.clone()));
+            self.spawn(self.clone().add_concurrently(number.clone()));
         }
     }
 
     /// Adds to the [`SHARED`] number, or gives up at any time. No two additions may report the same
     /// step of the number.
-    async fn add_beside_others(self, number: AtomicNumber) {
-        let _call = self.begin("to add");
+    async fn add_concurrently(self, number: AtomicNumber) {
+        let _call = self.track_call("to add");
         self.sleep(Duration::from_millis(self.choose(&[0, 0, 5, 30]))).await;
         let delta = self.choose(&[1, 2, 3]);
         let record = &self.shared.numbers[SHARED];
         let limit = if self.once_in(5) { self.millis(0, 30) } else { Duration::from_secs(3_600) };
-        record.borrow_mut().perhaps += delta;
-        let scope = self.scope(&[NUMBERS[SHARED].0]);
+        record.borrow_mut().in_doubt += delta;
+        let scope = self.scope(&[NUMBERS[SHARED].path]);
         let outcome = self.client.timeout(limit, number.add(delta)).await.ok();
         record
             .borrow_mut()
@@ -393,8 +414,8 @@ impl Worker<Ledger> {
             Some(Ok(Outcome::Applied(counted))) => {
                 self.count("added beside others");
                 let is_new = (counted.before..counted.after).all(|step| record.borrow_mut().results.insert(step));
-                let is_right = is_new && counted.after == counted.before + delta;
-                self.require(is_right, || format!("adding {delta} beside others gives {counted:?}"));
+                let is_valid = is_new && counted.after == counted.before + delta;
+                self.require(is_valid, || format!("adding {delta} beside others gives {counted:?}"));
             }
             Some(Ok(Outcome::Unknown)) => self.count("unknown beside others"),
             Some(_) => {}
@@ -405,7 +426,7 @@ impl Worker<Ledger> {
     /// Takes an id.
     async fn take(&self, ids: &mut IdAllocator) {
         let scope = self.scope(&[IDS]);
-        match for_some_polls(ids.take(), self.rarely_few_polls(8, 8)).await {
+        match cancel_after_polls(ids.take(), self.draw_poll_limit(8, 8)).await {
             Some(Ok(id)) => {
                 self.count("id taken");
                 self.ensure(self.shared.ids.borrow_mut().insert(id), "ids", || format!("{id} was taken twice"));
@@ -418,11 +439,11 @@ impl Worker<Ledger> {
     /// Transfers an amount from one account to the other.
     async fn transfer(&self, audit: &mut Audit) {
         let [from, to] = ACCOUNTS;
-        let retry = self.rng(policy);
+        let retry = self.rng(random_policy);
         let amount = self.choose(&[-1, 1]);
-        let looks_elsewhere = self.once_in(4);
+        let reads_absent_node = self.once_in(4);
         let transferring = transact(&self.client, retry, async |nodes: &mut Transaction| {
-            if looks_elsewhere {
+            if reads_absent_node {
                 nodes.read(ABSENT).await?;
             }
             for (path, amount) in [(from, -amount), (to, amount)] {
@@ -433,7 +454,7 @@ impl Worker<Ledger> {
             Ok(())
         });
         let scope = self.scope(&[from, to, ABSENT]);
-        let outcome = for_some_polls(transferring, self.rarely_few_polls(8, 12)).await;
+        let outcome = cancel_after_polls(transferring, self.draw_poll_limit(8, 12)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| match error {
             // The parent of the accounts does not exist yet.
@@ -455,13 +476,14 @@ impl Worker<Ledger> {
         let is_unique = self.once_in(2);
         let line = if is_unique { format!("{}.{}\n", self.number(), self.rng(Rng::number)) } else { "x\n".into() };
         let effect = self.choose(&[Effect::AtMostOnce, Effect::AtMostOnce, Effect::AtLeastOnce, Effect::ExactlyOnce]);
-        let update = Update::new(&self.client, LOG).expect("the path is fine").effect(effect).retry(self.rng(policy));
+        let update =
+            Update::new(&self.client, LOG).expect("the path is valid").effect(effect).retry(self.rng(random_policy));
         let update = if is_unique { update.unique_writes() } else { update };
-        let what = self.below(12);
+        let choice = self.below(12);
 
         let mut is_deletion = false;
         let changing = update.run(|found| {
-            let change = match (what, found) {
+            let change = match (choice, found) {
                 (0..=2, _) => Change::Delete,
                 (3, _) => Change::None,
                 (_, Some(old)) if old.data.len() < LOG_LIMIT => Change::set([&*old.data, line.as_bytes()].concat()),
@@ -471,7 +493,7 @@ impl Worker<Ledger> {
             change
         });
         let scope = self.scope(&[LOG]);
-        let outcome = for_some_polls(changing, self.rarely_few_polls(8, 8)).await;
+        let outcome = cancel_after_polls(changing, self.draw_poll_limit(8, 8)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| self.check_error(&scope, error));
         let changes = audit.check(self, LOG, reported, effect);

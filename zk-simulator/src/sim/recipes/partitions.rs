@@ -1,10 +1,12 @@
-//! Partitions: members join and leave, work on the partitions that they are assigned, and return
-//! them on request or without one, at once or slowly. In some worlds members disagree about the set
-//! of partitions.
+//! The [`Partitioner`] workload: members join and leave, work on the partitions that they are
+//! assigned, and return them on request or without one, at once or slowly. In some runs members
+//! disagree about the set of partitions.
 //!
 //! A partition must not be assigned while a member holds it, not even to that member. Writes bear
-//! fencing tokens, which never go back. At rest, every partition has one holder and the shares are
-//! even.
+//! fencing tokens, which must never decrease. At rest, every partition has one holder and the
+//! shares are even.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -19,7 +21,7 @@ use zk_proto::{
 
 use super::script::{Beliefs, Entry, Registry, Script, Worker};
 use super::task::EXITS;
-use crate::sim::futures::{before, unless};
+use crate::sim::futures::{cancel_on, until_phase};
 use crate::sim::{Application, Oracle, Phase, Rng, Violation, Workload, report::ensure};
 
 const PATH: &str = "/shared";
@@ -90,14 +92,22 @@ struct Member {
     share: Share,
 }
 
+#[derive(PartialEq, Eq)]
+struct Assignment {
+    /// The number of the member.
+    member: u64,
+    /// An index into [`PARTITIONS`].
+    partition: usize,
+}
+
 #[derive(Default)]
 struct Shares {
     /// How many sets of partitions the members assume.
     sets: usize,
     joins: Cell<u64>,
     members: Registry<Member>,
-    /// The partitions that were assigned and not returned, each after the number of its member.
-    assigned: Registry<(u64, usize)>,
+    /// The partitions that were assigned and not returned.
+    assigned: Registry<Assignment>,
     /// The partitions that clients believe to hold.
     beliefs: Beliefs<usize>,
 }
@@ -107,7 +117,7 @@ impl Script for Shares {
 
     fn start(worker: Worker<Self>) {
         let number = worker.below(worker.shared.sets);
-        let partitioner = Partitioner::new(&worker.client, PATH, set(number)).expect("the path is fine");
+        let partitioner = Partitioner::new(&worker.client, PATH, set(number)).expect("the path is valid");
         let partitioner = partitioner.settle(worker.millis(0, 1_500));
         for task in 0..worker.between(1, 2) {
             worker.spawn(worker.clone().run(partitioner.clone(), number, task));
@@ -115,36 +125,37 @@ impl Script for Shares {
     }
 
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
-        let mut had = BTreeSet::new();
-        self.beliefs.justified(oracle).into_iter().try_for_each(|partition| {
-            ensure(had.insert(partition), Self::CHECK, || format!("two have {}", PARTITIONS[partition]))
+        let mut owned = BTreeSet::new();
+        self.beliefs.with_existing_node(oracle).into_iter().try_for_each(|partition| {
+            ensure(owned.insert(partition), Self::CHECK, || format!("two have {}", PARTITIONS[partition]))
         })
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        let wrong = |what: String| Err(Violation::new(Self::CHECK, what));
-        let living = self.members.living();
+        let violation = |what: String| Err(Violation::new(Self::CHECK, what));
+        let of_live_clients = self.members.of_live_clients();
         let assigned = self.assigned.all();
         let is_active = |member: &&Member| matches!(member.share.membership().state(), KeptState::Present(_));
-        let active: Vec<&Member> = living.iter().map(|member| &member.value).filter(is_active).collect();
-        living.iter().try_for_each(|member| check_member(member, &active))?;
+        let active: Vec<&Member> = of_live_clients.iter().map(|member| &member.value).filter(is_active).collect();
+        of_live_clients.iter().try_for_each(|member| check_member(member, &active))?;
         if oracle.children(&format!("{PATH}/members")).count() != active.len() {
-            return wrong(format!("{} think that they are members", active.len()));
+            return violation(format!("{} think that they are members", active.len()));
         }
-        let opinions: BTreeSet<usize> = active.iter().map(|member| member.set).collect();
+        let sets_in_use: BTreeSet<usize> = active.iter().map(|member| member.set).collect();
         for (index, name) in PARTITIONS.iter().enumerate() {
-            let wanting = opinions.iter().filter(|number| set(**number).contains(name)).count();
+            let wanting = sets_in_use.iter().filter(|number| set(**number).contains(name)).count();
             let waiting = oracle.children(&format!("{PATH}/locks/{name}")).count();
             if waiting != wanting {
-                return wrong(format!("{waiting} have {name} or wait for it, and {wanting} are to"));
+                return violation(format!("{waiting} have {name} or wait for it, and {wanting} are to"));
             }
-            let assignments = assigned.iter().filter(|assigned| assigned.value.1 == index).count();
-            let believed = self.beliefs.justified(oracle).into_iter().filter(|partition| *partition == index).count();
+            let assignments = assigned.iter().filter(|assigned| assigned.partition == index).count();
+            let believed =
+                self.beliefs.with_existing_node(oracle).into_iter().filter(|partition| *partition == index).count();
             if assignments != usize::from(wanting > 0) || believed != assignments {
-                return wrong(format!("{name} is assigned {assignments} times, and rightly held by {believed}"));
+                return violation(format!("{name} is assigned {assignments} times, and rightly held by {believed}"));
             }
         }
-        let size = |member: &&Member| assigned.iter().filter(|assigned| assigned.value.0 == member.number).count();
+        let size = |member: &&Member| assigned.iter().filter(|assigned| assigned.member == member.number).count();
         let sizes: Vec<usize> = active.iter().map(size).collect();
         let is_even = sizes.iter().all(|one| sizes.iter().all(|other| one.abs_diff(*other) <= 1));
         ensure(is_even || self.sets > 1, Self::CHECK, || format!("the shares are {sizes:?}"))
@@ -155,13 +166,15 @@ impl Script for Shares {
 fn check_member(member: &Entry<Member>, active: &[&Member]) -> Result<(), Violation> {
     let state = member.share.state();
     let membership = member.share.membership().state();
-    let are = |reported: &[Arc<str>], agree: bool| {
+    // Whether `reported` lists exactly the members that do, or do not, agree with this one's set.
+    let lists_members = |reported: &[Arc<str>], agree: bool| {
         let others = active.iter().filter(|other| (other.set == member.set) == agree);
         let mut ids: Vec<&str> = others.map(|other| other.id.as_str()).collect();
         ids.sort_unstable();
         reported.iter().map(|id| &**id).eq(ids)
     };
-    let is_known = are(&state.members, true) && are(&state.dissenters, false) && state.refusal.is_none();
+    let is_known =
+        lists_members(&state.members, true) && lists_members(&state.dissenters, false) && state.refusal.is_none();
     match membership {
         KeptState::Present(_) if is_known => Ok(()),
         KeptState::Blocked { .. } if is_known && state.due.is_empty() && member.id == COMMON_ID => Ok(()),
@@ -175,7 +188,7 @@ impl Worker<Shares> {
         self.create_all(&GUARDED).await;
         while self.is_active() {
             if let Some(member) = self.join(&partitioner, set_number, task) {
-                _ = self.within(15_000, self.serve(&member)).await;
+                _ = self.with_random_timeout(15_000, self.serve(&member)).await;
                 let is_blocked = matches!(member.share.membership().state(), KeptState::Blocked { .. });
                 if self.is_settling() {
                     let state = member.share.state();
@@ -183,19 +196,19 @@ impl Worker<Shares> {
                     self.count_if(!state.dissenters.is_empty(), "dissent at rest");
                     self.count_if(state.members.len() > set(set_number).len(), "more members than partitions");
                     self.count_if(is_blocked, "blocked at rest");
-                    before(&self, Phase::Leaving, self.serve(&member)).await;
-                    return self.stay().await;
+                    until_phase(&self, Phase::Leaving, self.serve(&member)).await;
+                    return self.wait_for_shutdown().await;
                 }
                 self.count_if(is_blocked, "blocked");
                 let share = member.into_value().share;
                 self.give_up(&[PATH], share, self.choose(&EXITS), 4, ["share dropped", "share left"], Share::leave)
                     .await;
             }
-            if !self.pause(700).await {
+            if !self.sleep_up_to(700).await {
                 break;
             }
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     fn join(&self, partitioner: &Partitioner, set: usize, task: usize) -> Option<Rc<Entry<Member>>> {
@@ -219,7 +232,7 @@ impl Worker<Shares> {
         while let Ok(partition) = member.share.next().await {
             self.spawn(self.clone().hold(member.number, partition));
             // Some members are slow to accept partitions.
-            if !self.is_settling() && self.once_in(4) && !self.pause(3_000).await {
+            if !self.is_settling() && self.once_in(4) && !self.sleep_up_to(3_000).await {
                 return;
             }
         }
@@ -229,18 +242,19 @@ impl Worker<Shares> {
     async fn hold(self, number: u64, partition: Partition) {
         let name = partition.name();
         let index = PARTITIONS.iter().position(|other| *other == name).unwrap_or_default();
-        let is_new = self.shared.assigned.all().iter().all(|other| other.value != (number, index));
+        let assignment = Assignment { member: number, partition: index };
+        let is_new = self.shared.assigned.all().iter().all(|other| other.value != assignment);
         self.require(is_new, || format!("share {number} is handed {name} and has not given it back"));
         self.note(|| format!("share {number} is handed {name}: {}", partition.held().path()));
         self.count("handed out");
-        let assignment = self.shared.assigned.add(&self, (number, index));
+        let assignment = self.shared.assigned.add(&self, assignment);
         let belief = self.shared.beliefs.hold(partition.held().path(), index);
 
         match self.use_partition(&partition, GUARDED[index]).await {
             Some(PartitionEnd::Reassigned) => self.count("asked for: Reassigned"),
             Some(PartitionEnd::Left) => self.count("asked for: Left"),
             Some(PartitionEnd::Lost(loss)) => self.count_loss(loss),
-            Some(other) => self.violate(format!("an unknown end: {other:?}")),
+            Some(other) => self.report_violation(format!("an unknown end: {other:?}")),
             None => {}
         }
 
@@ -280,13 +294,13 @@ impl Worker<Shares> {
             self.count_if(known == LockStatus::Held && matches!(status, LockStatus::InDoubt { .. }), "in doubt");
             self.count_if(known != LockStatus::Held && status == LockStatus::Held, "held after all");
             known = status;
-            match self.within(4_000, partition.ended()).await {
+            match self.with_random_timeout(4_000, partition.ended()).await {
                 Err(Error::TimedOut { .. }) => {}
                 end => return end.ok(),
             }
         }
         let mut end = None;
-        unless(self.reached(Phase::Leaving), async { end = Some(partition.ended().await) }).await;
+        cancel_on(self.reached(Phase::Leaving), async { end = Some(partition.ended().await) }).await;
         end
     }
 }

@@ -1,5 +1,7 @@
-//! Releases: all clients publish, roll back, delete old releases, and follow the current one. No
-//! client ever sees a mix of two releases.
+//! The [`ConfigReleases`] workload: all clients publish configurations, roll back, delete old
+//! releases, and follow the current one. No client may ever see a mix of two releases.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +16,8 @@ use zk_proto::{
 
 use super::script::{Script, Worker};
 use super::values::was_as_expected;
-use crate::sim::check::excuses::Scope;
-use crate::sim::futures::for_some_polls;
+use crate::sim::check::exceptions::Scope;
+use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Change, Oracle, Violation, report::ensure};
 
 const PATH: &str = "/config";
@@ -24,7 +26,7 @@ const RELEASES: &str = "/config/releases";
 const WRITING: &str = "/config/writing";
 
 /// The version that validation rejects.
-const UNWANTED: u64 = 13;
+const INVALID_NUMBER: u64 = 13;
 
 /// How many settings are written in one transaction.
 const BATCH: usize = 3;
@@ -54,40 +56,44 @@ workload! {
     ],
 }
 
-/// A version has as many settings as its number says. Each setting contains that number and the
-/// publication.
+/// The content of a release. It has [`setting_count`] settings, each of which contains both fields,
+/// so that a mix of two releases is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Version {
+    /// Unique for each call that publishes.
     publication: u64,
+    /// A random number that determines the number of settings.
     number: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Versions;
+struct VersionCodec;
 
-impl ReleaseCodec for Versions {
+impl ReleaseCodec for VersionCodec {
     type Value = Version;
 
     fn read(&self, settings: &Settings) -> Result<Version, CodecError> {
         let first =
-            settings.values().next().and_then(|data| version(data)).ok_or_else(|| CodecError::new("nothing"))?;
-        if size(first.number) != settings.len() as u64 || settings.values().any(|data| version(data) != Some(first)) {
+            settings.values().next().and_then(|data| parse_version(data)).ok_or_else(|| CodecError::new("nothing"))?;
+        if setting_count(first.number) != settings.len() as u64
+            || settings.values().any(|data| parse_version(data) != Some(first))
+        {
             // The workload must see an incomplete release instead of having it rejected. So it
             // becomes a version that the check recognizes.
             return Ok(Version { publication: 0, number: 0 });
         }
-        if first.number == UNWANTED { Err(CodecError::new("unwanted")) } else { Ok(first) }
+        if first.number == INVALID_NUMBER { Err(CodecError::new("unwanted")) } else { Ok(first) }
     }
 
     fn write(&self, version: &Version) -> Settings {
         let Version { publication, number } = version;
         let text: Bytes = format!("{publication} {number}").into();
-        (0..size(*number)).map(|index| (format!("db/{index}"), text.clone())).collect()
+        (0..setting_count(*number)).map(|index| (format!("db/{index}"), text.clone())).collect()
     }
 }
 
 /// Returns how many settings a version has.
-fn size(number: u64) -> u64 {
+fn setting_count(number: u64) -> u64 {
     1 + number % 6
 }
 
@@ -136,8 +142,8 @@ impl Script for Publications {
 fn check_current(oracle: &Oracle, name: &str) -> Result<(), Violation> {
     let release = format!("{RELEASES}/{name}");
     let state = String::from_utf8_lossy(oracle.data(&release));
-    let found: Vec<_> = oracle.children(&release).map(|path| version(oracle.data(path))).collect();
-    let first = found.first().copied().flatten().filter(|first| size(first.number) == found.len() as u64);
+    let found: Vec<_> = oracle.children(&release).map(|path| parse_version(oracle.data(path))).collect();
+    let first = found.first().copied().flatten().filter(|first| setting_count(first.number) == found.len() as u64);
     let is_whole = state.starts_with("published ") && first.is_some() && found.iter().all(|other| *other == first);
     ensure(is_whole, "releases", || format!("{name} is the current release, says {state:?}, and has {found:?}"))
 }
@@ -148,7 +154,7 @@ fn current(oracle: &Oracle, at: Zxid) -> Option<String> {
     std::str::from_utf8(&data).ok()?.split(' ').next().map(str::to_string)
 }
 
-fn version(data: &[u8]) -> Option<Version> {
+fn parse_version(data: &[u8]) -> Option<Version> {
     let (publication, number) = std::str::from_utf8(data).ok()?.split_once(' ')?;
     Some(Version { publication: publication.parse().ok()?, number: number.parse().ok()? })
 }
@@ -164,7 +170,7 @@ fn switches(oracle: &Oracle) -> impl Iterator<Item = (Zxid, String)> {
 fn published(oracle: &Oracle, name: &str) -> Option<Version> {
     let setting = format!("{RELEASES}/{name}/db%2F0");
     let states = oracle.states(&setting, Zxid(0), oracle.last());
-    states.into_iter().flatten().find_map(|state| version(state.data.as_ref()?))
+    states.into_iter().flatten().find_map(|state| parse_version(state.data.as_ref()?))
 }
 
 /// Returns whether a view says that the client may not read the release.
@@ -173,8 +179,8 @@ fn is_denied(view: &ReleaseView<Version>) -> bool {
 }
 
 impl Worker<Publications> {
-    fn releases(&self) -> ConfigReleases<Versions> {
-        let releases = ConfigReleases::new(&self.client, PATH, Versions).expect("the path is fine");
+    fn releases(&self) -> ConfigReleases<VersionCodec> {
+        let releases = ConfigReleases::new(&self.client, PATH, VersionCodec).expect("the path is valid");
         releases.keep(self.between(1, 3)).batch(BATCH)
     }
 
@@ -184,13 +190,13 @@ impl Worker<Publications> {
             seen.set_by() == oracle.node(CURRENT).map(|node| node.mzxid) && !seen.is_stale() && !is_denied(seen)
         };
         while self.is_active() {
-            let followed = self.releases().follow().expect("the path is fine");
+            let followed = self.releases().follow().expect("the path is valid");
             let changed = async |before: &_| followed.changed(before).await;
             let scope = self.scope(&[PATH]);
             let check = |before: &_, seen: &_| self.expect(self.check_view(&scope, before, seen));
             self.follow_views(&scope, 30, || followed.current(), changed, check, is_newest).await;
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     /// Checks a view against the committed history.
@@ -200,31 +206,31 @@ impl Worker<Publications> {
         before: &ReleaseView<Version>,
         seen: &ReleaseView<Version>,
     ) -> Result<(), Violation> {
-        let wrong = |what: &str| Err(Violation::new("releases", format!("{what}: {seen:?} behind {before:?}")));
+        let violation = |what: &str| Err(Violation::new("releases", format!("{what}: {seen:?} behind {before:?}")));
         self.count_if(seen.is_stale(), "seen stale");
         let Some(set_by) = seen.set_by() else {
             self.count("seen absent");
             let is_empty = seen.value().is_none() && seen.rejected().is_none();
-            return if is_empty { Ok(()) } else { wrong("something of nothing") };
+            return if is_empty { Ok(()) } else { violation("something of nothing") };
         };
         // Within a session reads never go back, and the next session begins where the last one
         // ended.
         if before.set_by().is_some_and(|before| set_by < before) {
-            return wrong("an older release");
+            return violation("an older release");
         }
         let name = self.oracle(|oracle| current(oracle, set_by));
         let version = name.as_ref().and_then(|name| self.oracle(|oracle| published(oracle, name)));
-        let (Some(name), Some(version)) = (name, version) else { return wrong("a pointer to nothing") };
+        let (Some(name), Some(version)) = (name, version) else { return violation("a pointer to nothing") };
         let is_damaged = self.shared.damaged.borrow().contains(&name);
         match seen.rejected() {
-            Some(_) if version.number == UNWANTED || is_damaged => {
+            Some(_) if version.number == INVALID_NUMBER || is_damaged => {
                 self.count_if(seen.value().is_some(), "seen rejected, with an older value");
                 Ok(())
             }
             Some(_) if is_denied(seen) && self.is_refusal_in(scope, &Error::Server(ErrorCode::NoAuth)) => Ok(()),
-            Some(_) => wrong("a good release that was rejected"),
-            None if version.number == UNWANTED => wrong("an unwanted release"),
-            None if seen.name() != Some(&*name) || seen.value() != Some(&version) => wrong("not what was current"),
+            Some(_) => violation("a good release that was rejected"),
+            None if version.number == INVALID_NUMBER => violation("an unwanted release"),
+            None if seen.name() != Some(&*name) || seen.value() != Some(&version) => violation("not what was current"),
             None => {
                 self.count("seen");
                 Ok(())
@@ -234,10 +240,10 @@ impl Worker<Publications> {
 
     /// Publishes in random ways, rolls back, deletes, and damages releases.
     async fn write(self) {
-        let followed = self.releases().follow().expect("the path is fine");
+        let followed = self.releases().follow().expect("the path is valid");
         let write = async || {
             let releases = self.releases();
-            let _call = self.begin("to write releases");
+            let _call = self.track_call("to write releases");
             match self.below(20) {
                 0 => self.damage(&followed.current()).await,
                 1 => self.delete_as_operator(CURRENT, "pointer deleted").await,
@@ -246,7 +252,7 @@ impl Worker<Publications> {
                 8 => {
                     let polls = self.below(12);
                     let version = self.next_version();
-                    self.count_if(for_some_polls(releases.publish(&version), polls).await.is_none(), "dropped");
+                    self.count_if(cancel_after_polls(releases.publish(&version), polls).await.is_none(), "dropped");
                 }
                 9..=13 => self.publish_after(&releases, &followed.current()).await,
                 _ => {
@@ -257,7 +263,7 @@ impl Worker<Publications> {
         };
         if self.repeat(2_000, write).await {
             drop(followed);
-            self.stay().await;
+            self.wait_for_shutdown().await;
         }
     }
 
@@ -265,31 +271,31 @@ impl Worker<Publications> {
     fn next_version(&self) -> Version {
         let publication = self.shared.count.get() + 1;
         self.shared.count.set(publication);
-        Version { publication, number: if self.once_in(8) { UNWANTED } else { self.below(12) as u64 } }
+        Version { publication, number: if self.once_in(8) { INVALID_NUMBER } else { self.below(12) as u64 } }
     }
 
     /// Publishes, and checks that the expected release was current before.
-    async fn publish_after(&self, releases: &ConfigReleases<Versions>, seen: &ReleaseView<Version>) {
+    async fn publish_after(&self, releases: &ConfigReleases<VersionCodec>, seen: &ReleaseView<Version>) {
         let version = self.next_version();
         let scope = self.scope(&[PATH]);
         let outcome = releases.publish_after(seen, &version).await;
         self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not published: it was not as expected");
         if let Ok(Outcome::Applied(name)) = &outcome {
-            let is_right = self.oracle(|oracle| {
+            let is_valid = self.oracle(|oracle| {
                 let first = switches(oracle).find(|(_, current)| current == name);
                 first.is_some_and(|(at, _)| was_as_expected(oracle, CURRENT, at, seen.set_by()))
             });
-            self.require(is_right, || format!("{name} was published, but did not replace {seen:?}"));
+            self.require(is_valid, || format!("{name} was published, but did not replace {seen:?}"));
         }
         self.check_outcome(&scope, version, "published as expected", outcome);
     }
 
-    async fn switch(&self, releases: &ConfigReleases<Versions>, followed: &FollowedRelease<Version>) {
+    async fn switch(&self, releases: &ConfigReleases<VersionCodec>, followed: &FollowedRelease<Version>) {
         let Some(names) = self.call(&[PATH], releases.list()).await.filter(|names| !names.is_empty()) else { return };
         // The oldest release is the one that another client may be about to delete.
         let name = &names[if self.once_in(2) { 0 } else { self.below(names.len()) }];
         // The release may have been deleted since.
-        if !self.pause(100).await {
+        if !self.sleep_up_to(100).await {
             return;
         }
         let scope = self.scope(&[PATH]);
@@ -325,7 +331,7 @@ impl Worker<Publications> {
         match self.ok(scope, outcome) {
             Some(Outcome::Applied(_)) => {
                 self.count(counter);
-                self.count_if(size(version.number) > BATCH as u64, "published in several steps");
+                self.count_if(setting_count(version.number) > BATCH as u64, "published in several steps");
                 self.require(was_current, || format!("{version:?} was published, but never became current"));
             }
             Some(Outcome::NotApplied(_)) => {

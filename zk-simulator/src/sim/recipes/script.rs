@@ -1,4 +1,10 @@
-//! What the workload of a recipe consists of, and the checks that all of them get.
+//! [`Script`], the trait that each recipe's workload implements, and the checks that all of them
+//! get: no call hangs, and fencing tokens never decrease.
+//!
+//! Each simulated process runs the script's tasks as [`Worker`]s, which make random calls while
+//! faults are injected. Some also act as an *operator*, and change nodes behind the recipe's back.
+//! Checks compare the results with the [`Oracle`], the committed history. They run after each
+//! event, and once more *at rest*: when the faults have ended, and clients have had time to finish.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,12 +22,13 @@ use crate::sim::workload::LateWrites;
 use crate::sim::{Application, Change, Oracle, Process, Violation, report::ensure};
 
 /// What the clients of a recipe do, and the checks on it. One value serves all processes of a
-/// world. The methods are those of [`Application`].
+/// run. The methods are those of [`Application`].
 pub(super) trait Script: Sized + 'static {
     /// The name of the check that an unexpected error or result violates.
     const CHECK: &'static str;
-    /// One client in so many ends when its session expires.
+    /// One in this many clients ends when its session expires.
     const ENDS_ONCE_IN: usize = 6;
+    /// How often a write is applied after later requests of its session.
     const LATE_WRITES: LateWrites = LateWrites::Rare;
 
     fn configure(&self, process: &Process, builder: Builder) -> Builder {
@@ -94,7 +101,7 @@ impl<S: Script> Application for Running<S> {
 
     fn start(&mut self, process: Process, client: Client) {
         process.common.late_writes.set(S::LATE_WRITES);
-        process.common.has_default_pace.set(true);
+        process.common.has_default_timing.set(true);
         let task = Task { process, client, calls: self.calls.clone(), check: S::CHECK };
         S::start(Worker { task, shared: self.script.clone() });
     }
@@ -122,7 +129,7 @@ impl<S: Script> Application for Running<S> {
 
 impl<S> Running<S> {
     /// Holders write their fencing tokens to the node that their lock guards. If one wrote after it
-    /// had lost the lock, the tokens in that node would go back.
+    /// had lost the lock, the tokens in that node would decrease.
     fn check_fencing_token(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         if !change.path.starts_with("/guarded") {
             return Ok(());
@@ -134,7 +141,7 @@ impl<S> Running<S> {
     }
 }
 
-/// Values that tasks own and checks look at. An entry is listed until its task drops it, which also
+/// Values that tasks own and checks inspect. An entry is listed until its task drops it, which also
 /// happens when the process is killed. Cheap to clone.
 pub(super) struct Registry<T>(Rc<RefCell<Vec<Weak<Entry<T>>>>>);
 
@@ -159,8 +166,8 @@ impl<T> Registry<T> {
     }
 
     /// Returns the entries of clients that have not ended.
-    pub(super) fn living(&self) -> Vec<Rc<Entry<T>>> {
-        self.all().into_iter().filter(|entry| !entry.task.is_over()).collect()
+    pub(super) fn of_live_clients(&self) -> Vec<Rc<Entry<T>>> {
+        self.all().into_iter().filter(|entry| !entry.task.has_ended()).collect()
     }
 }
 
@@ -213,14 +220,14 @@ impl<T> Default for Beliefs<T> {
 }
 
 impl<T: Copy> Beliefs<T> {
-    /// Notes that a client believes to hold `what` from now on.
+    /// Records that a client believes to hold `what` from now on.
     pub(super) fn hold(&self, path: &str, what: T) -> Belief<T> {
         self.0.borrow_mut().insert(path.to_owned(), what);
         Belief { beliefs: self.clone(), path: path.to_owned() }
     }
 
-    /// Returns what clients hold rightly: their node exists.
-    pub(super) fn justified(&self, oracle: &Oracle) -> Vec<T> {
+    /// Returns the locks or leases whose nodes still exist.
+    pub(super) fn with_existing_node(&self, oracle: &Oracle) -> Vec<T> {
         self.0.borrow().iter().filter(|(path, _)| oracle.node(path).is_some()).map(|(_, what)| *what).collect()
     }
 }

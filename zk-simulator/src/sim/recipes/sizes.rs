@@ -1,6 +1,8 @@
-//! Nodes from empty to 1 MB, in runs and at random: clients read, walk, cache and write many of
-//! them at once. The world checks the servers' [budget](crate::sim::Config::budget), and this
-//! workload the contents and the order of calls.
+//! The workload of node sizes from empty to 1 MB: clients read, walk, cache and write many such
+//! nodes at once. The simulator checks the servers' [budget](crate::sim::Config::budget), and this
+//! workload checks the contents and the order of calls.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -15,7 +17,7 @@ use zk_proto::{
 };
 
 use super::script::{Script, Worker};
-use crate::sim::futures::{before, now_or_never};
+use crate::sim::futures::{now_or_never, until_phase};
 use crate::sim::workload::LateWrites;
 use crate::sim::{Application, Phase, Process, Rng, Workload};
 
@@ -24,15 +26,17 @@ const ROOT: &str = "/sizes";
 const LARGE: usize = 1_000_000;
 const OTHER_SIZES: [usize; 8] = [0, 0, 1, 20, 100, 100, 5_000, 70_000];
 
-const PROMISE: usize = 70_000;
+/// The maximum node size that clients declare, to enable batched reads.
+const DECLARED_NODE_SIZE: usize = 70_000;
 
 /// More large nodes than fit the budget of one reply.
 const MANY_LARGE: usize = 20;
 
-/// How many things a process does. Each may move every node through the network.
+/// How many steps a process takes. Each may move every node through the network.
 const STEPS: usize = 4;
 
-/// So many creates with so many long ids exceed the budget of one transaction.
+/// This many creates, each with this many long ids in its ACL, exceed the budget of one
+/// transaction.
 const PROTECTED_NODES: usize = 200;
 const IDS: usize = 30;
 
@@ -97,9 +101,10 @@ impl Script for Nodes {
     }
 
     fn start(mut worker: Worker<Self>) {
-        // The promise is false for some nodes, but too few of them fit a bundle to pass the budget.
+        // Some nodes exceed the declared size, but too few of them fit a batch to exceed the
+        // budget.
         if !worker.once_in(3) {
-            worker.task.client = worker.client.with_small_nodes(PROMISE);
+            worker.task.client = worker.client.with_small_nodes(DECLARED_NODE_SIZE);
         }
         worker.spawn(worker.clone().work());
     }
@@ -116,13 +121,13 @@ fn path(node: usize) -> String {
 impl Worker<Nodes> {
     async fn work(self) {
         for step in 0..STEPS {
-            if !self.pause(10_000).await || !self.is_active() {
+            if !self.sleep_up_to(10_000).await || !self.is_active() {
                 break;
             }
-            let _call = self.begin(format!("step {step}"));
+            let _call = self.track_call(format!("step {step}"));
             // One process at a time, because a create that fails is as large as one that succeeds.
             if self.calls.all().iter().all(|call| call.value != "to fill") {
-                let _call = self.begin("to fill");
+                let _call = self.track_call("to fill");
                 self.fill().await;
             }
             match self.below(4) {
@@ -133,13 +138,13 @@ impl Worker<Nodes> {
             }
             self.write_batched(step).await;
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     /// Creates the nodes that are missing.
     async fn fill(&self) {
         let nodes = self.shared.sizes.iter().enumerate().map(|(node, size)| (path(node), *size));
-        let is_missing = |path: &str| self.created(path).is_none();
+        let is_missing = |path: &str| self.czxid_of(path).is_none();
         let missing = [(ROOT.to_owned(), 0)].into_iter().chain(nodes).filter(|(path, _)| is_missing(path));
         let ops: Vec<_> = missing.map(|(path, size)| Op::create(path, DATA.slice(..size))).collect();
         let mut writes = BulkWrites::new(&self.client, ops);
@@ -172,7 +177,7 @@ impl Worker<Nodes> {
                 return;
             }
             if self.once_in(5) {
-                self.pause(20).await;
+                self.sleep_up_to(20).await;
             }
             writes.push((data, (!self.once_in(8)).then_some(write)));
         }
@@ -194,7 +199,7 @@ impl Worker<Nodes> {
         let mut last_version = None;
         for (data, result) in results {
             let zxids = self.oracle(|oracle| oracle.writes_of(data.as_bytes()).to_vec());
-            let is_true = match &result {
+            let is_consistent = match &result {
                 Some(Ok(OpResult::DataSet(stat))) => {
                     self.count("batched");
                     zxids == [stat.mzxid] && last_version.replace(stat.version) < Some(stat.version)
@@ -203,7 +208,7 @@ impl Worker<Nodes> {
                 Some(Err(error)) if error.is_certainly_not_applied() => zxids.is_empty(),
                 Some(Err(_)) | None => zxids.len() <= 1,
             };
-            self.ensure(is_true, "batcher", || format!("{data} gave {result:?}, and was written by {zxids:?}"));
+            self.ensure(is_consistent, "batcher", || format!("{data} gave {result:?}, and was written by {zxids:?}"));
             if let Some(zxid) = zxids.first().copied() {
                 let is_in_order = last_zxid.replace(zxid) <= Some(zxid);
                 self.ensure(is_in_order, "order", || format!("{data} has overtaken an earlier write"));
@@ -212,7 +217,7 @@ impl Worker<Nodes> {
     }
 
     async fn walk(&self) {
-        let mut walk = TreeWalk::new(&self.client, ROOT).expect("the path is fine");
+        let mut walk = TreeWalk::new(&self.client, ROOT).expect("the path is valid");
         while let Some(Ok(walked)) = walk.next().await {
             if let Ok(node) = walked.node {
                 self.check(&walked.path, node.data.as_deref().unwrap_or_default(), &node.stat);
@@ -222,8 +227,8 @@ impl Worker<Nodes> {
     }
 
     async fn cache(&self) {
-        let cache = TreeCache::new(&self.client, ROOT).expect("the path is fine");
-        if let Some(Ok(view)) = before(&self.process, Phase::Settling, cache.synced()).await {
+        let cache = TreeCache::new(&self.client, ROOT).expect("the path is valid");
+        if let Some(Ok(view)) = until_phase(&self.process, Phase::Settling, cache.synced()).await {
             view.iter().for_each(|(path, node)| self.check(path, &node.data, &node.stat));
             self.count("cached");
         }
@@ -231,7 +236,8 @@ impl Worker<Nodes> {
 
     /// Reads nodes, writes some of them and reads those again, all without waiting for a reply.
     async fn read_and_write(&self) {
-        let (first, count) = self.rng(|rng| (rng.below(self.shared.sizes.len()), rng.between(1, 6)));
+        let first = self.below(self.shared.sizes.len());
+        let count = self.between(1, 6);
         let written = first..self.shared.sizes.len().min(first + count);
         let reads_before = self.read(0..self.shared.sizes.len());
         let write = |node| {
@@ -246,13 +252,13 @@ impl Worker<Nodes> {
         for ((node, write), after) in written.zip(writes).zip(seen_after) {
             let Ok(write) = write.await else { continue };
             if let Some(before) = seen_before[node] {
-                let wrong = || format!("a read of {} shows a later write", path(node));
-                self.ensure(before.mzxid < write.mzxid, "order", wrong);
+                let message = || format!("a read of {} shows a later write", path(node));
+                self.ensure(before.mzxid < write.mzxid, "order", message);
                 self.count("read before a write");
             }
             if let Some(after) = after {
-                let wrong = || format!("a read of {} misses an earlier write", path(node));
-                self.ensure(after.mzxid >= write.mzxid, "order", wrong);
+                let message = || format!("a read of {} misses an earlier write", path(node));
+                self.ensure(after.mzxid >= write.mzxid, "order", message);
                 self.count("read after a write");
             }
         }
@@ -286,10 +292,10 @@ impl Worker<Nodes> {
 
     /// Checks that a node had this data and `Stat`.
     fn check(&self, path: &str, data: &[u8], stat: &Stat) {
-        let was_so = self.oracle(|oracle| {
+        let was_committed = self.oracle(|oracle| {
             let state = oracle.node_at(path, stat.mzxid).filter(|state| state.mzxid == stat.mzxid);
             state.is_some_and(|state| state.version == stat.version) && oracle.data_at(path, stat.mzxid) == data
         });
-        self.require(was_so, || format!("{path} never had {} bytes and {stat:?}", data.len()));
+        self.require(was_committed, || format!("{path} never had {} bytes and {stat:?}", data.len()));
     }
 }

@@ -1,4 +1,5 @@
-//! What the clients of all recipes do: repeat, pause, cancel calls, and report errors.
+//! [`Task`], the helpers that all recipe workloads share: random pauses, cancelled calls, checks of
+//! errors, and coverage counters.
 
 use std::future::Future;
 use std::ops::Deref;
@@ -13,8 +14,8 @@ use zk_proto::{
 };
 
 use super::script::{Entry, Registry};
-use crate::sim::check::excuses::Scope;
-use crate::sim::futures::{for_some_polls, now_or_never};
+use crate::sim::check::exceptions::Scope;
+use crate::sim::futures::{cancel_after_polls, now_or_never};
 use crate::sim::{Oracle, Phase, Process};
 
 /// A process and its client. Cheap to clone.
@@ -22,7 +23,7 @@ use crate::sim::{Oracle, Phase, Process};
 pub(super) struct Task {
     pub(super) process: Process,
     pub(super) client: Client,
-    /// The calls that must return before the world is at rest.
+    /// The calls that must return before the run is at rest.
     pub(super) calls: Registry<String>,
     /// The name of the check that an unexpected error or result violates.
     pub(super) check: &'static str,
@@ -47,7 +48,7 @@ pub(super) enum Attempt {
     Wait(usize),
 }
 
-/// How a client gives something up.
+/// How a client releases a guard, a membership or a registration.
 #[derive(Clone, Copy)]
 pub(super) enum Exit {
     Drop,
@@ -57,19 +58,19 @@ pub(super) enum Exit {
     Wait,
 }
 
-/// The ways to give something up, by their frequency.
+/// The choices for a random [`Exit`]. `Wait` is twice as likely as each of the others.
 pub(super) const EXITS: [Exit; 4] = [Exit::Drop, Exit::Cancel, Exit::Wait, Exit::Wait];
 
 /// # Time
 impl Task {
     /// Returns whether the client has ended, so that it gets no other session.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn has_ended(&self) -> bool {
         matches!(now_or_never(self.client.connected()), Some(Err(_)))
     }
 
     /// Returns whether the client still begins new work: faults happen, and it has not ended.
     pub(super) fn is_active(&self) -> bool {
-        !self.is_settling() && !self.is_over()
+        !self.is_settling() && !self.has_ended()
     }
 
     /// Returns whether all faults have ended.
@@ -83,18 +84,22 @@ impl Task {
     }
 
     /// Sleeps for a random time. Returns false if the client has ended.
-    pub(super) async fn pause(&self, longest_ms: u64) -> bool {
+    pub(super) async fn sleep_up_to(&self, longest_ms: u64) -> bool {
         self.sleep(self.millis(0, longest_ms)).await
     }
 
     /// Waits for a future, for a random time at most.
-    pub(super) async fn within<T>(&self, longest_ms: u64, future: impl Future<Output = T>) -> Result<T, Error> {
+    pub(super) async fn with_random_timeout<T>(
+        &self,
+        longest_ms: u64,
+        future: impl Future<Output = T>,
+    ) -> Result<T, Error> {
         self.client.timeout(self.millis(0, longest_ms), future).await
     }
 
     /// Keeps the client until all processes must leave, so that the check at rest sees what it
     /// leaves behind.
-    pub(super) async fn stay(&self) {
+    pub(super) async fn wait_for_shutdown(&self) {
         self.reached(Phase::Leaving).await;
     }
 
@@ -103,24 +108,25 @@ impl Task {
     pub(super) async fn repeat(&self, longest_pause_ms: u64, mut round: impl AsyncFnMut()) -> bool {
         while self.is_active() {
             round().await;
-            if !self.pause(longest_pause_ms).await {
+            if !self.sleep_up_to(longest_pause_ms).await {
                 return false;
             }
         }
         true
     }
 
-    pub(super) async fn repeat_and_stay(&self, longest_pause_ms: u64, round: impl AsyncFnMut()) {
+    pub(super) async fn repeat_then_wait(&self, longest_pause_ms: u64, round: impl AsyncFnMut()) {
         if self.repeat(longest_pause_ms, round).await {
-            self.stay().await;
+            self.wait_for_shutdown().await;
         }
     }
 }
 
 /// # Calls
 impl Task {
-    /// Marks a call as pending until the result of this is dropped.
-    pub(super) fn begin(&self, what: impl Into<String>) -> Rc<Entry<String>> {
+    /// Registers a call as pending until the returned entry is dropped. A call that is still
+    /// pending at rest is reported as hung.
+    pub(super) fn track_call(&self, what: impl Into<String>) -> Rc<Entry<String>> {
         self.calls.add(self, what.into())
     }
 
@@ -130,26 +136,26 @@ impl Task {
         self.ok(&scope, call.await)
     }
 
-    /// Waits for a call that must return before the world is at rest. Returns whether it has
+    /// Waits for a call that must return before the run is at rest. Returns whether it has
     /// succeeded, and counts that.
-    pub(super) async fn finish(
+    pub(super) async fn call_and_count(
         &self,
         roots: &[&str],
         counter: &'static str,
         call: impl Future<Output = Result<(), Error>>,
     ) -> bool {
-        let _call = self.begin(format!("to have {counter}"));
+        let _call = self.track_call(format!("to have {counter}"));
         self.count_if(self.call(roots, call).await.is_some(), counter)
     }
 
     /// Drops a future after a random number of polls, unless it ends before.
-    pub(super) async fn cancel<T>(&self, most_polls: usize, future: impl Future<Output = T>) -> Option<T> {
-        for_some_polls(future, self.below(most_polls)).await
+    pub(super) async fn cancel_within_polls<T>(&self, max_polls: usize, future: impl Future<Output = T>) -> Option<T> {
+        cancel_after_polls(future, self.below(max_polls)).await
     }
 
     /// Draws after how many polls to drop a future: once in `n` times a few, otherwise never.
-    pub(super) fn rarely_few_polls(&self, n: usize, most_polls: usize) -> usize {
-        if self.once_in(n) { self.below(most_polls) } else { usize::MAX }
+    pub(super) fn draw_poll_limit(&self, n: usize, max_polls: usize) -> usize {
+        if self.once_in(n) { self.below(max_polls) } else { usize::MAX }
     }
 
     /// Gives up a guard by dropping it or by `leave`, and counts which. Returns whether it has
@@ -159,7 +165,7 @@ impl Task {
         roots: &[&str],
         guard: G,
         exit: Exit,
-        most_polls: usize,
+        max_polls: usize,
         [dropped, left]: [&'static str; 2],
         leave: impl AsyncFnOnce(G) -> Result<(), Error>,
     ) -> bool {
@@ -168,8 +174,8 @@ impl Task {
                 drop(guard);
                 self.count(dropped);
             }
-            Exit::Cancel => _ = self.cancel(most_polls, leave(guard)).await,
-            Exit::Wait => return self.finish(roots, left, leave(guard)).await,
+            Exit::Cancel => _ = self.cancel_within_polls(max_polls, leave(guard)).await,
+            Exit::Wait => return self.call_and_count(roots, left, leave(guard)).await,
         }
         false
     }
@@ -195,17 +201,17 @@ impl Task {
 /// # Checks and counters
 impl Task {
     /// Returns the last committed transaction.
-    pub(super) fn committed(&self) -> Zxid {
+    pub(super) fn last_committed(&self) -> Zxid {
         self.oracle(Oracle::last)
     }
 
     /// Returns the transaction that created a node, if the node exists.
-    pub(super) fn created(&self, path: &str) -> Option<Zxid> {
+    pub(super) fn czxid_of(&self, path: &str) -> Option<Zxid> {
         self.oracle(|oracle| oracle.node(path).map(|node| node.czxid))
     }
 
     /// Reports a violation of the script's check.
-    pub(super) fn violate(&self, what: impl Into<String>) {
+    pub(super) fn report_violation(&self, what: impl Into<String>) {
         self.fail(self.check, what);
     }
 
@@ -220,16 +226,16 @@ impl Task {
         self.is_refusal_in(scope, error) && error.code() != Some(ErrorCode::ThrottledOp)
     }
 
-    /// Returns whether a server has refused to repeat a write that can land late, so that no client
+    /// Returns whether a server has refused a resent write that can land late, so that no client
     /// can know its outcome.
-    pub(super) fn has_refused_repeat(&self, scope: &Scope) -> bool {
-        self.net.borrow().wire.excuses().has_refused_repeat(scope)
+    pub(super) fn has_refused_resend(&self, scope: &Scope) -> bool {
+        self.net.borrow().wire.refusal_log().has_refused_resend(scope)
     }
 
     /// Reports a violation, unless the client has ended or a server has refused.
     pub(super) fn check_error(&self, scope: &Scope, error: &Error) {
         self.note(|| format!("has a call that fails: {error}"));
-        let is_expected = matches!(error, Error::Ended { .. }) || self.is_over() || self.is_refused(scope, error);
+        let is_expected = matches!(error, Error::Ended { .. }) || self.has_ended() || self.is_refused(scope, error);
         self.require(is_expected, || format!("a call on {:?} from {:?} fails: {error}", scope.roots, scope.since));
     }
 
@@ -261,7 +267,7 @@ impl Task {
             Loss::Presumed => self.count("lost: Presumed"),
             Loss::SessionOver => self.count("lost: SessionOver"),
             Loss::Removed => self.count("lost: Removed"),
-            other => self.violate(format!("an unknown loss: {other:?}")),
+            other => self.report_violation(format!("an unknown loss: {other:?}")),
         }
     }
 }

@@ -1,5 +1,7 @@
-//! Time leases, which end at a time of day: clients with different wall clocks obtain, renew and
-//! give up leases, and others take them over when they have expired.
+//! The workload of [`TimeLease`]s, which end at a time of day: clients with different wall clocks
+//! obtain, renew and give up leases, and others take them over when they have expired.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,10 +19,10 @@ use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
 
 const LEASES: [&str; 2] = ["/leases/a", "/leases/b"];
 
-/// The most that a clock may be ahead of the world's, or behind it.
+/// The most that a clock may be ahead of the true time, or behind it.
 const SKEW: Duration = Duration::from_secs(2);
 
-/// The time of day when worlds begin: an hour past midnight, so that no clock shows the day before.
+/// The time of day when runs begin: an hour past midnight, so that no clock shows the day before.
 const BEGIN: Duration = MIDNIGHT.saturating_add(Duration::from_secs(3_600));
 
 const MIDNIGHT: Duration = Duration::from_secs(11_574 * 86_400);
@@ -44,7 +46,7 @@ workload! {
     ],
 }
 
-/// The world's time of day, or a moment before. Cheap to clone, and `Send`, as the clocks of leases
+/// The true time of day, or a moment before. Cheap to clone, and `Send`, as the clocks of leases
 /// must be.
 #[derive(Clone, Default)]
 struct Time(Arc<AtomicU64>);
@@ -81,7 +83,7 @@ struct Holders {
     beliefs: RefCell<Beliefs>,
     time: Time,
     /// Events that a process has yet to count.
-    seen: RefCell<Vec<&'static str>>,
+    uncounted: RefCell<Vec<&'static str>>,
 }
 
 impl Script for Holders {
@@ -98,18 +100,19 @@ impl Script for Holders {
 
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let Some(path) = change.path.strip_suffix("/lease_holder") else { return Ok(()) };
-        let records = [Zxid(change.zxid.0 - 1), change.zxid].map(|zxid| record(oracle.data_at(&change.path, zxid)));
-        let [Some((before, end)), Some((after, _))] = records else { return Ok(()) };
-        if before == after {
+        let record_at = |zxid| parse_holder(oracle.data_at(&change.path, zxid));
+        let Some((old_holder, end)) = record_at(Zxid(change.zxid.0 - 1)) else { return Ok(()) };
+        let Some((new_holder, _)) = record_at(change.zxid) else { return Ok(()) };
+        if old_holder == new_holder {
             return Ok(());
         }
         let now = self.time.get();
-        self.seen.borrow_mut().push(match end <= now {
+        self.uncounted.borrow_mut().push(match end <= now {
             true => "taken over when its time was up",
             false => "taken over before that, by a clock that is ahead",
         });
         ensure(end <= now + SKEW, Self::CHECK, || {
-            format!("{after} takes {path} at {now:?} from {before}, before {end:?}")
+            format!("{new_holder} takes {path} at {now:?} from {old_holder}, before {end:?}")
         })
     }
 
@@ -128,7 +131,7 @@ fn waiters<'a>(oracle: &'a Oracle, lease: &'a str) -> impl Iterator<Item = &'a s
 }
 
 /// Reads the holder of a lease, and when it expires.
-fn record(data: &[u8]) -> Option<(String, SystemTime)> {
+fn parse_holder(data: &[u8]) -> Option<(String, SystemTime)> {
     let text = std::str::from_utf8(data).ok()?;
     let field = |name: &str| Some(text.split_once(&format!("\"{name}\": \""))?.1.split_once('"')?.0);
     let time = field("end")?.split_once('T')?.1;
@@ -141,7 +144,7 @@ impl Worker<Holders> {
     async fn tick(self) {
         while self.phase() < Phase::Leaving {
             self.shared.time.set(&self);
-            self.shared.seen.take().into_iter().for_each(|name| self.count(name));
+            self.shared.uncounted.take().into_iter().for_each(|name| self.count(name));
             if !self.sleep(Duration::from_millis(200)).await {
                 return;
             }
@@ -152,9 +155,9 @@ impl Worker<Holders> {
     async fn work(self, path: &'static str, clock: Clock) {
         let name = format!("P{}", self.number());
         let own_clock = clock.clone();
-        let lease = TimeLease::new(&self.client, path, &name, move || own_clock.get()).expect("the path is fine");
+        let lease = TimeLease::new(&self.client, path, &name, move || own_clock.get()).expect("the path is valid");
         let work = async || {
-            let _call = self.begin(format!("to obtain or give up {path}"));
+            let _call = self.track_call(format!("to obtain or give up {path}"));
             match self.below(6) {
                 0 => {
                     self.forget_belief(path);
@@ -163,7 +166,10 @@ impl Worker<Holders> {
                 }
                 1 => {
                     self.forget_belief(path);
-                    self.count_if(self.cancel(20, lease.try_obtain(Duration::from_secs(1))).await.is_none(), "dropped");
+                    self.count_if(
+                        self.cancel_within_polls(20, lease.try_obtain(Duration::from_secs(1))).await.is_none(),
+                        "dropped",
+                    );
                 }
                 _ => _ = self.obtain(&lease, path, &clock).await,
             }
@@ -172,8 +178,8 @@ impl Worker<Holders> {
             return;
         }
         // The client obtains the lease at the latest when that of the current holder has expired.
-        let call = self.begin(format!("to obtain {path} in the end"));
-        while !self.is_over() {
+        let call = self.track_call(format!("to obtain {path} in the end"));
+        while !self.has_ended() {
             if self.obtain(&lease, path, &clock).await {
                 self.count("obtained at rest");
                 self.forget_belief(path);
@@ -185,7 +191,7 @@ impl Worker<Holders> {
             }
         }
         drop(call);
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     async fn obtain(&self, lease: &TimeLease, path: &'static str, clock: &Clock) -> bool {
@@ -207,7 +213,7 @@ impl Worker<Holders> {
                 return true;
             }
             Some(Leased::Held { .. }) => self.count("held by another client"),
-            Some(other) => self.violate(format!("{path}: {other:?}")),
+            Some(other) => self.report_violation(format!("{path}: {other:?}")),
             None => {}
         }
         false
@@ -237,7 +243,7 @@ impl Worker<Holders> {
 
     /// Deletes nodes of waiters, as an operator might.
     async fn delete_waiters(self, path: &str) {
-        while !self.is_settling() && self.pause(10_000).await && !self.is_settling() {
+        while !self.is_settling() && self.sleep_up_to(10_000).await && !self.is_settling() {
             if let Some(found) = self.oracle(|oracle| waiters(oracle, path).next().map(str::to_owned)) {
                 self.note(|| format!("deletes {found}"));
                 _ = self.client.delete(&found).await;

@@ -1,5 +1,8 @@
-//! Shared values, and maps of them: all clients follow them, change them if they still are as seen,
-//! write data that no codec reads, and delete them.
+//! The [`SharedValue`] and [`SharedMap`] workloads: all clients follow the values, compare-and-set
+//! them, write data that the codec rejects, and delete them. Each view must be a committed state,
+//! and views never go backwards.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::time::Duration;
 
@@ -13,7 +16,7 @@ use zk_proto::{
 
 use super::script::{Script, Worker};
 use super::task::Task;
-use crate::sim::check::excuses::Scope;
+use crate::sim::check::exceptions::Scope;
 use crate::sim::{NodeState, Oracle};
 
 const VALUES: [&str; 2] = ["/values/a", "/values/b"];
@@ -23,8 +26,8 @@ const MAP: &str = "/settings";
 /// The keys of the map. One is the parent of another.
 const KEYS: [&str; 3] = ["a", "a/b", "c"];
 
-/// Data that no codec reads.
-const NONSENSE: &[u8] = b"?";
+/// Data that the codec rejects.
+const INVALID_DATA: &[u8] = b"?";
 
 workload! {
     /// Shared values.
@@ -120,26 +123,26 @@ pub(super) fn was_as_expected(oracle: &Oracle, path: &str, replaced_by: Zxid, ex
     let before = oracle.node_at(path, Zxid(replaced_by.0 - 1));
     // The server compares versions, which do not tell a node from a later node of that name.
     let both = before.zip(expected.and_then(|set_by| oracle.node_at(path, set_by)));
-    let is_made_anew = both.is_some_and(|(one, other)| one.czxid != other.czxid && one.version == other.version);
-    before.map(|node| node.mzxid) == expected || is_made_anew
+    let is_recreated = both.is_some_and(|(one, other)| one.czxid != other.czxid && one.version == other.version);
+    before.map(|node| node.mzxid) == expected || is_recreated
 }
 
 /// # Shared values, maps and releases
 impl Task {
-    /// Checks up to `most` changes of a view. If faults have ended by then, waits until the view is
-    /// the newest.
+    /// Checks up to `max_changes` changes of a view. If faults have ended by then, waits until the
+    /// view is the newest.
     pub(super) async fn follow_views<V>(
         &self,
         scope: &Scope,
-        most: usize,
+        max_changes: usize,
         current: impl Fn() -> V,
         changed: impl AsyncFn(&V) -> Result<V, Error>,
         check: impl Fn(&V, &V),
         is_newest: impl Fn(&V, &Oracle) -> bool,
     ) {
         let mut known = current();
-        for _ in 0..self.between(1, most) {
-            match self.within(3_000, changed(&known)).await.and_then(|seen| seen) {
+        for _ in 0..self.between(1, max_changes) {
+            match self.with_random_timeout(3_000, changed(&known)).await.and_then(|seen| seen) {
                 Ok(seen) => {
                     check(&known, &seen);
                     known = seen;
@@ -158,7 +161,7 @@ impl Task {
         if !self.is_settling() || !self.sleep(Duration::from_secs(10)).await {
             return;
         }
-        let _call = self.begin("to see the newest view");
+        let _call = self.track_call("to see the newest view");
         let mut seen = current();
         while !self.oracle(|oracle| is_newest(&seen, oracle)) {
             let Some(newer) = self.ok(scope, changed(&seen).await) else { return };
@@ -172,7 +175,10 @@ impl Task {
         let require = |holds, what: &str| self.require(holds, || format!("{path}: {what}: {seen:?} behind {known:?}"));
         let data = self.oracle(|oracle| oracle.node_at(path, seen.set_by).and_then(|node| node.data.clone()));
         require(data.is_some(), "a node that was not there");
-        require(seen.is_rejected == (data.as_deref() == Some(NONSENSE)), "nonsense, and only that, is to be rejected");
+        require(
+            seen.is_rejected == (data.as_deref() == Some(INVALID_DATA)),
+            "nonsense, and only that, is to be rejected",
+        );
         // Within a session reads never go back, and the next session begins where the last one
         // ended.
         require(known.is_none_or(|known| known.set_by <= seen.set_by), "an older value");
@@ -236,7 +242,7 @@ impl Worker<Values> {
             seen.set_by() == oracle.node(path).map(|node| node.mzxid) && !seen.is_stale()
         };
         while self.is_active() {
-            let value = SharedValue::new(&self.client, path, Decimal).expect("the path is fine");
+            let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
             self.follow_views(
                 &self.scope(&[path]),
                 30,
@@ -247,31 +253,31 @@ impl Worker<Values> {
             )
             .await;
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     /// Changes the value in random ways.
     async fn write(self, path: &str) {
-        let value = SharedValue::new(&self.client, path, Decimal).expect("the path is fine");
+        let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
         let write = async || {
             let seen = value.current();
             let new = self.below(5) as u64;
-            let _call = self.begin(format!("to write {path}"));
+            let _call = self.track_call(format!("to write {path}"));
             let scope = self.scope(&[path]);
             match self.below(10) {
-                0 => _ = self.count_if(self.client.set_data(path, NONSENSE).await.is_ok(), "spoilt"),
+                0 => _ = self.count_if(self.client.set_data(path, INVALID_DATA).await.is_ok(), "spoilt"),
                 1 => self.delete_as_operator(path, "deleted").await,
                 2 => _ = self.count_outcome(&scope, "seeded", value.set_if_missing(&new).await),
                 3 => _ = self.count_outcome(&scope, "set", value.set(&new).await),
-                4 => _ = self.count_if(self.cancel(8, value.set(&new)).await.is_none(), "dropped"),
+                4 => _ = self.count_if(self.cancel_within_polls(8, value.set(&new)).await.is_none(), "dropped"),
                 _ => {
                     let Some(zxid) = self.count_swap(&scope, value.compare_and_set(&seen, &new).await) else { return };
-                    let is_right = self.oracle(|oracle| was_as_expected(oracle, path, zxid, seen.set_by()));
-                    self.require(is_right, || format!("{zxid} has set {path}, which was not {seen:?}"));
+                    let is_valid = self.oracle(|oracle| was_as_expected(oracle, path, zxid, seen.set_by()));
+                    self.require(is_valid, || format!("{zxid} has set {path}, which was not {seen:?}"));
                 }
             }
         };
-        self.repeat_and_stay(800, write).await;
+        self.repeat_then_wait(800, write).await;
     }
 }
 
@@ -295,7 +301,7 @@ impl Worker<Maps> {
             !seen.is_stale() && entries.eq(KEYS.into_iter().filter_map(set_by))
         };
         while self.is_active() {
-            let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is fine");
+            let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
             let check = |known: &_, seen: &_| self.check_view(known, seen);
             self.follow_views(
                 &self.scope(&[MAP]),
@@ -307,7 +313,7 @@ impl Worker<Maps> {
             )
             .await;
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     fn check_view(&self, known: &SharedMapView<u64>, seen: &SharedMapView<u64>) {
@@ -328,18 +334,18 @@ impl Worker<Maps> {
 
     /// Changes entries in random ways.
     async fn write(self) {
-        let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is fine");
+        let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
         let write = async || {
             let key = self.choose(&KEYS);
             let new = self.below(5) as u64;
             let path = format!("{MAP}/{key}");
-            let _call = self.begin(format!("to write {key}"));
+            let _call = self.track_call(format!("to write {key}"));
             let scope = self.scope(&[&path]);
             match self.below(12) {
                 0 | 1 => self.change_as_operator(&path, &Decimal.write(&new)).await,
                 2 => _ = self.count_outcome(&scope, "seeded", map.set_if_missing(key, &new).await),
                 3 => _ = self.count_outcome(&scope, "set", map.set(key, &new).await),
-                4 => _ = self.count_if(self.cancel(8, map.set(key, &new)).await.is_none(), "dropped"),
+                4 => _ = self.count_if(self.cancel_within_polls(8, map.set(key, &new)).await.is_none(), "dropped"),
                 5 | 6 => {
                     let emptied = self.count_outcome(&scope, "removed", map.remove(key).await).flatten();
                     self.count_if(emptied.is_some(), "removed, with another below it");
@@ -347,17 +353,17 @@ impl Worker<Maps> {
                 _ => {
                     let seen = map.current();
                     // Gives other clients a chance to write.
-                    self.pause(300).await;
+                    self.sleep_up_to(300).await;
                     let Some(zxid) = self.count_swap(&scope, map.compare_and_set(&seen, key, &new).await) else {
                         return;
                     };
                     let expected = seen.entry(key).map(MapEntry::set_by);
-                    let is_right = self.oracle(|oracle| was_entry_as_expected(oracle, &path, zxid, expected));
-                    self.require(is_right, || format!("{zxid} has set {key}, which was not as of {expected:?}"));
+                    let is_valid = self.oracle(|oracle| was_entry_as_expected(oracle, &path, zxid, expected));
+                    self.require(is_valid, || format!("{zxid} has set {key}, which was not as of {expected:?}"));
                 }
             }
         };
-        self.repeat_and_stay(800, write).await;
+        self.repeat_then_wait(800, write).await;
     }
 
     /// Changes an entry without the recipe, as other programs may.
@@ -367,7 +373,7 @@ impl Worker<Maps> {
             0 => self.count_if(client.set_data(path, b"").await.is_ok(), "emptied"),
             1 => self.count_if(client.delete(path).await.is_ok(), "deleted"),
             2 => self.count_if(client.multi().delete(path, None).create(path, data).await.is_ok(), "made anew"),
-            _ => self.count_if(client.set_data(path, NONSENSE).await.is_ok(), "spoilt"),
+            _ => self.count_if(client.set_data(path, INVALID_DATA).await.is_ok(), "spoilt"),
         };
     }
 }
@@ -375,8 +381,9 @@ impl Worker<Maps> {
 /// As [`was_as_expected`], for a map, where an empty node counts as absent.
 fn was_entry_as_expected(oracle: &Oracle, path: &str, replaced_by: Zxid, expected: Option<Zxid>) -> bool {
     let before = Zxid(replaced_by.0 - 1);
-    let Some(over) = oracle.node_at(path, before) else { return expected.is_none() };
+    let Some(replaced) = oracle.node_at(path, before) else { return expected.is_none() };
     let is_expected = |node: &NodeState| has_value(node).then_some(node.mzxid) == expected;
-    let is_another = |node: &NodeState| node.czxid != over.czxid && node.version == over.version && is_expected(node);
-    is_expected(over) || oracle.states(path, Zxid(0), before).into_iter().flatten().any(is_another)
+    let is_earlier_node =
+        |node: &NodeState| node.czxid != replaced.czxid && node.version == replaced.version && is_expected(node);
+    is_expected(replaced) || oracle.states(path, Zxid(0), before).into_iter().flatten().any(is_earlier_node)
 }

@@ -22,24 +22,24 @@ use zk_proto::{
     wire::{Decoder, Jute, split_frame},
 };
 
-use super::{excuses::Excuses, heartbeats::Heartbeats};
+use super::{exceptions::RefusalLog, heartbeats::Heartbeats};
 use crate::sim::{
     oracle::Oracle,
     report::{Coverage, Trace, Violation},
 };
 
-/// The most bytes of a frame.
-const LIMIT: usize = 64 << 20;
+/// The maximum frame size.
+const MAX_FRAME_BYTES: usize = 64 << 20;
 
-/// The xids that are not numbers of requests.
+/// The reserved xids.
 const NOTIFICATION: i32 = -1;
 const PING: i32 = -2;
 const AUTH: i32 = -4;
 const SET_WATCHES: i32 = -8;
 
-/// A request. The client has not read its reply.
+/// A request whose reply the client has not read yet.
 #[derive(Clone, Debug)]
-struct Asked {
+struct InFlight {
     xid: i32,
     op: OpCode,
     path: String,
@@ -58,7 +58,7 @@ enum Stage {
     /// The client has sent a four-letter word instead.
     FourLetterWord,
     /// The server has refused the session.
-    Over,
+    Refused,
     /// A reply was lost, and the client has read a later one.
     OutOfOrder,
 }
@@ -69,17 +69,21 @@ struct Link {
     id: u32,
     process: u32,
     stage: Stage,
+    /// Bytes that the client has written, and that are not yet a whole frame.
     up: BytesMut,
+    /// The same for bytes that it has read.
     down: BytesMut,
-    asked: VecDeque<Asked>,
-    /// The positive xids in `asked`, which can have thousands of entries.
+    in_flight: VecDeque<InFlight>,
+    /// The positive xids in `in_flight`, which can have thousands of entries.
     open_xids: BTreeSet<i32>,
+    /// The number of unanswered pings.
     pings: usize,
+    /// The number of unanswered auth packets.
     auths: usize,
     /// When the connect request was written.
     connect_requested_at: Instant,
     /// The session timeout that it asks for.
-    asked_timeout: Duration,
+    requested_timeout: Duration,
     /// When the client last read something.
     read_at: Instant,
     /// The negotiated session timeout.
@@ -89,13 +93,13 @@ struct Link {
     /// The credentials that the client has presented.
     credentials: BTreeSet<Bytes>,
     /// Whether the client has written a request of the application.
-    has_asked: bool,
+    has_sent_request: bool,
     /// The last seen zxid of the connect request.
     seen_at_connect: Zxid,
     /// The earliest transaction from which the client may set watches again.
-    earliest: Zxid,
+    earliest_replay: Zxid,
     /// The last transaction that the process has seen on read-only servers.
-    local: Zxid,
+    read_only_zxid: Zxid,
     /// Whether the server is read-only.
     is_read_only: bool,
     /// Whether a reply was dropped in transit, so that later ones do not match.
@@ -109,12 +113,12 @@ impl Display for Link {
 }
 
 impl Link {
-    fn wrong(&self, what: impl Display) -> Violation {
+    fn violation(&self, what: impl Display) -> Violation {
         Violation::new("wire", format!("client P{}, connection C{}: {what}", self.process, self.id))
     }
 
     fn decode<T: Jute>(&self, input: &mut Decoder) -> Result<T, Violation> {
-        input.get().map_err(|error| self.wrong(error))
+        input.get().map_err(|error| self.violation(error))
     }
 }
 
@@ -137,25 +141,25 @@ struct History {
     /// The credentials that each process has ever presented.
     credentials: BTreeMap<u32, BTreeSet<Bytes>>,
     /// The last transaction that each process has seen on read-only servers.
-    local: BTreeMap<u32, Zxid>,
+    read_only_zxid: BTreeMap<u32, Zxid>,
     /// The sessions that a client has asked to close.
     closing: BTreeSet<SessionId>,
     /// The processes whose last connection may have ended before all watches were set on it, and
     /// the transaction from which they were to be set.
-    unset: BTreeMap<u32, Zxid>,
+    unfinished_replay: BTreeMap<u32, Zxid>,
     /// The processes whose latest server was too busy to set watches again.
     deferred: BTreeSet<u32>,
-    excuses: Excuses,
+    refusal_log: RefusalLog,
 }
 
 /// The time, and where events are recorded.
-pub(crate) struct Notes<'a> {
+pub(crate) struct Recorder<'a> {
     pub(crate) now: Instant,
     pub(crate) coverage: &'a mut Coverage,
     pub(crate) trace: &'a mut Trace,
 }
 
-impl Notes<'_> {
+impl Recorder<'_> {
     /// Adds a line to the trace.
     fn note(&mut self, line: impl FnOnce() -> String) {
         self.trace.note(self.now, line);
@@ -170,31 +174,31 @@ impl History {
 }
 
 impl Wire {
-    /// Notes that a process has opened a connection.
+    /// Records that a process has opened a connection.
     pub(crate) fn open(&mut self, id: u32, process: u32) {
-        let local = self.history.local.get(&process).copied().unwrap_or_default();
+        let read_only_zxid = self.history.read_only_zxid.get(&process).copied().unwrap_or_default();
         let due_credentials = self.history.credentials.get(&process).cloned().unwrap_or_default();
-        self.links.insert(id, Link { id, process, local, due_credentials, ..Link::default() });
+        self.links.insert(id, Link { id, process, read_only_zxid, due_credentials, ..Link::default() });
     }
 
-    /// Notes that a client has closed a connection, or has seen that it is lost.
+    /// Records that a client has closed a connection, or has seen that it is lost.
     pub(crate) fn close(&mut self, id: u32, now: Instant) {
         let Some(link) = self.links.remove(&id) else { return };
         if let Stage::Connecting(session) = link.stage {
-            self.history.excuses.handle_unanswered_handshake(session, now);
+            self.history.refusal_log.handle_unanswered_handshake(session, now);
         }
         if let Stage::Open(_) | Stage::OutOfOrder = link.stage {
             // What the client has just read may have made it set a watch.
-            let is_busy = !link.asked.is_empty() || link.auths > 0 || !link.up.is_empty() || link.read_at == now;
+            let is_busy = !link.in_flight.is_empty() || link.auths > 0 || !link.up.is_empty() || link.read_at == now;
             if is_busy || self.history.deferred.contains(&link.process) {
-                self.history.unset.insert(link.process, link.earliest);
+                self.history.unfinished_replay.insert(link.process, link.earliest_replay);
             } else {
-                self.history.unset.remove(&link.process);
+                self.history.unfinished_replay.remove(&link.process);
             }
         }
     }
 
-    /// Notes that a reply was dropped in transit.
+    /// Records that a reply was dropped in transit.
     pub(crate) fn drop_reply(&mut self, id: u32) {
         if let Some(link) = self.links.get_mut(&id) {
             link.has_dropped_reply = true;
@@ -203,21 +207,21 @@ impl Wire {
 
     /// Checks that every client has left silent servers: after two thirds of the session timeout,
     /// plus the most that its clock may be slow. While the server checks credentials, the client
-    /// waits as for a connection: for up to the timeout that it asks for, or 5 s. `is_excused`
+    /// waits as for a connection: for up to the timeout that it asks for, or 5 s. `was_paused`
     /// returns whether a process was paused since then.
     pub(crate) fn check_silence(
         &self,
         now: Instant,
-        is_excused: impl Fn(u32, Instant) -> bool,
+        was_paused: impl Fn(u32, Instant) -> bool,
     ) -> Result<(), Violation> {
         let is_late = |link: &Link| {
             let time_limit = match link.auths {
                 0 => link.timeout * 2 / 3,
-                _ => link.asked_timeout.max(Duration::from_secs(5)),
+                _ => link.requested_timeout.max(Duration::from_secs(5)),
             };
             let limit = time_limit * 11 / 10 + Duration::from_millis(100);
             let is_open = matches!(link.stage, Stage::Open(_));
-            is_open && now.saturating_since(link.read_at) > limit && !is_excused(link.process, link.read_at)
+            is_open && now.saturating_since(link.read_at) > limit && !was_paused(link.process, link.read_at)
         };
         match self.links.iter().find(|(_, link)| is_late(link)) {
             None => Ok(()),
@@ -229,8 +233,8 @@ impl Wire {
     }
 
     /// Returns what servers have refused.
-    pub(crate) fn excuses(&self) -> &Excuses {
-        &self.history.excuses
+    pub(crate) fn refusal_log(&self) -> &RefusalLog {
+        &self.history.refusal_log
     }
 
     /// Returns whether a client has asked to close a session.
@@ -244,36 +248,37 @@ impl Wire {
         self.history.deferred.contains(&process)
     }
 
-    /// Notes that bytes have reached a server.
-    pub(crate) fn heard(&mut self, id: u32, server: usize, now: Instant) {
+    /// Records that bytes have reached a server.
+    pub(crate) fn record_heartbeat(&mut self, id: u32, server: usize, now: Instant) {
         if let Some(Link { stage: Stage::Open(session), .. }) = self.links.get(&id) {
-            self.heartbeats.heard(*session, server, now);
+            self.heartbeats.record_heartbeat(*session, server, now);
         }
     }
 
     /// Checks bytes that a client writes.
-    pub(crate) fn sent(&mut self, id: u32, bytes: &[u8], mut notes: Notes<'_>) -> Result<(), Violation> {
+    pub(crate) fn sent(&mut self, id: u32, bytes: &[u8], mut recorder: Recorder<'_>) -> Result<(), Violation> {
         let Self { links, history, .. } = self;
         let Some(link) = links.get_mut(&id) else { return Ok(()) };
         link.up.extend_from_slice(bytes);
-        notes.trace.mix([1, u64::from(id), bytes.len() as u64, notes.now.as_nanos()]);
-        notes.trace.mix_bytes(bytes);
+        // The leading number distinguishes writes (1) from reads (2) in the digest.
+        recorder.trace.mix([1, u64::from(id), bytes.len() as u64, recorder.now.as_nanos()]);
+        recorder.trace.mix_bytes(bytes);
         if matches!(link.stage, Stage::New) && link.up.len() >= 4 {
             for (word, name) in [(&b"isro"[..], "isro"), (b"srvr", "srvr")] {
                 if link.up.starts_with(word) {
                     link.stage = Stage::FourLetterWord;
-                    notes.coverage.count("word", name);
-                    notes.note(|| format!("{link} > {name}"));
+                    recorder.coverage.count("word", name);
+                    recorder.note(|| format!("{link} > {name}"));
                 }
             }
         }
         if matches!(link.stage, Stage::FourLetterWord) {
             return Ok(());
         }
-        while let Some(frame) = split_frame(&mut link.up, LIMIT).map_err(|error| link.wrong(error))? {
-            link.take_request(frame, history, &mut notes)?;
-            if link.has_asked && !link.due_credentials.is_subset(&link.credentials) {
-                return Err(link.wrong("writes a request before all of its credentials"));
+        while let Some(frame) = split_frame(&mut link.up, MAX_FRAME_BYTES).map_err(|error| link.violation(error))? {
+            link.check_request(frame, history, &mut recorder)?;
+            if link.has_sent_request && !link.due_credentials.is_subset(&link.credentials) {
+                return Err(link.violation("writes a request before all of its credentials"));
             }
             if !link.credentials.is_empty() {
                 history.credentials.entry(link.process).or_default().extend(link.credentials.iter().cloned());
@@ -283,23 +288,23 @@ impl Wire {
     }
 
     /// Checks bytes that a client reads.
-    pub(crate) fn read(&mut self, id: u32, bytes: &[u8], mut notes: Notes<'_>) -> Result<(), Violation> {
+    pub(crate) fn read(&mut self, id: u32, bytes: &[u8], mut recorder: Recorder<'_>) -> Result<(), Violation> {
         let Self { links, oracle, heartbeats, history } = self;
         let Some(link) = links.get_mut(&id) else { return Ok(()) };
-        notes.trace.mix([2, u64::from(id), bytes.len() as u64, notes.now.as_nanos()]);
+        recorder.trace.mix([2, u64::from(id), bytes.len() as u64, recorder.now.as_nanos()]);
         if matches!(link.stage, Stage::FourLetterWord) {
             return Ok(());
         }
         link.down.extend_from_slice(bytes);
-        link.read_at = notes.now;
-        while let Some(frame) = split_frame(&mut link.down, LIMIT).map_err(|error| link.wrong(error))? {
+        link.read_at = recorder.now;
+        while let Some(frame) = split_frame(&mut link.down, MAX_FRAME_BYTES).map_err(|error| link.violation(error))? {
             let was_open = matches!(link.stage, Stage::Open(_));
-            link.take_reply(frame, oracle, history, &mut notes)?;
+            link.check_reply(frame, oracle, history, &mut recorder)?;
             if let (false, Stage::Open(session)) = (was_open, &link.stage) {
                 heartbeats.connected(*session, link.timeout, link.connect_requested_at);
             }
             if let (true, Stage::Open(session)) = (link.is_read_only, &link.stage) {
-                history.local.insert(link.process, history.last_reported(*session));
+                history.read_only_zxid.insert(link.process, history.last_reported(*session));
             }
         }
         Ok(())

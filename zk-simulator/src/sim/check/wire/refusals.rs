@@ -1,4 +1,5 @@
-//! Finds the refusals in a reply.
+//! Extracts from a reply the paths that a server has refused because of an injected [`Refusal`]:
+//! throttling, a quota or an ACL change.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -7,10 +8,10 @@ use zk_proto::{
     wire::Decoder,
 };
 
-use super::Asked;
+use super::InFlight;
 use crate::sim::Refusal;
 
-impl Asked {
+impl InFlight {
     /// Returns the paths for which a reply refuses this request, each with its code.
     pub(super) fn refusals(&self, err: ErrorCode, reply: &Bytes) -> Vec<(String, ErrorCode)> {
         if !matches!(self.op, OpCode::Multi | OpCode::MultiRead) {

@@ -13,76 +13,76 @@ use zk_proto::{
     wire::{Decoder, Jute},
 };
 
-use super::{AUTH, Asked, History, Link, NOTIFICATION, Notes, PING, SET_WATCHES, Stage};
-use crate::sim::{check::excuses::Refused, oracle::Oracle, report::Violation};
+use super::{AUTH, History, InFlight, Link, NOTIFICATION, PING, Recorder, SET_WATCHES, Stage};
+use crate::sim::{check::exceptions::Refused, oracle::Oracle, report::Violation};
 
 impl Link {
     /// Checks a frame that the client reads.
-    pub(super) fn take_reply(
+    pub(super) fn check_reply(
         &mut self,
         frame: Bytes,
         oracle: &Oracle,
         history: &mut History,
-        notes: &mut Notes<'_>,
+        recorder: &mut Recorder<'_>,
     ) -> Result<(), Violation> {
         match self.stage {
-            Stage::Connecting(asked) => self.take_connect_response(asked, frame, history, notes),
-            Stage::Open(session) => self.take_answer(session, frame, oracle, history, notes),
+            Stage::Connecting(requested) => self.check_connect_response(requested, frame, history, recorder),
+            Stage::Open(session) => self.check_session_frame(session, frame, oracle, history, recorder),
             Stage::OutOfOrder => Ok(()),
-            Stage::New | Stage::FourLetterWord | Stage::Over => {
-                Err(self.wrong("was told something that it did not ask"))
+            Stage::New | Stage::FourLetterWord | Stage::Refused => {
+                Err(self.violation("was told something that it did not ask"))
             }
         }
     }
 
-    fn take_connect_response(
+    fn check_connect_response(
         &mut self,
-        asked: SessionId,
+        requested: SessionId,
         frame: Bytes,
         history: &mut History,
-        notes: &mut Notes<'_>,
+        recorder: &mut Recorder<'_>,
     ) -> Result<(), Violation> {
         // A read-only server without local sessions refuses by a bare header.
-        if frame.len() == 16 {
-            notes.note(|| format!("{self} < turned away"));
-            notes.coverage.count("connect response", "turned away");
-            self.stage = Stage::Over;
+        if frame.len() == ReplyHeader::MIN_BYTES {
+            recorder.note(|| format!("{self} < turned away"));
+            recorder.coverage.count("connect response", "turned away");
+            self.stage = Stage::Refused;
             return Ok(());
         }
         let response: ConnectResponse = self.decode(&mut Decoder::new(frame))?;
         let session = response.session_id;
         let timeout_ms = response.timeout_ms;
-        notes.note(|| format!("{self} < connect response {session}, {timeout_ms} ms"));
+        recorder.note(|| format!("{self} < connect response {session}, {timeout_ms} ms"));
         self.is_read_only = response.read_only == Some(true);
         let is_refused = timeout_ms <= 0;
-        let name = match (self.is_read_only, is_refused, session == asked) {
+        let name = match (self.is_read_only, is_refused, session == requested) {
             (true, _, _) => "read-only",
             (false, true, _) => "refused",
             (false, false, true) => "resumed",
             (false, false, false) => "new",
         };
-        notes.coverage.count("connect response", name);
+        recorder.coverage.count("connect response", name);
         if is_refused {
-            self.stage = Stage::Over;
+            self.stage = Stage::Refused;
             return Ok(());
         }
         self.stage = Stage::Open(session);
         history.deferred.remove(&self.process);
         self.timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
-        if session != asked {
+        if session != requested {
             // The last zxid of a local session applies to the session that follows it.
             history.reported.insert(session, self.seen_at_connect);
         }
         Ok(())
     }
 
-    fn take_answer(
+    fn check_session_frame(
         &mut self,
         session: SessionId,
         frame: Bytes,
         oracle: &Oracle,
         history: &mut History,
-        notes: &mut Notes<'_>,
+        recorder: &mut Recorder<'_>,
     ) -> Result<(), Violation> {
         let mut input = Decoder::new(frame.clone());
         let header: ReplyHeader = self.decode(&mut input)?;
@@ -91,33 +91,39 @@ impl Link {
             NOTIFICATION => {
                 let event: WatcherEvent = self.decode(&mut input)?;
                 let path = event.path.as_ref().map_or("", |path| path.as_str());
-                notes.note(|| format!("{self} < event {} {path} at {zxid}", event.event_type));
+                recorder.note(|| format!("{self} < event {} {path} at {zxid}", event.event_type));
                 return Ok(());
             }
             PING => {
-                notes.note(|| format!("{self} < pong"));
-                self.pings = self.pings.checked_sub(1).ok_or_else(|| self.wrong("an unasked pong"))?;
+                recorder.note(|| format!("{self} < pong"));
+                self.pings = self.pings.checked_sub(1).ok_or_else(|| self.violation("an unasked pong"))?;
                 return Ok(());
             }
             AUTH => {
-                notes.note(|| format!("{self} < auth: {err}"));
-                self.auths = self.auths.checked_sub(1).ok_or_else(|| self.wrong("an unasked auth"))?;
+                recorder.note(|| format!("{self} < auth: {err}"));
+                self.auths = self.auths.checked_sub(1).ok_or_else(|| self.violation("an unasked auth"))?;
                 return Ok(());
             }
             _ => {}
         }
-        let Some(asked) = self.take_asked(xid, err) else {
+        let Some(request) = self.take_in_flight(xid, err) else {
             if self.has_dropped_reply {
                 self.stage = Stage::OutOfOrder;
                 return Ok(());
             }
-            return Err(self.wrong(format!("a reply to xid {xid} out of order")));
+            return Err(self.violation(format!("a reply to xid {xid} out of order")));
         };
-        for (path, code) in asked.refusals(err, &frame.slice(ReplyHeader::MIN_BYTES..)) {
-            history.excuses.handle_refusal(Refused { process: self.process, session, path, code, at: notes.now });
+        for (path, code) in request.refusals(err, &frame.slice(ReplyHeader::MIN_BYTES..)) {
+            history.refusal_log.handle_refusal(Refused {
+                process: self.process,
+                session,
+                path,
+                code,
+                at: recorder.now,
+            });
         }
-        let Asked { op, path, .. } = asked;
-        notes.note(|| format!("{self} < #{xid} {op} {path}: {err}, {zxid}"));
+        let InFlight { op, path, .. } = request;
+        recorder.note(|| format!("{self} < #{xid} {op} {path}: {err}, {zxid}"));
         if (xid, err) == (SET_WATCHES, ErrorCode::ThrottledOp) {
             history.deferred.insert(self.process);
         }
@@ -126,31 +132,31 @@ impl Link {
         }
         let last = history.reported.entry(session).or_default();
         if zxid < *last && zxid.0 > 0 {
-            return Err(self.wrong(format!("is told {zxid} behind {last}")));
+            return Err(self.violation(format!("is told {zxid} behind {last}")));
         }
         if xid != SET_WATCHES {
             *last = zxid.max(*last);
         }
-        compare(op, &path, &header, session, input, oracle).map_err(|what| self.wrong(what))
+        check_against_history(op, &path, &header, session, input, oracle).map_err(|what| self.violation(what))
     }
 
     /// Takes the request that a reply answers. It must be the oldest one, unless the server answers
     /// such requests ahead of others.
-    fn take_asked(&mut self, xid: i32, err: ErrorCode) -> Option<Asked> {
-        let index = self.asked.iter().position(|asked| asked.xid == xid)?;
+    fn take_in_flight(&mut self, xid: i32, err: ErrorCode) -> Option<InFlight> {
+        let index = self.in_flight.iter().position(|request| request.xid == xid)?;
         let may_overtake = err == ErrorCode::Unimplemented
             || (err == ErrorCode::NotReadOnly && self.is_read_only)
-            || self.asked[index].op == OpCode::Sasl;
+            || self.in_flight[index].op == OpCode::Sasl;
         if index > 0 && !may_overtake {
             return None;
         }
         self.open_xids.remove(&xid);
-        self.asked.remove(index)
+        self.in_flight.remove(index)
     }
 }
 
 /// Checks a reply against the committed history.
-fn compare(
+fn check_against_history(
     op: OpCode,
     path: &str,
     header: &ReplyHeader,
@@ -163,7 +169,7 @@ fn compare(
     let is_create = matches!(op, OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl);
     let is_write = is_create || matches!(op, OpCode::Delete | OpCode::SetData | OpCode::SetAcl);
     let malformed = |error: zk_proto::wire::DecodeError| error.to_string();
-    let shows = |stat: &Stat| match node {
+    let check_stat = |stat: &Stat| match node {
         Some(node) if node.is_shown_by(stat) => Ok(()),
         Some(_) | None => Err(format!("{op} {path} shows {stat:?} at {zxid}, there is {node:?}")),
     };
@@ -172,20 +178,20 @@ fn compare(
         (_, ErrorCode::ThrottledOp) => {}
         (OpCode::GetData, ErrorCode::Ok) => {
             let reply: GetDataResponse = input.get().map_err(malformed)?;
-            shows(&reply.stat)?;
+            check_stat(&reply.stat)?;
             if node.is_some_and(|node| node.data != reply.data) {
                 return Err(format!("{op} {path} shows other data at {zxid} than there were"));
             }
         }
-        (OpCode::Exists, ErrorCode::Ok) => shows(&input.get::<Stat>().map_err(malformed)?)?,
+        (OpCode::Exists, ErrorCode::Ok) => check_stat(&input.get::<Stat>().map_err(malformed)?)?,
         (OpCode::GetChildren2, ErrorCode::Ok) => {
             let reply: GetChildren2Response = input.get().map_err(malformed)?;
-            shows(&reply.stat)?;
+            check_stat(&reply.stat)?;
             let names: Vec<_> = reply.children.into_iter().flatten().flatten().collect();
             let prefix = if path == "/" { "" } else { path };
-            let stranger =
+            let unknown_child =
                 names.iter().find(|name| oracle.node_at(&format!("{prefix}/{}", name.as_str()), zxid).is_none());
-            if let Some(name) = stranger {
+            if let Some(name) = unknown_child {
                 return Err(format!("{op} {path} lists {} at {zxid}, which is not there", name.as_str()));
             }
             if node.is_some_and(|node| usize::try_from(node.children) != Ok(names.len())) {
@@ -206,9 +212,9 @@ fn compare(
             if !created.starts_with(path) {
                 return Err(format!("{op} {path} is answered by {created}"));
             }
-            is_done(oracle, zxid, session, &created)?;
+            check_committed(oracle, zxid, session, &created)?;
         }
-        (_, ErrorCode::Ok) if is_write => is_done(oracle, zxid, session, path)?,
+        (_, ErrorCode::Ok) if is_write => check_committed(oracle, zxid, session, path)?,
         _ if is_write && oracle.deed(zxid).is_some_and(|deed| deed.session == session && deed.is_effective) => {
             return Err(format!("{op} {path} is answered by {err}, but {zxid} did something"));
         }
@@ -217,7 +223,8 @@ fn compare(
     Ok(())
 }
 
-fn is_done(oracle: &Oracle, zxid: Zxid, session: SessionId, path: &str) -> Result<(), String> {
+/// Checks that transaction `zxid` belongs to `session` and has written `path`.
+fn check_committed(oracle: &Oracle, zxid: Zxid, session: SessionId, path: &str) -> Result<(), String> {
     match oracle.deed(zxid) {
         Some(deed) if deed.session == session && deed.paths.contains(path) => Ok(()),
         deed => Err(format!("a write of {path} was answered with {zxid}, of which the history says {deed:?}")),

@@ -1,4 +1,5 @@
-//! Checks what a client writes.
+//! Checks each frame that a simulated client writes: its place in the handshake, its xid, and the
+//! zxids that it claims to have seen.
 
 use std::time::Duration;
 
@@ -10,65 +11,65 @@ use zk_proto::{
     wire::Decoder,
 };
 
-use super::{AUTH, Asked, History, Link, Notes, PING, SET_WATCHES, Stage};
+use super::{AUTH, History, InFlight, Link, PING, Recorder, SET_WATCHES, Stage};
 use crate::sim::{names, report::Violation};
 
 impl Link {
     /// Checks a frame that the client writes.
-    pub(super) fn take_request(
+    pub(super) fn check_request(
         &mut self,
         frame: Bytes,
         history: &mut History,
-        notes: &mut Notes<'_>,
+        recorder: &mut Recorder<'_>,
     ) -> Result<(), Violation> {
         match self.stage {
-            Stage::New => self.take_connect_request(frame, history, notes),
-            Stage::Open(session) => self.take_operation(session, frame, history, notes),
+            Stage::New => self.check_connect_request(frame, history, recorder),
+            Stage::Open(session) => self.check_operation(session, frame, history, recorder),
             Stage::FourLetterWord => Ok(()),
-            Stage::Connecting(_) => Err(self.wrong("writes a request before its connect request was answered")),
-            Stage::OutOfOrder => Err(self.wrong("writes a request on a connection whose replies are out of order")),
-            Stage::Over => Err(self.wrong("writes a request behind the end of its session")),
+            Stage::Connecting(_) => Err(self.violation("writes a request before its connect request was answered")),
+            Stage::OutOfOrder => Err(self.violation("writes a request on a connection whose replies are out of order")),
+            Stage::Refused => Err(self.violation("writes a request behind the end of its session")),
         }
     }
 
-    fn take_connect_request(
+    fn check_connect_request(
         &mut self,
         frame: Bytes,
         history: &History,
-        notes: &mut Notes<'_>,
+        recorder: &mut Recorder<'_>,
     ) -> Result<(), Violation> {
         let request: ConnectRequest = self.decode(&mut Decoder::new(frame))?;
         let session = request.session_id;
         let seen = request.last_zxid_seen;
-        notes.note(|| format!("{self} > connect request {session}, seen {seen}"));
+        recorder.note(|| format!("{self} > connect request {session}, seen {seen}"));
         self.stage = Stage::Connecting(session);
         self.seen_at_connect = seen;
-        self.connect_requested_at = notes.now;
-        self.asked_timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
-        let unset = history.unset.get(&self.process).copied();
-        self.earliest = unset.unwrap_or(seen).min(seen);
+        self.connect_requested_at = recorder.now;
+        self.requested_timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
+        let unfinished_replay = history.unfinished_replay.get(&self.process).copied();
+        self.earliest_replay = unfinished_replay.unwrap_or(seen).min(seen);
         // Other servers do not know a local session of a read-only server, but the client must keep
         // the last zxid that it has seen there.
-        let is_local = session == SessionId(0) && seen == self.local;
+        let is_local = session == SessionId(0) && seen == self.read_only_zxid;
         let known = history.last_reported(session);
         if seen != known && !is_local {
-            return Err(self.wrong(format!("connects to {session} with zxid {seen}, the replies showed {known}")));
+            return Err(self.violation(format!("connects to {session} with zxid {seen}, the replies showed {known}")));
         }
         Ok(())
     }
 
-    fn take_operation(
+    fn check_operation(
         &mut self,
         session: SessionId,
         frame: Bytes,
         history: &mut History,
-        notes: &mut Notes<'_>,
+        recorder: &mut Recorder<'_>,
     ) -> Result<(), Violation> {
         let RequestHeader { xid, op } = self.decode(&mut Decoder::new(frame.clone()))?;
-        notes.coverage.count("operation", names::operation(op));
+        recorder.coverage.count("operation", names::operation(op));
         let body = frame.slice(8..);
         let path = path_of(op, &body);
-        notes.note(|| format!("{self} > #{xid} {op} {path}"));
+        recorder.note(|| format!("{self} > #{xid} {op} {path}"));
         match (op, xid) {
             (OpCode::Ping, PING) => {
                 self.pings += 1;
@@ -85,13 +86,13 @@ impl Link {
             }
             (OpCode::CloseSession, _) => _ = history.closing.insert(session),
             (OpCode::Sasl, _) => {}
-            _ if xid <= 0 => return Err(self.wrong(format!("writes {op} with xid {xid}"))),
-            _ => self.has_asked = true,
+            _ if xid <= 0 => return Err(self.violation(format!("writes {op} with xid {xid}"))),
+            _ => self.has_sent_request = true,
         }
         if xid > 0 && !self.open_xids.insert(xid) {
-            return Err(self.wrong(format!("writes xid {xid} again before it was answered")));
+            return Err(self.violation(format!("writes xid {xid} again before it was answered")));
         }
-        self.asked.push_back(Asked { xid, op, path, body });
+        self.in_flight.push_back(InFlight { xid, op, path, body });
         Ok(())
     }
 
@@ -100,10 +101,10 @@ impl Link {
     fn check_replay(&self, since: Zxid, reported: Zxid) -> Result<(), Violation> {
         if since > reported.max(self.seen_at_connect) {
             let known = reported.max(self.seen_at_connect);
-            return Err(self.wrong(format!("sets watches again from {since}, the replies showed {known}")));
+            return Err(self.violation(format!("sets watches again from {since}, the replies showed {known}")));
         }
-        if !self.has_asked && since < self.earliest {
-            return Err(self.wrong(format!("sets watches again from {since}, it knew {}", self.earliest)));
+        if !self.has_sent_request && since < self.earliest_replay {
+            return Err(self.violation(format!("sets watches again from {since}, it knew {}", self.earliest_replay)));
         }
         Ok(())
     }

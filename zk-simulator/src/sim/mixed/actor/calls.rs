@@ -12,7 +12,7 @@ use zk_proto::{
 };
 
 use super::Actor;
-use crate::sim::{Rng, Violation, futures::unless, mixed::ledger::WriteOutcome, names, report::ensure};
+use crate::sim::{Rng, Violation, futures::cancel_on, mixed::ledger::WriteOutcome, names, report::ensure};
 
 /// What the application does with a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +34,7 @@ pub(super) enum Style {
 pub(super) struct CallMode {
     pub(super) style: Style,
     pub(super) timeout: Option<Duration>,
+    /// Whether the call is restricted to the current session.
     pub(super) is_pinned: bool,
 }
 
@@ -63,7 +64,7 @@ pub(super) enum CallOutcome<T> {
 }
 
 /// Makes a call.
-async fn make<R: Request, T>(client: &Client, call: Call<'_, R, T>, mode: CallMode) -> CallOutcome<T> {
+async fn make_call<R: Request, T>(client: &Client, call: Call<'_, R, T>, mode: CallMode) -> CallOutcome<T> {
     let call = match mode.timeout {
         Some(timeout) => call.timeout(timeout),
         None => call,
@@ -83,7 +84,7 @@ async fn make<R: Request, T>(client: &Client, call: Call<'_, R, T>, mode: CallMo
             drop(call.send());
             CallOutcome::Cancelled
         }
-        Style::Abandon(time_limit) => unless(call.into_future(), client.sleep(time_limit))
+        Style::Abandon(time_limit) => cancel_on(call.into_future(), client.sleep(time_limit))
             .await
             .map_or(CallOutcome::Ignored, CallOutcome::Returned),
     }
@@ -108,8 +109,9 @@ impl Actor {
         }
     }
 
-    /// Waits for something that must end before the world is at rest.
-    pub(super) async fn pending<T>(&self, what: &str, future: impl Future<Output = T>) -> T {
+    /// Awaits a future, and lists it in the ledger meanwhile, so that a call that hangs is
+    /// reported.
+    pub(super) async fn track_pending<T>(&self, what: &str, future: impl Future<Output = T>) -> T {
         let number = self.shared.borrow_mut().ledger.begin(self.process.number(), what, self.process.now());
         let output = future.await;
         self.shared.borrow_mut().ledger.end(number);
@@ -118,7 +120,7 @@ impl Actor {
 
     /// Makes a call in a random way. Returns its result, if it has succeeded and the application
     /// has waited for it.
-    pub(super) async fn ask<R: Request, T>(&self, what: &str, call: Call<'_, R, T>) -> Option<T> {
+    pub(super) async fn call_ok<R: Request, T>(&self, what: &str, call: Call<'_, R, T>) -> Option<T> {
         match self.call(what, call, self.mode()).await {
             CallOutcome::Returned(result) => result.ok(),
             CallOutcome::Cancelled | CallOutcome::Ignored => None,
@@ -128,7 +130,7 @@ impl Actor {
     /// Makes a call, and checks that it keeps its time limit.
     pub(super) async fn call<R: Request, T>(&self, what: &str, call: Call<'_, R, T>, mode: CallMode) -> CallOutcome<T> {
         let begun = self.process.now();
-        let outcome = self.pending(what, make(&self.client, call, mode)).await;
+        let outcome = self.track_pending(what, make_call(&self.client, call, mode)).await;
         if !self.process.has_paused_since(begun) {
             self.process.expect(check_time(what, mode.timeout, self.process.now().saturating_since(begun)));
         }
@@ -172,33 +174,39 @@ impl Actor {
         self.process.expect(found);
     }
 
-    pub(super) fn before(&self) -> KnownBeforeCall {
+    pub(super) fn known_before_call(&self) -> KnownBeforeCall {
         KnownBeforeCall { session: self.client.session(), zxid: self.client.last_zxid() }
     }
 
     /// Checks the state of a node that a reply has shown: it must have been committed at some time
     /// since `before`.
-    pub(super) fn check_shown(&self, path: &str, stat: Option<&Stat>, data: Option<&[u8]>, before: &KnownBeforeCall) {
+    pub(super) fn check_reply_state(
+        &self,
+        path: &str,
+        stat: Option<&Stat>,
+        data: Option<&[u8]>,
+        before: &KnownBeforeCall,
+    ) {
         let path = self.server_path(path);
         let is_same_session = before.session.is_some() && before.session == self.client.session();
         let from = if is_same_session { before.zxid } else { Zxid(0) };
         let found = self.process.oracle(|oracle| {
             let states = oracle.states(&path, from, oracle.last());
-            let is_true = states.iter().any(|state| match (state, stat) {
+            let was_committed = states.iter().any(|state| match (state, stat) {
                 (None, None) => true,
                 (Some(state), Some(stat)) => {
                     state.is_shown_by(stat) && data.is_none_or(|data| state.data.as_deref().unwrap_or_default() == data)
                 }
                 (None, Some(_)) | (Some(_), None) => false,
             });
-            ensure(is_true, "reads", || format!("{path} is shown as {stat:?}, since {from} it was {states:?}"))
+            ensure(was_committed, "reads", || format!("{path} is shown as {stat:?}, since {from} it was {states:?}"))
         });
         self.process.expect(found);
         if let Some(stat) = stat.filter(|_| !self.process.has_deferred_watches()) {
             let mut watch_set = self.watch_set.borrow_mut();
-            let heard = watch_set.poll_events(&self.process, self.client.session());
-            self.process.expect(heard);
-            let found = self.process.oracle(|oracle| watch_set.check_shown(&path, stat, oracle));
+            let events_checked = watch_set.poll_events(&self.process, self.client.session());
+            self.process.expect(events_checked);
+            let found = self.process.oracle(|oracle| watch_set.check_reply_state(&path, stat, oracle));
             self.process.expect(found);
         }
     }
@@ -217,8 +225,8 @@ mod tests {
     #[test]
     fn a_call_may_be_as_late_as_its_clock_is_slow() {
         let limit = Some(Duration::from_secs(1));
-        for (took_ms, is_right) in [(1, true), (1_100, true), (1_200, false)] {
-            assert_eq!(check_time("get", limit, Duration::from_millis(took_ms)).is_ok(), is_right, "{took_ms}");
+        for (took_ms, is_valid) in [(1, true), (1_100, true), (1_200, false)] {
+            assert_eq!(check_time("get", limit, Duration::from_millis(took_ms)).is_ok(), is_valid, "{took_ms}");
             assert_eq!(check_time("get", None, Duration::from_millis(took_ms)), Ok(()));
         }
     }

@@ -1,7 +1,7 @@
 //! A task of the mixed workload, which makes one random call after the other.
 //!
 //! Begin with [`Actor::step`], which draws the next call. The calls themselves are in `writes`,
-//! `reads` and `rare`. All use `calls`, which checks what comes of a call.
+//! `reads` and `rare`. All use `calls`, which checks the outcome of a call.
 
 mod calls;
 mod rare;
@@ -23,7 +23,7 @@ use crate::sim::{Phase, Process};
 
 /// The nodes that all clients use, as seen from the root and from the chroot `/a`.
 const PATHS: [&str; 6] = ["/a", "/b", "/a/x", "/a/y", "/a/x/1", "/b/z"];
-const PATHS_BELOW: [&str; 4] = ["/", "/x", "/y", "/x/1"];
+const PATHS_IN_CHROOT: [&str; 4] = ["/", "/x", "/y", "/x/1"];
 
 #[derive(Clone)]
 pub(super) struct Actor {
@@ -37,7 +37,7 @@ impl Actor {
     /// Makes calls while faults happen.
     pub(super) async fn run(self) {
         // Creates the nodes, so that most calls find one.
-        let paths = if self.client.root().is_none() { &PATHS[..] } else { &PATHS_BELOW[1..] };
+        let paths = if self.client.root().is_none() { &PATHS[..] } else { &PATHS_IN_CHROOT[1..] };
         let sent: Vec<_> = paths.iter().map(|path| self.client.create(path, "").send()).collect();
         sent.into_iter().for_each(ResponseFuture::detach);
         while self.process.phase() == Phase::Trouble {
@@ -63,11 +63,11 @@ impl Actor {
             57..65 => self.watch(&path).await,
             65..71 => self.watch_persistently(&path).await,
             71..74 => self.unwatch(),
-            74..79 => self.pending("pipeline", self.pipeline()).await,
-            79..83 => self.read_behind_sync(&path).await,
-            83..86 => self.secret().await,
+            74..79 => self.track_pending("pipeline", self.pipeline()).await,
+            79..83 => self.read_after_sync(&path).await,
+            83..86 => self.protected_call().await,
             86..95 => self.rare_call(&path).await,
-            95..98 => self.pending("burst", self.burst(&path)).await,
+            95..98 => self.track_pending("burst", self.burst(&path)).await,
             _ => return self.leave().await,
         }
         ControlFlow::Continue(())
@@ -107,7 +107,7 @@ impl Actor {
 
     /// Returns a random path, as the client sees it.
     fn path(&self) -> String {
-        let paths = if self.client.root().is_none() { &PATHS[..] } else { &PATHS_BELOW[..] };
+        let paths = if self.client.root().is_none() { &PATHS[..] } else { &PATHS_IN_CHROOT[..] };
         self.process.choose(paths).to_owned()
     }
 
@@ -118,12 +118,12 @@ impl Actor {
     /// Returns unique data, mostly small.
     fn payload(&self) -> Bytes {
         let number = self.shared.borrow_mut().ledger.number();
-        let more = self
+        let padding = self
             .process
             .rng(|rng| if rng.once_in(10) { rng.between(100, 9_000) } else { rng.between(0, 20) + rng.rare_size() });
-        let mut payload = BytesMut::with_capacity(8 + more);
+        let mut payload = BytesMut::with_capacity(8 + padding);
         payload.put_u64(number);
-        payload.put_bytes(b'.', more);
+        payload.put_bytes(b'.', padding);
         payload.freeze()
     }
 }

@@ -1,4 +1,4 @@
-//! Rare calls, and those on a node that only some clients may read.
+//! The less common calls of the mixed workload, and calls on a node that an ACL protects.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -18,16 +18,16 @@ const SECRET: &str = "/secret";
 
 impl Actor {
     /// Makes a random call on the protected node.
-    pub(super) async fn secret(&self) {
+    pub(super) async fn protected_call(&self) {
         if !self.client.root().is_none() {
             return;
         }
         let mode = self.mode();
         let client = &self.client;
-        let ann = [Acl::new(Perms::ALL, "auth", "")];
+        let creator_only = [Acl::new(Perms::ALL, "auth", "")];
         match self.process.below(6) {
-            0 => _ = self.call("create secret", client.create(SECRET, "").acl(&ann), mode).await,
-            1 => _ = self.call("set secret ACL", client.set_acl(SECRET, &ann), mode).await,
+            0 => _ = self.call("create secret", client.create(SECRET, "").acl(&creator_only), mode).await,
+            1 => _ = self.call("set secret ACL", client.set_acl(SECRET, &creator_only), mode).await,
             2 => {
                 let open = Acl::open();
                 _ = self.call("open secret", client.set_acl(SECRET, &open).version(0), mode).await;

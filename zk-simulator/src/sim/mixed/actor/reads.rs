@@ -14,34 +14,37 @@ use super::{
 use crate::sim::mixed::{stream::Stream, watch_set::KnownState};
 
 /// The most watches that a process keeps.
-const WATCHES: usize = 12;
+const MAX_WATCHES: usize = 12;
 
 impl Actor {
     pub(super) async fn get_data(&self, path: &str) {
-        let before = self.before();
+        let before = self.known_before_call();
         let call = self.client.get_data(path);
         let call = if self.process.once_in(3) { call.resend() } else { call };
         match self.call(&format!("get {path}"), call, self.mode()).await {
-            CallOutcome::Returned(Ok((data, stat))) => self.check_shown(path, Some(&stat), Some(&data), &before),
-            CallOutcome::Returned(Err(Error::Server(ErrorCode::NoNode))) => self.check_shown(path, None, None, &before),
+            CallOutcome::Returned(Ok((data, stat))) => self.check_reply_state(path, Some(&stat), Some(&data), &before),
+            CallOutcome::Returned(Err(Error::Server(ErrorCode::NoNode))) => {
+                self.check_reply_state(path, None, None, &before)
+            }
             CallOutcome::Returned(Err(_)) | CallOutcome::Cancelled | CallOutcome::Ignored => {}
         }
     }
 
     pub(super) async fn exists(&self, path: &str) {
-        let before = self.before();
+        let before = self.known_before_call();
         let call = self.client.exists(path);
         let call = if self.process.once_in(3) { call.resend() } else { call };
-        if let Some(stat) = self.ask(&format!("exists {path}"), call).await {
-            self.check_shown(path, stat.as_ref(), None, &before);
+        if let Some(stat) = self.call_ok(&format!("exists {path}"), call).await {
+            self.check_reply_state(path, stat.as_ref(), None, &before);
         }
     }
 
     pub(super) async fn get_children(&self, path: &str) {
-        let before = self.before();
-        if let Some((children, stat)) = self.ask(&format!("list {path}"), self.client.get_children(path).resend()).await
+        let before = self.known_before_call();
+        if let Some((children, stat)) =
+            self.call_ok(&format!("list {path}"), self.client.get_children(path).resend()).await
         {
-            self.check_shown(path, Some(&stat), None, &before);
+            self.check_reply_state(path, Some(&stat), None, &before);
             if usize::try_from(stat.num_children) != Ok(children.len()) {
                 self.process.fail("reads", format!("{path} is shown with {} children and {stat:?}", children.len()));
             }
@@ -49,19 +52,19 @@ impl Actor {
     }
 
     pub(super) async fn multi_read(&self, path: &str) {
-        let before = self.before();
+        let before = self.known_before_call();
         let other = self.path();
         let scope = self.process.scope(&[&self.server_path(path)]);
         let call = self.client.multi_read().get_data(path).get_children(&other).get_data("/none");
-        if let Some(results) = self.ask(&format!("multi read {path}"), call).await {
+        if let Some(results) = self.call_ok(&format!("multi read {path}"), call).await {
             match &results[..] {
                 [first, _, ReadResult::Error(_)] => match first {
                     ReadResult::Data(node) => {
                         let data = node.data.clone().unwrap_or_default();
-                        self.check_shown(path, Some(&node.stat), Some(&data), &before);
+                        self.check_reply_state(path, Some(&node.stat), Some(&data), &before);
                     }
                     ReadResult::Error(code) if self.process.is_refusal_in(&scope, &Error::Server(*code)) => {}
-                    ReadResult::Error(_) => self.check_shown(path, None, None, &before),
+                    ReadResult::Error(_) => self.check_reply_state(path, None, None, &before),
                     ReadResult::Children(_) => self.process.fail("reads", "children for data"),
                     _ => {}
                 },
@@ -73,15 +76,15 @@ impl Actor {
     }
 
     /// Checks that a read after a sync sees everything that was committed before the sync.
-    pub(super) async fn read_behind_sync(&self, path: &str) {
+    pub(super) async fn read_after_sync(&self, path: &str) {
         let committed = self.process.oracle(|oracle| oracle.last());
         let session = self.client.session();
         let sync = self.client.sync(path).send();
         let read = self.client.exists(path).send();
-        match self.pending("sync and read", async { (sync.await, read.await) }).await {
+        match self.track_pending("sync and read", async { (sync.await, read.await) }).await {
             (Ok(()), Ok(stat)) if session.is_some() && session == self.client.session() => {
                 self.process.count("read behind a sync");
-                self.check_shown(path, stat.as_ref(), None, &KnownBeforeCall { session, zxid: committed });
+                self.check_reply_state(path, stat.as_ref(), None, &KnownBeforeCall { session, zxid: committed });
             }
             (sync, read) => {
                 sync.err().into_iter().chain(read.err()).for_each(|error| self.count_error(&error));
@@ -91,7 +94,7 @@ impl Actor {
 
     /// Removes a watch if there are too many.
     fn make_room(&self) {
-        while self.watch_set.borrow().len() >= WATCHES {
+        while self.watch_set.borrow().len() >= MAX_WATCHES {
             self.unwatch();
         }
     }
@@ -105,37 +108,37 @@ impl Actor {
     pub(super) async fn watch(&self, path: &str) {
         self.make_room();
         let kind = self.process.below(3);
-        let before = self.before();
+        let before = self.known_before_call();
         match kind {
             0 => {
                 let call = self.client.get_data(path).watch();
-                if let Some((data, stat, watcher)) = self.ask(&format!("watch data of {path}"), call).await {
-                    self.keep(path, watcher, KnownState::Data(stat.mzxid), &before);
-                    self.check_shown(path, Some(&stat), Some(&data), &before);
+                if let Some((data, stat, watcher)) = self.call_ok(&format!("watch data of {path}"), call).await {
+                    self.track_watch(path, watcher, KnownState::Data(stat.mzxid), &before);
+                    self.check_reply_state(path, Some(&stat), Some(&data), &before);
                 }
             }
             1 => {
                 let call = self.client.exists(path).watch();
-                if let Some((stat, watcher)) = self.ask(&format!("watch {path}"), call).await {
+                if let Some((stat, watcher)) = self.call_ok(&format!("watch {path}"), call).await {
                     let known = match &stat {
                         Some(stat) => KnownState::Data(stat.mzxid),
                         None => KnownState::Missing(self.client.last_zxid()),
                     };
-                    self.keep(path, watcher, known, &before);
-                    self.check_shown(path, stat.as_ref(), None, &before);
+                    self.track_watch(path, watcher, known, &before);
+                    self.check_reply_state(path, stat.as_ref(), None, &before);
                 }
             }
             _ => {
                 let call = self.client.get_children(path).watch();
-                if let Some((_, stat, watcher)) = self.ask(&format!("watch children of {path}"), call).await {
-                    self.keep(path, watcher, KnownState::Children(stat.czxid, stat.pzxid), &before);
-                    self.check_shown(path, Some(&stat), None, &before);
+                if let Some((_, stat, watcher)) = self.call_ok(&format!("watch children of {path}"), call).await {
+                    self.track_watch(path, watcher, KnownState::Children(stat.czxid, stat.pzxid), &before);
+                    self.check_reply_state(path, Some(&stat), None, &before);
                 }
             }
         }
     }
 
-    fn keep(&self, path: &str, watcher: Watcher, known: KnownState, before: &KnownBeforeCall) {
+    fn track_watch(&self, path: &str, watcher: Watcher, known: KnownState, before: &KnownBeforeCall) {
         self.watch_set.borrow_mut().add(&self.process, &self.client, path, watcher, known, before.zxid);
     }
 
@@ -143,13 +146,13 @@ impl Actor {
         self.make_room();
         let is_recursive = self.process.once_in(2);
         let mode = if is_recursive { AddWatchMode::PersistentRecursive } else { AddWatchMode::Persistent };
-        let before = self.before();
+        let before = self.known_before_call();
         let call = self.client.add_watch(path, mode);
-        if let Some(watcher) = self.ask(&format!("add watch on {path}"), call).await {
-            let path_there = self.server_path(path);
+        if let Some(watcher) = self.call_ok(&format!("add watch on {path}"), call).await {
+            let server_path = self.server_path(path);
             let covered = self.client.last_zxid();
-            let stream = self.process.oracle(|oracle| Stream::new(&path_there, is_recursive, covered, oracle));
-            self.keep(path, watcher, KnownState::Everything(stream), &before);
+            let stream = self.process.oracle(|oracle| Stream::new(&server_path, is_recursive, covered, oracle));
+            self.track_watch(path, watcher, KnownState::Everything(stream), &before);
         }
     }
 }

@@ -1,4 +1,6 @@
-//! Writes, and many requests at once.
+//! The writes of the mixed workload: single ones, transactions, pipelines and bursts.
+//!
+//! Each created or set value is unique, so that the checks can find it in the committed history.
 
 use std::time::Duration;
 
@@ -20,20 +22,25 @@ impl Actor {
         let payload = self.payload();
         let kind = self.process.below(10);
         let number = self.process.below(3);
-        let below = if path == "/" { format!("/n{number}") } else { format!("{path}/n{number}") };
+        let child = if path == "/" { format!("/n{number}") } else { format!("{path}/n{number}") };
         let client = &self.client;
         let (path, call) = match kind {
             0..=3 => (path, client.create(path, payload.clone())),
             4 => (path, client.create(path, payload.clone()).ephemeral()),
-            5 => (&below[..], client.create(&below, payload.clone()).ephemeral().sequential()),
-            6 => (&below[..], client.create(&below, payload.clone()).sequential()),
+            5 => (&child[..], client.create(&child, payload.clone()).ephemeral().sequential()),
+            6 => (&child[..], client.create(&child, payload.clone()).sequential()),
             7 => (path, client.create(path, payload.clone()).container()),
-            8 => (&below[..], client.create(&below, payload.clone()).ttl(Duration::from_millis(700))),
-            _ => (&below[..], client.create(&below, payload.clone()).ephemeral()),
+            8 => (&child[..], client.create(&child, payload.clone()).ttl(Duration::from_millis(700))),
+            _ => (&child[..], client.create(&child, payload.clone()).ephemeral()),
         };
         let mode = self.mode();
         if let Some((created, stat)) = self.write(format!("create {path}"), &payload, call, mode).await {
-            self.check_shown(&created, Some(&stat), Some(&payload), &KnownBeforeCall { session: None, zxid: Zxid(0) });
+            self.check_reply_state(
+                &created,
+                Some(&stat),
+                Some(&payload),
+                &KnownBeforeCall { session: None, zxid: Zxid(0) },
+            );
         }
     }
 
@@ -45,9 +52,9 @@ impl Actor {
             Some(version) => (format!("set {path} at version {version}"), call.version(version)),
             None => (format!("set {path}"), call),
         };
-        let before = self.before();
+        let before = self.known_before_call();
         if let Some(stat) = self.write(what, &payload, call, self.mode()).await {
-            self.check_shown(path, Some(&stat), Some(&payload), &before);
+            self.check_reply_state(path, Some(&stat), Some(&payload), &before);
         }
     }
 
@@ -59,29 +66,32 @@ impl Actor {
 
     pub(super) async fn multi(&self, path: &str) {
         let payload = self.payload();
-        let other = self.payload();
-        let below = if path == "/" { "/m".to_owned() } else { format!("{path}/m") };
-        let (kind, version) = self.process.rng(|rng| (rng.below(5), rng.below(3)));
+        let second_payload = self.payload();
+        let child = if path == "/" { "/m".to_owned() } else { format!("{path}/m") };
+        let kind = self.process.below(5);
+        let version = self.process.below(3);
         let version = i32::try_from(version).unwrap_or_default();
         let multi = self.client.multi();
         let call = match kind {
             0 => multi.check(path, version).set_data(path, payload.clone(), None),
-            1 => multi.create(&below, payload.clone()).set_data(&below, other.clone(), 0).delete(&below, None),
+            1 => multi.create(&child, payload.clone()).set_data(&child, second_payload.clone(), 0).delete(&child, None),
             2 => multi
                 .set_data(path, payload.clone(), None)
-                .create_with(Create2::new(&below, other.clone()).mode(CreateMode::EphemeralSequential)),
-            3 => multi.set_data(path, payload.clone(), None).delete(&below, None),
+                .create_with(Create2::new(&child, second_payload.clone()).mode(CreateMode::EphemeralSequential)),
+            3 => multi.set_data(path, payload.clone(), None).delete(&child, None),
             _ => multi
-                .op(Op::Create(Create2::new(&below, payload.clone()).mode(CreateMode::Container)))
+                .op(Op::Create(Create2::new(&child, payload.clone()).mode(CreateMode::Container)))
                 .check(path, None),
         };
+        // These two kinds also write the second payload.
         if kind == 1 || kind == 2 {
-            self.shared.borrow_mut().ledger.write(self.process.number(), &other, "a part of a multi");
+            self.shared.borrow_mut().ledger.write(self.process.number(), &second_payload, "a part of a multi");
         }
         let results = self.write(format!("multi {kind} on {path}"), &payload, call, self.mode()).await;
         if let Some(results) = results {
-            let is_done = results.iter().all(|result| !matches!(result, OpResult::DataSet(stat) if stat.version == 0));
-            if !is_done || results.is_empty() {
+            let has_new_versions =
+                results.iter().all(|result| !matches!(result, OpResult::DataSet(stat) if stat.version == 0));
+            if !has_new_versions || results.is_empty() {
                 self.process.fail("reads", format!("multi {kind} on {path} is answered by {results:?}"));
             }
         }

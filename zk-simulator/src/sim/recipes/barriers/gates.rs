@@ -1,7 +1,8 @@
-//! Single barriers, which some clients set and remove while others wait.
+//! The workload of single [`Barrier`]s ("gates"), which some clients set and remove while others
+//! wait.
 //!
-//! A gate must not come back after its removal. So each creation needs a `set` of that session and
-//! path that is under way, or was given up.
+//! A barrier node must not reappear after its removal. So each creation must be explained by a
+//! `set` of that session and path that is in progress, or was cancelled.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use zk_proto::{SessionId, recipes::Barrier, session::WatchedEventKind};
 
 use super::Rooms;
-use crate::sim::futures::for_some_polls;
+use crate::sim::futures::cancel_after_polls;
 use crate::sim::recipes::script::{Registry, Script, Worker};
 use crate::sim::{Change, Oracle, Phase, Violation, report::ensure};
 
@@ -25,7 +26,7 @@ pub(super) struct Setter {
     given_up_in_stall: Cell<Option<SessionId>>,
 }
 
-/// Checks that a client that creates a gate has a reason.
+/// Checks that a `set` in progress, or the late write of a cancelled one, explains a new gate.
 pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
     let Change { zxid, path, kind: WatchedEventKind::NodeCreated } = change else { return Ok(()) };
     let session = oracle.deed(*zxid).map(|deed| deed.session);
@@ -39,7 +40,7 @@ pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: 
 
 impl Worker<Rooms> {
     fn gate(&self, path: &str) -> Barrier {
-        Barrier::new(&self.client, path).expect("the path is fine")
+        Barrier::new(&self.client, path).expect("the path is valid")
     }
 
     /// Sets and removes gates, and writes to them, which must not let a waiter pass.
@@ -61,7 +62,7 @@ impl Worker<Rooms> {
         // All waiters must pass in the end. Other clients may still finish a `set`. This hides
         // nothing, because each creation and each removal is checked.
         while self.phase() < Phase::Leaving && self.sleep(Duration::from_secs(1)).await {
-            for setter in setters.iter().filter(|setter| self.created(setter.path).is_some()) {
+            for setter in setters.iter().filter(|setter| self.czxid_of(setter.path).is_some()) {
                 self.remove(setter, &self.gate(setter.path)).await;
             }
         }
@@ -70,7 +71,7 @@ impl Worker<Rooms> {
     /// Sets a gate, and gives up after a number of polls.
     async fn set(&self, setter: &Setter, gate: &Barrier, polls: usize) {
         let follows_given_up = setter.is_setting.replace(true);
-        let is_set = for_some_polls(self.call(&[setter.path], gate.set()), polls).await.flatten().is_some();
+        let is_set = cancel_after_polls(self.call(&[setter.path], gate.set()), polls).await.flatten().is_some();
         if follows_given_up || !is_set {
             self.note_given_up(setter);
         }
@@ -78,7 +79,7 @@ impl Worker<Rooms> {
         self.count_if(is_set, "barrier set");
     }
 
-    /// Notes whether a stalled server may have the create of a `set` that was given up.
+    /// Records whether a stalled server may have the create of a `set` that was given up.
     fn note_given_up(&self, setter: &Setter) {
         let session = self.client.session();
         if self.oracle(|oracle| oracle.stalled) == session {
@@ -86,14 +87,15 @@ impl Worker<Rooms> {
         }
     }
 
+    /// Removes a gate, and checks that the call deletes it, and at most once.
     async fn remove(&self, setter: &Setter, gate: &Barrier) {
-        let began = self.committed();
+        let began = self.last_committed();
         let session = self.client.session();
         let Some(was_set) = self.call(&[setter.path], gate.remove()).await else { return };
         if setter.is_setting.take() {
             self.note_given_up(setter);
         }
-        let is_gone = self.created(setter.path).is_none_or(|created| created > began);
+        let is_gone = self.czxid_of(setter.path).is_none_or(|created| created > began);
         self.require(is_gone, || format!("{} was removed, and is still there", setter.path));
         self.count(if was_set { "barrier removed" } else { "nothing to remove" });
         let removed = self.oracle(|oracle| {
@@ -106,18 +108,19 @@ impl Worker<Rooms> {
         // No other task of this process removes gates. An ephemeral gate is deleted with its
         // session, but then the session has changed.
         if removed > 1 && self.client.session() == session {
-            self.violate(format!("{} was removed {removed} times by one call", gate.path()));
+            self.report_violation(format!("{} was removed {removed} times by one call", gate.path()));
         }
     }
 
+    /// Waits at random gates, and checks that each was open at some point during the wait.
     pub(super) async fn wait_at_gates(self) {
         while self.is_active() {
             let path = self.choose(&GATES);
             let gate = self.gate(path);
-            let began = self.committed();
-            let call = self.begin(format!("to pass {path}"));
+            let began = self.last_committed();
+            let call = self.track_call(format!("to pass {path}"));
             let scope = self.scope(&[path]);
-            let passed = for_some_polls(gate.wait(), self.rarely_few_polls(6, 10)).await;
+            let passed = cancel_after_polls(gate.wait(), self.draw_poll_limit(6, 10)).await;
             drop(call);
             let Some(passed) = passed else {
                 self.count("gave up waiting");
@@ -126,19 +129,19 @@ impl Worker<Rooms> {
             if self.ok(&scope, passed).is_none() {
                 return;
             }
-            let states = self.oracle(|oracle| {
+            let (state_count, was_open) = self.oracle(|oracle| {
                 let states = oracle.states(path, began, oracle.last());
                 (states.len(), states.iter().any(Option::is_none))
             });
-            match states {
+            match (state_count, was_open) {
                 (1, true) => self.count("passed at once"),
                 (_, true) => self.count("passed after waiting"),
-                (_, false) => self.violate(format!("{path} was passed although it was closed all the time")),
+                (_, false) => self.report_violation(format!("{path} was passed although it was closed all the time")),
             }
-            if !self.pause(500).await {
+            if !self.sleep_up_to(500).await {
                 return;
             }
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 }

@@ -1,5 +1,10 @@
-//! Barriers: single ones ("gates"), which some clients set while others wait, and double ones
-//! ("rooms"), which clients enter and leave together.
+//! The barrier workload. It has single barriers ("gates"), which some clients set while others
+//! wait, and [`DoubleBarrier`]s ("rooms"), which clients enter and leave together.
+//!
+//! A room opens when its `ready` node is created. That must happen only with enough members
+//! present, and no member may enter before it.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 mod gates;
 
@@ -14,7 +19,7 @@ use zk_proto::{
 };
 
 use super::script::{Registry, Script, Worker};
-use crate::sim::futures::before;
+use crate::sim::futures::until_phase;
 use crate::sim::workload::LateWrites;
 use crate::sim::{Change, Oracle, Phase, Violation, report::ensure};
 
@@ -48,22 +53,23 @@ workload! {
 
 /// The transactions that created and deleted the node of a member.
 #[derive(Clone, Copy)]
-struct Stay {
+struct Membership {
     since: Zxid,
     until: Option<Zxid>,
     /// Whether it was there when the room opened, or has marked its node while such a member was.
     is_admitted: bool,
 }
 
-impl Stay {
+impl Membership {
     fn contains(self, at: Zxid) -> bool {
         self.since <= at && self.until.is_none_or(|until| at < until)
     }
 }
 
+/// The committed history of one double barrier.
 #[derive(Default)]
 struct Room {
-    members: BTreeMap<Arc<str>, Stay>,
+    members: BTreeMap<Arc<str>, Membership>,
     /// The transactions that opened it.
     openings: Vec<Zxid>,
     /// How many of them were checked.
@@ -98,17 +104,19 @@ impl Script for Rooms {
         match (path::name(&change.path), change.kind) {
             ("ready", WatchedEventKind::NodeCreated) => {
                 room.openings.push(change.zxid);
-                room.members.values_mut().for_each(|stay| stay.is_admitted |= stay.contains(change.zxid));
+                room.members.values_mut().for_each(|member| member.is_admitted |= member.contains(change.zxid));
             }
             (_, WatchedEventKind::NodeDataChanged) => {
-                let is_occupied = room.members.values().any(|stay| stay.is_admitted && stay.contains(change.zxid));
-                room.members.entry(change.path.clone()).and_modify(|stay| stay.is_admitted = is_occupied);
+                let is_occupied =
+                    room.members.values().any(|member| member.is_admitted && member.contains(change.zxid));
+                room.members.entry(change.path.clone()).and_modify(|member| member.is_admitted = is_occupied);
             }
             (_, WatchedEventKind::NodeCreated) => {
-                room.members.insert(change.path.clone(), Stay { since: change.zxid, until: None, is_admitted: false });
+                room.members
+                    .insert(change.path.clone(), Membership { since: change.zxid, until: None, is_admitted: false });
             }
             (_, WatchedEventKind::NodeDeleted) => {
-                room.members.entry(change.path.clone()).and_modify(|stay| stay.until = Some(change.zxid));
+                room.members.entry(change.path.clone()).and_modify(|member| member.until = Some(change.zxid));
             }
             _ => {}
         }
@@ -116,10 +124,10 @@ impl Script for Rooms {
     }
 
     fn check(&self, _: &Oracle) -> Result<(), Violation> {
-        for (room, (path, wanted)) in self.rooms.borrow_mut().iter_mut().zip(ROOMS) {
+        for (room, (path, required)) in self.rooms.borrow_mut().iter_mut().zip(ROOMS) {
             for opening in &room.openings[room.checked..] {
-                let present = room.members.values().filter(|stay| stay.contains(*opening)).count();
-                ensure(present >= wanted, Self::CHECK, || format!("{path} is opened for {present} of {wanted}"))?;
+                let present = room.members.values().filter(|member| member.contains(*opening)).count();
+                ensure(present >= required, Self::CHECK, || format!("{path} is opened for {present} of {required}"))?;
             }
             room.checked = room.openings.len();
         }
@@ -127,11 +135,11 @@ impl Script for Rooms {
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        for (room, wanted) in ROOMS {
+        for (room, required) in ROOMS {
             let members = oracle.children(room).filter(|path| !path.ends_with("/ready")).count();
             let waiting = self.entering.all().iter().filter(|entering| entering.value == room).count();
             ensure(members == waiting, "clean-up", || format!("{room} has {members} members although {waiting} wait"))?;
-            ensure(waiting < wanted, "liveness", || format!("{waiting} wait at {room} for {wanted}"))?;
+            ensure(waiting < required, "liveness", || format!("{waiting} wait at {room} for {required}"))?;
         }
         Ok(())
     }
@@ -140,62 +148,62 @@ impl Script for Rooms {
 impl Worker<Rooms> {
     /// Enters and leaves a room again and again.
     async fn visit(self, room: usize) {
-        let (path, wanted) = ROOMS[room];
+        let (path, required) = ROOMS[room];
         let visit = async || {
-            let barrier = DoubleBarrier::new(&self.client, path, wanted).expect("the path is fine");
+            let barrier = DoubleBarrier::new(&self.client, path, required).expect("the path is valid");
             let barrier = barrier.layout(self.choose(&LAYOUTS));
-            let Some(inside) = self.enter(room, &barrier).await else { return };
-            let own = format!("{path}/{}", inside.name());
+            let Some(guard) = self.enter(room, &barrier).await else { return };
+            let own = format!("{path}/{}", guard.name());
             if self.once_in(20) {
                 // An operator deletes the member's node.
                 _ = self.client.delete(&own).await;
             }
-            self.pause(600).await;
-            self.leave(inside, path, &own).await;
+            self.sleep_up_to(600).await;
+            self.leave(guard, path, &own).await;
         };
-        self.repeat_and_stay(600, visit).await;
+        self.repeat_then_wait(600, visit).await;
     }
 
     async fn enter(&self, room: usize, barrier: &DoubleBarrier) -> Option<DoubleBarrierGuard> {
-        let began = self.committed();
+        let began = self.last_committed();
         let session = self.client.session();
         let entering = self.shared.entering.add(self, ROOMS[room].0);
         let scope = self.scope(&[ROOMS[room].0]);
         let entered = match self.below(6) {
             0 => {
-                let entered = before(self, Phase::Leaving, self.cancel(12, barrier.enter())).await?;
+                let entered = until_phase(self, Phase::Leaving, self.cancel_within_polls(12, barrier.enter())).await?;
                 self.count_if(entered.is_none(), "gave up entering");
                 entered?.map(Some)
             }
             1..=3 => barrier.enter_timeout(self.millis(1, 2_500)).await,
             // If too few members come, the client waits until the end.
-            _ => before(self, Phase::Leaving, barrier.enter()).await?.map(Some),
+            _ => until_phase(self, Phase::Leaving, barrier.enter()).await?.map(Some),
         };
         drop(entering);
-        let inside = self.ok(&scope, entered)?;
-        match &inside {
-            Some(inside) => self.check_entered(room, inside, began),
+        let guard = self.ok(&scope, entered)?;
+        match &guard {
+            Some(guard) => self.check_entered(room, guard, began),
             None => self.check_withdrawn(room, session, began),
         }
-        inside
+        guard
     }
 
     /// Checks that the room was open while the member entered, for its own round or for one that
     /// was under way.
-    fn check_entered(&self, room: usize, inside: &DoubleBarrierGuard, began: Zxid) {
+    fn check_entered(&self, room: usize, guard: &DoubleBarrierGuard, began: Zxid) {
         let path = ROOMS[room].0;
         let members = &self.shared.rooms.borrow()[room].members;
-        let own = format!("{path}/{}", inside.name());
+        let own = format!("{path}/{}", guard.name());
         let ready = format!("{path}/ready");
-        let created = members.get(own.as_str()).map(|stay| stay.since);
+        let created = members.get(own.as_str()).map(|member| member.since);
         // The moments at which the room was open, with the transactions that had opened it.
         let open: Vec<(Zxid, Zxid)> = self.oracle(|oracle| {
             let moments = [began].into_iter().chain(oracle.changes_since(began).iter().map(|change| change.zxid));
             moments.filter_map(|at| Some((at, oracle.node_at(&ready, at)?.czxid))).collect()
         });
         let is_own_round = open.iter().any(|(_, opened)| created < Some(*opened));
-        let is_right = !open.is_empty() && members.get(own.as_str()).is_some_and(|stay| stay.is_admitted);
-        self.require(is_right, || format!("{own} has entered an empty room before its time"));
+        let is_valid = !open.is_empty() && members.get(own.as_str()).is_some_and(|member| member.is_admitted);
+        self.require(is_valid, || format!("{own} has entered an empty room before its time"));
         self.count(if is_own_round { "entered" } else { "entered late" });
         let was_open = open.first().is_some_and(|(at, _)| *at == began);
         self.count_if(was_open && is_own_round, "entered behind an earlier round");
@@ -207,25 +215,27 @@ impl Worker<Rooms> {
         // If the session has ended, its node was deleted with it, counted or not.
         let Some(session) = session.filter(|session| self.oracle(|oracle| oracle.is_alive(*session))) else { return };
         let room = &self.shared.rooms.borrow()[room];
-        for (path, stay) in room.members.iter().filter(|(_, stay)| stay.since > began) {
-            let owner = self.oracle(|oracle| oracle.node_at(path, stay.since).map(|node| node.owner));
-            if let Some(opening) = room.openings.iter().find(|at| owner == Some(session) && stay.contains(**at)) {
-                self.violate(format!("{path} has withdrawn although it was there when {opening} opened the room"));
+        for (path, member) in room.members.iter().filter(|(_, member)| member.since > began) {
+            let owner = self.oracle(|oracle| oracle.node_at(path, member.since).map(|node| node.owner));
+            if let Some(opening) = room.openings.iter().find(|at| owner == Some(session) && member.contains(**at)) {
+                self.report_violation(format!(
+                    "{path} has withdrawn although it was there when {opening} opened the room"
+                ));
             }
         }
     }
 
-    async fn leave(&self, inside: DoubleBarrierGuard, room: &str, own: &str) {
-        let _call = self.begin(format!("to leave as {own}"));
+    async fn leave(&self, guard: DoubleBarrierGuard, room: &str, own: &str) {
+        let _call = self.track_call(format!("to leave as {own}"));
         match self.below(6) {
             0 => {
-                drop(inside);
+                drop(guard);
                 self.count("left by a drop");
             }
-            1 => _ = self.count_if(self.cancel(12, inside.leave()).await.is_none(), "gave up leaving"),
+            1 => _ = self.count_if(self.cancel_within_polls(12, guard.leave()).await.is_none(), "gave up leaving"),
             _ => {
-                if self.finish(&[room], "left", inside.leave()).await {
-                    self.require(self.created(own).is_none(), || format!("{own} has left and is still there"));
+                if self.call_and_count(&[room], "left", guard.leave()).await {
+                    self.require(self.czxid_of(own).is_none(), || format!("{own} has left and is still there"));
                 }
             }
         }

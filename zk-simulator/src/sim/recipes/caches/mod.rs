@@ -58,9 +58,9 @@ async fn change(task: &Task, path: &str, names: &[&str], data: &[u8]) {
 /// Deletes a node with all that is below it.
 async fn delete_all(client: &Client, path: &str) -> Result<(), Error> {
     let mut found = vec![path.to_owned()];
-    let mut looked_at = 0;
-    while let Some(next) = found.get(looked_at).cloned() {
-        looked_at += 1;
+    let mut listed = 0;
+    while let Some(next) = found.get(listed).cloned() {
+        listed += 1;
         let (children, _) = client.get_children(&next).await?;
         found.extend(children.iter().map(|name| format!("{next}/{name}")));
     }

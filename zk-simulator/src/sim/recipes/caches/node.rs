@@ -1,11 +1,15 @@
-//! Node caches: clients follow a few nodes while others change, delete and recreate them.
+//! The [`NodeCache`] workload: clients cache a few nodes while others change, delete and recreate
+//! them. Each view must be a committed state, views never go backwards, and the last one is
+//! current.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::RefCell;
 
 use zk_proto::recipes::{NodeCache, NodeState, NodeView};
 
 use super::edit;
-use crate::sim::futures::{before, for_some_polls};
+use crate::sim::futures::{cancel_after_polls, until_phase};
 use crate::sim::recipes::script::{Registry, Script, Worker};
 use crate::sim::recipes::task::Task;
 use crate::sim::{Oracle, Phase, Violation};
@@ -54,14 +58,14 @@ impl Script for NodeCaches {
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        for entry in self.0.living() {
+        for entry in self.0.of_live_clients() {
             let (cache, reported) = &entry.value;
             let path = cache.path();
             let view = cache.current();
             let reported = reported.borrow();
             let what = if view.is_stale || view.trouble.is_some() {
                 "does not trust its view"
-            } else if !is_shown(oracle.node(path), &view.node) {
+            } else if !view_matches(oracle.node(path), &view.node) {
                 "has a wrong view"
             } else if view.node.revision() != reported.node.revision() || reported.is_stale {
                 "has not reported its last view"
@@ -75,7 +79,7 @@ impl Script for NodeCaches {
 }
 
 /// Returns whether a view shows this node.
-fn is_shown(node: Option<&crate::sim::NodeState>, view: &NodeState) -> bool {
+fn view_matches(node: Option<&crate::sim::NodeState>, view: &NodeState) -> bool {
     match (node, view) {
         (None, NodeState::Absent) => true,
         (Some(node), NodeState::Present { data, stat }) => {
@@ -89,19 +93,19 @@ fn is_shown(node: Option<&crate::sim::NodeState>, view: &NodeState) -> bool {
 impl Worker<NodeCaches> {
     /// Follows the nodes, one after the other.
     async fn follow(self) {
-        while !self.is_over() {
+        while !self.has_ended() {
             let path = self.choose(&NODES);
-            let cache = NodeCache::new(&self.client, path).expect("the path is fine");
+            let cache = NodeCache::new(&self.client, path).expect("the path is valid");
             let mut view = cache.current();
             for _ in 0..self.between(1, 12) {
                 if self.is_settling() {
                     break;
                 }
-                let changed = for_some_polls(cache.changed(&view), self.rarely_few_polls(4, 4));
-                match before(&self, Phase::Settling, changed).await {
-                    Some(Some(Ok(next))) => look(&self, path, &mut view, next),
+                let changed = cancel_after_polls(cache.changed(&view), self.draw_poll_limit(4, 4));
+                match until_phase(&self, Phase::Settling, changed).await {
+                    Some(Some(Ok(next))) => check_next_view(&self, path, &mut view, next),
                     Some(Some(Err(error))) => {
-                        self.require(self.is_over(), || format!("the cache ends before its client: {error}"));
+                        self.require(self.has_ended(), || format!("the cache ends before its client: {error}"));
                         self.count("over with its client");
                         break;
                     }
@@ -116,20 +120,20 @@ impl Worker<NodeCaches> {
             self.count("kept until the end");
             let entry = self.shared.0.add(&self, (cache, RefCell::new(view.clone())));
             let (cache, reported) = &entry.value;
-            while let Some(Ok(next)) = before(&self, Phase::Leaving, cache.changed(&view)).await {
-                look(&self, path, &mut view, next);
+            while let Some(Ok(next)) = until_phase(&self, Phase::Leaving, cache.changed(&view)).await {
+                check_next_view(&self, path, &mut view, next);
                 reported.replace(view.clone());
             }
             break;
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 }
 
 /// Checks a new view, and counts what has changed.
-fn look(task: &Task, path: &str, view: &mut NodeView, next: NodeView) {
+fn check_next_view(task: &Task, path: &str, view: &mut NodeView, next: NodeView) {
     let found = task.oracle(|oracle| match &next.node {
-        NodeState::Present { stat, .. } if !is_shown(oracle.node_at(path, stat.mzxid), &next.node) => {
+        NodeState::Present { stat, .. } if !view_matches(oracle.node_at(path, stat.mzxid), &next.node) => {
             Err(Violation::new("node cache", format!("{path} was never so: {next:?}")))
         }
         NodeState::Unknown if view.is_initialized() => Err(Violation::new("node cache", "it forgets what it knew")),
@@ -139,7 +143,7 @@ fn look(task: &Task, path: &str, view: &mut NodeView, next: NodeView) {
     match (&view.node, &next.node) {
         (NodeState::Present { stat: old, .. }, NodeState::Present { stat: new, .. }) => {
             if (new.czxid, new.mzxid) < (old.czxid, old.mzxid) {
-                task.violate(format!("{path} goes back from {view:?} to {next:?}"));
+                task.report_violation(format!("{path} goes back from {view:?} to {next:?}"));
             } else if new.czxid != old.czxid {
                 task.count(if new.version == old.version { "made anew with the same version" } else { "made anew" });
             } else if new.mzxid != old.mzxid {

@@ -103,13 +103,13 @@ impl Replay {
             above.any(|above| oracle.was_hidden_since(above, zxid))
         };
         for path in self.paths(oracle) {
-            let (Some(then), Some(now)) = (oracle.node_at(path, zxid), oracle.node(path)) else { continue };
-            let is_reported = self.nodes.get(path).is_some_and(|node| node.stat.mzxid >= then.mzxid);
+            let (Some(at_sync), Some(now)) = (oracle.node_at(path, zxid), oracle.node(path)) else { continue };
+            let is_reported = self.nodes.get(path).is_some_and(|node| node.stat.mzxid >= at_sync.mzxid);
             // A node that was deleted since may be missing, even if another one was created in its
             // place.
-            if then.czxid == now.czxid && !is_reported && !may_be_refused(path) {
+            if at_sync.czxid == now.czxid && !is_reported && !may_be_refused(path) {
                 return Err(format!(
-                    "it is as of {zxid}, when {path} was {then:?}, but it has {:?}",
+                    "it is as of {zxid}, when {path} was {at_sync:?}, but it has {:?}",
                     self.nodes.get(path)
                 ));
             }

@@ -1,5 +1,7 @@
-//! Caches that report events: clients follow the children of a node, or all or part of a tree with
-//! one watch or with many, while others change it.
+//! The [`ChildrenCache`] and [`TreeCache`] workloads: clients cache the children of a node, or all
+//! or part of a tree, while others change it. A [`Replay`] checks the events of each cache.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::RefCell;
 
@@ -9,7 +11,7 @@ use zk_proto::{
 };
 
 use super::{edit, replay::Replay};
-use crate::sim::futures::{before, for_some_polls, now_or_never};
+use crate::sim::futures::{cancel_after_polls, now_or_never, until_phase};
 use crate::sim::recipes::script::{Registry, Script, Worker, end_on_expiry_once_in};
 use crate::sim::{Oracle, Phase, Process, Violation};
 
@@ -21,7 +23,7 @@ workload! {
     /// Caches of the children of a node.
     pub struct ChildrenCaching;
     name: "children-cache",
-    script: Caches { of_trees: false, last: Registry::default() },
+    script: Caches { of_trees: false, final_caches: Registry::default() },
     counters: [
         "added",
         "added before everything was read",
@@ -45,7 +47,7 @@ workload! {
     /// Caches of a tree.
     pub struct TreeCaching;
     name: "tree-cache",
-    script: Caches { of_trees: true, last: Registry::default() },
+    script: Caches { of_trees: true, final_caches: Registry::default() },
     counters: [
         "added",
         "added before everything was read",
@@ -65,9 +67,10 @@ workload! {
 }
 
 struct Caches {
+    /// Whether clients use tree caches rather than children caches.
     of_trees: bool,
     /// The caches that exist at the end, with the tree that results from their events.
-    last: Registry<(Cache, RefCell<Replay>)>,
+    final_caches: Registry<(Cache, RefCell<Replay>)>,
 }
 
 impl Script for Caches {
@@ -90,7 +93,7 @@ impl Script for Caches {
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        for entry in self.last.living() {
+        for entry in self.final_caches.of_live_clients() {
             let (cache, replay) = &entry.value;
             let found = cache.check_at_rest(oracle).and_then(|()| replay.borrow().check_at_rest(oracle));
             found.map_err(|what| entry.violation(Self::CHECK, format!("at rest: {what}")))?;
@@ -121,7 +124,7 @@ impl Cache {
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), String> {
-        let (is_right, view) = match self {
+        let (is_valid, view) = match self {
             Self::Children(cache) => {
                 let view = cache.snapshot();
                 let knows_parent = view.has_parent() == oracle.node(PARENT).is_some();
@@ -132,14 +135,14 @@ impl Cache {
                 (!view.is_stale() && view.errors().is_empty(), format!("{view:?}"))
             }
         };
-        if is_right { Ok(()) } else { Err(format!("the view is stale, has errors or a wrong parent: {view}")) }
+        if is_valid { Ok(()) } else { Err(format!("the view is stale, has errors or a wrong parent: {view}")) }
     }
 }
 
 impl Worker<Caches> {
     /// Follows the nodes, with one cache after the other.
     async fn follow(self) {
-        while !self.is_over() {
+        while !self.has_ended() {
             let (cache, mut replay) = if self.shared.of_trees { self.start_tree() } else { self.start_children() };
             let mut events = cache.events();
             for _ in 0..self.between(1, 60) {
@@ -151,20 +154,20 @@ impl Worker<Caches> {
                 self.count("dropped");
                 drop(cache);
                 // The cache ends after a last event.
-                while let Some(Some(event)) = before(&self, Phase::Leaving, events.next()).await {
+                while let Some(Some(event)) = until_phase(&self, Phase::Leaving, events.next()).await {
                     replay.apply(&self, event);
                 }
                 continue;
             }
             self.count("kept until the end");
-            let entry = self.shared.last.add(&self, (cache, RefCell::new(replay)));
+            let entry = self.shared.final_caches.add(&self, (cache, RefCell::new(replay)));
             let (_, replay) = &entry.value;
-            while let Some(Some(event)) = before(&self, Phase::Leaving, events.next()).await {
+            while let Some(Some(event)) = until_phase(&self, Phase::Leaving, events.next()).await {
                 replay.borrow_mut().apply(&self, event);
             }
             break;
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     fn start_children(&self) -> (Cache, Replay) {
@@ -173,13 +176,13 @@ impl Worker<Caches> {
             true => ChildrenCache::new(&self.client, PARENT),
             false => ChildrenCache::without_data(&self.client, PARENT),
         };
-        (Cache::Children(cache.expect("the path is fine")), Replay::new(PARENT, 1..=1, has_data))
+        (Cache::Children(cache.expect("the path is valid")), Replay::new(PARENT, 1..=1, has_data))
     }
 
     /// Starts a tree cache with random options.
     fn start_tree(&self) -> (Cache, Replay) {
         let depth = self.choose(&[0, 1, DEPTH, DEPTH]);
-        let mut builder = TreeCache::builder(&self.client, ROOT).expect("the path is fine").max_depth(depth);
+        let mut builder = TreeCache::builder(&self.client, ROOT).expect("the path is valid").max_depth(depth);
         builder = builder.window(self.choose(&[1, 3, 64]));
         if self.once_in(3) {
             self.count("watched by each");
@@ -194,25 +197,25 @@ impl Worker<Caches> {
         (Cache::Tree(builder.start()), Replay::new(ROOT, 0..=depth, has_data))
     }
 
-    /// Does one random thing with a cache. Returns whether to go on with it.
+    /// Makes one random call on a cache. Returns whether to keep using the cache.
     async fn step(&self, cache: &Cache, events: &mut CacheEvents, replay: &mut Replay) -> bool {
         match (self.below(if self.shared.of_trees { 12 } else { 14 }), cache) {
             // A slow reader: many changes happen meanwhile.
-            (1, _) => return self.pause(5_000).await,
+            (1, _) => return self.sleep_up_to(5_000).await,
             (2, Cache::Children(cache)) => {
-                if let Some(Ok(view)) = before(self, Phase::Settling, cache.synced()).await {
+                if let Some(Ok(view)) = until_phase(self, Phase::Settling, cache.synced()).await {
                     self.count_if(!view.has_parent(), "parent missing");
                     self.check_synced(!view.is_stale() && view.is_initialized());
                 }
             }
             (2, Cache::Tree(cache)) => {
-                if let Some(Ok(view)) = before(self, Phase::Settling, cache.synced()).await {
+                if let Some(Ok(view)) = until_phase(self, Phase::Settling, cache.synced()).await {
                     self.check_synced(!view.is_stale() && view.is_initialized());
                 }
             }
             (3, Cache::Children(cache)) => {
-                let settled = self.within(6_000, cache.settled(self.millis(0, 2_000)));
-                if let Some(settled) = before(self, Phase::Settling, settled).await {
+                let settled = self.with_random_timeout(6_000, cache.settled(self.millis(0, 2_000)));
+                if let Some(settled) = until_phase(self, Phase::Settling, settled).await {
                     self.count(if matches!(settled, Ok(Ok(_))) { "settled" } else { "not settled in time" });
                 }
             }
@@ -224,9 +227,9 @@ impl Worker<Caches> {
                 self.count("compared with the snapshot");
                 self.expect(cache.compare_with(replay));
             }
-            (way, _) => {
-                let polls = if way == 0 { self.below(3) } else { usize::MAX };
-                match before(self, Phase::Settling, for_some_polls(events.next(), polls)).await {
+            (choice, _) => {
+                let polls = if choice == 0 { self.below(3) } else { usize::MAX };
+                match until_phase(self, Phase::Settling, cancel_after_polls(events.next(), polls)).await {
                     Some(Some(Some(event))) => replay.apply(self, event),
                     Some(Some(None)) => return false,
                     Some(None) => self.count("events given up"),

@@ -1,8 +1,10 @@
-//! Holders: each client holds a lock of its own for as long as it can. It may presume that lock
-//! lost only if it had no chance to reach a server in time.
+//! The workload of long-lived lock holders: each client holds its own lock for as long as it can.
+//! It may presume that lock lost only if it had no chance to reach a server in time.
 //!
-//! Some guards are also read after each event, as by another thread of the program. That goes on
+//! Some guards are also read after each event, as by another thread of the program. That continues
 //! while the driver is paused, so only the client's clock can end such a guard in time.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -14,7 +16,7 @@ use zk_proto::{
 };
 
 use crate::sim::check::progress::check_presumed_loss;
-use crate::sim::futures::before;
+use crate::sim::futures::until_phase;
 use crate::sim::recipes::script::{Entry, Registry, Script, Worker};
 use crate::sim::{Oracle, Phase, Violation};
 
@@ -59,7 +61,7 @@ impl Script for Holding {
 
     fn start(worker: Worker<Self>) {
         let holder = worker.clone();
-        worker.spawn(async move { holder.repeat_and_stay(500, async || holder.hold_until_lost().await).await });
+        worker.spawn(async move { holder.repeat_then_wait(500, async || holder.hold_until_lost().await).await });
     }
 
     fn check(&self, _: &Oracle) -> Result<(), Violation> {
@@ -88,11 +90,11 @@ fn check_status(entry: &Entry<Monitored>) -> Result<(), Violation> {
 impl Worker<Holding> {
     async fn hold_until_lost(&self) {
         let path = format!("/locks/{}", self.number());
-        let lock = Lock::new(&self.client, &path).expect("the path is fine");
+        let lock = Lock::new(&self.client, &path).expect("the path is valid");
         let Some(guard) = self.call(&[&path], lock.acquire()).await.map(Rc::new) else { return };
         let State::Connected { timeout, .. } = self.client.state() else { return };
         if self.once_in(5) {
-            return self.work_beside_tries(&lock, &guard, timeout).await;
+            return self.work_while_trying_to_acquire(&lock, &guard, timeout).await;
         }
         let monitored = Monitored { guard: guard.clone(), was_lost: Cell::new(false) };
         let _monitored = self.once_in(2).then(|| self.shared.monitored.add(self, monitored));
@@ -100,7 +102,7 @@ impl Worker<Holding> {
 
         let loss =
             async { if reaction == Reaction::FinishWork { loss_by_status(&guard).await } else { guard.lost().await } };
-        let Some(loss) = before(&self.process, Phase::Leaving, loss).await else {
+        let Some(loss) = until_phase(&self.process, Phase::Leaving, loss).await else {
             return self.count("held to the end");
         };
         self.count_loss(loss);
@@ -115,22 +117,22 @@ impl Worker<Holding> {
         }
     }
 
-    /// Works for a while without a look at the guard, while the client also tries to acquire the
-    /// lock. The guard has reported no loss, so no try may succeed in its session.
-    async fn work_beside_tries(&self, lock: &Lock, guard: &LockGuard, timeout: Duration) {
+    /// Works for a while without checking the guard, while the same client calls `try_acquire`. The
+    /// guard has reported no loss, so no such call may succeed in its session.
+    async fn work_while_trying_to_acquire(&self, lock: &Lock, guard: &LockGuard, timeout: Duration) {
         let end = self.now() + timeout * 3;
-        while self.now() < end && self.pause(1_000).await {
+        while self.now() < end && self.sleep_up_to(1_000).await {
             let Some(Some(second)) = self.call(&[lock.path()], lock.try_acquire()).await else { continue };
             return self.require(second.session() != guard.session(), || format!("holds {} twice", lock.path()));
         }
-        let has_survived = guard.status() == LockStatus::Lost(Loss::Presumed) && self.created(guard.path()).is_some();
+        let has_survived = guard.status() == LockStatus::Lost(Loss::Presumed) && self.czxid_of(guard.path()).is_some();
         self.count_if(has_survived, "kept its node beside tries");
     }
 
     /// Checks that a holder could not have prevented a presumed loss.
     fn check_unreachable(&self, guard: &LockGuard, timeout: Duration) {
         // A server that throttles the holder's sync does not show that it has a quorum.
-        if !self.net.borrow().wire.excuses().has_throttled(guard.session(), self.now() - timeout) {
+        if !self.net.borrow().wire.refusal_log().has_throttled(guard.session(), self.now() - timeout) {
             let served_for = self.net.borrow().served_for(self.number());
             self.expect(check_presumed_loss(served_for, timeout));
         }
@@ -139,7 +141,7 @@ impl Worker<Holding> {
     /// Works on for a session timeout, and checks that the client has kept the node meanwhile.
     async fn finish_work(&self, guard: &LockGuard, timeout: Duration) {
         if self.sleep(timeout).await && self.oracle(|oracle| oracle.is_alive(guard.session())) {
-            self.require(self.created(guard.path()).is_some(), || {
+            self.require(self.czxid_of(guard.path()).is_some(), || {
                 format!("{} is deleted during the work", guard.path())
             });
             self.count("kept its node while finishing");
@@ -148,7 +150,7 @@ impl Worker<Holding> {
 
     /// Acquires the lock, which hangs unless the client deletes the node of the lost guard.
     async fn acquire_again(&self, lock: &Lock, lost: &LockGuard) {
-        let _call = self.begin(format!("to acquire {} again", lock.path()));
+        let _call = self.track_call(format!("to acquire {} again", lock.path()));
         if let Some(next) = self.call(&[lock.path()], lock.acquire()).await {
             self.count_if(next.session() == lost.session(), "acquired behind its lost guard");
         }

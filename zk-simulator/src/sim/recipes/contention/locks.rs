@@ -1,8 +1,11 @@
-//! Locks: clients contend for a few locks, hold them, cancel at any point, and lose them.
+//! The [`Lock`] workload: clients contend for a few locks, hold them, cancel at any point, and lose
+//! them.
 //!
 //! A holder writes its fencing token to a node that the lock guards, in the lock's own transaction.
-//! If a client wrote after it had lost the lock, the committed tokens in that node would go back.
+//! If a client wrote after it had lost the lock, the committed tokens in that node would decrease.
 //! The history also shows whether each holder's node has been the first.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::time::Duration;
 
@@ -12,8 +15,8 @@ use zk_proto::{
     session::WatchedEventKind,
 };
 
-use super::{check_all_free, contend};
-use crate::sim::futures::{inspect_polls, unless};
+use super::{check_all_free, spawn_contenders};
+use crate::sim::futures::{cancel_on, inspect_polls};
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Attempt;
 use crate::sim::{Oracle, Violation};
@@ -60,7 +63,7 @@ impl Script for Locks {
     const CHECK: &'static str = "lock";
 
     fn start(worker: Worker<Self>) {
-        contend(&worker, 3, &GUARDED, Worker::<Self>::lock_once);
+        spawn_contenders(&worker, 3, &GUARDED, Worker::<Self>::lock_once);
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
@@ -73,15 +76,15 @@ impl Worker<Locks> {
     async fn lock_once(&self) {
         let index = self.below(LOCKS.len());
         let path = LOCKS[index];
-        let mut lock = Lock::new(&self.client, path).expect("the path is fine").layout(self.choose(&LAYOUTS));
+        let mut lock = Lock::new(&self.client, path).expect("the path is valid").layout(self.choose(&LAYOUTS));
         if path == NAMED {
             lock = lock.node_prefix("worker_").expect("a number can follow it");
         }
         if self.number() % 2 == 0 {
             lock = lock.fast_handover();
         }
-        let stays = self.once_in(5);
-        if stays {
+        let stays_in_session = self.once_in(5);
+        if stays_in_session {
             lock = lock.stay_in_session();
         }
         let attempt = self.draw_attempt(8, 12);
@@ -93,7 +96,8 @@ impl Worker<Locks> {
                 Attempt::Cancel(_) | Attempt::Wait(_) => lock.acquire().await.map(Some),
             }
         };
-        let Some(held) = self.acquire(&[path], attempt, stays, inspect_polls(call, || polls += 1)).await else {
+        let Some(guard) = self.acquire(&[path], attempt, stays_in_session, inspect_polls(call, || polls += 1)).await
+        else {
             return;
         };
         self.count("acquired");
@@ -101,41 +105,42 @@ impl Worker<Locks> {
         // It took longer than a round trip without contention.
         self.count_if(matches!(attempt, Attempt::Wait(_)) && polls > 4, "acquired after waiting");
         if path != NAMED {
-            let blocker = self.oracle(|oracle| lasting_blocker(oracle, held.path()));
-            self.ensure(blocker.is_none(), "first", || format!("{} is held, behind {blocker:?}", held.path()));
+            let blocker = self.oracle(|oracle| lasting_blocker(oracle, guard.path()));
+            self.ensure(blocker.is_none(), "first", || format!("{} is held, behind {blocker:?}", guard.path()));
             if self.once_in(3) {
-                return self.pass_on(held, path).await;
+                return self.hand_over_quickly(guard, path).await;
             }
         }
-        self.hold(held, path, GUARDED[index]).await;
+        self.hold(guard, path, GUARDED[index]).await;
     }
 
     /// Releases so soon that the next waiter relies on its watches. An operator may delete that
     /// waiter's node just before.
-    async fn pass_on(&self, held: LockGuard, lock: &str) {
+    async fn hand_over_quickly(&self, guard: LockGuard, lock: &str) {
         _ = self.client.sync(lock).await;
         let next = self.oracle(|oracle| {
-            let waiters = oracle.children(lock).filter(|node| *node != held.path());
+            let waiters = oracle.children(lock).filter(|node| *node != guard.path());
             waiters.min_by_key(|node| oracle.node(node).map(|node| node.czxid)).map(str::to_owned)
         });
         if let Some(next) = next.filter(|_| !self.is_settling() && self.once_in(2)) {
             self.delete_as_operator(&next, "deleted the next waiter").await;
         }
-        self.release(&[lock], held, false, LockGuard::release).await;
+        let by_drop = false;
+        self.release(&[lock], guard, by_drop, LockGuard::release).await;
     }
 
-    /// Uses what is held, while operators interfere.
-    async fn hold(&self, held: LockGuard, lock: &str, guarded: &str) {
-        let path = held.path();
-        let token = held.fencing_token();
+    /// Writes under the lock while operators interfere, and then releases it.
+    async fn hold(&self, guard: LockGuard, lock: &str, guarded: &str) {
+        let path = guard.path();
+        let token = guard.fencing_token();
         self.note(|| format!("holds {path} with token {token}"));
-        if let Some(created) = self.created(path) {
+        if let Some(created) = self.czxid_of(path) {
             let is_own = u64::try_from(created.0) == Ok(token.0);
             self.ensure(is_own, "token", || format!("{path} has token {token}, and was created by {created}"));
         }
         let mut known = LockStatus::Held;
         for _ in 0..self.between(1, 4) {
-            // While the world settles, holders release at once so that waiters get their turn.
+            // Once faults have ended, holders release at once so that all waiters finish.
             if self.is_settling() {
                 break;
             }
@@ -145,13 +150,14 @@ impl Worker<Locks> {
                 0 if !path.starts_with(NAMED) => _ = self.client.delete(path).await,
                 1 => {
                     if revoke(&self.client, path).await.is_ok() {
-                        let asked = self.client.timeout(Duration::from_secs(3), unless(held.revoked(), held.lost()));
-                        self.count_if(matches!(asked.await, Ok(Some(_))), "revoked");
+                        let revoked =
+                            self.client.timeout(Duration::from_secs(3), cancel_on(guard.revoked(), guard.lost()));
+                        self.count_if(matches!(revoked.await, Ok(Some(_))), "revoked");
                     }
                 }
-                _ => self.count_guarded_write(held.transaction().set_data(guarded, token.to_string(), None).await),
+                _ => self.count_guarded_write(guard.transaction().set_data(guarded, token.to_string(), None).await),
             }
-            let Ok(status) = self.within(4_000, held.changed(known)).await else { continue };
+            let Ok(status) = self.with_random_timeout(4_000, guard.changed(known)).await else { continue };
             match status {
                 LockStatus::Held => self.count("held after all"),
                 LockStatus::InDoubt { .. } => self.count("in doubt"),
@@ -162,7 +168,8 @@ impl Worker<Locks> {
             }
             known = status;
         }
-        self.release(&[lock], held, !self.once_in(2), LockGuard::release).await;
+        let by_drop = !self.once_in(2);
+        self.release(&[lock], guard, by_drop, LockGuard::release).await;
     }
 }
 
@@ -175,7 +182,7 @@ fn lasting_blocker(oracle: &Oracle, own: &str) -> Option<String> {
     if oracle.withheld_since(created).any(|withheld| withheld == own) {
         return None;
     }
-    // A name comes back if its creator repeats the request after the lock's node was created again.
+    // A name reappears if its creator resends the request after the lock's node was created again.
     let deletion = time_of(WatchedEventKind::NodeDeleted).filter(|deletion| deletion.zxid > created);
     let end = deletion.map_or(oracle.last(), |deletion| deletion.zxid);
     let is_lasting = |path: &str| oracle.node_at(path, end).is_some_and(|node| node.czxid < created);
@@ -199,7 +206,7 @@ mod tests {
             ("+/a -/a +/own +/a", None),
         ];
         for (steps, blocker) in table {
-            assert_eq!(lasting_blocker(&Oracle::with_history(true, steps), "/own").as_deref(), blocker, "{steps}");
+            assert_eq!(lasting_blocker(&Oracle::with_history(steps), "/own").as_deref(), blocker, "{steps}");
         }
     }
 }

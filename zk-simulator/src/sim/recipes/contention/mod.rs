@@ -1,5 +1,5 @@
-//! Workloads of locks and semaphores, and what their clients do: acquire in a random way, write to
-//! a node that the lock guards, lose or release what is held, and begin again.
+//! The workloads of locks and semaphores, and the steps that they share: acquire in a random way,
+//! write to a node that the lock guards, lose or release the guard, and begin again.
 //!
 //! Begin with `locks`.
 
@@ -15,7 +15,7 @@ use zk_proto::{client::Error, recipes::SemaphoreError};
 
 use super::script::{Worker, check_none_left};
 use super::task::{Attempt, Task};
-use crate::sim::futures::for_some_polls;
+use crate::sim::futures::cancel_after_polls;
 use crate::sim::{Oracle, Violation};
 
 pub use holders::Holders;
@@ -24,18 +24,18 @@ pub use multi_locks::MultiLocks;
 pub use rw_locks::RwLocks;
 pub use semaphores::Semaphores;
 
-/// Starts up to `most` tasks. Each creates the guarded nodes, and then repeats `round`.
-fn contend<S: 'static>(
+/// Starts up to `max_tasks` tasks. Each creates the guarded nodes, and then repeats `round`.
+fn spawn_contenders<S: 'static>(
     worker: &Worker<S>,
-    most: usize,
+    max_tasks: usize,
     guarded: &'static [&'static str],
     round: impl AsyncFn(&Worker<S>) + Copy + 'static,
 ) {
-    for _ in 0..worker.between(1, most) {
+    for _ in 0..worker.between(1, max_tasks) {
         let contender = worker.clone();
         worker.spawn(async move {
             contender.create_all(guarded).await;
-            contender.repeat_and_stay(500, async || round(&contender).await).await;
+            contender.repeat_then_wait(500, async || round(&contender).await).await;
         });
     }
 }
@@ -47,38 +47,40 @@ fn check_all_free(parents: &[&str], oracle: &Oracle) -> Result<(), Violation> {
 
 /// # Locks and semaphores
 impl Task {
-    /// Draws one of `ways` ways to acquire, all but three of which wait.
-    fn draw_attempt(&self, ways: usize, most_polls: usize) -> Attempt {
-        match self.below(ways) {
+    /// Picks one of `choices` equally likely [`Attempt`]s. All but three of them are `Wait`.
+    fn draw_attempt(&self, choices: usize, max_polls: usize) -> Attempt {
+        match self.below(choices) {
             0 => Attempt::Try,
             1 => Attempt::Timeout(self.millis(1, 3_000)),
-            2 => Attempt::Cancel(self.below(most_polls)),
-            way => Attempt::Wait(way),
+            2 => Attempt::Cancel(self.below(max_polls)),
+            choice => Attempt::Wait(choice),
         }
     }
 
-    /// Waits for the call of an attempt, or cancels it. `stays` says that the recipe was told to
-    /// wait in its first session only.
+    /// Awaits the call of an attempt, or cancels it, and returns the guard if it succeeds.
+    /// `stays_in_session` is whether the recipe was built with `stay_in_session`.
     async fn acquire<G, E: Into<SemaphoreError>>(
         &self,
         roots: &[&str],
         attempt: Attempt,
-        stays: bool,
+        stays_in_session: bool,
         call: impl Future<Output = Result<Option<G>, E>>,
     ) -> Option<G> {
-        let _call = self.begin(format!("to acquire {}", roots.join(", ")));
+        let _call = self.track_call(format!("to acquire {}", roots.join(", ")));
         let scope = self.scope(roots);
-        let (otherwise, polls) = match attempt {
+        let (failure_counter, polls) = match attempt {
             Attempt::Try => ("tried in vain", usize::MAX),
             Attempt::Timeout(_) | Attempt::Wait(_) => ("not had in time", usize::MAX),
             Attempt::Cancel(polls) => ("given up", polls),
         };
-        match for_some_polls(call, polls).await.unwrap_or(Ok(None)).map_err(E::into) {
+        match cancel_after_polls(call, polls).await.unwrap_or(Ok(None)).map_err(E::into) {
             Ok(Some(guard)) => return Some(guard),
-            Ok(None) => self.count(otherwise),
-            Err(SemaphoreError::Client(Error::SessionChanged)) if stays => self.count("stayed in its session"),
+            Ok(None) => self.count(failure_counter),
+            Err(SemaphoreError::Client(Error::SessionChanged)) if stays_in_session => {
+                self.count("stayed in its session")
+            }
             Err(SemaphoreError::Client(error)) => self.check_error(&scope, &error),
-            Err(error) => self.require(self.is_over(), || format!("acquiring fails: {error}")),
+            Err(error) => self.require(self.has_ended(), || format!("acquiring fails: {error}")),
         }
         None
     }
@@ -88,21 +90,21 @@ impl Task {
         &self,
         roots: &[&str],
         guard: G,
-        drops: bool,
+        by_drop: bool,
         release: impl AsyncFnOnce(G) -> Result<(), Error>,
     ) {
-        if drops {
+        if by_drop {
             drop(guard);
             self.count("dropped");
         } else {
-            self.finish(roots, "released", release(guard)).await;
+            self.call_and_count(roots, "released", release(guard)).await;
         }
     }
 
     /// Deletes the first node below some parents after a pause, as an operator might. `parents` is
     /// called after the pause.
     async fn delete_a_node(self, longest_pause_ms: u64, parents: impl FnOnce(&Self) -> Vec<&'static str>) {
-        if !self.pause(longest_pause_ms).await || self.is_settling() {
+        if !self.sleep_up_to(longest_pause_ms).await || self.is_settling() {
             return;
         }
         let parents = parents(&self);

@@ -1,12 +1,14 @@
-//! Several locks at once: clients acquire some of a few locks together, in any order, while others
-//! acquire a single one.
+//! The [`MultiLock`] workload: clients acquire some of a few locks together, in any order, while
+//! others acquire a single one.
 //!
 //! Holders write all their fencing tokens in one transaction to the nodes that the locks guard. The
-//! tokens in those nodes never go back.
+//! tokens in those nodes must never decrease.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use zk_proto::recipes::{Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard};
 
-use super::{check_all_free, contend};
+use super::{check_all_free, spawn_contenders};
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Attempt;
 use crate::sim::{Oracle, Violation};
@@ -40,7 +42,7 @@ impl Script for MultiLocks {
     const CHECK: &'static str = "multi-lock";
 
     fn start(worker: Worker<Self>) {
-        contend(&worker, 3, &GUARDED, Worker::<Self>::lock_once);
+        spawn_contenders(&worker, 3, &GUARDED, Worker::<Self>::lock_once);
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
@@ -53,18 +55,18 @@ impl Worker<MultiLocks> {
     async fn lock_once(&self) {
         if self.once_in(4) {
             let path = self.choose(&LOCKS);
-            let lock = Lock::new(&self.client, path).expect("the path is fine");
-            let _call = self.begin(format!("to acquire {path}"));
-            if let Some(_held) = self.call(&[path], lock.acquire()).await {
+            let lock = Lock::new(&self.client, path).expect("the path is valid");
+            let _call = self.track_call(format!("to acquire {path}"));
+            if let Some(_guard) = self.call(&[path], lock.acquire()).await {
                 self.count("got one alone");
-                self.pause(1_000).await;
+                self.sleep_up_to(1_000).await;
             }
             return;
         }
         let paths: Vec<&str> = (0..self.between(1, 5)).map(|_| self.choose(&LOCKS)).collect();
-        let locks = MultiLock::new(&self.client, &paths).expect("the paths are fine");
-        let stays = self.once_in(5);
-        let locks = if stays { locks.stay_in_session() } else { locks };
+        let locks = MultiLock::new(&self.client, &paths).expect("the paths are valid");
+        let stays_in_session = self.once_in(5);
+        let locks = if stays_in_session { locks.stay_in_session() } else { locks };
         let attempt = self.draw_attempt(8, 20);
         if matches!(attempt, Attempt::Wait(3 | 4)) {
             // Meanwhile an operator deletes a node of one of the locks.
@@ -77,37 +79,38 @@ impl Worker<MultiLocks> {
                 Attempt::Cancel(_) | Attempt::Wait(_) => locks.acquire().await.map(Some),
             }
         };
-        if let Some(all) = self.acquire(&paths, attempt, stays, call).await {
-            self.hold(&paths, all).await;
+        if let Some(guards) = self.acquire(&paths, attempt, stays_in_session, call).await {
+            self.hold(&paths, guards).await;
         }
     }
 
-    /// Uses what is held, while operators interfere.
-    async fn hold(&self, paths: &[&str], all: MultiLockGuard) {
-        self.note(|| format!("holds {:?}", all.iter().map(|(_, held)| held.path()).collect::<Vec<_>>()));
+    /// Writes under the locks a few times, and then releases them.
+    async fn hold(&self, paths: &[&str], guards: MultiLockGuard) {
+        self.note(|| format!("holds {:?}", guards.iter().map(|(_, guard)| guard.path()).collect::<Vec<_>>()));
         self.count("got several");
-        let is_held = |held: &LockGuard| {
-            held.session() == all.session()
-                && !matches!(held.status(), LockStatus::Lost(_))
-                && held.path().starts_with("/locks/")
+        let is_held = |guard: &LockGuard| {
+            guard.session() == guards.session()
+                && !matches!(guard.status(), LockStatus::Lost(_))
+                && guard.path().starts_with("/locks/")
         };
-        self.require(all.iter().all(|(_, held)| is_held(held)), || format!("not all are held: {all:?}"));
+        self.require(guards.iter().all(|(_, guard)| is_held(guard)), || format!("not all are held: {guards:?}"));
         for _ in 0..self.between(1, 3) {
-            // While the world settles, holders release at once so that waiters get their turn.
+            // Once faults have ended, holders release at once so that all waiters finish.
             if self.is_settling() {
                 break;
             }
-            let mut writes = all.transaction();
-            for (path, held) in all.iter() {
+            let mut writes = guards.transaction();
+            for (path, guard) in guards.iter() {
                 let index = LOCKS.iter().position(|lock| *lock == path).expect("it is one of the locks");
-                writes = writes.set_data(GUARDED[index], held.fencing_token().to_string(), None);
+                writes = writes.set_data(GUARDED[index], guard.fencing_token().to_string(), None);
             }
             self.count_guarded_write(writes.await);
-            if self.within(2_000, all.lost()).await.is_ok() {
+            if self.with_random_timeout(2_000, guards.lost()).await.is_ok() {
                 self.count("lost one of them");
                 break;
             }
         }
-        self.release(paths, all, self.once_in(2), MultiLockGuard::release).await;
+        let by_drop = self.once_in(2);
+        self.release(paths, guards, by_drop, MultiLockGuard::release).await;
     }
 }

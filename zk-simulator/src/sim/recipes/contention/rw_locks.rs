@@ -1,9 +1,11 @@
-//! Readers-writer locks: clients read and write under a lock, downgrade from writing to reading,
+//! The [`RwLock`] workload: clients read and write under a lock, downgrade from writing to reading,
 //! cancel at any point, and lose their locks.
 //!
 //! Each holder is noted in [`Beliefs`], and the oracle knows which nodes exist. So the check sees
 //! at any moment whether a writer is alone. Writers also write their fencing tokens to a node that
-//! the lock guards, even after a downgrade. The tokens in that node never go back.
+//! the lock guards, even after a downgrade. The tokens in that node must never decrease.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use zk_proto::{
     client::Error,
@@ -11,8 +13,8 @@ use zk_proto::{
     recipes::{LockGuard, LockStatus, RwLock, RwLockLayout, WriteGuard},
 };
 
-use super::{check_all_free, contend};
-use crate::sim::futures::for_some_polls;
+use super::{check_all_free, spawn_contenders};
+use crate::sim::futures::cancel_after_polls;
 use crate::sim::recipes::script::{Beliefs, Script, Worker};
 use crate::sim::recipes::task::Attempt;
 use crate::sim::{Oracle, Violation, report::ensure};
@@ -62,8 +64,8 @@ struct Holders(Beliefs<Hold>);
 
 impl Holders {
     /// Returns how many clients hold a lock, and how many of them are writers.
-    fn of(&self, lock: usize, oracle: &Oracle) -> (usize, usize) {
-        let holds = self.0.justified(oracle);
+    fn count_holders(&self, lock: usize, oracle: &Oracle) -> (usize, usize) {
+        let holds = self.0.with_existing_node(oracle);
         let of_lock = || holds.iter().filter(|hold| hold.lock == lock);
         (of_lock().count(), of_lock().filter(|hold| hold.is_writer).count())
     }
@@ -73,12 +75,12 @@ impl Script for Holders {
     const CHECK: &'static str = "rw lock";
 
     fn start(worker: Worker<Self>) {
-        contend(&worker, 4, &GUARDED, Worker::<Self>::lock_once);
+        spawn_contenders(&worker, 4, &GUARDED, Worker::<Self>::lock_once);
     }
 
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
         LOCKS.iter().enumerate().try_for_each(|(lock, path)| {
-            let (all, writers) = self.of(lock, oracle);
+            let (all, writers) = self.count_holders(lock, oracle);
             ensure(writers == 0 || all == 1, "exclusion", || format!("{all} hold {path}, {writers} of them to write"))
         })
     }
@@ -89,23 +91,23 @@ impl Script for Holders {
 }
 
 /// A lock that was acquired for reading or for writing.
-enum Holding {
+enum AnyGuard {
     Read(LockGuard),
     Write(WriteGuard),
 }
 
-impl Holding {
-    fn held(&self) -> &LockGuard {
+impl AnyGuard {
+    fn guard(&self) -> &LockGuard {
         match self {
-            Self::Read(held) => held,
-            Self::Write(held) => held,
+            Self::Read(guard) => guard,
+            Self::Write(guard) => guard,
         }
     }
 
     async fn release(self) -> Result<(), Error> {
         match self {
-            Self::Read(held) => held.release().await,
-            Self::Write(held) => held.release().await,
+            Self::Read(guard) => guard.release().await,
+            Self::Write(guard) => guard.release().await,
         }
     }
 }
@@ -114,67 +116,69 @@ impl Worker<Holders> {
     /// Acquires a random lock in a random way, and holds it.
     async fn lock_once(&self) {
         let index = self.below(LOCKS.len());
-        let lock = RwLock::new(&self.client, LOCKS[index]).expect("the path is fine").layout(self.choose(&LAYOUTS));
-        let stays = self.once_in(5);
-        let lock = if stays { lock.stay_in_session() } else { lock };
+        let lock = RwLock::new(&self.client, LOCKS[index]).expect("the path is valid").layout(self.choose(&LAYOUTS));
+        let stays_in_session = self.once_in(5);
+        let lock = if stays_in_session { lock.stay_in_session() } else { lock };
         let is_writer = self.once_in(3);
         let attempt = self.draw_attempt(8, 12);
         let call = async move {
             Ok::<_, Error>(match (attempt, is_writer) {
-                (Attempt::Try, false) => lock.try_read().await?.map(Holding::Read),
-                (Attempt::Try, true) => lock.try_write().await?.map(Holding::Write),
-                (Attempt::Timeout(limit), false) => lock.read_timeout(limit).await?.map(Holding::Read),
-                (Attempt::Timeout(limit), true) => lock.write_timeout(limit).await?.map(Holding::Write),
-                (_, false) => Some(Holding::Read(lock.read().await?)),
-                (_, true) => Some(Holding::Write(lock.write().await?)),
+                (Attempt::Try, false) => lock.try_read().await?.map(AnyGuard::Read),
+                (Attempt::Try, true) => lock.try_write().await?.map(AnyGuard::Write),
+                (Attempt::Timeout(limit), false) => lock.read_timeout(limit).await?.map(AnyGuard::Read),
+                (Attempt::Timeout(limit), true) => lock.write_timeout(limit).await?.map(AnyGuard::Write),
+                (_, false) => Some(AnyGuard::Read(lock.read().await?)),
+                (_, true) => Some(AnyGuard::Write(lock.write().await?)),
             })
         };
-        if let Some(holding) = self.acquire(&[LOCKS[index]], attempt, stays, call).await {
+        if let Some(holding) = self.acquire(&[LOCKS[index]], attempt, stays_in_session, call).await {
             self.hold(index, holding).await;
         }
     }
 
-    /// Uses what is held, while operators interfere.
-    async fn hold(&self, lock: usize, mut holding: Holding) {
+    /// Uses or downgrades the lock while operators interfere, and then releases it.
+    async fn hold(&self, lock: usize, mut holding: AnyGuard) {
         let beliefs = &self.shared.0;
-        let was_writer = matches!(holding, Holding::Write(_));
-        self.note(|| format!("holds {} with token {}", holding.held().path(), holding.held().fencing_token()));
-        let mut belief = beliefs.hold(holding.held().path(), Hold { lock, is_writer: was_writer });
+        let was_writer = matches!(holding, AnyGuard::Write(_));
+        self.note(|| format!("holds {} with token {}", holding.guard().path(), holding.guard().fencing_token()));
+        let mut belief = beliefs.hold(holding.guard().path(), Hold { lock, is_writer: was_writer });
         self.count(if was_writer { "writes" } else { "reads" });
-        self.count_if(self.oracle(|oracle| self.shared.of(lock, oracle)).0 > 1, "several read at once");
+        let (holders, _) = self.oracle(|oracle| self.shared.count_holders(lock, oracle));
+        self.count_if(holders > 1, "several read at once");
         for _ in 0..self.between(1, 4) {
-            // While the world settles, holders release at once so that waiters get their turn.
+            // Once faults have ended, holders release at once so that all waiters finish.
             if self.is_settling() {
                 break;
             }
             match self.below(10) {
                 // An operator deletes the holder's node.
-                0 => _ = self.client.delete(holding.held().path()).await,
+                0 => _ = self.client.delete(holding.guard().path()).await,
                 1..=3 => {
-                    if let Holding::Write(write) = holding {
+                    if let AnyGuard::Write(write) = holding {
                         // Whether the downgrade succeeds or not, the lock is no longer held for
                         // writing.
                         drop(belief);
                         let Some(read) = self.downgrade(write).await else { return };
                         belief = beliefs.hold(read.path(), Hold { lock, is_writer: false });
-                        holding = Holding::Read(read);
+                        holding = AnyGuard::Read(read);
                     }
                 }
                 _ if was_writer => {
-                    let token = holding.held().fencing_token().to_string();
-                    self.count_guarded_write(holding.held().transaction().set_data(GUARDED[lock], token, None).await);
+                    let token = holding.guard().fencing_token().to_string();
+                    self.count_guarded_write(holding.guard().transaction().set_data(GUARDED[lock], token, None).await);
                 }
                 _ => {}
             }
-            if let Ok(loss) = self.within(3_000, holding.held().lost()).await {
+            if let Ok(loss) = self.with_random_timeout(3_000, holding.guard().lost()).await {
                 self.count_loss(loss);
             }
-            if matches!(holding.held().status(), LockStatus::Lost(_)) {
+            if matches!(holding.guard().status(), LockStatus::Lost(_)) {
                 break;
             }
         }
         drop(belief);
-        self.release(&[LOCKS[lock]], holding, self.once_in(2), Holding::release).await;
+        let by_drop = self.once_in(2);
+        self.release(&[LOCKS[lock]], holding, by_drop, AnyGuard::release).await;
     }
 
     /// Downgrades to a reader, or cancels that at a random point.
@@ -186,7 +190,7 @@ impl Worker<Holders> {
             _ = self.client.delete(&writer).await;
         }
         let scope = self.scope(&[&writer]);
-        match for_some_polls(write.downgrade(), self.rarely_few_polls(4, 4)).await {
+        match cancel_after_polls(write.downgrade(), self.draw_poll_limit(4, 4)).await {
             None => self.count("gave up going on as reader"),
             Some(Ok(read)) => {
                 self.count("went on as reader");
@@ -196,8 +200,8 @@ impl Worker<Holders> {
                     // The node may be gone by now, with its session.
                     created.and_then(|created| oracle.deed(created)).is_none_or(|deed| deed.paths.contains(&*writer))
                 });
-                let is_right = swapped && token == read.fencing_token();
-                self.ensure(is_right, "downgrade", || {
+                let is_valid = swapped && token == read.fencing_token();
+                self.ensure(is_valid, "downgrade", || {
                     format!("{} takes the place of {writer} with token {}", read.path(), read.fencing_token())
                 });
                 return Some(read);

@@ -1,24 +1,26 @@
-//! Semaphores: clients acquire one or several leases at once, cancel at any point, and lose leases,
-//! while operators delete nodes and change the number of leases.
+//! The [`Semaphore`] workload: clients acquire one or several leases at once, cancel at any point,
+//! and lose leases, while operators delete nodes and change the number of leases.
 //!
 //! Each holder is noted in [`Beliefs`], and the oracle knows which nodes exist. So whenever a lease
 //! is granted, the holders are counted against the limit.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use zk_proto::{
     Zxid,
     recipes::{Lease, LockStatus, Maximum, Semaphore, SemaphoreLayout},
 };
 
-use super::{check_all_free, contend};
+use super::{check_all_free, spawn_contenders};
 use crate::sim::recipes::script::{Beliefs, Script, Worker};
 use crate::sim::recipes::task::Attempt;
 use crate::sim::{Oracle, Phase, Violation};
 
 /// The node that sets the number of leases of the shared semaphore.
-const COUNT: &str = "/count";
+const LIMIT_NODE: &str = "/count";
 
 /// The number of leases of that semaphore once faults have ended: enough for any request.
-const MOST: u32 = 4;
+const MAX_LEASES: u32 = 4;
 
 /// The node that holders write to.
 const GUARDED: &str = "/guarded";
@@ -27,7 +29,7 @@ const GUARDED: &str = "/guarded";
 struct SemaphoreSpec {
     path: &'static str,
     layout: SemaphoreLayout,
-    /// The number of leases; `None` if [`COUNT`] sets it.
+    /// The number of leases; `None` if [`LIMIT_NODE`] sets it.
     max: Option<u32>,
     /// The parents of its nodes.
     directories: [&'static str; 2],
@@ -81,22 +83,24 @@ workload! {
 /// A lease that a client holds.
 #[derive(Clone, Copy)]
 struct Hold {
-    place: usize,
+    /// The index of its semaphore in [`SEMAPHORES`].
+    index: usize,
     /// The last transaction before the client asked for it.
-    asked: Zxid,
+    requested_after: Zxid,
 }
 
 /// Returns how many leases are held, and how many may be.
-fn count(holds: &[Hold], place: usize, oracle: &Oracle) -> (u32, u32) {
-    let asked: Vec<Zxid> = holds.iter().filter(|hold| hold.place == place).map(|hold| hold.asked).collect();
-    let max = SEMAPHORES[place].max.unwrap_or_else(|| {
-        let since = asked.iter().min().copied().unwrap_or_default();
+fn held_and_limit(holds: &[Hold], index: usize, oracle: &Oracle) -> (u32, u32) {
+    let requested_after: Vec<Zxid> =
+        holds.iter().filter(|hold| hold.index == index).map(|hold| hold.requested_after).collect();
+    let max = SEMAPHORES[index].max.unwrap_or_else(|| {
+        let since = requested_after.iter().min().copied().unwrap_or_default();
         // Each lease was granted by a limit that was valid at some time since then.
-        let counts = oracle.states(COUNT, since, oracle.last());
+        let counts = oracle.states(LIMIT_NODE, since, oracle.last());
         let bytes = counts.iter().filter_map(|state| state.and_then(|state| state.data.as_deref()));
         bytes.filter_map(|bytes| Some(u32::from_be_bytes(bytes.try_into().ok()?))).max().unwrap_or(0)
     });
-    (u32::try_from(asked.len()).unwrap_or(u32::MAX), max)
+    (u32::try_from(requested_after.len()).unwrap_or(u32::MAX), max)
 }
 
 #[derive(Default)]
@@ -107,11 +111,11 @@ impl Script for Holders {
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().change_limit());
-        contend(&worker, 3, &[GUARDED], Worker::<Self>::acquire_once);
+        spawn_contenders(&worker, 3, &[GUARDED], Worker::<Self>::acquire_once);
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        SEMAPHORES.iter().try_for_each(|place| check_all_free(&place.directories, oracle))
+        SEMAPHORES.iter().try_for_each(|spec| check_all_free(&spec.directories, oracle))
     }
 }
 
@@ -120,42 +124,42 @@ impl Worker<Holders> {
         u32::try_from(self.between(1, most as usize)).expect("it is at most a u32")
     }
 
-    /// Changes the number of leases, and sets it to [`MOST`] once faults have ended.
+    /// Changes the number of leases, and sets it to [`MAX_LEASES`] once faults have ended.
     async fn change_limit(self) {
         let client = &self.client;
-        let most = MOST.to_be_bytes();
-        _ = client.create(COUNT, &most).await;
+        let most = MAX_LEASES.to_be_bytes();
+        _ = client.create(LIMIT_NODE, &most).await;
         while self.is_active() {
             if !self.sleep(self.millis(500, 10_000)).await {
                 return;
             }
-            let set = client.set_data(COUNT, &self.draw_count(MOST).to_be_bytes()).await;
+            let set = client.set_data(LIMIT_NODE, &self.draw_count(MAX_LEASES).to_be_bytes()).await;
             self.count_if(set.is_ok(), "changed how many there are");
         }
         self.reached(Phase::Settling).await;
-        while !self.is_over() && client.set_data(COUNT, &most).await.is_err() {
-            if client.create(COUNT, &most).await.is_ok() {
+        while !self.has_ended() && client.set_data(LIMIT_NODE, &most).await.is_err() {
+            if client.create(LIMIT_NODE, &most).await.is_ok() {
                 break;
             }
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     /// Acquires leases of a random semaphore in a random way, and holds them.
     async fn acquire_once(&self) {
         let index = self.below(SEMAPHORES.len());
-        let place = &SEMAPHORES[index];
-        let max = place.max.map_or_else(|| Maximum::Node(COUNT.into()), Maximum::Fixed);
-        let semaphore = Semaphore::new(&self.client, place.path, max).expect("the paths are fine").layout(place.layout);
+        let spec = &SEMAPHORES[index];
+        let max = spec.max.map_or_else(|| Maximum::Node(LIMIT_NODE.into()), Maximum::Fixed);
+        let semaphore = Semaphore::new(&self.client, spec.path, max).expect("the paths are valid").layout(spec.layout);
         let semaphore = if self.number() % 2 == 0 { semaphore.fast_handover() } else { semaphore };
-        let stays = self.once_in(5);
-        let semaphore = if stays { semaphore.stay_in_session() } else { semaphore };
-        let asked = self.committed();
-        let count = self.draw_count(place.max.unwrap_or(MOST));
+        let stays_in_session = self.once_in(5);
+        let semaphore = if stays_in_session { semaphore.stay_in_session() } else { semaphore };
+        let requested_after = self.last_committed();
+        let count = self.draw_count(spec.max.unwrap_or(MAX_LEASES));
         let attempt = self.draw_attempt(9, 20);
         if matches!(attempt, Attempt::Wait(3)) {
             // Meanwhile an operator deletes a node of the semaphore.
-            self.spawn(self.task.clone().delete_a_node(500, |_| place.directories.to_vec()));
+            self.spawn(self.task.clone().delete_a_node(500, |_| spec.directories.to_vec()));
         }
         let call = async {
             match attempt {
@@ -164,26 +168,27 @@ impl Worker<Holders> {
                 Attempt::Cancel(_) | Attempt::Wait(_) => semaphore.acquire_many(count).await.map(Some),
             }
         };
-        if let Some(leases) = self.acquire(&[place.path, COUNT], attempt, stays, call).await {
+        if let Some(leases) = self.acquire(&[spec.path, LIMIT_NODE], attempt, stays_in_session, call).await {
             self.count(if leases.len() == 1 { "got one" } else { "got several" });
-            self.hold(index, asked, leases).await;
+            self.hold(index, requested_after, leases).await;
         }
     }
 
-    /// Uses what is held, while operators interfere.
-    async fn hold(&self, place: usize, asked: Zxid, mut leases: Vec<Lease>) {
+    /// Checks the number of holders, then uses and releases each lease while operators interfere.
+    async fn hold(&self, index: usize, requested_after: Zxid, mut leases: Vec<Lease>) {
         let beliefs = &self.shared.0;
-        let path = SEMAPHORES[place].path;
+        let path = SEMAPHORES[index].path;
         for lease in &leases {
             self.note(|| format!("holds {}", lease.path()));
         }
-        let mut held: Vec<_> = leases.iter().map(|lease| beliefs.hold(lease.path(), Hold { place, asked })).collect();
-        let (count, max) = self.oracle(|oracle| count(&beliefs.justified(oracle), place, oracle));
+        let mut held: Vec<_> =
+            leases.iter().map(|lease| beliefs.hold(lease.path(), Hold { index, requested_after })).collect();
+        let (count, max) = self.oracle(|oracle| held_and_limit(&beliefs.with_existing_node(oracle), index, oracle));
         self.count_if(count == max, "got the last one");
         self.ensure(count <= max, "too many", || format!("{count} leases of {path} are held, and there are {max}"));
         while let Some(lease) = leases.pop() {
             let limit = self.millis(0, 3_000);
-            // While the world settles, holders release at once so that waiters get their turn.
+            // Once faults have ended, holders release at once so that all waiters finish.
             if !self.is_settling() {
                 match self.below(8) {
                     // An operator deletes the holder's node.
@@ -197,7 +202,8 @@ impl Worker<Holders> {
                 self.count_loss(loss);
             }
             held.pop();
-            self.release(&[path], lease, self.once_in(2), Lease::release).await;
+            let by_drop = self.once_in(2);
+            self.release(&[path], lease, by_drop, Lease::release).await;
         }
     }
 }

@@ -1,8 +1,10 @@
-//! Groups: processes join and leave groups of every layout, with unique and with common ids, and
-//! follow the members of all groups.
+//! The [`Group`] workload: processes join and leave groups of every layout, with unique and with
+//! common ids, and follow the members of all groups.
 //!
 //! Events and views are checked against the committed history. No member may ever be missing
 //! without a reason.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,7 +19,7 @@ use zk_proto::{
 };
 
 use super::{Ledger, path_if_present};
-use crate::sim::futures::unless;
+use crate::sim::futures::cancel_on;
 use crate::sim::recipes::script::{Entry, Registry, Script, Worker};
 use crate::sim::recipes::task::EXITS;
 use crate::sim::{Change, NodeState, Oracle, Phase, Violation, report::ensure};
@@ -87,7 +89,7 @@ impl Script for Memberships {
     fn start(worker: Worker<Self>) {
         let index = worker.below(GROUPS.len());
         let (path, layout) = GROUPS[index];
-        let group = Group::new(&worker.client, path).expect("the path is fine").layout(layout);
+        let group = Group::new(&worker.client, path).expect("the path is valid").layout(layout);
         worker.spawn(worker.clone().watch(group.clone(), index));
         for _ in 0..worker.between(1, 3) {
             worker.spawn(worker.clone().run(group.clone(), index));
@@ -101,16 +103,16 @@ impl Script for Memberships {
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         let mut wanted = [0; GROUPS.len()];
-        for joined in self.joined.living() {
+        for joined in self.joined.of_live_clients() {
             wanted[joined.group] += usize::from(check_member(&joined, oracle)?);
         }
         for ((path, _), wanted) in GROUPS.into_iter().zip(wanted) {
-            let there = oracle.children(path).count();
-            ensure(wanted == there, Self::CHECK, || {
-                format!("{path} has {there} members, and {wanted} want to be one")
+            let nodes = oracle.children(path).count();
+            ensure(wanted == nodes, Self::CHECK, || {
+                format!("{path} has {nodes} members, and {wanted} want to be one")
             })?;
         }
-        self.observers.living().iter().try_for_each(|observer| check_observer(observer, oracle))
+        self.observers.of_live_clients().iter().try_for_each(|observer| check_observer(observer, oracle))
     }
 }
 
@@ -134,7 +136,7 @@ fn check_member(joined: &Entry<Joined>, oracle: &Oracle) -> Result<bool, Violati
 /// Checks the view and the events of a group at rest.
 fn check_observer(observer: &Entry<Observer>, oracle: &Oracle) -> Result<(), Violation> {
     let (path, layout) = GROUPS[observer.group];
-    let is_right = |(name, member): (&String, &Member)| {
+    let is_valid = |(name, member): (&String, &Member)| {
         let Some(node) = oracle.node(&format!("{path}/{name}")) else { return false };
         let data = node.data.clone().unwrap_or_default();
         let id_and_payload = match layout {
@@ -145,16 +147,17 @@ fn check_observer(observer: &Entry<Observer>, oracle: &Oracle) -> Result<(), Vio
         id_and_payload == (member.id.clone(), member.payload.clone())
             && (member.joined, member.updated) == (Some(node.czxid), Some(node.mzxid))
     };
-    let wrong = |what: &str| Err(observer.violation("group", format!("watches {path} as {}: {what}", observer.number)));
+    let violation =
+        |what: &str| Err(observer.violation("group", format!("watches {path} as {}: {what}", observer.number)));
     let view = observer.members.snapshot();
     if view.is_stale() || !observer.is_synced.get() {
-        return wrong("it is not up to date at rest");
+        return violation("it is not up to date at rest");
     }
     let seen: BTreeMap<_, _> = view.iter().map(|member| (member.name.to_string(), member.clone())).collect();
-    let there: Vec<&str> = oracle.children(path).collect();
+    let nodes: Vec<&str> = oracle.children(path).collect();
     for (source, members) in [("the view", &seen), ("the result of the events", &*observer.reported.borrow())] {
-        if members.len() != there.len() || !members.iter().all(is_right) {
-            return wrong(&format!("{source} is {members:?}, and there are {there:?}"));
+        if members.len() != nodes.len() || !members.iter().all(is_valid) {
+            return violation(&format!("{source} is {members:?}, and there are {nodes:?}"));
         }
     }
     Ok(())
@@ -174,7 +177,7 @@ impl Worker<Memberships> {
                 let mut reported = observer.reported.borrow_mut();
                 let mut was_known =
                     |member: &Member| reported.insert(member.name.to_string(), member.clone()).is_some();
-                let (name, is_in_turn) = match &event {
+                let (name, is_in_order) = match &event {
                     GroupEvent::Joined(member) => ("event: Joined", !was_known(member)),
                     GroupEvent::Updated(member) => ("event: Updated", was_known(member)),
                     GroupEvent::Rejoined(member) => ("event: Rejoined", was_known(member)),
@@ -184,11 +187,11 @@ impl Worker<Memberships> {
                     _ => ("event: Joined", false),
                 };
                 self.count(name);
-                self.require(is_in_turn, || format!("out of turn: {event:?}"));
+                self.require(is_in_order, || format!("out of turn: {event:?}"));
             }
         };
-        unless(self.reached(Phase::Leaving), listening).await;
-        self.stay().await;
+        cancel_on(self.reached(Phase::Leaving), listening).await;
+        self.wait_for_shutdown().await;
     }
 
     /// Joins and leaves the group again and again.
@@ -198,7 +201,7 @@ impl Worker<Memberships> {
                 self.act_as_member(&joined).await;
                 let is_last = self.count_if(self.is_settling(), "member at rest");
                 if is_last {
-                    self.stay().await;
+                    self.wait_for_shutdown().await;
                 }
                 let membership = joined.into_value().membership;
                 self.shared.ledger.borrow_mut().leave(&self, &format!("{}/{}", group.path(), membership.name()));
@@ -215,11 +218,11 @@ impl Worker<Memberships> {
                 )
                 .await;
             }
-            if !self.pause(700).await {
+            if !self.sleep_up_to(700).await {
                 return;
             }
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     fn join(&self, group: &Group, index: usize) -> Option<Rc<Entry<Joined>>> {
@@ -231,7 +234,7 @@ impl Worker<Memberships> {
         let payload = format!("first of {number}");
         let membership = group.join(&id, &payload).inspect_err(|error| match error {
             Error::Server(ErrorCode::NodeExists) if is_unique => self.count("refused to join twice"),
-            error => self.violate(format!("{id} cannot join: {error}")),
+            error => self.report_violation(format!("{id} cannot join: {error}")),
         });
         let membership = membership.ok()?;
         self.require(!(is_taken && is_unique), || format!("{id} has joined twice"));
@@ -240,20 +243,20 @@ impl Worker<Memberships> {
         if let Some(observer) = observers.all().iter().find(|observer| observer.task.number() == self.number()) {
             let is_shown = self.count_if(observer.members.snapshot().by_id(&id).next().is_some(), "shown at once");
             // A client that has ended knows of no members.
-            self.require(is_shown || self.is_over(), || format!("{id} is not shown: {:?}", membership.state()));
+            self.require(is_shown || self.has_ended(), || format!("{id} is not shown: {:?}", membership.state()));
         }
         Some(joined.add(self, Joined { number, group: index, membership, payload: payload.into() }))
     }
 
     /// Acts as a member, while operators interfere.
     async fn act_as_member(&self, Joined { number, membership, payload, .. }: &Joined) {
-        for turn in 0..self.between(0, 8) {
+        for round in 0..self.between(0, 8) {
             if self.is_settling() {
                 return;
             }
             match self.below(6) {
                 0 | 1 => {
-                    payload.replace(format!("{turn} of {number}"));
+                    payload.replace(format!("{round} of {number}"));
                     membership.set_payload(&*payload.borrow());
                     self.count("payload set");
                 }
@@ -262,13 +265,13 @@ impl Worker<Memberships> {
                         path_if_present(other.membership.state()).filter(|_| other.membership.id() != COMMON_ID)
                     };
                     if let Some(path) = self.pick_foreign(&self.shared.joined, path) {
-                        self.disturb(&self.shared.ledger, &path, "disturbed").await;
+                        self.delete_foreign(&self.shared.ledger, &path, "disturbed").await;
                     }
                 }
                 _ => {}
             }
             self.count_if(matches!(membership.state(), KeptState::Blocked { .. }), "conflict");
-            if !self.pause(4_000).await {
+            if !self.sleep_up_to(4_000).await {
                 return;
             }
         }

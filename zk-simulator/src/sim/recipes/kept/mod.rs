@@ -1,5 +1,5 @@
-//! Workloads of nodes that a client keeps in place, by themselves or as members of a group and
-//! instances of a service. Begin with `nodes`.
+//! The workloads of nodes that a client keeps in existence across sessions: plain `KeptNode`s,
+//! group members and service instances. Begin with `nodes`.
 //!
 //! A kept node must exist until its owner gives it up. So every committed deletion needs a reason
 //! in the [`Ledger`]. A deletion without one is a gap that other clients have seen.
@@ -27,14 +27,14 @@ struct Ledger {
     next: u64,
     /// Sequential nodes, each of which may exist once, by a part of the name that no other node
     /// contains.
-    numbered: BTreeSet<String>,
+    sequential: BTreeSet<String>,
     /// Nodes that their owners have given up, with the session of the owner. Sequential ones are
     /// named as above.
     left: BTreeSet<(String, SessionId)>,
     /// Nodes that operators have deleted, or are about to delete.
     deleted_by_others: BTreeSet<String>,
-    /// Second nodes that late creates have left. Their owners must delete them.
-    twins: BTreeSet<String>,
+    /// Duplicate nodes that late creates have left. Their owners must delete them.
+    duplicates: BTreeSet<String>,
     /// Whether a node was replaced in one transaction, and that is yet to be counted.
     replaced: bool,
 }
@@ -46,7 +46,7 @@ impl Ledger {
         self.next
     }
 
-    /// Notes that the owner gives up a node.
+    /// Records that the owner gives up a node.
     fn leave(&mut self, task: &Task, node: &str) {
         self.left.insert((node.to_owned(), task.client.session().unwrap_or_default()));
     }
@@ -56,11 +56,11 @@ impl Ledger {
         if change.kind == WatchedEventKind::NodeDeleted {
             return self.check_deletion(change, oracle);
         }
-        let Some(name) = self.numbered.iter().find(|name| change.path.contains(*name)) else { return Ok(()) };
+        let Some(name) = self.sequential.iter().find(|name| change.path.contains(*name)) else { return Ok(()) };
         let siblings = oracle.children(path::parent(&change.path).unwrap_or_default());
         let all: Vec<&str> = siblings.filter(|path| path.contains(name)).collect();
-        if all.len() > 1 && are_twins(&all, oracle) {
-            self.twins.extend(all.into_iter().max().map(str::to_owned));
+        if all.len() > 1 && are_late_duplicates(&all, oracle) {
+            self.duplicates.extend(all.into_iter().max().map(str::to_owned));
             return Ok(());
         }
         ensure(all.len() <= 1, "registration", || format!("there are two of one: {all:?}"))
@@ -76,37 +76,37 @@ impl Ledger {
         }
         let has_ended =
             oracle.session(before.owner).is_some_and(|life| life.ended.is_some_and(|(at, _)| at == change.zxid));
-        let by = oracle.deed(change.zxid).map(|deed| deed.session).unwrap_or_default();
-        let has_left = self.left.contains(&(change.path.to_string(), by));
-        let is_own = by == before.owner;
+        let deleter = oracle.deed(change.zxid).map(|deed| deed.session).unwrap_or_default();
+        let has_left = self.left.contains(&(change.path.to_string(), deleter));
+        let is_own = deleter == before.owner;
         // The keeper of a persistent node deletes it in its current session, whichever that is.
         let is_persistent = before.owner == SessionId(0) && self.left.iter().any(|(path, _)| **path == *change.path);
-        let is_numbered = || {
-            let mut left = self.left.iter().filter(|(name, _)| self.numbered.contains(name));
-            left.any(|(name, session)| *session == by && change.path.contains(name.as_str()))
+        let has_left_sequential = || {
+            let mut left = self.left.iter().filter(|(name, _)| self.sequential.contains(name));
+            left.any(|(name, session)| *session == deleter && change.path.contains(name.as_str()))
         };
         // The node was replaced between the owner's read and its deletion, perhaps more than once.
         // No condition of ZooKeeper tells two nodes of the same version apart.
-        let is_mistaken = || {
+        let deleted_a_replacement = || {
             let states = oracle.states(&change.path, Zxid(0), earlier);
-            states.iter().flatten().any(|was| (was.owner, was.version) == (by, before.version))
+            states.iter().flatten().any(|was| (was.owner, was.version) == (deleter, before.version))
         };
-        let is_deleted_by_other = by != before.owner && self.deleted_by_others.contains(&*change.path);
+        let is_deleted_by_other = deleter != before.owner && self.deleted_by_others.contains(&*change.path);
         if has_ended
             || is_deleted_by_other
             || is_persistent
-            || has_left && (is_own || is_mistaken())
-            || is_own && (is_numbered() || self.twins.contains(&*change.path))
+            || has_left && (is_own || deleted_a_replacement())
+            || is_own && (has_left_sequential() || self.duplicates.contains(&*change.path))
         {
             return Ok(());
         }
-        let what = format!("{by} deletes {} of {} in {}, for no reason", change.path, before.owner, change.zxid);
+        let what = format!("{deleter} deletes {} of {} in {}, for no reason", change.path, before.owner, change.zxid);
         Err(Violation::new("registration", what))
     }
 }
 
 /// Returns whether one session has created all these nodes, and all but one by late writes.
-fn are_twins(paths: &[&str], oracle: &Oracle) -> bool {
+fn are_late_duplicates(paths: &[&str], oracle: &Oracle) -> bool {
     let nodes = paths.iter().filter_map(|path| oracle.node(path));
     let owners: BTreeSet<SessionId> = nodes.clone().map(|node| node.owner).collect();
     owners.len() == 1 && nodes.filter(|node| !oracle.is_late(node.czxid)).count() <= 1
@@ -129,7 +129,7 @@ impl Task {
     }
 
     /// Deletes a node of another process.
-    async fn disturb(&self, ledger: &RefCell<Ledger>, path: &str, counter: &'static str) {
+    async fn delete_foreign(&self, ledger: &RefCell<Ledger>, path: &str, counter: &'static str) {
         ledger.borrow_mut().deleted_by_others.insert(path.to_owned());
         self.delete_as_operator(path, counter).await;
     }

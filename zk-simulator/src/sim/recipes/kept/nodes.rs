@@ -1,10 +1,12 @@
-//! Kept nodes: processes keep nodes of every kind, change their data with and without a connection,
-//! and give them up in every way. Operators delete the nodes and write to them, and successors
-//! replace the nodes of processes that were killed.
+//! The [`KeptNode`] workload: processes keep nodes of every kind, change their data with and
+//! without a connection, and give them up in every way. Operators delete the nodes and write to
+//! them, and successors replace the nodes of processes that were killed.
 //!
 //! Every committed deletion needs a reason: the end of the session, the keeper's request, an
 //! operator, or a successor in the same transaction. So the check catches a keeper that recreates
 //! its node after a reconnect without need, or deletes the node of another.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,11 +24,11 @@ use crate::sim::workload::LateWrites;
 use crate::sim::{Change, NodeState, Oracle, Violation};
 
 /// The parents of the ephemeral and of the persistent nodes.
-const PASSING: &str = "/kept";
-const LASTING: &str = "/lasting";
+const EPHEMERAL_PARENT: &str = "/kept";
+const PERSISTENT_PARENT: &str = "/lasting";
 
 /// The data that operators write.
-const INTRUDED: &[u8] = b"intruded";
+const OPERATOR_DATA: &[u8] = b"intruded";
 
 /// A path that several processes want.
 const SHARED: &str = "/kept/shared";
@@ -89,7 +91,7 @@ struct Keepers {
     /// The nodes with paths of their own that were not given up, by number.
     owners: RefCell<BTreeMap<u64, (Task, String)>>,
     /// Such nodes of processes that were killed, with the last session of each.
-    legacies: RefCell<Vec<(String, Option<SessionId>)>>,
+    orphans: RefCell<Vec<(String, Option<SessionId>)>>,
 }
 
 impl Script for Keepers {
@@ -98,27 +100,31 @@ impl Script for Keepers {
 
     fn start(worker: Worker<Self>) {
         for task in 0..worker.between(1, 3) {
-            worker.spawn(worker.clone().run(task == 0));
+            let may_share = task == 0;
+            worker.spawn(worker.clone().run(may_share));
         }
     }
 
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
-        let is_passing = path::parent(&change.path) == Some(PASSING);
-        if is_passing { self.ledger.borrow_mut().check(change, oracle) } else { Ok(()) }
+        let is_ephemeral = path::parent(&change.path) == Some(EPHEMERAL_PARENT);
+        if is_ephemeral { self.ledger.borrow_mut().check(change, oracle) } else { Ok(()) }
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         let mut claimed = BTreeSet::new();
-        for entry in self.nodes.living() {
+        for entry in self.nodes.of_live_clients() {
             claimed.extend(entry.check_at_rest(oracle)?);
         }
-        check_none_left(oracle.children(PASSING).filter(|path| !claimed.contains(*path)), "no process keeps it")
+        check_none_left(
+            oracle.children(EPHEMERAL_PARENT).filter(|path| !claimed.contains(*path)),
+            "no process keeps it",
+        )
     }
 
     fn killed(&self, process: u32) {
         self.owners.borrow_mut().retain(|_, (owner, path)| {
             if owner.number() == process {
-                self.legacies.borrow_mut().push((path.clone(), owner.client.session()));
+                self.orphans.borrow_mut().push((path.clone(), owner.client.session()));
             }
             owner.number() != process
         });
@@ -131,37 +137,37 @@ impl Entry<Node> {
         let state = self.kept.state();
         let session = self.task.client.session().unwrap_or_default();
         let wanted = self.wanted.borrow();
-        let wrong = |what: &str, node: Option<&NodeState>| {
+        let violation = |what: &str, node: Option<&NodeState>| {
             Err(self.violation("kept", format!("of {session} keeps {}: {what}; {state:?}, {node:?}", self.path)))
         };
         match &state {
             KeptState::Present(presence) => {
                 let node = oracle.node(&presence.path);
-                let Some(found) = node else { return wrong("it is not there", None) };
+                let Some(found) = node else { return violation("it is not there", None) };
                 let owner = if self.kind == Kind::Persistent { SessionId(0) } else { session };
                 if found.owner != owner || found.czxid != presence.created {
-                    return wrong("it is another one", node);
+                    return violation("it is another one", node);
                 }
                 let data = found.data.clone().unwrap_or_default();
                 // A late write of the former owner may meet the version that it expects, so the
                 // data may be another process's.
-                let may_be_foreign = data == INTRUDED || matches!(self.kind, Kind::Shared(_));
+                let may_be_foreign = data == OPERATOR_DATA || matches!(self.kind, Kind::Shared(_));
                 let is_accepted = self.on_change == OnChange::Accept && may_be_foreign;
                 let is_wanted = data == wanted.as_bytes() || is_accepted;
                 if !presence.is_current || data != self.kept.data() || !is_wanted {
-                    return wrong(&format!("it has other data, and was to have {wanted}"), node);
+                    return violation(&format!("it has other data, and was to have {wanted}"), node);
                 }
                 if !presence.path.contains(&self.path) {
-                    return wrong("it is somewhere else", node);
+                    return violation("it is somewhere else", node);
                 }
                 Ok(Some(presence.path.to_string()))
             }
             KeptState::Blocked { owner } if matches!(self.kind, Kind::Shared(_)) => match oracle.node(&self.path) {
                 Some(node) if node.owner == *owner && *owner != session => Ok(None),
-                node => wrong("it waits for an owner that does not exist", node),
+                node => violation("it waits for an owner that does not exist", node),
             },
             KeptState::Failed(_) if self.kind == Kind::Shared(OnForeign::Fail) => Ok(None),
-            _ => wrong("it is not at rest", oracle.node(&self.path)),
+            _ => violation("it is not at rest", oracle.node(&self.path)),
         }
     }
 }
@@ -171,11 +177,11 @@ impl Worker<Keepers> {
     async fn run(self, may_share: bool) {
         while self.is_active() {
             let node = self.keep(may_share);
-            self.live(&node).await;
+            self.use_node(&node).await;
             // Two processes that steal the node from each other would never come to rest.
             let is_last = node.kind != Kind::Shared(OnForeign::Steal) && self.is_settling();
             if self.count_if(is_last, "kept at rest") {
-                self.stay().await;
+                self.wait_for_shutdown().await;
             }
             self.shared.owners.borrow_mut().remove(&node.number);
             self.shared.ledger.borrow_mut().leave(&self, &node.path);
@@ -183,11 +189,11 @@ impl Worker<Keepers> {
                 return;
             }
             self.end(node.into_value()).await;
-            if !self.pause(500).await {
+            if !self.sleep_up_to(500).await {
                 return;
             }
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     /// Begins to keep a node of a random kind.
@@ -198,66 +204,70 @@ impl Worker<Keepers> {
         let policies = [OnForeign::Wait, OnForeign::Wait, OnForeign::Steal, OnForeign::Fail];
         let (kind, mut path, predecessor) = match self.below(8) {
             0 | 1 if may_share => (Kind::Shared(self.choose(&policies)), SHARED.to_owned(), None),
-            2 | 3 => (Kind::Sequential, format!("{PASSING}/seq-{number}-"), None),
-            4 => (Kind::Persistent, format!("{LASTING}/{number}"), None),
-            _ => match self.shared.legacies.borrow_mut().pop() {
+            2 | 3 => (Kind::Sequential, format!("{EPHEMERAL_PARENT}/seq-{number}-"), None),
+            4 => (Kind::Persistent, format!("{PERSISTENT_PARENT}/{number}"), None),
+            _ => match self.shared.orphans.borrow_mut().pop() {
                 Some((path, session)) => (Kind::Own, path, session),
-                None => (Kind::Own, format!("{PASSING}/own-{number}"), None),
+                None => (Kind::Own, format!("{EPHEMERAL_PARENT}/own-{number}"), None),
             },
         };
         let on_change = if self.once_in(3) { OnChange::Accept } else { OnChange::Restore };
         let wanted = format!("first of {number}");
-        let mut plan = KeptNode::new(&self.client, &path).expect("the path is fine").on_change(on_change).data(&wanted);
+        let mut builder =
+            KeptNode::new(&self.client, &path).expect("the path is valid").on_change(on_change).data(&wanted);
         self.note(|| format!("keeps {path}: {kind:?}, {on_change:?}"));
         match kind {
             Kind::Own => _ = self.shared.owners.borrow_mut().insert(number, (self.task.clone(), path.clone())),
-            Kind::Shared(policy) => plan = plan.on_foreign(policy),
+            Kind::Shared(policy) => builder = builder.on_foreign(policy),
             Kind::Sequential => {
                 self.count("sequential");
-                plan = plan.mode(KeptMode::EphemeralSequential);
+                builder = builder.mode(KeptMode::EphemeralSequential);
                 if self.once_in(2) {
-                    plan = plan.protected();
+                    builder = builder.protected();
                 }
                 path = path::name(&path).to_owned();
-                ledger.numbered.insert(path.clone());
+                ledger.sequential.insert(path.clone());
             }
-            Kind::Persistent => plan = plan.mode(KeptMode::Persistent),
+            Kind::Persistent => builder = builder.mode(KeptMode::Persistent),
         }
         if let Some(session) = predecessor {
             self.count("inherited");
             if self.once_in(2) {
-                plan = plan.replaces_session(session);
+                builder = builder.replaces_session(session);
             }
         }
-        self.shared.nodes.add(self, Node { number, kind, kept: plan.keep(), path, wanted: wanted.into(), on_change })
+        self.shared.nodes.add(self, Node { number, kind, kept: builder.keep(), path, wanted: wanted.into(), on_change })
     }
 
     /// Uses a kept node for a while.
-    async fn live(&self, node: &Node) {
+    async fn use_node(&self, node: &Node) {
         let number = node.number;
         let kind = node.kind;
         let kept = &node.kept;
         let mut known = KeptState::Pending;
         let mut last = None;
         let mut was_blocked = false;
-        for turn in 0..self.between(0, 8) {
+        for round in 0..self.between(0, 8) {
             if self.is_settling() {
                 break;
             }
             match self.below(8) {
                 0 | 1 => {
                     self.count(if kept.presence().is_none() { "set while away" } else { "set" });
-                    node.wanted.replace(format!("{turn} of {number}"));
+                    node.wanted.replace(format!("{round} of {number}"));
                     kept.set_data(&*node.wanted.borrow());
                 }
                 2 => self.interfere_as_operator().await,
                 3 if kind == Kind::Own => {
-                    self.count_if(matches!(self.cancel(12, kept.established()).await, Some(Ok(_))), "established");
+                    self.count_if(
+                        matches!(self.cancel_within_polls(12, kept.established()).await, Some(Ok(_))),
+                        "established",
+                    );
                 }
                 4 => kept.retry(),
                 _ => {}
             }
-            let Ok(state) = self.within(4_000, kept.changed(&known)).await else { continue };
+            let Ok(state) = self.with_random_timeout(4_000, kept.changed(&known)).await else { continue };
             match &state {
                 KeptState::Present(presence) => {
                     self.count_if(std::mem::take(&mut was_blocked), "waited until it was free");
@@ -277,7 +287,7 @@ impl Worker<Keepers> {
                     self.count_if(kind == Kind::Shared(OnForeign::Fail), "refused");
                 }
                 KeptState::Pending | KeptState::Ended => {}
-                other => self.violate(format!("an unknown state: {other:?}")),
+                other => self.report_violation(format!("an unknown state: {other:?}")),
             }
             self.count_if(!kept.data().ends_with(format!(" of {number}").as_bytes()), "accepted");
             known = state;
@@ -290,8 +300,8 @@ impl Worker<Keepers> {
         // Meanwhile, this process may have become the owner of the shared node.
         let Some(path) = path.filter(|path| path != SHARED) else { return };
         if self.once_in(2) {
-            self.disturb(&self.shared.ledger, &path, "disturbed by deletion").await;
-        } else if self.client.set_data(&path, INTRUDED).await.is_ok() {
+            self.delete_foreign(&self.shared.ledger, &path, "disturbed by deletion").await;
+        } else if self.client.set_data(&path, OPERATOR_DATA).await.is_ok() {
             self.count("disturbed by data");
         }
     }
@@ -304,12 +314,12 @@ impl Worker<Keepers> {
                 kept.leave();
                 self.count("left");
             }
-            0 => _ = self.count_if(self.cancel(6, kept.remove()).await.is_none(), "removal given up"),
+            0 => _ = self.count_if(self.cancel_within_polls(6, kept.remove()).await.is_none(), "removal given up"),
             1 | 2 => {
-                let root = if kind == Kind::Sequential { PASSING } else { &path };
+                let root = if kind == Kind::Sequential { EPHEMERAL_PARENT } else { &path };
                 // An operator's write may still arrive, but the keeper does not recreate the node.
-                if self.finish(&[root], "removed", kept.remove()).await && kind == Kind::Persistent {
-                    self.require(self.created(&path).is_none(), || format!("{path} was removed, and is there"));
+                if self.call_and_count(&[root], "removed", kept.remove()).await && kind == Kind::Persistent {
+                    self.require(self.czxid_of(&path).is_none(), || format!("{path} was removed, and is there"));
                 }
             }
             _ => {

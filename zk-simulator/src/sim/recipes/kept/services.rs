@@ -1,9 +1,11 @@
-//! Services: instances of every type register, change and unregister. Directories follow them, and
-//! providers pick instances.
+//! The [`Discovery`] workload: service instances of every type register, change and unregister.
+//! Directories follow them, and providers pick instances.
 //!
 //! Directories are checked against the committed history. At the end, each instance is registered
 //! as it was last set. No instance may be missing without a reason, and a sequential one exists
 //! once.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -51,7 +53,7 @@ workload! {
 }
 
 /// A registration that has not ended.
-struct Offer {
+struct Registered {
     path: String,
     registration: ServiceRegistration,
     wanted: RefCell<ServiceInstance>,
@@ -60,7 +62,7 @@ struct Offer {
 #[derive(Default)]
 struct Registrations {
     ledger: RefCell<Ledger>,
-    offers: Registry<Offer>,
+    registered: Registry<Registered>,
     directories: Registry<(&'static str, ServiceDirectory)>,
 }
 
@@ -82,13 +84,13 @@ impl Script for Registrations {
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         let mut wanted = BTreeSet::new();
-        for offer in self.offers.living() {
-            wanted.insert(check_offer(&offer, oracle)?);
+        for entry in self.registered.of_live_clients() {
+            wanted.insert(check_registered(&entry, oracle)?);
         }
         let instances = oracle.children(BASE).flat_map(|service| oracle.children(service));
-        let passing = instances.filter(|path| oracle.node(path).is_some_and(|node| node.owner.0 != 0));
-        check_none_left(passing.filter(|path| !wanted.contains(*path)), "no process has registered it")?;
-        self.directories.living().iter().try_for_each(|entry| {
+        let ephemeral = instances.filter(|path| oracle.node(path).is_some_and(|node| node.owner.0 != 0));
+        check_none_left(ephemeral.filter(|path| !wanted.contains(*path)), "no process has registered it")?;
+        self.directories.of_live_clients().iter().try_for_each(|entry| {
             let (service, directory) = &entry.value;
             check_directory(oracle, &format!("{BASE}/{service}"), directory)
                 .map_err(|what| entry.violation(Self::CHECK, format!("follows {service}: {what}")))
@@ -97,19 +99,19 @@ impl Script for Registrations {
 }
 
 /// Checks that an instance is registered as it was last set, and returns the path.
-fn check_offer(offer: &Entry<Offer>, oracle: &Oracle) -> Result<String, Violation> {
-    let state = offer.registration.state();
-    let wanted = offer.wanted.borrow();
-    let session = offer.task.client.session().unwrap_or_default();
+fn check_registered(entry: &Entry<Registered>, oracle: &Oracle) -> Result<String, Violation> {
+    let state = entry.registration.state();
+    let wanted = entry.wanted.borrow();
+    let session = entry.task.client.session().unwrap_or_default();
     if let KeptState::Present(presence) = &state {
-        let is_lasting = wanted.service_type == ServiceType::Permanent;
-        let node = oracle.node(&presence.path).filter(|node| is_lasting || node.owner == session);
+        let is_permanent = wanted.service_type == ServiceType::Permanent;
+        let node = oracle.node(&presence.path).filter(|node| is_permanent || node.owner == session);
         let is_same = ServiceInstance::from_json(oracle.data(&presence.path)).is_ok_and(|found| found == *wanted);
         if is_same && node.is_some_and(|node| node.czxid == presence.created) {
             return Ok(presence.path.to_string());
         }
     }
-    Err(offer.violation("discovery", format!("of {session} offers {wanted:?}: {state:?}")))
+    Err(entry.violation("discovery", format!("of {session} offers {wanted:?}: {state:?}")))
 }
 
 /// Checks a directory against the committed nodes.
@@ -123,7 +125,7 @@ fn check_directory(oracle: &Oracle, path: &str, directory: &ServiceDirectory) ->
         let node =
             oracle.node(&format!("{path}/{}", found.node)).ok_or_else(|| format!("{} is not there", found.node))?;
         let data = node.data.clone().unwrap_or_default();
-        let is_same = ServiceInstance::from_json(&data).is_ok_and(|there| there == found.instance);
+        let is_same = ServiceInstance::from_json(&data).is_ok_and(|stored| stored == found.instance);
         if !is_same || found.created != node.czxid {
             return Err(format!("{found:?} is {node:?}"));
         }
@@ -135,22 +137,22 @@ fn check_directory(oracle: &Oracle, path: &str, directory: &ServiceDirectory) ->
             return Err(format!("{path} is said to be wrong: {error}, and is {data:?}"));
         }
     }
-    let there: Vec<&str> = oracle.children(path).collect();
-    if count + view.unreadable().len() != there.len() {
-        return Err(format!("it has {count} instances and {:?}, and there are {there:?}", view.unreadable()));
+    let stored: Vec<&str> = oracle.children(path).collect();
+    if count + view.unreadable().len() != stored.len() {
+        return Err(format!("it has {count} instances and {:?}, and there are {stored:?}", view.unreadable()));
     }
     Ok(())
 }
 
 impl Worker<Registrations> {
     fn discovery(&self) -> Discovery {
-        Discovery::new(&self.client, BASE).expect("the path is fine")
+        Discovery::new(&self.client, BASE).expect("the path is valid")
     }
 
     /// Picks instances again and again.
     async fn use_services(self) {
         let service = self.choose(&SERVICES);
-        let directory = self.discovery().directory(service).expect("the name is fine");
+        let directory = self.discovery().directory(service).expect("the name is valid");
         let _entry = self.shared.directories.add(&self, (service, directory.clone()));
         let strategies = [
             Strategy::Random,
@@ -185,19 +187,19 @@ impl Worker<Registrations> {
                 break;
             }
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     /// Registers one instance after the other.
     async fn register_services(self) {
         while self.is_active() {
-            let offer = self.register();
-            self.update_instance(&offer).await;
+            let entry = self.register();
+            self.update_instance(&entry).await;
             let is_last = self.count_if(self.is_settling(), "registered at rest");
             if is_last {
-                self.stay().await;
+                self.wait_for_shutdown().await;
             }
-            let Offer { path, registration, wanted } = offer.into_value();
+            let Registered { path, registration, wanted } = entry.into_value();
             let ServiceInstance { id, service_type, .. } = wanted.into_inner();
             let node = if service_type == ServiceType::DynamicSequential { &id } else { &path };
             self.shared.ledger.borrow_mut().leave(&self, node);
@@ -210,20 +212,18 @@ impl Worker<Registrations> {
                 ServiceType::DynamicSequential => path::parent(&path).unwrap_or(BASE),
                 _ => &path,
             };
-            if self
-                .give_up(&[root], registration, exit, 6, ["dropped", "unregistered"], ServiceRegistration::unregister)
-                .await
-            {
-                self.require(self.created(&path).is_none(), || format!("{id} was unregistered, and is there"));
+            let counters = ["dropped", "unregistered"];
+            if self.give_up(&[root], registration, exit, 6, counters, ServiceRegistration::unregister).await {
+                self.require(self.czxid_of(&path).is_none(), || format!("{id} was unregistered, and is there"));
             }
-            if !self.pause(700).await {
+            if !self.sleep_up_to(700).await {
                 return;
             }
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
-    fn register(&self) -> Rc<Entry<Offer>> {
+    fn register(&self) -> Rc<Entry<Registered>> {
         let mut ledger = self.shared.ledger.borrow_mut();
         let id = format!("instance-{}-", ledger.number());
         let service = self.choose(&SERVICES);
@@ -235,17 +235,17 @@ impl Worker<Registrations> {
         self.count(name);
         self.note(|| format!("registers {id} of {service} as {service_type:?}"));
         if service_type == ServiceType::DynamicSequential {
-            ledger.numbered.insert(id.clone());
+            ledger.sequential.insert(id.clone());
         }
         let instance = ServiceInstance::new(service, &id).port(self.between(1, 9) as u16).service_type(service_type);
-        let registration = self.discovery().register(&instance).expect("the names are fine");
+        let registration = self.discovery().register(&instance).expect("the names are valid");
         let path = format!("{BASE}/{service}/{id}");
-        self.shared.offers.add(self, Offer { path, registration, wanted: instance.into() })
+        self.shared.registered.add(self, Registered { path, registration, wanted: instance.into() })
     }
 
     /// Changes a registered instance, while operators interfere.
-    async fn update_instance(&self, Offer { registration, wanted, .. }: &Offer) {
-        for turn in 0..self.between(0, 8) {
+    async fn update_instance(&self, Registered { registration, wanted, .. }: &Registered) {
+        for round in 0..self.between(0, 8) {
             if self.is_settling() {
                 return;
             }
@@ -255,21 +255,21 @@ impl Worker<Registrations> {
                     self.count(if is_present { "updated" } else { "updated while away" });
                     let is_enabled = self.once_in(2);
                     let change = |instance: &mut ServiceInstance| {
-                        instance.payload = Some(turn.into());
+                        instance.payload = Some(round.into());
                         instance.enabled = is_enabled;
                     };
                     registration.update(change);
                     change(&mut wanted.borrow_mut());
                 }
                 2 => {
-                    let path = |other: &Offer| path_if_present(other.registration.state());
-                    if let Some(path) = self.pick_foreign(&self.shared.offers, path) {
-                        self.disturb(&self.shared.ledger, &path, "disturbed").await;
+                    let path = |other: &Registered| path_if_present(other.registration.state());
+                    if let Some(path) = self.pick_foreign(&self.shared.registered, path) {
+                        self.delete_foreign(&self.shared.ledger, &path, "disturbed").await;
                     }
                 }
                 _ => {}
             }
-            if !self.pause(4_000).await {
+            if !self.sleep_up_to(4_000).await {
                 return;
             }
         }

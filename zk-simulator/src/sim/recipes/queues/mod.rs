@@ -9,7 +9,7 @@
 //! what they share. Read `plain` next.
 
 /// Evaluates an expression with a queue of any kind.
-macro_rules! each {
+macro_rules! with_queue {
     ($queue:expr, $($kind:ident)|+, $inner:ident => $do:expr) => {
         match $queue {
             $(AnyQueue::$kind($inner) => $do,)+
@@ -44,24 +44,26 @@ use zk_proto::{
 
 use super::script::Registry;
 use super::task::{Attempt, Task};
-use crate::sim::futures::{before, for_some_polls, inspect_polls};
+use crate::sim::futures::{cancel_after_polls, inspect_polls, until_phase};
 use crate::sim::{Phase, Violation, report::ensure};
 
 pub use plain::Queues;
 pub use work::WorkQueues;
 
-/// Numbers of entries above which clients keep the list of a queue. The queues of a world are
-/// short, so the number is low in most worlds.
-const KEEPS_ABOVE: [usize; 4] = [0, 0, 2, 100];
+/// The choices for `keep_list_above`. Simulated queues are short, so most of the values are low.
+const KEEP_LIST_THRESHOLDS: [usize; 4] = [0, 0, 2, 100];
 
-/// How long a rush lasts, and how often one begins.
+/// How long a rush (all consumers take at once) lasts, and how often one begins.
 const RUSH_MS: u64 = 400;
 const RUSH_INTERVAL_MS: u64 = 5_000;
 
 /// A child that the recipe did not create and must ignore.
 const FOREIGN_CHILD: &str = "stranger";
 
-/// The clients of the queues of a world.
+/// The length of the counter at the end of a sequential node's name.
+const SEQUENCE_DIGITS: usize = 10;
+
+/// The clients of the queues of a run.
 #[derive(Default)]
 struct Clients {
     /// Whether consumers let items pile up, and then all take at once.
@@ -73,7 +75,7 @@ struct Clients {
 }
 
 impl Clients {
-    /// Notes the sessions of a process until its client ends.
+    /// Records the sessions of a process until its client ends.
     async fn note_sessions(&self, process: u32, mut states: States) {
         while let Some(state) = states.next().await {
             if let State::Connected { session, .. } = state {
@@ -92,9 +94,9 @@ impl Clients {
 
     /// Sleeps between two takes: for a random time, or until the next rush. Returns false if the
     /// client has ended.
-    async fn rest(&self, task: &Task, longest_ms: u64) -> bool {
+    async fn sleep_between_takes(&self, task: &Task, longest_ms: u64) -> bool {
         if !self.rushes {
-            return task.pause(longest_ms).await;
+            return task.sleep_up_to(longest_ms).await;
         }
         let since_ms = task.now().as_nanos() / 1_000_000 % RUSH_INTERVAL_MS;
         task.sleep(Duration::from_millis(if since_ms < RUSH_MS { 1 } else { RUSH_INTERVAL_MS - since_ms })).await
@@ -112,10 +114,12 @@ impl Clients {
     ) -> Result<Option<T>, Error> {
         let taken = match attempt {
             Attempt::Try | Attempt::Timeout(_) => Some(call.await),
-            Attempt::Cancel(polls) => before(task, Phase::Leaving, for_some_polls(call, polls)).await.flatten(),
+            Attempt::Cancel(polls) => {
+                until_phase(task, Phase::Leaving, cancel_after_polls(call, polls)).await.flatten()
+            }
             Attempt::Wait(_) => {
                 let _waiting = self.takes.add(task, queue);
-                before(task, Phase::Leaving, inspect_polls(call, on_poll)).await
+                until_phase(task, Phase::Leaving, inspect_polls(call, on_poll)).await
             }
         };
         let taken = taken.transpose()?.flatten();
@@ -135,7 +139,7 @@ impl Task {
     /// Returns whether the client still takes items: until all processes must leave, or it has
     /// ended.
     fn is_taking(&self) -> bool {
-        self.phase() < Phase::Leaving && !self.is_over()
+        self.phase() < Phase::Leaving && !self.has_ended()
     }
 
     fn draw_take(&self) -> Attempt {
@@ -159,7 +163,7 @@ impl Task {
         polls: usize,
     ) -> Option<Result<Put, Error>> {
         let scope = self.scope(roots);
-        let outcome = before(self, Phase::Leaving, for_some_polls(put, polls)).await.flatten();
+        let outcome = until_phase(self, Phase::Leaving, cancel_after_polls(put, polls)).await.flatten();
         match &outcome {
             Some(Ok(Put::Done)) => self.count("put"),
             Some(Ok(Put::Unknown)) => self.count("put perhaps"),
@@ -172,11 +176,11 @@ impl Task {
     }
 
     /// Creates a child in a container once faults have ended, so that the servers do not delete the
-    /// container and the world comes to rest.
+    /// container and the run comes to rest.
     async fn keep_container(self, container: String) {
         self.reached(Phase::Settling).await;
         let child = format!("{container}/{FOREIGN_CHILD}");
-        while !self.is_over() {
+        while !self.has_ended() {
             let is_made = ensure_path(&self.client, &container, None).await.is_ok();
             let error = self.client.create(&child, b"").await.err();
             let is_there = is_made && error.is_none_or(|error| error.code() == Some(ErrorCode::NodeExists));
@@ -184,7 +188,7 @@ impl Task {
                 break;
             }
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 }
 
@@ -192,13 +196,13 @@ impl Task {
 fn check_put(
     text: &str,
     outcome: Option<&Result<Put, Error>>,
-    may_repeat: bool,
+    may_duplicate: bool,
     nodes: usize,
 ) -> Result<(), Violation> {
     let is_wrong = match outcome {
         Some(Ok(Put::Done)) => nodes == 0,
         Some(Ok(Put::Full)) => nodes > 0,
-        Some(Err(error)) => error.is_certainly_not_applied() && !may_repeat && nodes > 0,
+        Some(Err(error)) => error.is_certainly_not_applied() && !may_duplicate && nodes > 0,
         Some(Ok(_)) | None => false,
     };
     ensure(!is_wrong, "put", || format!("{nodes} nodes were created for {text}, its put gave {outcome:?}"))
@@ -206,7 +210,7 @@ fn check_put(
 
 /// Returns the text that an entry was put with. It is in angle brackets, so that it is found in
 /// Curator's framing too.
-fn content(data: &[u8]) -> String {
+fn item_text(data: &[u8]) -> String {
     let start = data.iter().position(|byte| *byte == b'<').unwrap_or(data.len());
     let text = &data[start..];
     let end = text.iter().position(|byte| *byte == b'>').map_or(text.len(), |end| end + 1);

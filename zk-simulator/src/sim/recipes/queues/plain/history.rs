@@ -1,4 +1,8 @@
-//! What was put, taken and deleted, and the checks on it.
+//! The checks of the plain queue workload. They compare what clients report to have put and taken
+//! with the committed history: no item may be lost, duplicated or taken out of order.
+//!
+//! An *item* is what a client puts, and an *entry* is a node that holds it. An exact take also
+//! creates a *receipt* node, which shows after a lost reply whether it has deleted the entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +16,7 @@ use zk_proto::{
 };
 
 use super::{DELAY, PRIORITY, Plain, QUEUES};
-use crate::sim::recipes::queues::{Clients, check_put, content};
+use crate::sim::recipes::queues::{Clients, SEQUENCE_DIGITS, check_put, item_text};
 use crate::sim::recipes::script::{Worker, check_none_left};
 use crate::sim::{Change, Oracle, Process, Violation, report::ensure};
 
@@ -22,7 +26,7 @@ pub(super) struct ItemRecord {
     pub(super) queue: &'static str,
     pub(super) process: u32,
     /// Whether the process allowed it to be put twice.
-    pub(super) may_repeat: bool,
+    pub(super) may_duplicate: bool,
     /// Its priority, or the time in milliseconds when it is due.
     pub(super) rank: i64,
     pub(super) outcome: Option<Result<Put, Error>>,
@@ -37,7 +41,17 @@ pub(super) struct ItemRecord {
 }
 
 /// Identifies an entry: the node at this path that this transaction created.
-pub(super) type Entry = (Arc<str>, Zxid);
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Entry {
+    path: Arc<str>,
+    czxid: Zxid,
+}
+
+impl Entry {
+    pub(super) fn of(item: &Item) -> Self {
+        Self { path: item.path().into(), czxid: item.id() }
+    }
+}
 
 #[derive(Default)]
 pub(super) struct History {
@@ -48,7 +62,7 @@ pub(super) struct History {
     /// The process that reports to have taken each entry.
     pub(super) taken: BTreeMap<Entry, u32>,
     /// Entries for which a take reported an unknown outcome.
-    pub(super) perhaps: BTreeSet<Entry>,
+    pub(super) maybe_taken: BTreeSet<Entry>,
     /// Entries that operators tried to delete.
     pub(super) operator_deletes: BTreeSet<String>,
 
@@ -58,38 +72,38 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Notes an item that is about to be put. Returns its data.
+    /// Records an item that is about to be put. Returns its data.
     pub(super) fn add(&mut self, item: ItemRecord) -> String {
         let data = format!("<{}-{}>", item.process, self.items.len() + 1);
         self.items.insert(data.clone(), item);
         data
     }
 
-    /// Notes a change, and checks that no item was put twice.
+    /// Records a change, and checks that no item was put twice.
     pub(super) fn check(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let is_entry = path::parent(&change.path).is_some_and(|parent| QUEUES.contains(&parent));
         let Some(deed) = oracle.deed(change.zxid).filter(|_| is_entry) else { return Ok(()) };
         let before = Zxid(change.zxid.0 - 1);
         if let (WatchedEventKind::NodeDeleted, Some(entry)) = (change.kind, oracle.node_at(&change.path, before)) {
-            self.deleted.insert((change.path.clone(), entry.czxid), deed.session);
+            self.deleted.insert(Entry { path: change.path.clone(), czxid: entry.czxid }, deed.session);
         }
         if change.kind != WatchedEventKind::NodeCreated {
             return Ok(());
         }
-        let text = content(oracle.data_at(&change.path, change.zxid));
+        let text = item_text(oracle.data_at(&change.path, change.zxid));
         let Some(item) = self.items.get_mut(&text) else { return Ok(()) };
         item.paths.insert(change.path.clone());
         // Putting an item back deletes its receipt in the same transaction.
-        let is_back =
+        let is_put_back =
             deed.paths.iter().any(|path| path.contains("-receipts/") && oracle.node_at(path, before).is_some());
-        item.puts += usize::from(!is_back);
-        ensure(item.puts <= 1 || item.may_repeat, "put twice", || format!("{text} is there again: {:?}", item.paths))
+        item.puts += usize::from(!is_put_back);
+        ensure(item.puts <= 1 || item.may_duplicate, "put twice", || format!("{text} is there again: {:?}", item.paths))
     }
 
     /// Checks that no item and no receipt is left over or lost, and that no client waits in vain.
     pub(super) fn check_at_rest(&self, clients: &Clients, oracle: &Oracle) -> Result<(), Violation> {
         for (data, item) in &self.items {
-            check_put(data, item.outcome.as_ref(), item.may_repeat, item.paths.len())?;
+            check_put(data, item.outcome.as_ref(), item.may_duplicate, item.paths.len())?;
         }
         for (entry, process) in &self.taken {
             let is_deleted =
@@ -104,7 +118,8 @@ impl History {
             // The process reads its clock only now and then.
             let is_due = |item: &ItemRecord| take.value != DELAY || item.rank + 1_000 < millis(take.task.now());
             let mut entries = oracle.children(take.value);
-            if let Some(left) = entries.find(|entry| self.items.get(&content(oracle.data(entry))).is_some_and(is_due)) {
+            if let Some(left) = entries.find(|entry| self.items.get(&item_text(oracle.data(entry))).is_some_and(is_due))
+            {
                 return Err(take.violation("liveness", format!("waits at {}, where {left} is", take.value)));
             }
         }
@@ -116,28 +131,37 @@ impl History {
     /// Returns whether a deleted entry has a known fate, or one that no process can know.
     fn is_accounted_for(&self, clients: &Clients, entry: &Entry, session: SessionId, oracle: &Oracle) -> bool {
         let is_taken = self.taken.iter().any(|(taken, process)| is_taken_by(clients, taken, *process, entry, session));
-        let is_perhaps = self.perhaps.iter().any(|perhaps| perhaps.0 == entry.0 && perhaps.1 <= entry.1);
-        if is_taken || is_perhaps || self.operator_deletes.contains(&*entry.0) {
+        let is_maybe_taken = self
+            .maybe_taken
+            .iter()
+            .any(|maybe_taken| maybe_taken.path == entry.path && maybe_taken.czxid <= entry.czxid);
+        if is_taken || is_maybe_taken || self.operator_deletes.contains(&*entry.path) {
             return true;
         }
         // The entry was put back.
-        if oracle.states(&entry.0, entry.1, oracle.last()).into_iter().flatten().any(|state| state.czxid > entry.1) {
+        if oracle
+            .states(&entry.path, entry.czxid, oracle.last())
+            .into_iter()
+            .flatten()
+            .any(|state| state.czxid > entry.czxid)
+        {
             return true;
         }
-        let is_dead = clients
+        let was_killed = clients
             .sessions
             .borrow()
             .iter()
             .all(|(process, sessions)| !sessions.contains(&session) || self.killed.contains(process));
         let without_receipt = self.cancelled.contains(&(session, false));
-        is_dead || without_receipt || !oracle.is_alive(session) && self.cancelled.contains(&(session, true))
+        let with_receipt = self.cancelled.contains(&(session, true));
+        was_killed || without_receipt || !oracle.is_alive(session) && with_receipt
     }
 }
 
 /// Returns whether a process may have taken an entry by this deletion. The entry may have been put
 /// back since it was read, at the same path and with the same data.
 fn is_taken_by(clients: &Clients, entry: &Entry, process: u32, deleted: &Entry, by: SessionId) -> bool {
-    entry.0 == deleted.0 && entry.1 <= deleted.1 && clients.sessions_of(process).contains(&by)
+    entry.path == deleted.path && entry.czxid <= deleted.czxid && clients.sessions_of(process).contains(&by)
 }
 
 pub(super) fn millis(at: Instant) -> i64 {
@@ -145,13 +169,13 @@ pub(super) fn millis(at: Instant) -> i64 {
 }
 
 impl Worker<Plain> {
-    /// Notes an item that was taken, and checks that no other process has it.
+    /// Records an item that was taken, and checks that no other process has it.
     pub(super) fn check_taken(&self, queue: &str, item: &Item) {
         self.count("taken");
         self.note(|| format!("has taken {} of {}", item.path(), item.id()));
         let mut history = self.shared.history.borrow_mut();
-        history.taken.insert((Arc::from(item.path()), item.id()), self.number());
-        let text = content(&item.data());
+        history.taken.insert(Entry::of(item), self.number());
+        let text = item_text(&item.data());
         let Some(record) = history.items.get_mut(&text).filter(|record| record.queue == queue) else {
             return self.fail("content", format!("{} has {text:?}, which no process has put there", item.path()));
         };
@@ -171,13 +195,13 @@ impl Worker<Plain> {
     /// Checks that no more urgent item was left: one that the same client had put before, and that
     /// was there all the time. If another session has put it back, the client must have `seen` that
     /// before the take, because its server may lag.
-    pub(super) fn check_urgency(&self, item: &Item, began: Zxid, seen: Zxid, sessions: usize) {
+    pub(super) fn check_priority_order(&self, item: &Item, began: Zxid, seen: Zxid, sessions: usize) {
         let Some(priority) = item.priority() else { return };
         if self.session_count() != sessions {
             return;
         }
         let is_kazoo = item.path().contains("/entry-");
-        let until = self.committed();
+        let until = self.last_committed();
         let own_sessions = self.shared.clients.sessions_of(self.number());
         let is_visible = |path: &str| {
             self.oracle(|oracle| {
@@ -190,7 +214,7 @@ impl Worker<Plain> {
                 && record.queue == PRIORITY
                 && matches!(record.outcome, Some(Ok(Put::Done)))
                 && record.sessions == sessions
-                && !record.may_repeat;
+                && !record.may_duplicate;
             // Kazoo's layout has no priorities below zero.
             let written = if is_kazoo { record.rank.max(0) } else { record.rank };
             if !is_known || written >= i64::from(priority) {
@@ -213,7 +237,7 @@ impl LastTaken {
     /// Checks that a single taker gets the items in the order in which they were put, unless one
     /// was put back in between.
     pub(super) fn check(&mut self, process: &Process, item: &Item) {
-        let digits = item.path().len() - 10;
+        let digits = item.path().len() - SEQUENCE_DIGITS;
         let number: i64 = item.path()[digits..].parse().unwrap_or(-1);
         if let Some((before, created)) = self.0 {
             if number < before && item.id() < created {

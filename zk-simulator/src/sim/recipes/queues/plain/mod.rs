@@ -1,4 +1,7 @@
-//! Queues whose items are removed when they are taken, in every layout.
+//! The workload of [`Queue`], [`PriorityQueue`] and [`DelayQueue`], whose items are removed when
+//! they are taken. This file has the producers and consumers, and [`history`] has the checks.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 mod history;
 
@@ -12,14 +15,14 @@ use zk_proto::{
     recipes::{DelayQueue, PriorityLayout, PriorityQueue, Put, Queue, QueueLayout, Taken, WhenFull},
 };
 
-use super::{Clients, FOREIGN_CHILD, KEEPS_ABOVE};
+use super::{Clients, FOREIGN_CHILD, KEEP_LIST_THRESHOLDS};
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Attempt;
 use crate::sim::workload::LateWrites;
 use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
-use history::{History, ItemRecord, LastTaken, millis};
+use history::{Entry, History, ItemRecord, LastTaken, millis};
 
-/// The queues of a world, one of each kind. Each world draws their layouts.
+/// The queues of a run, one of each kind. Each run draws their layouts.
 const FIFO: &str = "/queues/fifo";
 const PRIORITY: &str = "/queues/priority";
 const DELAY: &str = "/queues/delay";
@@ -62,8 +65,8 @@ impl Workload for Queues {
         let clients = Clients { rushes: rng.once_in(6), ..Clients::default() };
         let layout = rng.choose(&LAYOUTS);
         let priority_layout = rng.choose(&PRIORITY_LAYOUTS);
-        let keeps_above = rng.choose(&KEEPS_ABOVE);
-        Plain { clients, history: RefCell::default(), layout, priority_layout, keeps_above }.into_application()
+        let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
+        Plain { clients, history: RefCell::default(), layout, priority_layout, keep_list_threshold }.into_application()
     }
 }
 
@@ -72,7 +75,7 @@ struct Plain {
     history: RefCell<History>,
     layout: QueueLayout,
     priority_layout: PriorityLayout,
-    keeps_above: usize,
+    keep_list_threshold: usize,
 }
 
 impl Script for Plain {
@@ -85,14 +88,14 @@ impl Script for Plain {
         let number = worker.number();
         let states = worker.client.states();
         worker.spawn(async move { shared.clients.note_sessions(number, states).await });
-        let wall = Wall::default();
+        let wall_clock = WallClock::default();
         for name in QUEUES {
             worker.spawn(worker.task.clone().keep_container(name.to_owned()));
             if worker.once_in(2) {
-                worker.spawn(worker.clone().produce(name, worker.queue(name, wall.clone())));
+                worker.spawn(worker.clone().produce(name, worker.queue(name, wall_clock.clone())));
             }
             for _ in 0..worker.below(3) + usize::from(worker.shared.clients.rushes) {
-                worker.spawn(worker.clone().consume(name, worker.queue(name, wall.clone()), wall.clone()));
+                worker.spawn(worker.clone().consume(name, worker.queue(name, wall_clock.clone()), wall_clock.clone()));
             }
         }
     }
@@ -111,7 +114,7 @@ impl Script for Plain {
 }
 
 /// The wall clock of a process, in nanoseconds since 1970.
-type Wall = Arc<AtomicU64>;
+type WallClock = Arc<AtomicU64>;
 
 #[derive(Clone)]
 enum AnyQueue {
@@ -135,17 +138,18 @@ impl AnyQueue {
 }
 
 impl Worker<Plain> {
-    fn queue(&self, name: &str, wall: Wall) -> AnyQueue {
-        let Plain { layout, priority_layout, keeps_above, .. } = &*self.shared;
+    fn queue(&self, name: &str, wall_clock: WallClock) -> AnyQueue {
+        let Plain { layout, priority_layout, keep_list_threshold, .. } = &*self.shared;
         let client = &self.client;
-        let clock = move || SystemTime::UNIX_EPOCH + Duration::from_nanos(wall.load(Ordering::Relaxed));
-        let fine = "the path is fine";
+        let clock = move || SystemTime::UNIX_EPOCH + Duration::from_nanos(wall_clock.load(Ordering::Relaxed));
         let queue = match name {
-            FIFO => AnyQueue::Fifo(Queue::new(client, name).expect(fine).layout(*layout)),
-            PRIORITY => AnyQueue::Priority(PriorityQueue::new(client, name).expect(fine).layout(*priority_layout)),
-            _ => AnyQueue::Delay(DelayQueue::new(client, name, clock).expect(fine)),
+            FIFO => AnyQueue::Fifo(Queue::new(client, name).expect("the path is valid").layout(*layout)),
+            PRIORITY => AnyQueue::Priority(
+                PriorityQueue::new(client, name).expect("the path is valid").layout(*priority_layout),
+            ),
+            _ => AnyQueue::Delay(DelayQueue::new(client, name, clock).expect("the path is valid")),
         };
-        map!(queue, Fifo | Priority | Delay, queue => queue.keep_list_above(*keeps_above))
+        map!(queue, Fifo | Priority | Delay, queue => queue.keep_list_above(*keep_list_threshold))
     }
 
     /// Puts items until no more faults happen, or the client has ended.
@@ -161,17 +165,17 @@ impl Worker<Plain> {
             if self.once_in(3) {
                 queue = map!(queue, Fifo | Priority | Delay, queue => queue.exact());
             }
-            let may_repeat = self.once_in(5);
-            if may_repeat {
+            let may_duplicate = self.once_in(5);
+            if may_duplicate {
                 queue = map!(queue, Fifo | Priority | Delay, queue => queue.put_again());
             }
             if self.once_in(3) {
                 let when_full = self.choose(&[WhenFull::Wait, WhenFull::Refuse, WhenFull::Refuse]);
                 queue = map!(queue, Fifo | Priority | Delay, queue => queue.limit(2, when_full));
             }
-            let item = ItemRecord { queue: name, process: self.number(), may_repeat, rank, ..ItemRecord::default() };
+            let item = ItemRecord { queue: name, process: self.number(), may_duplicate, rank, ..ItemRecord::default() };
             let data = self.shared.history.borrow_mut().add(item);
-            let outcome = self.put(&[name], queue.put(rank, data.as_bytes()), self.rarely_few_polls(8, 12)).await;
+            let outcome = self.put(&[name], queue.put(rank, data.as_bytes()), self.draw_poll_limit(8, 12)).await;
             if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
                 self.count_if(item.puts > 1, "put twice on demand");
                 item.outcome = outcome;
@@ -179,15 +183,15 @@ impl Worker<Plain> {
             }
         };
         self.repeat(if self.shared.clients.rushes { 300 } else { 800 }, put).await;
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     /// Takes items until all processes must leave, or the client has ended.
-    async fn consume(self, name: &'static str, plain: AnyQueue, wall: Wall) {
-        let note_time = || wall.store(self.now().as_nanos(), Ordering::Relaxed);
+    async fn consume(self, name: &'static str, plain: AnyQueue, wall_clock: WallClock) {
+        let update_clock = || wall_clock.store(self.now().as_nanos(), Ordering::Relaxed);
         let mut last = LastTaken::default();
         while self.is_taking() {
-            note_time();
+            update_clock();
             let mut queue = plain.clone();
             let is_exact = self.once_in(2);
             let is_ordered = !self.once_in(6);
@@ -200,13 +204,13 @@ impl Worker<Plain> {
             if self.once_in(6) {
                 queue = map!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
             }
-            let began = self.committed();
+            let began = self.last_committed();
             let seen = self.client.last_zxid();
             let sessions = self.session_count();
             let attempt = self.draw_take();
             let mut polls = 0;
             let call = async {
-                each!(&queue, Fifo | Priority | Delay, queue => match attempt {
+                with_queue!(&queue, Fifo | Priority | Delay, queue => match attempt {
                     Attempt::Try => queue.try_take().await,
                     Attempt::Timeout(limit) => queue.take_timeout(limit).await,
                     Attempt::Cancel(_) | Attempt::Wait(_) => queue.take().await.map(Some),
@@ -214,7 +218,7 @@ impl Worker<Plain> {
             };
             let on_poll = || {
                 polls += 1;
-                note_time();
+                update_clock();
             };
             let taken = self.call(&[name], self.shared.clients.take(&self, name, attempt, call, on_poll)).await;
             self.count_if(matches!(taken, Some(Some(_))) && polls > 6, "taken after waiting");
@@ -223,13 +227,13 @@ impl Worker<Plain> {
                     self.check_taken(name, &item);
                     match name {
                         FIFO if is_ordered => last.check(&self, &item),
-                        PRIORITY if is_ordered => self.check_urgency(&item, began, seen, sessions),
+                        PRIORITY if is_ordered => self.check_priority_order(&item, began, seen, sessions),
                         _ => {}
                     }
                 }
                 Some(Some(Taken::Unknown(item))) => {
                     self.count("taken perhaps");
-                    self.shared.history.borrow_mut().perhaps.insert((item.path().into(), item.id()));
+                    self.shared.history.borrow_mut().maybe_taken.insert(Entry::of(&item));
                 }
                 Some(None) => match attempt {
                     Attempt::Try => {}
@@ -240,22 +244,24 @@ impl Worker<Plain> {
                 },
                 None => {}
             }
-            // While the world settles, processes only take.
+            // Once faults have ended, processes only take.
             if !self.is_settling() {
                 self.interfere(name, &plain).await;
-                if !self.shared.clients.rest(&self, 600).await {
+                if !self.shared.clients.sleep_between_takes(&self, 600).await {
                     break;
                 }
             }
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     /// Interferes as other programs and operators do.
     async fn interfere(&self, name: &str, queue: &AnyQueue) {
         match self.below(12) {
             0 => {
-                let Ok(Some(item)) = each!(queue, Fifo | Priority | Delay, queue => queue.peek().await) else { return };
+                let Ok(Some(item)) = with_queue!(queue, Fifo | Priority | Delay, queue => queue.peek().await) else {
+                    return;
+                };
                 self.count("looked at the first");
                 if self.once_in(3) {
                     self.shared.history.borrow_mut().operator_deletes.insert(item.path().to_owned());
@@ -272,7 +278,7 @@ impl Worker<Plain> {
         self.shared.clients.sessions_of(self.number()).len()
     }
 
-    /// Notes that a take was cancelled, in one of the sessions since number `since`.
+    /// Records that a take was cancelled, in one of the sessions since number `since`.
     fn note_cancelled(&self, since: usize, has_receipt: bool) {
         let sessions = self.shared.clients.sessions_of(self.number()).into_iter().skip(since.saturating_sub(1));
         self.shared.history.borrow_mut().cancelled.extend(sessions.map(|session| (session, has_receipt)));

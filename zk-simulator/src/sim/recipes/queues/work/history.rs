@@ -1,4 +1,8 @@
-//! What was put, claimed and acknowledged, and the checks on it.
+//! The checks of the work queue workload. They compare what clients report to have put, claimed and
+//! acknowledged with the committed history: no item may be lost, or held by two live workers.
+//!
+//! An *item* is what a client puts, an *entry* is the node that holds it, and a *claim* is the
+//! ephemeral node with which a worker reserves an entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +15,7 @@ use zk_proto::{
 };
 
 use super::{QueuePaths, Work};
-use crate::sim::recipes::queues::{FOREIGN_CHILD, check_put, content};
+use crate::sim::recipes::queues::{FOREIGN_CHILD, SEQUENCE_DIGITS, check_put, item_text};
 use crate::sim::recipes::script::{Worker, check_none_left};
 use crate::sim::{Change, Oracle, Violation, report::ensure};
 
@@ -21,7 +25,7 @@ pub(super) struct ItemRecord {
     pub(super) queue: &'static str,
     pub(super) id: Option<&'static str>,
     /// Whether the process allowed it to be put twice.
-    pub(super) may_repeat: bool,
+    pub(super) may_duplicate: bool,
     pub(super) outcome: Option<Result<Put, Error>>,
     /// How many entries were created for it. Requeueing does not count.
     pub(super) puts: usize,
@@ -44,7 +48,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Notes an item that a process is about to put. Returns its data.
+    /// Records an item that a process is about to put. Returns its data.
     pub(super) fn add(&mut self, process: u32, item: ItemRecord) -> String {
         self.events += 1;
         let text = format!("<{process}-{}>", self.events);
@@ -60,10 +64,13 @@ impl History {
         }
     }
 
-    /// Checks that an item is put once, and diverted only after the most claims.
+    /// Checks that an item is put once, and moved to the dead letters only after `max_claims`
+    /// claims.
     fn check_created(&mut self, work: &Work, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
-        let Work { paths, most_claims, .. } = work;
-        let Some(item) = self.items.get_mut(&content(oracle.data_at(&change.path, change.zxid))) else { return Ok(()) };
+        let Work { paths, max_claims, .. } = work;
+        let Some(item) = self.items.get_mut(&item_text(oracle.data_at(&change.path, change.zxid))) else {
+            return Ok(());
+        };
         let parent = path::parent(&change.path);
         let before = Zxid(change.zxid.0 - 1);
         // The entry that the same transaction has deleted: the item was moved.
@@ -73,16 +80,18 @@ impl History {
                 && oracle.node_at(path, change.zxid).is_none()
                 && paths.iter().any(|paths| path::parent(path) == Some(&paths.entries))
         });
-        if paths.iter().any(|paths| parent == Some(&paths.dead)) {
+        if paths.iter().any(|paths| parent == Some(&paths.dead_letters)) {
             item.was_diverted = true;
             let claims = moved_from.and_then(|path| oracle.node_at(path, before)).map(|entry| entry.version);
-            let most_claims = most_claims.map_or(0, |most| i32::try_from(most).unwrap_or(0));
-            ensure(claims > Some(most_claims), "diverted", || {
+            let max_claims = max_claims.map_or(0, |most| i32::try_from(most).unwrap_or(0));
+            ensure(claims > Some(max_claims), "diverted", || {
                 format!("{} is there after {claims:?} claims", change.path)
             })?;
         } else if moved_from.is_none() && paths.iter().any(|paths| parent == Some(&paths.entries)) {
             item.puts += 1;
-            ensure(item.puts <= 1 || item.may_repeat, "put twice", || format!("{} has been put before", change.path))?;
+            ensure(item.puts <= 1 || item.may_duplicate, "put twice", || {
+                format!("{} has been put before", change.path)
+            })?;
         }
         Ok(())
     }
@@ -94,16 +103,16 @@ impl History {
         let Some(paths) = work.paths.iter().find(is_parent) else { return Ok(()) };
         let before = Zxid(change.zxid.0 - 1);
         let entry = format!("{}/{}", paths.entries, path::name(&change.path));
-        let is_entry = self.items.contains_key(&content(oracle.data_at(&entry, before)));
+        let is_entry = self.items.contains_key(&item_text(oracle.data_at(&entry, before)));
         let Some(deed) = oracle.deed(change.zxid).filter(|_| is_entry) else { return Ok(()) };
         let claim_path = paths.claim(&change.path);
         let owner = oracle.node_at(&claim_path, before).map(|claim| claim.owner);
         // If an operator deleted the claim and claims are not counted, a later claim cannot be told
         // from it.
         let is_operators_delete = self.operator_deletes.contains(&*change.path)
-            || work.most_claims.is_none() && self.operator_deletes.contains(&claim_path);
-        let is_right = owner == Some(deed.session) || is_operators_delete;
-        ensure(is_right, "without a claim", || {
+            || work.max_claims.is_none() && self.operator_deletes.contains(&claim_path);
+        let is_valid = owner == Some(deed.session) || is_operators_delete;
+        ensure(is_valid, "without a claim", || {
             format!("{} deletes {}, claimed by {owner:?}", deed.session, change.path)
         })
     }
@@ -112,7 +121,7 @@ impl History {
     pub(super) fn check_at_rest(&self, work: &Work, oracle: &Oracle) -> Result<(), Violation> {
         for paths in &work.paths {
             let queue = paths.queue;
-            let entries = oracle.children(&paths.entries).map(|path| (content(oracle.data(path)), path));
+            let entries = oracle.children(&paths.entries).map(|path| (item_text(oracle.data(path)), path));
             let entries: BTreeMap<_, _> = entries.filter(|(text, _)| self.items.contains_key(text)).collect();
             let take = work.clients.takes.all().into_iter().find(|take| take.value == queue);
             if let (Some(take), Some((text, path))) = (take, entries.first_key_value()) {
@@ -124,7 +133,7 @@ impl History {
                 let is_removed = item.id.is_some_and(|id| self.removed.contains(id));
                 let is_done = item.was_delivered || item.was_diverted || is_removed || entries.contains_key(text);
                 ensure(item.puts == 0 || is_done, "lost", || format!("{text} was put, but never delivered"))?;
-                check_put(text, item.outcome.as_ref(), item.may_repeat, item.puts)?;
+                check_put(text, item.outcome.as_ref(), item.may_duplicate, item.puts)?;
             }
         }
         Ok(())
@@ -132,17 +141,17 @@ impl History {
 }
 
 impl Worker<Work> {
-    /// Returns the entries that a worker which has `seen` this transaction must know, and that were
-    /// free all the time since. With the transactions that created them.
+    /// Returns the path and `czxid` of each entry that existed at transaction `seen`, and has been
+    /// unclaimed ever since.
     fn free_since(&self, paths: &QueuePaths, seen: Zxid) -> Vec<(String, Zxid)> {
         let history = self.shared.history.borrow();
         self.oracle(|oracle| {
             let if_free = |entry: &str| {
                 let node = oracle.node(entry).filter(|node| node.czxid <= seen)?;
-                let is_entry = history.items.contains_key(&content(oracle.data(entry)));
-                let is_there = oracle.states(entry, seen, oracle.last()).iter().all(Option::is_some);
+                let is_entry = history.items.contains_key(&item_text(oracle.data(entry)));
+                let has_existed = oracle.states(entry, seen, oracle.last()).iter().all(Option::is_some);
                 let claims = oracle.states(&paths.claim(entry), seen, oracle.last());
-                (is_entry && is_there && claims.iter().all(Option::is_none)).then(|| (entry.to_owned(), node.czxid))
+                (is_entry && has_existed && claims.iter().all(Option::is_none)).then(|| (entry.to_owned(), node.czxid))
             };
             oracle.children(&paths.entries).filter_map(if_free).collect()
         })
@@ -151,11 +160,17 @@ impl Worker<Work> {
     /// Checks that no earlier item of the same priority was free all the time.
     pub(super) fn check_order(&self, paths: &QueuePaths, item: &Item, seen: Zxid) {
         // Where a name has a priority, it ends before the unique id or the number.
-        let rank_bytes =
-            if path::name(item.path()).starts_with("e-") { 12 } else { path::name(item.path()).len() - 10 };
-        let is_alike = |entry: &str| path::name(entry).get(..rank_bytes) == path::name(item.path()).get(..rank_bytes);
-        let skipped =
-            self.free_since(paths, seen).into_iter().find(|(entry, created)| *created < item.id() && is_alike(entry));
+        let rank_bytes = if path::name(item.path()).starts_with("e-") {
+            12
+        } else {
+            path::name(item.path()).len() - SEQUENCE_DIGITS
+        };
+        let has_same_priority =
+            |entry: &str| path::name(entry).get(..rank_bytes) == path::name(item.path()).get(..rank_bytes);
+        let skipped = self
+            .free_since(paths, seen)
+            .into_iter()
+            .find(|(entry, created)| *created < item.id() && has_same_priority(entry));
         if let Some((skipped, _)) = skipped {
             self.fail("order", format!("{} is delivered while {skipped} is free", item.path()));
         }
@@ -169,7 +184,7 @@ impl Worker<Work> {
         }
     }
 
-    /// Notes a delivery, and checks that no other worker holds or has finished the same item.
+    /// Records a delivery, and checks that no other worker holds or has finished the same item.
     pub(super) fn check_delivery(&self, paths: &QueuePaths, delivery: &Delivery) {
         self.count("delivered");
         let entry = delivery.item().path();
@@ -188,9 +203,10 @@ impl Worker<Work> {
         let is_fenced = delivery.count().is_some() || !history.operator_deletes.contains(claim);
         // If names are reused and claims are counted, a new entry may get the data of an old one.
         // The worker then holds the new entry.
-        let is_another = delivery.count().is_some() && self.created(entry).is_some_and(|id| id != delivery.item().id());
+        let is_new_entry =
+            delivery.count().is_some() && self.czxid_of(entry).is_some_and(|id| id != delivery.item().id());
         let is_acked = history.acked.contains(&(entry.to_owned(), delivery.item().id()));
-        if is_acked && is_fenced && !is_another && is_alive(session) {
+        if is_acked && is_fenced && !is_new_entry && is_alive(session) {
             self.fail("delivered again", format!("{entry} was acked"));
         }
         let other = self.shared.held.all().into_iter().filter(|_| is_alive(session)).find(|other| {
@@ -199,7 +215,7 @@ impl Worker<Work> {
         if other.is_some_and(|other| !history.operator_deletes.contains(other.claim())) {
             self.fail("two claims", format!("{entry} is held by two live sessions, one of them {session}"));
         }
-        let text = content(&delivery.item().data());
+        let text = item_text(&delivery.item().data());
         match history.items.get_mut(&text) {
             Some(item) if item.queue == paths.queue && (item.id.is_none() || item.id == delivery.item().key()) => {
                 self.count_if(std::mem::replace(&mut item.was_delivered, true), "delivered again");
@@ -209,27 +225,27 @@ impl Worker<Work> {
         history.events += 1;
     }
 
-    /// Notes an acknowledged entry, and checks that it is gone.
+    /// Records an acknowledged entry, and checks that it is gone.
     pub(super) fn check_acked(&self, entry: String, id: Zxid) {
         self.count("acked");
-        self.ensure(self.created(&entry) != Some(id), "acked", || format!("{entry} was acked, and is there"));
+        self.ensure(self.czxid_of(&entry) != Some(id), "acked", || format!("{entry} was acked, and is there"));
         self.shared.history.borrow_mut().acked.insert((entry, id));
     }
 
     /// Checks that an acknowledgement was refused for a reason: the session has ended, or an
-    /// operator interfered. The phase of the world does not matter: the session may have ended
+    /// operator interfered. The phase of the run does not matter: the session may have ended
     /// earlier, without the client knowing.
     pub(super) fn check_refusal(&self, refused: &Settled, entry: &str, id: Zxid, claim: &str, session: SessionId) {
         let history = self.shared.history.borrow();
-        let is_over = !self.oracle(|oracle| oracle.is_alive(session));
+        let has_session_ended = !self.oracle(|oracle| oracle.is_alive(session));
         let is_deleted = |path| history.operator_deletes.contains(path);
         let was_hidden = |path| self.oracle(|oracle| oracle.was_hidden_since(path, id));
         let (counter, is_allowed) = match refused {
-            Settled::ClaimLost => ("ack refused", is_over || is_deleted(claim)),
+            Settled::ClaimLost => ("ack refused", has_session_ended || is_deleted(claim)),
             // After a lost reply, an ACL may hide whether the entry or the claim is gone.
-            Settled::Unknown => ("acked perhaps", is_over || was_hidden(entry) || was_hidden(claim)),
+            Settled::Unknown => ("acked perhaps", has_session_ended || was_hidden(entry) || was_hidden(claim)),
             // A later holder or an operator has deleted the entry.
-            Settled::Gone => ("acked, but gone", is_over || is_deleted(claim) || is_deleted(entry)),
+            Settled::Gone => ("acked, but gone", has_session_ended || is_deleted(claim) || is_deleted(entry)),
             other => return self.fail("settled", format!("{other:?}")),
         };
         self.count(counter);

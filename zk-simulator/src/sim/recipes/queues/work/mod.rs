@@ -1,5 +1,7 @@
-//! Work queues: workers claim items, finish or abandon them, lose their claims, and learn late of
-//! that.
+//! The workload of [`WorkQueue`] and [`IdQueue`]: workers claim items, finish or abandon them, lose
+//! their claims, and learn of that late. [`history`] has the checks.
+//!
+//! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 mod history;
 
@@ -11,7 +13,7 @@ use zk_proto::{
     recipes::{Delivery, IdQueue, Put, Settled, WorkLayout, WorkQueue},
 };
 
-use super::{Clients, KEEPS_ABOVE};
+use super::{Clients, KEEP_LIST_THRESHOLDS};
 use crate::sim::recipes::script::{Registry, Script, Worker};
 use crate::sim::recipes::task::Attempt;
 use crate::sim::{Application, Change, Oracle, Rng, Violation, Workload};
@@ -67,14 +69,15 @@ impl Workload for WorkQueues {
     }
 
     fn begin(&self, mut rng: Rng) -> Box<dyn Application> {
-        let most_claims = rng.once_in(2).then_some(2);
+        let max_claims = rng.once_in(2).then_some(2);
         let layout = rng.choose(&LAYOUTS);
-        let keeps_above = rng.choose(&KEEPS_ABOVE);
+        let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
         let paths = QUEUES.map(|queue| QueuePaths::new(queue, layout));
         // Workers that count claims try one item at a time, however many compete.
-        let clients = Clients { rushes: most_claims.is_none() && rng.once_in(3), ..Clients::default() };
-        let (history, held) = Default::default();
-        Work { clients, history, held, paths, layout, keeps_above, most_claims }.into_application()
+        let clients = Clients { rushes: max_claims.is_none() && rng.once_in(3), ..Clients::default() };
+        let history = RefCell::default();
+        let held = Registry::default();
+        Work { clients, history, held, paths, layout, keep_list_threshold, max_claims }.into_application()
     }
 }
 
@@ -83,7 +86,7 @@ struct QueuePaths {
     queue: &'static str,
     entries: String,
     claims: String,
-    dead: String,
+    dead_letters: String,
 }
 
 impl QueuePaths {
@@ -92,8 +95,8 @@ impl QueuePaths {
             WorkLayout::Native | WorkLayout::Kazoo if queue == PLAIN => ["/entries", "/taken", "-dead/entries"],
             _ => ["", "-claims", "-dead"],
         };
-        let [entries, claims, dead] = suffixes.map(|suffix| format!("{queue}{suffix}"));
-        Self { queue, entries, claims, dead }
+        let [entries, claims, dead_letters] = suffixes.map(|suffix| format!("{queue}{suffix}"));
+        Self { queue, entries, claims, dead_letters }
     }
 
     fn claim(&self, entry: &str) -> String {
@@ -108,9 +111,9 @@ struct Work {
     held: Registry<Delivery>,
     paths: [QueuePaths; QUEUES.len()],
     layout: WorkLayout,
-    keeps_above: usize,
+    keep_list_threshold: usize,
     /// How often an item is claimed before it is diverted to the dead letters.
-    most_claims: Option<u32>,
+    max_claims: Option<u32>,
 }
 
 impl Script for Work {
@@ -153,13 +156,14 @@ enum AnyQueue {
 
 impl Worker<Work> {
     fn queue(&self, name: &str) -> AnyQueue {
-        let fine = "the path is fine";
         let queue = match name {
-            PLAIN => AnyQueue::Plain(WorkQueue::new(&self.client, name).expect(fine).layout(self.shared.layout)),
-            _ => AnyQueue::Ids(IdQueue::new(&self.client, name).expect(fine)),
+            PLAIN => AnyQueue::Plain(
+                WorkQueue::new(&self.client, name).expect("the path is valid").layout(self.shared.layout),
+            ),
+            _ => AnyQueue::Ids(IdQueue::new(&self.client, name).expect("the path is valid")),
         };
-        let queue = map!(queue, Plain | Ids, queue => queue.keep_list_above(self.shared.keeps_above));
-        match self.shared.most_claims {
+        let queue = map!(queue, Plain | Ids, queue => queue.keep_list_above(self.shared.keep_list_threshold));
+        match self.shared.max_claims {
             Some(most) => map!(queue, Plain | Ids, queue => queue.divert_after(most)),
             None => queue,
         }
@@ -172,11 +176,11 @@ impl Worker<Work> {
             if self.once_in(3) {
                 queue = map!(queue, Plain | Ids, queue => queue.exact());
             }
-            let may_repeat = self.once_in(5);
-            if may_repeat {
+            let may_duplicate = self.once_in(5);
+            if may_duplicate {
                 queue = map!(queue, Plain | Ids, queue => queue.put_again());
             }
-            let (texts, outcome) = self.put_to(&self.shared.paths[index], &queue, may_repeat).await;
+            let (texts, outcome) = self.put_to(&self.shared.paths[index], &queue, may_duplicate).await;
             for text in texts {
                 if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&text) {
                     item.outcome.clone_from(&outcome);
@@ -184,7 +188,7 @@ impl Worker<Work> {
             }
         };
         self.repeat(if self.shared.clients.rushes { 400 } else { 1_000 }, put).await;
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     /// Puts one item or two. Returns their data, and the outcome.
@@ -192,13 +196,13 @@ impl Worker<Work> {
         &self,
         paths: &QueuePaths,
         queue: &AnyQueue,
-        may_repeat: bool,
+        may_duplicate: bool,
     ) -> (Vec<String>, Option<Result<Put, Error>>) {
         let add_item = |id| {
-            let item = ItemRecord { queue: paths.queue, id, may_repeat, ..ItemRecord::default() };
+            let item = ItemRecord { queue: paths.queue, id, may_duplicate, ..ItemRecord::default() };
             self.shared.history.borrow_mut().add(self.number(), item)
         };
-        let polls = self.rarely_few_polls(10, 10);
+        let polls = self.draw_poll_limit(10, 10);
         match queue {
             AnyQueue::Ids(queue) => {
                 let id = self.choose(&IDS);
@@ -235,7 +239,7 @@ impl Worker<Work> {
             let session = self.client.session();
             let attempt = self.draw_take();
             let call = async {
-                each!(&queue, Plain | Ids, queue => match attempt {
+                with_queue!(&queue, Plain | Ids, queue => match attempt {
                     Attempt::Try => queue.try_take().await,
                     Attempt::Timeout(limit) => queue.take_timeout(limit).await,
                     Attempt::Cancel(_) | Attempt::Wait(_) => queue.take().await.map(Some),
@@ -248,7 +252,7 @@ impl Worker<Work> {
                         self.check_order(paths, delivery.item(), seen);
                     }
                     self.handle(paths, delivery).await;
-                    if self.is_over() {
+                    if self.has_ended() {
                         break;
                     }
                 }
@@ -261,12 +265,12 @@ impl Worker<Work> {
             }
             if !self.is_settling() {
                 self.interfere(&queue).await;
-                if !self.shared.clients.rest(&self, 500).await {
+                if !self.shared.clients.sleep_between_takes(&self, 500).await {
                     break;
                 }
             }
         }
-        self.stay().await;
+        self.wait_for_shutdown().await;
     }
 
     /// Removes items by their id, or works on dead letters.
@@ -277,9 +281,9 @@ impl Worker<Work> {
             self.count_if(matches!(queue.remove(id).await, Ok(1..)), "removed by id");
         }
         if let (true, AnyQueue::Plain(queue)) = (self.once_in(10), queue) {
-            if let Ok(Some(dead)) = queue.dead_letters().try_take().await {
+            if let Ok(Some(dead_letters)) = queue.dead_letters().try_take().await {
                 self.count("diverted");
-                _ = dead.ack().await;
+                _ = dead_letters.ack().await;
             }
         }
     }
@@ -304,14 +308,12 @@ impl Worker<Work> {
                 drop(delivery);
                 self.count("dropped");
             }
-            1 | 2 => _ = self.finish(&[paths.queue], "nacked", delivery.nack()).await,
+            1 | 2 => _ = self.call_and_count(&[paths.queue], "nacked", delivery.nack()).await,
             3 => {
-                _ = self.count_if(
-                    self.call(&[paths.queue], delivery.requeue_at_tail()).await == Some(Settled::Done),
-                    "requeued",
-                )
+                let settled = self.call(&[paths.queue], delivery.requeue_at_tail()).await;
+                self.count_if(settled == Some(Settled::Done), "requeued");
             }
-            4 => _ = self.cancel(6, delivery.ack()).await,
+            4 => _ = self.cancel_within_polls(6, delivery.ack()).await,
             _ => self.ack(paths, delivery).await,
         }
     }
@@ -335,7 +337,7 @@ impl Worker<Work> {
         let scope = self.scope(&[paths.queue]);
         match delivery.ack().await {
             Ok(Settled::Done) => self.check_acked(entry, id),
-            Ok(Settled::Unknown) if self.has_refused_repeat(&scope) => self.count("acked perhaps"),
+            Ok(Settled::Unknown) if self.has_refused_resend(&scope) => self.count("acked perhaps"),
             Ok(refused) => self.check_refusal(&refused, &entry, id, &claim, session),
             Err(error) => self.check_error(&scope, &error),
         }

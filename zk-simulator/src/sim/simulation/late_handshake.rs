@@ -1,36 +1,37 @@
 //! A form of [`Fault::StallUp`](crate::sim::Fault::StallUp) that lets a write land after a `sync`.
 //!
 //! A server stalls with a client's write, and the connection breaks. A balancer sends the client to
-//! that server until it abandons a handshake there. The client goes on elsewhere, and finds that
-//! its write was not applied. Then the stall ends, and the handshake and the write reach the
-//! leader.
+//! that server until it abandons a handshake there. The client reconnects to another server, and
+//! finds that its write was not applied. Then the stall ends, and the handshake and the write reach
+//! the leader.
 
-use super::World;
+use super::Simulation;
 use crate::sim::net::{Recovery, SimEvent};
 use crate::sim::workload::LateWrites;
 
-/// With [`LateWrites::Frequent`], one world in so many has mostly stalls.
-const STALLING_WORLD_ONCE_IN: u64 = 4;
+/// With [`LateWrites::Frequent`], one in this many runs has mostly stalls.
+const STALLING_RUN_ONCE_IN: u64 = 4;
 
-/// In such a world, one fault in so many is drawn as usual.
+/// In such a run, one in this many faults is chosen as usual.
 const OTHER_FAULT_ONCE_IN: usize = 5;
 
-/// Recipes wait for 12 s, by a clock that may be fast.
+/// Less than the 12 s for which recipes expect a late write, because their clock may be fast.
 const LONGEST_STALL_MS: u64 = 11_000;
 
-/// The stall of a world. There is one at a time.
+/// The stall in progress. There is at most one at a time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LateHandshake {
     process: u32,
     server: usize,
+    /// Whether the client has given up on a handshake that the server holds back.
     is_abandoned: bool,
 }
 
-impl World {
+impl Simulation {
     /// Draws whether a stall takes the place of the next fault.
     pub(super) fn draw_extra_stall(&mut self) -> bool {
         self.common.late_writes.get() == LateWrites::Frequent
-            && self.seed % STALLING_WORLD_ONCE_IN == 0
+            && self.seed % STALLING_RUN_ONCE_IN == 0
             && self.ensemble.len() > 1
             && !self.rng.once_in(OTHER_FAULT_ONCE_IN)
     }
@@ -60,7 +61,7 @@ impl World {
         true
     }
 
-    /// Returns the server that a dial of `dialled` reaches.
+    /// Acts as the load balancer: returns the server that a dial of `dialled` actually reaches.
     pub(super) fn balance(&mut self, process: u32, dialled: usize) -> usize {
         let Some(late) = self.late_handshake.as_mut().filter(|late| late.process == process) else { return dialled };
         if !self.ensemble.holds_write(late.server) {

@@ -1,6 +1,6 @@
 //! Moves bytes between the network and the ensemble.
 
-use super::World;
+use super::Simulation;
 use crate::sim::{
     ensemble::{Effect, Endpoint},
     faults::Fault,
@@ -8,7 +8,8 @@ use crate::sim::{
     report::Violation,
 };
 
-impl World {
+impl Simulation {
+    /// Completes a dial that has reached its server.
     pub(super) fn dialled(&mut self, id: u32) {
         let Some((process, server)) = self.net.borrow_mut().dialled(id) else { return };
         let server = self.balance(process, server);
@@ -19,6 +20,7 @@ impl World {
         self.net.borrow_mut().answer_dial(id, endpoint);
     }
 
+    /// Passes the bytes that have arrived on a connection to its server.
     pub(super) fn arrive_up(&mut self, id: u32) {
         if !self.net.borrow_mut().arrive_up(id) {
             return;
@@ -30,11 +32,11 @@ impl World {
             connection.up.arrived.clear();
             return;
         };
-        let any = !connection.up.arrived.is_empty();
+        let has_input = !connection.up.arrived.is_empty();
         let mut input = std::mem::take(&mut connection.input);
         input.unsplit(std::mem::take(&mut connection.up.arrived));
         let closed = connection.up.closed;
-        let is_doomed = connection.is_doomed && any;
+        let should_cut = connection.cuts_after_request && has_input;
         drop(net);
         self.ensemble.handle_input(endpoint, &mut input, now);
         let mut net = self.net.borrow_mut();
@@ -44,7 +46,7 @@ impl World {
         if closed.is_some() {
             self.ensemble.handle_disconnected(endpoint);
             net.close_by_server(id, Close::Fin);
-        } else if is_doomed {
+        } else if should_cut {
             net.record_fault(Fault::CutBehindRequest);
             net.note(|| format!("C{id} is cut behind what has arrived"));
             net.cut(id, Close::Reset);
@@ -67,6 +69,7 @@ impl World {
         for transaction in self.ensemble.take_history() {
             {
                 let mut net = self.net.borrow_mut();
+                // The leading 3 marks a transaction; 1 and 2 mark a client's writes and reads.
                 net.trace.mix([
                     3,
                     u64::try_from(transaction.zxid.0).unwrap_or_default(),
@@ -77,7 +80,7 @@ impl World {
                 net.wire.oracle.commit(&transaction)?;
             }
             if transaction.effects.iter().any(|effect| matches!(effect, Effect::Ended)) {
-                self.check_end_of(transaction.session)?;
+                self.check_ended_session(transaction.session)?;
             }
         }
         match self.net.borrow_mut().violation.take() {
@@ -86,6 +89,8 @@ impl World {
         }
     }
 
+    /// Sends a server's output on a connection, offers it pending input, and closes the connection
+    /// if the server asks for that.
     fn serve(&mut self, endpoint: Endpoint) {
         let Some(id) = self.net.borrow().by_endpoint.get(&endpoint).copied() else {
             return self.ensemble.handle_disconnected(endpoint);

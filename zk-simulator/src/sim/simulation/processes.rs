@@ -1,4 +1,4 @@
-//! The processes of a world: they start, pause, resume, end, or are killed.
+//! The lifecycle of simulated client processes: they start, pause, resume, end, or are killed.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use zk_proto::{
     session::TRANSITIONS,
 };
 
-use super::World;
+use super::Simulation;
 use crate::sim::{
     faults::Fault,
     names,
@@ -20,9 +20,9 @@ use crate::sim::{
 };
 
 /// How often tasks may be polled without time passing.
-const POLLS_AT_ONCE: u32 = 200_000;
+const MAX_POLLS_PER_INSTANT: u32 = 200_000;
 
-/// In one world of so many, drivers get no clock, as in adapters that do not call
+/// In one of this many runs, drivers get no clock, as in adapters that do not call
 /// [`set_clock`](zk_proto::client::Driver::set_clock).
 const WITHOUT_CLOCK_ONCE_IN: u64 = 7;
 
@@ -34,17 +34,18 @@ pub(super) struct Running {
     /// When the process started.
     pub(super) since: Instant,
     /// When a check last found the client connected, or had no reason to expect that.
-    pub(super) excused_at: Instant,
-    /// The session timeout that the world has drawn.
+    pub(super) last_ok_at: Instant,
+    /// The randomly chosen session timeout.
     pub(super) timeout: Duration,
 }
 
-impl World {
+impl Simulation {
+    /// Polls tasks until none is ready, and checks the invariants after each poll.
     pub(super) fn run_tasks(&mut self) -> Result<(), Violation> {
         let mut polls = 0;
         while let Some(process) = self.executor.step(&mut self.rng) {
             polls += 1;
-            if polls > POLLS_AT_ONCE {
+            if polls > MAX_POLLS_PER_INSTANT {
                 return Err(Violation::new("rest", format!("client P{process} is busy without end")));
             }
             self.check_process(process)?;
@@ -75,6 +76,7 @@ impl World {
         Ok(())
     }
 
+    /// Starts a process with a new client, unless enough are running or the faults have ended.
     pub(super) fn start(&mut self) {
         if self.is_healed || self.running.len() >= self.clients {
             return;
@@ -83,6 +85,7 @@ impl World {
         self.next_process += 1;
         let is_skewed = self.config.faults.contains(Fault::Skew);
         let origin = self.rng.number() % 1_000_000_000_000;
+        // Up to 7 % slower or faster than `Clock::EXACT`.
         let rate = self.rng.between(930_000, 1_070_000) as u64;
         let clock = if is_skewed { Clock::new(origin, rate) } else { Clock::new(0, Clock::EXACT) };
         let io = SimIo { net: self.net.clone(), process: number, clock };
@@ -100,7 +103,7 @@ impl World {
             common: self.common.clone(),
         };
         let servers: Vec<String> = (1..=self.ensemble.len()).map(|server| format!("zk{server}")).collect();
-        let builder = Builder::new(&servers.join(",")).expect("the names are fine").session_timeout(timeout);
+        let builder = Builder::new(&servers.join(",")).expect("the names are valid").session_timeout(timeout);
         // Where no event is withheld, the checks would only hide that a recipe has missed one.
         // At the default rate, a cache would not check all its nodes before the run ends.
         let builder = builder.recheck_interval(self.refusals.may_withhold().then_some(Duration::from_secs(8)));
@@ -124,7 +127,7 @@ impl World {
                 states: client.states(),
                 is_paused: false,
                 since: self.now(),
-                excused_at: self.now(),
+                last_ok_at: self.now(),
                 timeout,
             },
         );
@@ -182,7 +185,8 @@ impl World {
     }
 }
 
-/// Counts the state transitions of a session's connection.
+/// Counts the state transitions of a session's connection. `steps` has one bit for each entry of
+/// [`TRANSITIONS`].
 fn count_steps(steps: u32, coverage: &mut Coverage) {
     for (index, (from, to)) in TRANSITIONS.iter().enumerate() {
         if steps & 1 << index != 0 {

@@ -1,9 +1,8 @@
-//! One world: its processes, network and ensemble, and the loop that advances their time.
+//! One simulated run: its processes, network and ensemble, and the event loop that drives them.
 //!
-//! Begin with [`World::run`]. `processes` starts and stops the clients, `transport` moves bytes
-//! between them and the servers, and `faults` and `refusals` make things go wrong. `checks` finds
-//! out whether the world is as it should be. In a [`scripted`] world, a test decides instead of
-//! the seed.
+//! Begin with [`Simulation::run`]. `processes` starts and stops the clients, `transport` moves
+//! bytes between them and the servers, `faults` and `refusals` inject failures, and `checks`
+//! verifies the invariants. In a [`scripted`] run, a test decides what happens, not the seed.
 
 mod checks;
 mod faults;
@@ -37,14 +36,15 @@ use late_handshake::LateHandshake;
 use processes::Running;
 use refusals::Refusals;
 
-/// How long the world may take to come to rest once all faults have ended.
+/// How long clients may take to become idle once all faults have ended.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 /// How long it may take to close a session without faults. No session expires that soon.
 const CLOSE_LIMIT: Duration = Duration::from_secs(3);
 /// How long sessions may exist after their clients have ended.
 const LEFTOVER_SESSION_LIMIT: Duration = Duration::from_secs(40);
 
-pub(super) struct World {
+/// The whole state of one run.
+pub(super) struct Simulation {
     seed: u64,
     config: Config,
     is_load_test: bool,
@@ -60,7 +60,7 @@ pub(super) struct World {
     /// How many processes run at a time.
     clients: usize,
     /// Sessions that a fault has expired early.
-    forced: BTreeSet<SessionId>,
+    expired_by_fault: BTreeSet<SessionId>,
     /// Until when faults follow each other quickly.
     burst_until: Instant,
     /// Whether all faults have ended.
@@ -72,8 +72,8 @@ pub(super) struct World {
     late_handshake: Option<LateHandshake>,
 }
 
-impl World {
-    /// Draws a world.
+impl Simulation {
+    /// Creates a simulation whose size, speed and first events follow from the seed.
     pub(super) fn new(seed: u64, config: &Config, workload: &dyn Workload) -> Self {
         let is_load_test = workload.is_load_test();
         let config = Config { faults: if is_load_test { Faults::NONE } else { config.faults }, ..config.clone() };
@@ -91,7 +91,7 @@ impl World {
         net.wire.oracle = Oracle::new(tells_zxid);
         for path in ensemble.paths() {
             if let Some(node) = ensemble.node(&path) {
-                net.wire.oracle.found(&path, node.data, &node.stat);
+                net.wire.oracle.add_initial_node(&path, node.data, &node.stat);
             }
         }
         let clients = rng.between(*config.clients.start(), *config.clients.end());
@@ -121,7 +121,7 @@ impl World {
             running: BTreeMap::new(),
             next_process: 1,
             clients,
-            forced: BTreeSet::new(),
+            expired_by_fault: BTreeSet::new(),
             burst_until: Instant::ORIGIN,
             is_healed: false,
             down: BTreeSet::new(),
@@ -130,7 +130,7 @@ impl World {
         }
     }
 
-    /// Runs the world to its end.
+    /// Runs the simulation to its end.
     pub(super) fn run(mut self) -> Result<Report, Failure> {
         match self.run_phases() {
             Ok(()) => {
@@ -152,7 +152,8 @@ impl World {
         Failure { seed: self.seed, violation, at, faults: net.faults, trace: net.trace.take() }
     }
 
-    /// Runs the world while faults happen, until it is at rest, and until all processes have ended.
+    /// Goes through each [`Phase`]: injects faults, lets the clients settle, and ends all
+    /// processes.
     fn run_phases(&mut self) -> Result<(), Violation> {
         self.run_until(Instant::ORIGIN + self.config.trouble + RECOVERY_LIMIT)?;
         self.run_until_between_checks()?;
@@ -179,8 +180,8 @@ impl World {
         self.check_at_end()
     }
 
-    /// Advances the time a little, until no client waits for the reply to a check for withheld
-    /// events or for the leader. A request that hangs is still there afterwards.
+    /// Advances the time a little, until no client has a periodic request in flight (a check for
+    /// withheld events or for the leader). A request that hangs is still there afterwards.
     fn run_until_between_checks(&mut self) -> Result<(), Violation> {
         let limit = self.now() + Duration::from_secs(1);
         while self.check_all_idle().is_err() && self.now() < limit {
@@ -215,15 +216,15 @@ impl World {
             SimEvent::ArriveUp(id) => self.arrive_up(id),
             SimEvent::ArriveDown(id) => self.net.borrow_mut().arrive_down(id),
             SimEvent::Dialled(id) => self.dialled(id),
-            SimEvent::Timer(timer) => self.net.borrow_mut().alarm(timer),
-            SimEvent::NextFault => self.trouble(),
-            SimEvent::NextRefusal => self.refuse(),
+            SimEvent::Timer(timer) => self.net.borrow_mut().fire_timer(timer),
+            SimEvent::NextFault => self.inject_next_fault(),
+            SimEvent::NextRefusal => self.inject_next_refusal(),
             SimEvent::EndOfRefusal(number) => self.end_refusal(number),
             SimEvent::Recovery(recovery) => self.recover(recovery),
             SimEvent::Start => self.start(),
             SimEvent::CheckSilence => {
                 self.net.borrow_mut().check_silence();
-                self.check_all_back();
+                self.check_all_reconnected();
             }
             SimEvent::Heal => {
                 self.heal();

@@ -1,16 +1,18 @@
-//! The requests that servers have refused, and what each of them excuses.
+//! Allowed exceptions to the guarantees: results that the checks accept because a server has
+//! refused a request (see [`Refusal`](crate::sim::Refusal)).
 //!
-//! A refusal excuses a call only if a session of the same client got it, during that call, for a
-//! node that the call uses. The whole life of a candidate or a view counts as one call.
+//! A call may fail with a refusal only if a session of the same client received it, during that
+//! call, for a node that the call uses. The whole life of a candidate or a view counts as one call.
 //!
 //! The workloads also allow these results:
-//!
-//! | result | only if |
-//! |---|---|
-//! | an exactly-once addition or an acknowledgement returns `Unknown` after a refusal | a handshake of that session went unanswered during the call, before the refusal |
-//! | a sequential `KeptNode` has a duplicate node | one session created both nodes, one of them by a late write |
-//! | a barrier node appears while its client is not calling `set` | the client abandoned an earlier `set` of that path; after a later call has succeeded, only one late write is allowed |
-//! | a guard is presumed lost although a server was reachable in time | a server throttled that session within the last session timeout |
+//! * An exactly-once addition or an acknowledgement may return `Unknown` after a refusal, if a
+//!   handshake of that session went unanswered during the call, before the refusal.
+//! * A sequential `KeptNode` may have a duplicate node, if one session created both nodes, one of
+//!   them by a late write.
+//! * A barrier node may appear while its client is not calling `set`, if the client abandoned an
+//!   earlier `set` of that path. After a later call has succeeded, only one late write is allowed.
+//! * A guard may be presumed lost although a server was reachable in time, if a server throttled
+//!   that session within the last session timeout.
 
 use std::collections::BTreeMap;
 
@@ -47,14 +49,14 @@ pub(crate) struct Refused {
     pub(crate) at: Instant,
 }
 
-/// The refusals and unanswered handshakes of a world, oldest first.
+/// The refusals and unanswered handshakes of a run, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Excuses {
+pub(crate) struct RefusalLog {
     refused: Vec<Refused>,
     unanswered_handshakes: BTreeMap<SessionId, Vec<Instant>>,
 }
 
-impl Excuses {
+impl RefusalLog {
     pub(super) fn handle_refusal(&mut self, refused: Refused) {
         self.refused.push(refused);
     }
@@ -70,7 +72,7 @@ impl Excuses {
 
     /// Returns whether a quota or an ACL has kept a call from settling a write that can land late.
     /// That takes an unanswered handshake during the call, and then a refusal in the same session.
-    pub(crate) fn has_refused_repeat(&self, scope: &Scope) -> bool {
+    pub(crate) fn has_refused_resend(&self, scope: &Scope) -> bool {
         self.since(scope.since).any(|refused| {
             let mut handshakes = self.unanswered_handshakes.get(&refused.session).into_iter().flatten();
             refused.code != ErrorCode::ThrottledOp
@@ -96,11 +98,11 @@ mod tests {
     const SESSION: SessionId = SessionId(7);
 
     /// Returns a refusal of `/a/b` for process 1 at time 10.
-    fn refused(code: ErrorCode) -> Excuses {
-        let mut excuses = Excuses::default();
+    fn refused(code: ErrorCode) -> RefusalLog {
+        let mut log = RefusalLog::default();
         let at = Instant::from_nanos(10);
-        excuses.handle_refusal(Refused { process: 1, session: SESSION, path: "/a/b".into(), code, at });
-        excuses
+        log.handle_refusal(Refused { process: 1, session: SESSION, path: "/a/b".into(), code, at });
+        log
     }
 
     fn scope(process: u32, root: &str, since: u64) -> Scope {
@@ -108,26 +110,37 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_excuses_no_other_client_node_time_or_code() {
-        let excuses = refused(ErrorCode::NoAuth);
+    fn a_refusal_applies_only_to_its_client_node_time_and_code() {
+        let log = refused(ErrorCode::NoAuth);
 
         for root in ["/a", "/a/b", "/a/b/c"] {
-            assert!(excuses.has_refused(&scope(1, root, 10), ErrorCode::NoAuth), "{root}");
+            assert!(log.has_refused(&scope(1, root, 10), ErrorCode::NoAuth), "{root}");
         }
         for other in [scope(2, "/a/b", 10), scope(1, "/a/bc", 10), scope(1, "/a/b", 11)] {
-            assert!(!excuses.has_refused(&other, ErrorCode::NoAuth), "{other:?}");
+            assert!(!log.has_refused(&other, ErrorCode::NoAuth), "{other:?}");
         }
-        assert!(!excuses.has_refused(&scope(1, "/a/b", 10), ErrorCode::QuotaExceeded));
+        assert!(!log.has_refused(&scope(1, "/a/b", 10), ErrorCode::QuotaExceeded));
     }
 
     #[test]
-    fn an_unknown_outcome_needs_a_handshake_of_the_session_between_the_start_and_the_refusal() {
-        let table = [(SESSION, 6, true), (SESSION, 4, false), (SESSION, 11, false), (SessionId(8), 6, false)];
-        for (session, at, is_excused) in table {
-            let mut excuses = refused(ErrorCode::QuotaExceeded);
-            excuses.handle_unanswered_handshake(session, Instant::from_nanos(at));
+    fn an_unknown_outcome_needs_an_unanswered_handshake_before_the_refusal() {
+        struct Case {
+            session: SessionId,
+            at: u64,
+            is_allowed: bool,
+        }
+        // The call starts at time 5, and is refused at time 10.
+        let cases = [
+            Case { session: SESSION, at: 6, is_allowed: true },
+            Case { session: SESSION, at: 4, is_allowed: false },
+            Case { session: SESSION, at: 11, is_allowed: false },
+            Case { session: SessionId(8), at: 6, is_allowed: false },
+        ];
+        for Case { session, at, is_allowed } in cases {
+            let mut log = refused(ErrorCode::QuotaExceeded);
+            log.handle_unanswered_handshake(session, Instant::from_nanos(at));
 
-            assert_eq!(excuses.has_refused_repeat(&scope(1, "/a", 5)), is_excused, "{session} at {at}");
+            assert_eq!(log.has_refused_resend(&scope(1, "/a", 5)), is_allowed, "{session} at {at}");
         }
     }
 }

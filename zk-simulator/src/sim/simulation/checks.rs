@@ -1,8 +1,9 @@
-//! Checks on the world: when a session ends, at rest, and at the end.
+//! The checks that a [`Simulation`] makes when a session ends, once the clients should be idle ("at
+//! rest"), and after all processes have ended.
 
 use zk_proto::{SessionId, session::State};
 
-use super::World;
+use super::Simulation;
 use crate::sim::{
     check::{
         progress,
@@ -12,12 +13,12 @@ use crate::sim::{
     report::{Violation, ensure},
 };
 
-impl World {
+impl Simulation {
     /// Checks a session that has ended. If it expired for lack of heartbeats, its client must not
     /// rely on it any more, and must not have had the chance to save it.
-    pub(super) fn check_end_of(&self, session: SessionId) -> Result<(), Violation> {
+    pub(super) fn check_ended_session(&self, session: SessionId) -> Result<(), Violation> {
         let net = self.net.borrow();
-        if self.forced.contains(&session) || net.wire.is_closing(session) {
+        if self.expired_by_fault.contains(&session) || net.wire.is_closing(session) {
             return Ok(());
         }
         for (process, running) in &self.running {
@@ -39,32 +40,33 @@ impl World {
     /// Returns the facts about a session that has expired, unless its client could reach no server
     /// in the end.
     fn expired(&self, process: u32, session: SessionId, net: &Net) -> Option<Expired> {
-        let (timeout, heard) = net.wire.heartbeats.last(session)?;
+        let (timeout, last_heartbeat) = net.wire.heartbeats.last(session)?;
         let reachable_since = net.reachable_since(process)?.max(self.ensemble.serves_since()?);
         Some(Expired {
             session,
             timeout,
-            silent_for: net.now.saturating_since(heard),
+            silent_for: net.now.saturating_since(last_heartbeat),
             reachable_for: net.now.saturating_since(reachable_since),
             longest_dial: net.longest_dial(process, reachable_since),
-            is_taken_over: self.running.get(&process).is_some_and(|running| heard < running.since),
+            is_taken_over: self.running.get(&process).is_some_and(|running| last_heartbeat < running.since),
         })
     }
 
     /// Checks that no client stays without a connection once all faults have ended.
-    pub(super) fn check_all_back(&mut self) {
+    pub(super) fn check_all_reconnected(&mut self) {
         let mut net = self.net.borrow_mut();
         for (process, running) in &mut self.running {
-            let is_due = self.is_healed && self.common.has_default_pace.get();
-            if !is_due || matches!(running.states.inspect().state, State::Connected { .. } | State::Ended(_)) {
-                running.excused_at = net.now;
+            let must_be_connected = self.is_healed && self.common.has_default_timing.get();
+            if !must_be_connected || matches!(running.states.inspect().state, State::Connected { .. } | State::Ended(_))
+            {
+                running.last_ok_at = net.now;
             }
-            let away_for = net.served_for(*process).min(net.now.saturating_since(running.excused_at));
-            net.report(progress::check_back(*process, away_for, running.timeout));
+            let disconnected_for = net.served_for(*process).min(net.now.saturating_since(running.last_ok_at));
+            net.report(progress::check_reconnected(*process, disconnected_for, running.timeout));
         }
     }
 
-    /// Checks that load alone overwhelms no server, and costs no connection.
+    /// Checks that load alone overwhelms no server, and causes no disconnect.
     pub(super) fn check_load(&self) -> Result<(), Violation> {
         self.net.borrow().check_held_replies()?;
         self.running.iter().try_for_each(|(process, running)| {
@@ -74,6 +76,7 @@ impl World {
         })
     }
 
+    /// Checks the servers' trees, the application's invariants, and that all clients are idle.
     pub(super) fn check_at_rest(&mut self) -> Result<(), Violation> {
         {
             let net = self.net.borrow();
@@ -99,6 +102,6 @@ impl World {
             let count = self.executor.count(*process);
             return Err(Violation::new("rest", format!("client P{process} does not come to its end: {count} tasks")));
         }
-        sessions::check_gone(&self.ensemble, &self.net.borrow())
+        sessions::check_nothing_left(&self.ensemble, &self.net.borrow())
     }
 }

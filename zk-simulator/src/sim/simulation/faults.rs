@@ -1,19 +1,19 @@
-//! Injects faults into a world, and ends them.
+//! Injects [`Fault`]s into a simulation, and ends them.
 //!
 //! Calm periods alternate with bursts, in which faults follow each other quickly. Each fault ends
-//! by itself after a while, and [`heal`](World::heal) ends all that are left.
+//! by itself after a while, and [`heal`](Simulation::heal) ends all that are left.
 
 use std::time::Duration;
 
 use zk_proto::{Instant, SessionId};
 
-use super::World;
+use super::Simulation;
 use crate::sim::{
     faults::Fault,
-    net::{Close, Recovery, SimEvent},
+    net::{Close, Direction, Recovery, SimEvent},
 };
 
-impl World {
+impl Simulation {
     pub(super) fn now(&self) -> Instant {
         self.net.borrow().now
     }
@@ -24,7 +24,7 @@ impl World {
     }
 
     /// Injects the next fault, and schedules the one after it.
-    pub(super) fn trouble(&mut self) {
+    pub(super) fn inject_next_fault(&mut self) {
         if self.is_healed {
             return;
         }
@@ -38,7 +38,7 @@ impl World {
         self.schedule(pause, SimEvent::NextFault);
         let is_extra_stall = self.draw_extra_stall();
         let fault = if is_extra_stall { Fault::StallUp } else { self.rng.choose(&Fault::ALL) };
-        // Forked in any case, so that the rest of the world stays the same if a kind of fault is
+        // Forked in any case, so that the rest of the run stays the same if a kind of fault is
         // switched off.
         let mut rng = self.rng.fork();
         std::mem::swap(&mut rng, &mut self.rng);
@@ -54,42 +54,43 @@ impl World {
     /// Injects a fault. Returns whether it was possible.
     fn inject(&mut self, fault: Fault) -> bool {
         match fault {
-            Fault::Cut => self.break_link(fault, Close::Fin),
-            Fault::Reset => self.break_link(fault, Close::Reset),
-            Fault::CutBehindRequest => self.with_link(None, |world, id| {
-                if let Some(connection) = world.net.borrow_mut().connections.get_mut(&id) {
-                    connection.is_doomed = true;
+            Fault::Cut => self.break_connection(fault, Close::Fin),
+            Fault::Reset => self.break_connection(fault, Close::Reset),
+            Fault::CutBehindRequest => self.with_connection(None, |sim, id| {
+                if let Some(connection) = sim.net.borrow_mut().connections.get_mut(&id) {
+                    connection.cuts_after_request = true;
                 }
             }),
-            Fault::Swallow => self.with_link(None, |world, id| {
-                if let Some(connection) = world.net.borrow_mut().connections.get_mut(&id) {
+            Fault::Swallow => self.with_connection(None, |sim, id| {
+                if let Some(connection) = sim.net.borrow_mut().connections.get_mut(&id) {
                     connection.drops_next_reply = true;
                 }
                 // If no later reply followed, the client could not tell the loss from a slow
                 // server.
-                let after = world.rng.millis(300, 3_000);
-                world.schedule(after, SimEvent::Recovery(Recovery::CutOff(id)));
+                let after = sim.rng.millis(300, 3_000);
+                sim.schedule(after, SimEvent::Recovery(Recovery::CutOff(id)));
             }),
-            Fault::StallUp | Fault::StallDown => self.with_link(Some(fault), |world, id| {
-                let until = world.now() + world.rng.millis(50, 9_000);
-                if fault == Fault::StallUp && world.rng.once_in(2) && world.begin_late_handshake(id) {
+            Fault::StallUp | Fault::StallDown => self.with_connection(Some(fault), |sim, id| {
+                let until = sim.now() + sim.rng.millis(50, 9_000);
+                if fault == Fault::StallUp && sim.rng.once_in(2) && sim.begin_late_handshake(id) {
                     return;
                 }
-                world.net.borrow_mut().stall(id, fault == Fault::StallUp, until);
+                let direction = if fault == Fault::StallUp { Direction::Up } else { Direction::Down };
+                sim.net.borrow_mut().stall(id, direction, until);
             }),
-            Fault::DeafServer | Fault::DeafClient => self.with_link(Some(fault), |world, id| {
-                if let Some(connection) = world.net.borrow_mut().connections.get_mut(&id) {
+            Fault::DeafServer | Fault::DeafClient => self.with_connection(Some(fault), |sim, id| {
+                if let Some(connection) = sim.net.borrow_mut().connections.get_mut(&id) {
                     if fault == Fault::DeafServer { connection.up.lose() } else { connection.down.lose() }
                 }
             }),
-            Fault::Fade => self.with_link(Some(fault), |world, id| world.delay_then_cut_off(id)),
-            Fault::Offline => self.with_process(None, |world, process| {
-                let until = world.now() + world.rng.millis(200, 20_000);
-                world.cut_off(process, until);
+            Fault::Fade => self.with_connection(Some(fault), |sim, id| sim.delay_then_cut_off(id)),
+            Fault::Offline => self.with_process(None, |sim, process| {
+                let until = sim.now() + sim.rng.millis(200, 20_000);
+                sim.cut_off(process, until);
             }),
             Fault::RefusedDial | Fault::BlackHole | Fault::NoName | Fault::NoAddress | Fault::SlowName => {
                 let percent = self.rng.choose(&[20, 50, 100]);
-                self.net.borrow_mut().conditions.percents.insert(fault, percent);
+                self.net.borrow_mut().conditions.failure_percents.insert(fault, percent);
                 self.restore_network_later(6_000)
             }
             Fault::SlowNetwork => {
@@ -99,12 +100,12 @@ impl World {
                 self.restore_network_later(10_000)
             }
             Fault::TinyPieces => {
-                let piece = self.rng.choose(&[1, 3, 20, 100]);
-                self.net.borrow_mut().conditions.piece = piece;
+                let max_chunk_size = self.rng.choose(&[1, 3, 20, 100]);
+                self.net.borrow_mut().conditions.max_chunk_size = max_chunk_size;
                 self.net.borrow_mut().record_fault(fault);
                 self.restore_network_later(10_000)
             }
-            // Addresses and clocks are chosen when the world begins.
+            // Addresses and clocks are chosen when the run begins.
             Fault::DeadAddress | Fault::Skew => false,
             Fault::NewLeader => {
                 self.record_fault(fault, |now| format!("the ensemble looks for another leader at {now:?}"));
@@ -154,22 +155,22 @@ impl World {
                 if !self.ensemble.expire(session) {
                     return false;
                 }
-                self.forced.insert(session);
+                self.expired_by_fault.insert(session);
                 self.record_fault(fault, |_| format!("{session} is expired"));
                 true
             }
             Fault::ShortPause | Fault::LongPause => {
                 let (least, most) = if fault == Fault::ShortPause { (1_000, 5_000) } else { (8_000, 20_000) };
-                self.with_process(Some(fault), |world, process| {
-                    world.pause(process);
-                    let after = world.rng.millis(least, most);
-                    world.schedule(after, SimEvent::Recovery(Recovery::Resume(process)));
+                self.with_process(Some(fault), |sim, process| {
+                    sim.pause(process);
+                    let after = sim.rng.millis(least, most);
+                    sim.schedule(after, SimEvent::Recovery(Recovery::Resume(process)));
                 })
             }
-            Fault::Kill => self.with_process(Some(fault), World::kill),
-            Fault::PowerLoss => self.with_process(Some(fault), |world, process| {
-                world.net.borrow_mut().lose_all_bytes(process);
-                world.kill(process);
+            Fault::Kill => self.with_process(Some(fault), Simulation::kill),
+            Fault::PowerLoss => self.with_process(Some(fault), |sim, process| {
+                sim.net.borrow_mut().lose_all_bytes(process);
+                sim.kill(process);
             }),
         }
     }
@@ -181,7 +182,9 @@ impl World {
         net.note(|| line(now));
     }
 
-    fn with_link(&mut self, fault: Option<Fault>, inject: impl FnOnce(&mut Self, u32)) -> bool {
+    /// Calls `inject` with a random open connection, and returns whether there is one. Pass no
+    /// `fault` if it is counted later, when it takes effect.
+    fn with_connection(&mut self, fault: Option<Fault>, inject: impl FnOnce(&mut Self, u32)) -> bool {
         let links = self.net.borrow().live(None);
         if links.is_empty() {
             return false;
@@ -194,6 +197,7 @@ impl World {
         true
     }
 
+    /// Like [`Self::with_connection`], for a random process.
     fn with_process(&mut self, fault: Option<Fault>, inject: impl FnOnce(&mut Self, u32)) -> bool {
         let processes = self.processes();
         if processes.is_empty() {
@@ -209,11 +213,11 @@ impl World {
 
     fn stall_server(&mut self) -> bool {
         self.late_handshake.is_none()
-            && self.with_link(Some(Fault::StallUp), |world, id| _ = world.begin_late_handshake(id))
+            && self.with_connection(Some(Fault::StallUp), |sim, id| _ = sim.begin_late_handshake(id))
     }
 
-    fn break_link(&mut self, fault: Fault, close: Close) -> bool {
-        self.with_link(Some(fault), |world, id| world.net.borrow_mut().cut(id, close))
+    fn break_connection(&mut self, fault: Fault, close: Close) -> bool {
+        self.with_connection(Some(fault), |sim, id| sim.net.borrow_mut().cut(id, close))
     }
 
     /// Delays what a client receives, and then cuts it off. How long the client relies on its
@@ -223,12 +227,12 @@ impl World {
         let until = self.now() + self.rng.millis(800, 6_000);
         {
             let mut net = self.net.borrow_mut();
-            net.stall(id, false, until);
+            net.stall(id, Direction::Down, until);
         }
         let after = self.rng.millis(0, 400);
         self.schedule(after, SimEvent::Recovery(Recovery::LoseUp(id)));
-        let most = until + self.rng.millis(8_000, 20_000);
-        self.net.borrow_mut().conditions.cut_off(process, most);
+        let offline_until = until + self.rng.millis(8_000, 20_000);
+        self.net.borrow_mut().conditions.cut_off(process, offline_until);
     }
 
     /// Cuts a process off from all servers.
@@ -250,6 +254,7 @@ impl World {
         }
     }
 
+    /// Schedules the end of all network faults. Always returns true, as the result of `inject`.
     fn restore_network_later(&mut self, most_ms: u64) -> bool {
         let after = self.rng.millis(200, most_ms);
         self.schedule(after, SimEvent::Recovery(Recovery::Network));
@@ -278,14 +283,14 @@ impl World {
                 if self.down.remove(&server) {
                     self.net.borrow_mut().note(|| format!("S{server} starts again"));
                     self.ensemble.restart(server, now);
-                    self.came_back(server);
+                    self.record_if_rejoined(server);
                 }
             }
             Recovery::Rejoin(server) => {
                 if self.isolated.remove(&server) {
                     self.net.borrow_mut().note(|| format!("S{server} is back with the others"));
                     self.ensemble.rejoin(server, now);
-                    self.came_back(server);
+                    self.record_if_rejoined(server);
                 }
             }
             Recovery::CatchUp(server) => {
@@ -307,7 +312,7 @@ impl World {
         }
     }
 
-    fn came_back(&mut self, server: usize) {
+    fn record_if_rejoined(&mut self, server: usize) {
         if !self.down.contains(&server) && !self.isolated.contains(&server) {
             self.net.borrow_mut().wire.heartbeats.rejoined(server);
         }
@@ -333,8 +338,8 @@ impl World {
         let mut net = self.net.borrow_mut();
         // A client cannot tell a connection that loses everything from a slow one, so such
         // connections are cut.
-        let lost: Vec<u32> = net.connections.keys().copied().collect();
-        for id in lost {
+        let ids: Vec<u32> = net.connections.keys().copied().collect();
+        for id in ids {
             let is_broken = net.connections.get(&id).is_some_and(|connection| {
                 connection.up.is_lost() || connection.down.is_lost() || connection.drops_next_reply
             });

@@ -1,7 +1,7 @@
-//! Lets servers refuse requests: overload, quotas, and ACLs that an operator changes.
+//! Injects [`Refusal`]s, in which servers reject requests: overload, quotas, and ACL changes.
 //!
 //! Quotas and ACLs are set and removed by ordinary transactions. Refusals have random numbers of
-//! their own, so the other faults of a world are the same with and without them.
+//! their own, so the other faults of a run are the same with and without them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use zk_proto::{
     wire::{Jute, Text},
 };
 
-use super::World;
+use super::Simulation;
 use crate::sim::{Rng, faults::Refusal, net::SimEvent};
 
-/// Refusals end so long before the other faults, so that every server knows it by then.
+/// Refusals end this long before the other faults, so that every server has applied their end.
 const MARGIN: Duration = Duration::from_secs(1);
 
 /// The permissions that an operator takes away. `ADMIN` stays, so that they can be given back.
@@ -29,7 +29,7 @@ const DENIED: [i32; 6] = {
     [read, read, read | writes, read | writes, writes, Perms::DELETE.0]
 };
 
-/// The refusals of one world.
+/// The refusals of one run.
 pub(super) struct Refusals {
     /// The kinds that the seed has chosen.
     kinds: Vec<Refusal>,
@@ -58,20 +58,20 @@ impl Refusals {
         Self { kinds, rng, active: BTreeMap::new(), next: 0 }
     }
 
-    /// Returns whether servers may withhold events in this world.
+    /// Returns whether servers may withhold events in this run.
     pub(super) fn may_withhold(&self) -> bool {
         self.kinds.contains(&Refusal::AclChange)
     }
 
-    /// Returns the time until the next refusal, if this world has any.
+    /// Returns the time until the next refusal, if this run has any.
     pub(super) fn pause(&mut self) -> Option<Duration> {
         (!self.kinds.is_empty()).then(|| self.rng.millis(100, 4_000))
     }
 }
 
-impl World {
+impl Simulation {
     /// Begins the next refusal, and schedules the one after it.
-    pub(super) fn refuse(&mut self) {
+    pub(super) fn inject_next_refusal(&mut self) {
         let now = self.now();
         let last = Instant::ORIGIN + self.config.trouble - MARGIN;
         let Some(pause) = self.refusals.pause().filter(|_| now < last) else { return };

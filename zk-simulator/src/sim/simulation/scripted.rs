@@ -1,4 +1,4 @@
-//! A world with one server, in which a script starts the clients and causes the faults.
+//! A simulation with one server, in which a script starts the clients and causes the faults.
 //!
 //! The project's cost table and burst table use it. It is no part of the API.
 
@@ -11,18 +11,18 @@ use zk_proto::{
     client::{Builder, Client, Error, drive},
 };
 
-use super::World;
+use super::Simulation;
 pub use crate::sim::net::{Capacity, Traffic};
 use crate::sim::{
     Application, Config, Fault, Faults, Process, Rng, Violation, Workload,
     executor::NewJobs,
-    net::{Clock, Close, Net, OPERATOR, SimIo},
+    net::{Clock, Close, Direction, Net, OPERATOR, SimIo},
 };
 
-/// A script that takes longer hangs.
+/// A script that takes longer is reported as hung.
 const TIME_LIMIT: Duration = Duration::from_secs(600);
 
-/// How long the world runs before it looks whether the script has ended.
+/// The simulated time between checks whether the script has ended.
 const STEP: Duration = Duration::from_millis(100);
 
 /// Three names of the server, so that clients dial at the pace that they have with an ensemble.
@@ -33,18 +33,18 @@ const SERVERS: &str = "zk1,zk01,zk001";
 ///
 /// # Errors
 ///
-/// When the script hangs, or a check fails that applies to every world.
+/// When the script hangs, or a check fails that applies to every run.
 pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> T + 'static) -> Result<T, Violation> {
     let config =
         Config { clients: 0..=0, servers: 1..=1, trouble: TIME_LIMIT, faults: Faults::NONE, ..Config::default() };
-    let mut world = World::new(seed, &config, &NoWorkload);
+    let mut simulation = Simulation::new(seed, &config, &NoWorkload);
     // A real server reads requests as fast as they come.
-    world.net.borrow_mut().send_buffer = usize::MAX;
+    simulation.net.borrow_mut().send_buffer = usize::MAX;
     let peak_ephemeral_bytes = Rc::new(Cell::new(0));
     let controls = Controls {
-        net: world.net.clone(),
-        jobs: world.executor.new_jobs(),
-        rng: world.rng.fork().into(),
+        net: simulation.net.clone(),
+        jobs: simulation.executor.new_jobs(),
+        rng: simulation.rng.fork().into(),
         next_process: OPERATOR.into(),
         peak_ephemeral_bytes: peak_ephemeral_bytes.clone(),
     };
@@ -55,10 +55,10 @@ pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> 
         let operator = controls.connect().await.expect("no fault has happened");
         slot.set(Some(script(controls, operator).await));
     };
-    world.executor.new_jobs().borrow_mut().push((OPERATOR, Box::pin(main)));
-    while world.now() < Instant::ORIGIN + TIME_LIMIT {
-        world.run_until(world.now() + STEP)?;
-        peak_ephemeral_bytes.set(world.ensemble.peak_ephemeral_bytes());
+    simulation.executor.new_jobs().borrow_mut().push((OPERATOR, Box::pin(main)));
+    while simulation.now() < Instant::ORIGIN + TIME_LIMIT {
+        simulation.run_until(simulation.now() + STEP)?;
+        peak_ephemeral_bytes.set(simulation.ensemble.peak_ephemeral_bytes());
         if let Some(output) = output.take() {
             return Ok(output);
         }
@@ -66,7 +66,7 @@ pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> 
     Err(Violation::new("progress", format!("the script has not ended after {TIME_LIMIT:?}")))
 }
 
-/// A script's handle to its world.
+/// A script's handle to its simulation.
 pub struct Controls {
     net: Rc<RefCell<Net>>,
     jobs: NewJobs,
@@ -97,7 +97,7 @@ impl Controls {
         self.jobs.borrow_mut().push((OPERATOR, Box::pin(future)));
     }
 
-    /// Returns the time of the world.
+    /// Returns the simulated time.
     pub fn now(&self) -> Instant {
         self.net.borrow().now
     }
@@ -132,14 +132,14 @@ impl Controls {
     /// time.
     pub async fn restart(&self, downtime: Duration) {
         self.for_each_connection(|net, id| net.cut(id, Close::Reset));
-        self.net.borrow_mut().conditions.percents.insert(Fault::RefusedDial, 100);
+        self.net.borrow_mut().conditions.failure_percents.insert(Fault::RefusedDial, 100);
         self.sleep(downtime).await;
-        self.net.borrow_mut().conditions.percents.clear();
+        self.net.borrow_mut().conditions.failure_percents.clear();
     }
 
     /// Imitates a pause of the server: it reads nothing from its connections for some time.
     pub fn pause(&self, time: Duration) {
-        self.for_each_connection(|net, id| net.stall(id, true, net.now + time));
+        self.for_each_connection(|net, id| net.stall(id, Direction::Up, net.now + time));
     }
 
     /// Imitates a host that dies without closing its connections: they lose all bytes from now on.
@@ -164,7 +164,7 @@ impl Controls {
     }
 }
 
-/// The workload of a world that starts no process by itself.
+/// The workload of a run that starts no process by itself.
 struct NoWorkload;
 
 impl Workload for NoWorkload {
