@@ -20,6 +20,7 @@ pub struct Transmit {
 }
 
 impl Transmit {
+    #[inline]
     pub(crate) fn push(&mut self, chunk: Bytes) {
         if chunk.is_empty() {
             return;
@@ -45,10 +46,12 @@ impl From<Bytes> for Transmit {
 }
 
 impl Buf for Transmit {
+    #[inline]
     fn remaining(&self) -> usize {
         self.first.len() + self.rest.iter().map(Bytes::len).sum::<usize>()
     }
 
+    #[inline]
     fn chunk(&self) -> &[u8] {
         &self.first
     }
@@ -64,6 +67,7 @@ impl Buf for Transmit {
         count
     }
 
+    #[inline]
     fn advance(&mut self, mut count: usize) {
         while count >= self.first.len() {
             count -= self.first.len();

@@ -74,6 +74,9 @@ impl<T, W: Clone> Session<T, W> {
                 Ok(Some(frame)) => {
                     has_taken = true;
                     self.take_frame(frame);
+                    if input.is_empty() {
+                        break;
+                    }
                 }
                 Ok(None) => break,
                 Err(FrameError::TooLong { len, limit }) if matches!(self.phase, Phase::Ready(_)) => {

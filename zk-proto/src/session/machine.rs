@@ -94,6 +94,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
         self.probe.as_ref().map(|probe| (probe.id, probe.server.clone()))
     }
 
+    #[inline]
     fn wants_input(&self) -> bool {
         self.has_room()
     }
@@ -104,6 +105,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
         probe.map(|probe| probe.deadline).or(opening)
     }
 
+    #[inline]
     fn links_match(&self, link: Option<LinkId>, probe: Option<LinkId>) -> bool {
         let is_over = matches!(self.phase, Phase::Ended(_));
         !is_over && self.phase.link().map(|(id, _)| id) == link && self.probe.as_ref().map(|probe| probe.id) == probe

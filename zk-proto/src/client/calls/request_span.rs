@@ -57,6 +57,7 @@ mod on {
 
     impl RequestSpan {
         /// Begins the span, unless it has begun.
+        #[inline]
         pub(in crate::client) fn begin(&mut self, request: &impl Request, client: &Client) {
             if self.0.is_some() {
                 return;

@@ -73,6 +73,7 @@ pub(super) struct Open<S> {
 impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S, F> {
     /// Polls the dial, if there is one. Returns the stream, after which the caller sets the next
     /// stage, or `None` after it has reported a failure.
+    #[cold]
     pub(super) fn poll_dial(
         &mut self,
         machine: &mut impl Machine,
@@ -100,6 +101,7 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
     }
 
     /// Reads what has arrived. Returns whether there may be more.
+    #[inline]
     pub(super) fn receive<M, I>(
         &mut self,
         machine: &mut M,
@@ -135,6 +137,7 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
     }
 
     /// Writes what the machine has to send. Returns whether there may be more.
+    #[inline]
     pub(super) fn send<M, I>(&mut self, machine: &mut M, io: &I, cx: &mut Context<'_>, now: Instant) -> bool
     where
         M: Machine,
@@ -173,6 +176,7 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
         matches!(&self.stage, Stage::Resolving(server) if server.is_service())
     }
 
+    #[cold]
     pub(super) fn fail(&mut self, machine: &mut impl Machine, error: &dyn fmt::Display, now: Instant) -> bool {
         self.stage = Stage::Gone;
         machine.handle_failure(self.link, error, now);
@@ -251,9 +255,7 @@ impl<S> Open<S> {
         for _ in 0..WRITES_A_TURN {
             let rest = self.output.take().map(|rest| *rest);
             let Some(mut transmit) = rest.or_else(|| machine.poll_transmit(link, now)) else { return Ok(false) };
-            let mut chunks = [IoSlice::new(&[]); CHUNKS_A_WRITE];
-            let count = transmit.chunks_vectored(&mut chunks);
-            let is_blocked = match io.poll_write(&mut self.stream, cx, &chunks[..count]) {
+            let is_blocked = match poll_write(io, &mut self.stream, cx, &transmit) {
                 Poll::Pending => true,
                 Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(Ok(count)) => {
@@ -274,4 +276,20 @@ impl<S> Open<S> {
         }
         Ok(true)
     }
+}
+
+/// Writes the beginning of a transmit, and returns the number of bytes written.
+#[inline]
+fn poll_write<I: Io>(
+    io: &I,
+    stream: &mut I::Stream,
+    cx: &mut Context<'_>,
+    transmit: &Transmit,
+) -> Poll<io::Result<usize>> {
+    if transmit.chunk().len() == transmit.remaining() {
+        return io.poll_write(stream, cx, &[IoSlice::new(transmit.chunk())]);
+    }
+    let mut chunks = [IoSlice::new(&[]); CHUNKS_A_WRITE];
+    let count = transmit.chunks_vectored(&mut chunks);
+    io.poll_write(stream, cx, &chunks[..count])
 }

@@ -36,6 +36,7 @@ impl<D: Dialer> Connections<D> {
 
     /// Polls the lookups of names and services. Returns whether there is more to do, and when a
     /// dial stops waiting for its lookup.
+    #[inline]
     pub(super) fn poll_lookups(
         &mut self,
         machine: &mut impl Machine,
@@ -59,6 +60,7 @@ impl<D: Dialer> Connections<D> {
     /// # Errors
     ///
     /// The end of the session, after which the machine wants no connection.
+    #[inline]
     pub(super) fn follow_wants<M: Machine>(
         &mut self,
         machine: &mut M,
@@ -70,6 +72,17 @@ impl<D: Dialer> Connections<D> {
         if machine.links_match(link, probe) {
             return Ok(false);
         }
+        self.replace_connections(machine, now, on_new_link)
+    }
+
+    /// The part of [`follow_wants`](Self::follow_wants) that most turns do not need.
+    #[cold]
+    fn replace_connections<M: Machine>(
+        &mut self,
+        machine: &mut M,
+        now: Instant,
+        on_new_link: impl FnOnce(&mut M),
+    ) -> Result<bool, End> {
         let mut is_opening = false;
         // A dial that is given up may have been too short for some of its addresses. The next one
         // must begin with those.
@@ -143,6 +156,7 @@ impl<D: Dialer> Connections<D> {
 
     /// Polls the lookups, and dials the addresses that were found. Returns whether there is more to
     /// do, and when to look again.
+    #[cold]
     fn resolve(&mut self, machine: &mut impl Machine, cx: &mut Context<'_>, now: Instant) -> (bool, Option<Instant>) {
         self.names.poll(cx, now);
         let mut is_busy = false;

@@ -12,7 +12,9 @@ use bytes::BytesMut;
 use super::tasks::Tasks;
 use crate::{
     Delivery, Instant, LinkId, Machine, Server, Servers, Stage, Transmit, Wants,
-    client::state::{ClientState, deferred_wakes::DeferredWakes, shared::Shared, shutdown::Phase},
+    client::state::{
+        ClientState, deferred_wakes::DeferredWakes, shared::Shared, shutdown::Phase, task_queue::TaskBatch,
+    },
     system,
 };
 
@@ -34,6 +36,7 @@ impl DriverCore {
 
     /// Runs `work` under the lock, distributes the events that result from it, and wakes the
     /// waiting tasks after the release.
+    #[inline(always)]
     fn with<T>(&mut self, work: impl FnOnce(&mut ClientState, &mut DeferredWakes) -> T) -> T {
         let Self { shared, wakes, waker, .. } = self;
         let (result, has_leftover_tasks) = {
@@ -48,6 +51,15 @@ impl DriverCore {
             self.drop_tasks();
         }
         result
+    }
+
+    #[inline(never)]
+    fn run_tasks(&mut self, batch: TaskBatch) {
+        let finished = self.tasks.run(batch, &self.shared);
+        self.with(|inner, _| {
+            inner.task_queue.finish(finished);
+            inner.drain();
+        });
     }
 
     /// Drops the background tasks of a client that has ended, which tells the handles of recipes. A
@@ -229,11 +241,7 @@ impl Machine for DriverCore {
             }
             inner.task_queue.take()
         };
-        let finished = self.tasks.run(batch, &self.shared);
-        self.with(|inner, _| {
-            inner.task_queue.finish(finished);
-            inner.drain();
-        });
+        self.run_tasks(batch);
         Poll::Ready(())
     }
 }

@@ -31,6 +31,7 @@ impl ReadBufferSizer {
     const IDLE: usize = 64;
 
     /// Makes room at the end of `input`. Returns how much there is.
+    #[inline]
     pub(super) fn make_room(&mut self, input: &mut BytesMut) -> usize {
         // Not at once: the machine may have made room for another large frame.
         if self.should_shrink && input.is_empty() {
@@ -49,6 +50,7 @@ impl ReadBufferSizer {
         input.capacity() - input.len()
     }
 
+    #[inline]
     pub(super) fn note(&mut self, count: usize, room: usize) {
         self.is_quiet &= count < Self::IDLE / 2;
         if count >= room && self.room == Self::IDLE {
@@ -70,6 +72,7 @@ impl ReadBufferSizer {
 
     /// There is nothing to read. An idle connection keeps no buffer while it waits; allocating one
     /// again is quick.
+    #[inline]
     pub(super) fn wait(self, input: &mut BytesMut) {
         if self.room == Self::IDLE && input.is_empty() {
             *input = BytesMut::new();
