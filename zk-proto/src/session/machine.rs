@@ -132,6 +132,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
         self.replace_servers(servers);
     }
 
+    #[inline(always)]
     fn poll_transmit(&mut self, link: LinkId, now: Instant) -> Option<Transmit> {
         self.advance_time(now);
         let transmit = self.transmit(link);

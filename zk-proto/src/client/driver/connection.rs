@@ -199,6 +199,7 @@ impl<S> Open<S> {
         }
     }
 
+    #[inline]
     fn receive<M, I>(
         &mut self,
         link: LinkId,
@@ -240,6 +241,7 @@ impl<S> Open<S> {
         Ok(true)
     }
 
+    #[inline]
     fn send<M, I>(
         &mut self,
         link: LinkId,

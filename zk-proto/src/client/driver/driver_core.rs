@@ -182,6 +182,7 @@ impl Machine for DriverCore {
         self.with_state(|inner| inner.session.wants_probe())
     }
 
+    #[inline]
     fn wants_input(&self) -> bool {
         self.with_state(|inner| inner.session.wants_input())
     }
@@ -190,6 +191,7 @@ impl Machine for DriverCore {
         self.with_state(|inner| inner.session.link_deadline(link))
     }
 
+    #[inline]
     fn links_match(&self, link: Option<LinkId>, probe: Option<LinkId>) -> bool {
         self.shared.lock().links_match(link, probe)
     }

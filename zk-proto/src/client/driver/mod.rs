@@ -166,6 +166,7 @@ impl Machine for Driver {
         self.0.wants_probe()
     }
 
+    #[inline]
     fn wants_input(&self) -> bool {
         self.0.wants_input()
     }
@@ -174,6 +175,7 @@ impl Machine for Driver {
         self.0.link_deadline(link)
     }
 
+    #[inline]
     fn links_match(&self, link: Option<LinkId>, probe: Option<LinkId>) -> bool {
         self.0.links_match(link, probe)
     }

@@ -1,0 +1,170 @@
+//! The [`Io`] of a driver that is a tokio task of its own.
+//!
+//! Callers, the socket and the timer all wake that task. With one request at a time, most polls of
+//! the socket and the timer would only register the same waker again. So each of the two gets its
+//! own waker, and is polled only after it has called that one.
+
+use std::{
+    io::{self, IoSlice},
+    net::SocketAddr,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll, Wake, Waker},
+    time::Duration,
+};
+
+use bytes::BytesMut;
+use tokio::{net::TcpStream, time::Sleep};
+use zk_proto::{Delivery, Instant, Server, client::Io};
+
+use crate::TokioIo;
+
+/// A [`TokioIo`] that skips needless polls. All polls must come from one task.
+pub(crate) struct TaskIo(pub(crate) TokioIo);
+
+pub(crate) struct Stream {
+    socket: TcpStream,
+    reads: PollFilter,
+}
+
+pub(crate) struct Timer {
+    sleep: Pin<Box<Sleep>>,
+    /// The deadline of the last poll.
+    deadline: Instant,
+    polls: PollFilter,
+}
+
+impl Io for TaskIo {
+    type Stream = Stream;
+    type Timer = Timer;
+
+    fn now(&self) -> Instant {
+        self.0.now()
+    }
+
+    fn wall_clock(&self) -> Option<Duration> {
+        self.0.wall_clock()
+    }
+
+    fn delivery(&self, stream: &Stream) -> Option<Delivery> {
+        self.0.delivery(&stream.socket)
+    }
+
+    fn resolve(&self, host: &str, port: u16) -> impl Future<Output = io::Result<Vec<SocketAddr>>> {
+        self.0.resolve(host, port)
+    }
+
+    fn resolve_service(&self, name: &str) -> impl Future<Output = io::Result<Vec<Server>>> {
+        self.0.resolve_service(name)
+    }
+
+    async fn connect(&self, address: SocketAddr) -> io::Result<Stream> {
+        Ok(Stream { socket: self.0.connect(address).await?, reads: PollFilter::default() })
+    }
+
+    #[inline]
+    fn poll_read(&self, stream: &mut Stream, cx: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
+        stream.reads.poll(cx, |cx| self.0.poll_read(&mut stream.socket, cx, input))
+    }
+
+    #[inline]
+    fn poll_write(&self, stream: &mut Stream, cx: &mut Context<'_>, chunks: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+        self.0.poll_write(&mut stream.socket, cx, chunks)
+    }
+
+    fn timer(&self) -> Timer {
+        Timer { sleep: self.0.timer(), deadline: Instant::ORIGIN, polls: PollFilter::default() }
+    }
+
+    #[inline]
+    fn poll_timer(&self, timer: &mut Timer, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
+        if timer.deadline != deadline {
+            timer.deadline = deadline;
+            timer.polls.is_pending = false;
+        }
+        timer.polls.poll(cx, |cx| self.0.poll_timer(&mut timer.sleep, cx, deadline))
+    }
+}
+
+/// Skips the polls of an operation from its [`Poll::Pending`] until it calls its waker.
+#[derive(Default)]
+struct PollFilter {
+    is_pending: bool,
+    /// The flag, and a waker that sets it. Created by the first poll.
+    waker: Option<(Arc<WakeFlag>, Waker)>,
+}
+
+impl PollFilter {
+    #[inline]
+    fn poll<T>(&mut self, cx: &Context<'_>, operation: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
+        let (flag, waker) = self.waker.get_or_insert_with(|| {
+            let flag = Arc::new(WakeFlag { is_woken: AtomicBool::new(false), task: cx.waker().clone() });
+            (flag.clone(), flag.into())
+        });
+        // Clear the flag before the poll: a wake during the poll asks for another one.
+        let is_woken = flag.is_woken.swap(false, Ordering::Acquire);
+        if self.is_pending && !is_woken {
+            return Poll::Pending;
+        }
+        let polled = operation(&mut Context::from_waker(waker));
+        self.is_pending = polled.is_pending();
+        polled
+    }
+}
+
+/// Records a wake, and passes it on to the task.
+struct WakeFlag {
+    is_woken: AtomicBool,
+    task: Waker,
+}
+
+impl Wake for WakeFlag {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.is_woken.store(true, Ordering::Release);
+        self.task.wake_by_ref();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use super::*;
+
+    #[test]
+    fn a_pending_operation_is_polled_again_only_after_its_wake() {
+        let cx = Context::from_waker(Waker::noop());
+        let mut filter = PollFilter::default();
+        let mut registered = None;
+        let first = filter.poll(&cx, |cx| {
+            registered = Some(cx.waker().clone());
+            Poll::<()>::Pending
+        });
+        assert!(first.is_pending());
+        assert!(filter.poll(&cx, |_| Poll::Ready(())).is_pending());
+
+        registered.unwrap().wake();
+
+        assert!(filter.poll(&cx, |_| Poll::Ready(())).is_ready());
+        assert!(filter.poll(&cx, |_| Poll::Ready(())).is_ready(), "a ready operation needs no wake");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pending_timer_moves_to_an_earlier_deadline() {
+        let io = TaskIo(TokioIo::new());
+        let mut timer = io.timer();
+        let [early, late] = [1, 60].map(|seconds| Instant::ORIGIN + Duration::from_secs(seconds));
+        assert!(poll_fn(|cx| Poll::Ready(io.poll_timer(&mut timer, cx, late))).await.is_pending());
+
+        poll_fn(|cx| io.poll_timer(&mut timer, cx, early)).await;
+
+        assert_eq!(io.now(), early);
+    }
+}
