@@ -5,6 +5,7 @@ mod conditions;
 #[cfg(zk_broken)]
 mod mistakes;
 mod programs;
+mod round_trips;
 mod run;
 mod table;
 
@@ -65,11 +66,13 @@ fn find_problems() -> Fallible<Vec<String>> {
         Mode::Write => {
             stored.rows.extend(table.rows);
             fs::write(STORED, stored.to_string())?;
+            round_trips::write()?;
         }
         Mode::Compare => {
             let changed = table.rows.iter().filter(|(key, costs)| stored.rows.get(key) != Some(costs)).count();
             println!("{changed} of {} rows differ from the stored table; --write stores them", table.rows.len());
             problems.extend(table.regressions(&stored));
+            problems.extend(round_trips::differences()?);
         }
     }
     problems.sort();

@@ -83,8 +83,17 @@ impl Controls {
     ///
     /// Those of [`Client::connected`].
     pub async fn connect(&self) -> Result<Client, Error> {
+        self.connect_with(|builder| builder).await
+    }
+
+    /// Connects a client with the options that `configure` sets.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Client::connected`].
+    pub async fn connect_with(&self, configure: impl FnOnce(Builder) -> Builder) -> Result<Client, Error> {
         let process = self.next_process.replace(self.next_process.get() + 1);
-        let (client, mut driver) = Builder::new(SERVERS)?.build(self.rng.borrow_mut().seed());
+        let (client, mut driver) = configure(Builder::new(SERVERS)?).build(self.rng.borrow_mut().seed());
         let io = self.io(process);
         io.lend_clock(&mut driver);
         self.jobs.borrow_mut().push((process, Box::pin(async move { _ = drive(driver, io).await })));

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use zk_proto::client::{Client, ResponseFuture};
+use zk_proto::{
+    client::{Client, ResponseFuture},
+    recipes::{Lock, LockStatus},
+};
 
 use crate::run::{Fallible, Run, ensure};
 
@@ -45,6 +48,21 @@ pub(super) async fn large_then_small(run: &Run, client: &Client) -> Fallible {
     run.begin(2).await;
     client.get_data("/index").await?;
     join_all(paths.iter().map(|path| run.call(client.get_data(path).send()))).await;
+    Ok(())
+}
+
+/// Holds a lock, reads 100 small nodes, and then makes 120 reads of 135 kB at once.
+///
+/// The small replies open the window for the large ones, which delay the heartbeat on a slow link.
+/// That is a limit which `docs/guarantees.md` states, so the lost lock counts as a failed call.
+pub(super) async fn small_then_large(run: &Run, client: &Client) -> Fallible {
+    run.operator.create("/large", vec![0; 135_000]).await?;
+    let paths = run.create_tree(100, 100).await?;
+    let guard = Lock::new(client, "/held")?.acquire().await?;
+    run.begin(2).await;
+    join_all(paths.iter().map(|path| run.call(client.get_data(path).send()))).await;
+    join_all((0..120).map(|_| run.call(client.get_data("/large").send()))).await;
+    run.note_call(!matches!(guard.status(), LockStatus::Lost(_)));
     Ok(())
 }
 

@@ -1,0 +1,238 @@
+//! The exact number of round trips that everyday calls take.
+//!
+//! The slack of `table.txt` would hide one more round trip, so these counts have their own file,
+//! `round-trips.txt`, and must match it.
+
+use std::{cell::RefCell, fs, time::Duration};
+
+use futures_util::future::{join, try_join_all};
+use zk_proto::{
+    AuthInfo,
+    client::Client,
+    recipes::{
+        Candidate, KeptNode, LeaderLatch, Lock, LockStatus, MultiLock, RwLock, Semaphore, SharedValue, Utf8,
+        delete_recursive,
+        discovery::{Discovery, ServiceDirectory, ServiceInstance, ServiceRegistration},
+        ensure_path,
+    },
+};
+use zk_simulator::sim::scripted::{self, Controls};
+
+use crate::run::Fallible;
+
+const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/costs/round-trips.txt");
+const ROUND_TRIP: Duration = Duration::from_millis(10);
+
+/// After this time without requests, a connection's window is back at its minimum.
+const IDLE_TIME: Duration = Duration::from_secs(2);
+
+/// Stores today's counts.
+pub(crate) fn write() -> Fallible {
+    Ok(fs::write(STORED, measure()?.join("\n") + "\n")?)
+}
+
+/// Describes each row that differs from the stored ones.
+pub(crate) fn differences() -> Fallible<Vec<String>> {
+    let stored = fs::read_to_string(STORED)?;
+    let changed = measure()?.into_iter().filter(|row| !stored.lines().any(|line| line == row));
+    Ok(changed.map(|row| format!("round-trips.txt lacks this row: {row}")).collect())
+}
+
+fn measure() -> Fallible<Vec<String>> {
+    let rows = scripted::run(0, async |controls, operator| {
+        controls.set_round_trip(ROUND_TRIP);
+        let meter = Meter { controls, operator, rows: RefCell::default() };
+        let client = meter.after_idling("connect", meter.controls.connect()).await?;
+        locks(&meter, &client).await?;
+        missing_parents(&meter, &client).await?;
+        trees(&meter, &client).await?;
+        service_parts(&meter, &client).await?;
+        meter.after_idling("close", async { client.close().await }).await;
+        service_lifecycle(&meter).await?;
+        Ok(meter.rows.take())
+    });
+    rows.map_err(|violation| violation.to_string())?
+}
+
+/// Times calls, and collects a row for each.
+struct Meter {
+    controls: Controls,
+    /// Prepares nodes. Its requests take no time.
+    operator: Client,
+    rows: RefCell<Vec<String>>,
+}
+
+impl Meter {
+    async fn after_idling<T>(&self, name: &str, call: impl IntoFuture<Output = T>) -> T {
+        self.controls.sleep(IDLE_TIME).await;
+        self.at_once(name, call).await
+    }
+
+    async fn at_once<T>(&self, name: &str, call: impl IntoFuture<Output = T>) -> T {
+        let start = self.controls.now();
+        let output = call.await;
+        let round_trips = self.controls.now().saturating_since(start).div_duration_f64(ROUND_TRIP);
+        self.rows.borrow_mut().push(format!("{round_trips:>2.0} {name}"));
+        output
+    }
+
+    async fn wait_until(&self, condition: impl Fn() -> bool) {
+        while !condition() {
+            self.controls.sleep(ROUND_TRIP / 10).await;
+        }
+    }
+
+    async fn connect_with_credentials(&self) -> Fallible<Client> {
+        Ok(self.controls.connect_with(|builder| builder.auth(AuthInfo::digest("orders", "password"))).await?)
+    }
+}
+
+async fn locks(meter: &Meter, client: &Client) -> Fallible {
+    ensure_path(&meter.operator, "/locks/existing", None).await?;
+    let acquire = async |path: &str| -> Fallible<_> { Ok(Lock::new(client, path)?.acquire().await?) };
+    _ = meter.after_idling("Lock: the client's first new path", acquire("/locks/first")).await?;
+    let guard = meter.after_idling("Lock: existing path", acquire("/locks/existing")).await?;
+    meter.at_once("Lock: release", guard.release()).await?;
+    for missing in 0..=4 {
+        let path = format!("/lock-{missing}{}", "/child".repeat(missing));
+        _ = meter.after_idling(&format!("Lock: new path, missing ancestors: {missing}"), acquire(&path)).await?;
+    }
+    _ = meter.after_idling("Lock: try on a new path", Lock::new(client, "/locks/try")?.try_acquire()).await?;
+    _ = meter.after_idling("RwLock: read on a new path", RwLock::new(client, "/locks/rw")?.read()).await?;
+    let both = MultiLock::new(client, ["/locks/a", "/locks/b"])?;
+    _ = meter.after_idling("MultiLock: two new paths", both.acquire()).await?;
+    _ = meter.after_idling("Semaphore: new path", Semaphore::new(client, "/locks/pool", 3)?.acquire()).await?;
+    for (name, path) in [("LeaderLatch: new path", "/locks/leader"), ("LeaderLatch: existing path", "/locks/existing")]
+    {
+        let latch = LeaderLatch::new(client, path)?;
+        _ = meter.after_idling(name, async { latch.campaign().gained().await }).await?;
+    }
+    Ok(())
+}
+
+async fn missing_parents(meter: &Meter, client: &Client) -> Fallible {
+    for missing in 0..=4 {
+        let path = format!("/create-{missing}{}", "/child".repeat(missing));
+        meter.after_idling(&format!("create: missing parents: {missing}"), client.create(&path, b"").parents()).await?;
+    }
+    for missing in 0..=4 {
+        let existing = format!("/ensure-{missing}");
+        meter.operator.create(&existing, b"").await?;
+        let path = existing + &"/child".repeat(missing);
+        meter.after_idling(&format!("ensure_path: missing nodes: {missing}"), ensure_path(client, &path, None)).await?;
+    }
+    Ok(())
+}
+
+async fn trees(meter: &Meter, client: &Client) -> Fallible {
+    let wide = Vec::from_iter((0..1_000).map(|number| format!("/wide/{number}")));
+    let narrow = Vec::from_iter((0..10).map(|number| format!("/narrow/{number}")));
+    for path in wide.iter().chain(&narrow).map(String::as_str).chain(["/leaf", "/deep/a/b/c"]) {
+        ensure_path(&meter.operator, path, None).await?;
+    }
+
+    let read_all = async |client: &Client| try_join_all(wide.iter().map(|path| client.get_data(path).send())).await;
+    meter.after_idling("1,000 reads: pipelined", read_all(client)).await?;
+    meter.after_idling("1,000 reads: with_small_nodes", read_all(&client.with_small_nodes(1_024))).await?;
+    let multi_read = wide.iter().fold(client.multi_read(), |reads, path| reads.get_data(path));
+    meter.after_idling("1,000 reads: multi_read", multi_read).await?;
+
+    for (shape, path) in [
+        ("no node", "/absent"),
+        ("one node", "/leaf"),
+        ("10 children", "/narrow"),
+        ("4 levels", "/deep"),
+        ("1,000 children", "/wide"),
+    ] {
+        meter.after_idling(&format!("delete_recursive: {shape}"), delete_recursive(client, path)).await?;
+    }
+    Ok(())
+}
+
+/// Creates the nodes below `/app`, and starts each recipe of a [`Service`] alone.
+async fn service_parts(meter: &Meter, client: &Client) -> Fallible {
+    for path in ["/app/services/web", "/app/services/db", "/app/config", "/app/leader"] {
+        ensure_path(&meter.operator, path, None).await?;
+    }
+    for id in ["1", "2", "3"] {
+        meter.operator.create(&format!("/app/services/db/{id}"), ServiceInstance::new("db", id).to_json()).await?;
+    }
+    let discovery = Discovery::new(client, "/app/services")?;
+
+    let registration = discovery.register(&ServiceInstance::new("web", "0"))?;
+    meter.at_once("Discovery: register", registration.registered()).await?;
+    meter.after_idling("Discovery: unregister", registration.unregister()).await?;
+    meter.at_once("Discovery: directory of 3", discovery.directory("db")?.synced()).await?;
+    meter.at_once("SharedValue: ready", SharedValue::new(client, "/app/config", Utf8)?.ready()).await?;
+    for (name, path) in [("KeptNode: existing parent", "/app/kept"), ("KeptNode: new parent", "/app/new/kept")] {
+        let node = KeptNode::new(client, path)?;
+        meter.after_idling(name, async { node.keep().established().await }).await?;
+    }
+    Ok(())
+}
+
+async fn service_lifecycle(meter: &Meter) -> Fallible {
+    meter.after_idling("connect with credentials", meter.connect_with_credentials()).await?;
+
+    let service = meter.after_idling("service: connect and start, no nodes", Service::start(meter, "/empty")).await?;
+    let client = service.client.clone();
+    let drop_and_close = async {
+        drop(service);
+        client.close().await
+    };
+    meter.after_idling("service: drop the recipes and close", drop_and_close).await;
+
+    let service = meter.after_idling("service: connect and start", Service::start(meter, "/app")).await?;
+    let client = &service.client;
+    let guard = Lock::new(client, "/locks/existing")?.acquire().await?;
+    meter.controls.sleep(IDLE_TIME).await;
+
+    // The back-off is random, so the next rows count from the end of the handshake.
+    join(meter.controls.restart(ROUND_TRIP), meter.wait_until(|| guard.status() != LockStatus::Held)).await;
+    client.connected().await?;
+    let ready = meter.at_once("service: ready after a reconnect", service.ready(meter));
+    let held = meter.at_once("Lock: held after a reconnect", meter.wait_until(|| guard.status() == LockStatus::Held));
+    join(ready, held).await.0?;
+
+    let old_session = client.session();
+    meter.controls.restart(Duration::from_secs(60)).await;
+    meter.wait_until(|| client.session().is_some_and(|session| Some(session) != old_session)).await;
+    client.connected().await?;
+    meter.at_once("service: ready after an expiry", service.ready(meter)).await?;
+    meter.after_idling("service: close", async { client.close().await }).await;
+    Ok(())
+}
+
+/// A typical process: it registers, follows its settings and another service, and becomes leader.
+struct Service {
+    client: Client,
+    registration: ServiceRegistration,
+    settings: SharedValue<Utf8>,
+    candidate: Candidate,
+    databases: ServiceDirectory,
+}
+
+impl Service {
+    async fn start(meter: &Meter, root: &str) -> Fallible<Self> {
+        let client = meter.connect_with_credentials().await?;
+        let discovery = Discovery::new(&client, &format!("{root}/services"))?;
+        let service = Self {
+            registration: discovery.register(&ServiceInstance::new("web", "1"))?,
+            settings: SharedValue::new(&client, &format!("{root}/config"), Utf8)?,
+            candidate: LeaderLatch::new(&client, &format!("{root}/leader"))?.campaign(),
+            databases: discovery.directory("db")?,
+            client,
+        };
+        service.ready(meter).await?;
+        Ok(service)
+    }
+
+    async fn ready(&self, meter: &Meter) -> Fallible {
+        self.registration.registered().await?;
+        _ = self.candidate.gained().await?;
+        self.databases.synced().await?;
+        self.settings.ready().await?;
+        meter.wait_until(|| !self.settings.current().is_stale()).await;
+        Ok(())
+    }
+}
