@@ -2,8 +2,6 @@
 
 use std::{ffi::OsString, process::Command};
 
-use zk_testing::TestServer;
-
 use crate::foreign::script::{self, Process};
 
 /// Files of Debian's and Ubuntu's packages.
@@ -11,9 +9,10 @@ const JARS: [&str; 2] = ["/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j
 
 #[test]
 fn the_command_line_runs_its_commands() {
-    let server = TestServer::start().expect("a port is free");
+    let server = script::start_server();
     let mut command = java();
     command.args(["org.apache.zookeeper.ZooKeeperMain", "-server", &server.connect_string()]);
+    command.args(["-timeout", &script::SESSION_TIMEOUT.as_millis().to_string()]);
     let mut shell = Shell(Process::start(with_errors_in_output(&command)));
     shell.expect("type:None path:null");
 
@@ -69,7 +68,7 @@ fn the_command_line_runs_its_commands() {
 struct Shell(Process);
 
 impl Shell {
-    /// Gives a command, and waits until its output contains the answer.
+    /// Sends a command, and waits until its output contains the answer.
     fn run(&mut self, command: &str, answer: &str) {
         self.0.send(command);
         if !answer.is_empty() {
@@ -82,13 +81,13 @@ impl Shell {
             match self.0.line() {
                 Some(line) if line.contains(answer) => return,
                 Some(_) => {}
-                None => panic!("the end came instead of {answer:?}"),
+                None => panic!("the output ended without {answer:?}"),
             }
         }
     }
 }
 
-/// Returns the command with its error stream in its output.
+/// Returns the command with stderr redirected to stdout.
 fn with_errors_in_output(command: &Command) -> Command {
     let mut shell = Command::new("sh");
     shell.args(["-c", r#"exec "$@" 2>&1"#, "sh"]).arg(command.get_program()).args(command.get_args());

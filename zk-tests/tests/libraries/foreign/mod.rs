@@ -1,5 +1,5 @@
-//! Clients of other languages against the server in memory: Java's command line and class, the C
-//! client, kazoo.
+//! Runs clients of other languages against the in-memory server: `zkCli.sh`, the Java client, the C
+//! client and kazoo.
 //!
 //! Each runs a script that makes its own assertions, prints `ok: STEP` for each step, and asks for
 //! faults by a line that begins with `?`. The feature `foreign` enables these tests.

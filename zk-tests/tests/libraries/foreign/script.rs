@@ -13,8 +13,17 @@ use zk_testing::TestServer;
 
 use crate::foreign::command_line::java;
 
-/// Longer than any step of a script takes.
-const TIME_LIMIT: Duration = Duration::from_secs(30);
+/// How long to wait for a foreign process before the test fails.
+///
+/// This only detects a hang, so it must allow for a process that gets little CPU time. The first
+/// wait includes the start of a JVM, which may have to compile its script too.
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The session timeout of the foreign clients, and how long a script waits for an event.
+///
+/// A client that stalls for two thirds of it drops its connection, which no script expects. No
+/// script waits for it to pass: the server expires sessions on request.
+pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The steps that every client performs, in this order.
 const STEPS: [&str; 14] = [
@@ -40,7 +49,7 @@ pub(crate) struct Process {
     child: Child,
     lines: Receiver<String>,
     /// Its output so far.
-    said: Vec<String>,
+    output: Vec<String>,
 }
 
 impl Process {
@@ -48,21 +57,23 @@ impl Process {
         let description = format!("{command:?}");
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit()).spawn();
         let mut child = child.unwrap_or_else(|error| panic!("{description}: {error}; run .ci/install foreign"));
-        let output = BufReader::new(child.stdout.take().expect("the output is piped"));
-        let (line, lines) = mpsc::channel();
-        thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|text| line.send(text)));
-        Self { description, child, lines, said: Vec::new() }
+        let stdout = BufReader::new(child.stdout.take().expect("the output is piped"));
+        let (sender, lines) = mpsc::channel();
+        thread::spawn(move || stdout.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        Self { description, child, lines, output: Vec::new() }
     }
 
     /// Returns the next line, or `None` at the end of the output.
     pub(crate) fn line(&mut self) -> Option<String> {
-        match self.lines.recv_timeout(TIME_LIMIT) {
+        match self.lines.recv_timeout(HANG_TIMEOUT) {
             Ok(line) => {
-                self.said.push(line.clone());
+                self.output.push(line.clone());
                 Some(line)
             }
             Err(RecvTimeoutError::Disconnected) => None,
-            Err(RecvTimeoutError::Timeout) => panic!("{} says no more than {:#?}", self.description, self.said),
+            Err(RecvTimeoutError::Timeout) => {
+                panic!("{} printed nothing for {HANG_TIMEOUT:?} after {:#?}", self.description, self.output)
+            }
         }
     }
 
@@ -90,11 +101,16 @@ pub(crate) fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/libraries/foreign/scripts").join(name)
 }
 
-/// Runs a command with the server's connect string as its last argument, and compares the steps
-/// that it has completed.
+/// Starts a server that grants [`SESSION_TIMEOUT`].
+pub(crate) fn start_server() -> TestServer {
+    TestServer::builder().max_session_timeout(SESSION_TIMEOUT).start().expect("a port is free")
+}
+
+/// Runs a script, injects the faults that it requests, and asserts that it completes all steps.
+/// The script's arguments are the connect string and the session timeout in seconds.
 fn run(mut command: Command) {
-    let server = TestServer::start().expect("a port is free");
-    command.arg(server.connect_string());
+    let server = start_server();
+    command.arg(server.connect_string()).arg(SESSION_TIMEOUT.as_secs().to_string());
     let mut process = Process::start(command);
     let mut done = Vec::new();
     while let Some(line) = process.line() {
@@ -109,7 +125,7 @@ fn run(mut command: Command) {
         process.send("done");
     }
     let status = process.end();
-    assert!(status.success(), "the script ended with {status} behind {done:?}");
+    assert!(status.success(), "the script ended with {status} after {done:?}");
     assert_eq!(done, STEPS);
 }
 

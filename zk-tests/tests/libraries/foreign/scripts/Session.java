@@ -1,5 +1,5 @@
-// A session of the Java client's: the argument is the server. Prints each step that it has done, and asks for faults by
-// lines that begin with a question mark, answered by a line each.
+// A session of the Java client. The arguments are the server and a timeout in seconds. Prints each
+// completed step. Requests a fault with a line that begins with "?", and waits for a line.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -28,6 +28,9 @@ import org.apache.zookeeper.data.Stat;
 public class Session {
     static final BufferedReader ANSWERS = new BufferedReader(new InputStreamReader(System.in));
 
+    /** The session timeout, and how long to wait for an event. */
+    static int timeoutSeconds;
+
     /** Events of nodes, or changes of the session's state, in the order of their coming. */
     static class Events implements Watcher {
         final BlockingQueue<WatchedEvent> nodes = new LinkedBlockingQueue<>();
@@ -43,12 +46,12 @@ public class Session {
         }
 
         void expect(EventType type, String path) throws Exception {
-            WatchedEvent event = nodes.poll(20, TimeUnit.SECONDS);
+            WatchedEvent event = nodes.poll(timeoutSeconds, TimeUnit.SECONDS);
             check(event != null && event.getType() == type && event.getPath().equals(path), type + " " + path + ", not " + event);
         }
 
         void expect(KeeperState state) throws Exception {
-            KeeperState found = states.poll(20, TimeUnit.SECONDS);
+            KeeperState found = states.poll(timeoutSeconds, TimeUnit.SECONDS);
             check(found == state, state + ", not " + found);
         }
     }
@@ -78,8 +81,9 @@ public class Session {
 
     public static void main(String[] arguments) throws Exception {
         String server = arguments[0];
+        timeoutSeconds = Integer.parseInt(arguments[1]);
         Events session = new Events();
-        ZooKeeper zk = new ZooKeeper(server, 10_000, session);
+        ZooKeeper zk = new ZooKeeper(server, timeoutSeconds * 1000, session);
         session.expect(KeeperState.SyncConnected);
 
         check(create(zk, "/java", "one", CreateMode.PERSISTENT).equals("/java"), "the path");
@@ -160,7 +164,7 @@ public class Session {
         zk.create("/java/acl", bytes("hidden"), Ids.CREATOR_ALL_ACL, CreateMode.PERSISTENT);
         all.expect(EventType.NodeCreated, "/java/acl");
         Events otherSession = new Events();
-        ZooKeeper other = new ZooKeeper(server, 10_000, otherSession);
+        ZooKeeper other = new ZooKeeper(server, timeoutSeconds * 1000, otherSession);
         otherSession.expect(KeeperState.SyncConnected);
         try {
             other.getData("/java/acl", false, null);
@@ -173,7 +177,7 @@ public class Session {
 
         CompletableFuture<Integer> synced = new CompletableFuture<>();
         zk.sync("/java", (code, path, context) -> synced.complete(code), null);
-        check(synced.get(20, TimeUnit.SECONDS) == 0, "the sync");
+        check(synced.get(timeoutSeconds, TimeUnit.SECONDS) == 0, "the sync");
         ok("sync");
 
         zk.getData("/java", events, null);
@@ -208,7 +212,7 @@ public class Session {
             zk.close();
         }
         session = new Events();
-        zk = new ZooKeeper(server, 10_000, session);
+        zk = new ZooKeeper(server, timeoutSeconds * 1000, session);
         session.expect(KeeperState.SyncConnected);
         check(zk.exists("/java", false) != null && zk.exists("/java/e", false) == null, "what is left");
         ok("expiry");

@@ -1,5 +1,5 @@
-/* A session of the C client's: the argument is the server. Prints each step that it has done, and asks for faults by lines
- * that begin with a question mark, answered by a line each. */
+/* A session of the C client. The arguments are the server and a timeout in seconds. Prints each
+ * completed step. Requests a fault with a line that begins with "?", and waits for a line. */
 
 #include <pthread.h>
 #include <stdio.h>
@@ -8,7 +8,8 @@
 #include <time.h>
 #include <zookeeper/zookeeper.h>
 
-#define PATIENCE_SECONDS 20
+/* The session timeout, and how long to wait for an event. */
+static int timeout_seconds;
 
 #define CHECK(condition)                                                                                              \
     do {                                                                                                              \
@@ -49,7 +50,7 @@ static void watcher(zhandle_t *zh, int type, int state, const char *path, void *
 static void expect(struct heard *heard, int type, int state, const char *path) {
     struct timespec deadline;
     clock_gettime(CLOCK_REALTIME, &deadline);
-    deadline.tv_sec += PATIENCE_SECONDS;
+    deadline.tv_sec += timeout_seconds;
     pthread_mutex_lock(&lock);
     for (;;) {
         for (int i = 0; i < heard->count; i++) {
@@ -82,7 +83,7 @@ static void ask(const char *what) {
 }
 
 static zhandle_t *connect_to(const char *server, struct heard *session) {
-    zhandle_t *zh = zookeeper_init(server, watcher, 10000, NULL, session, 0);
+    zhandle_t *zh = zookeeper_init(server, watcher, timeout_seconds * 1000, NULL, session, 0);
     CHECK(zh);
     expect(session, ZOO_SESSION_EVENT, ZOO_CONNECTED_STATE, "");
     return zh;
@@ -125,7 +126,8 @@ int main(int argc, char **argv) {
     struct Stat stat;
     int len;
 
-    CHECK(argc == 2);
+    CHECK(argc == 3);
+    timeout_seconds = atoi(argv[2]);
     zoo_set_debug_level(ZOO_LOG_LEVEL_ERROR);
     zoo_set_log_stream(fopen("/dev/null", "w"));
     zhandle_t *zh = connect_to(argv[1], &session);

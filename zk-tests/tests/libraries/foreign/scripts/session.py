@@ -1,5 +1,5 @@
-# A session of kazoo's: sys.argv[1] is the server. Prints each step that it has done, and asks for faults by lines that begin
-# with a question mark, answered by a line each.
+# A session of kazoo. The arguments are the server and a timeout in seconds. Prints each completed
+# step. Requests a fault with a line that begins with "?", and waits for a line.
 import queue
 import sys
 
@@ -7,7 +7,8 @@ from kazoo.client import KazooClient, KazooState
 from kazoo.exceptions import BadVersionError, NoAuthError
 from kazoo.security import make_digest_acl
 
-PATIENCE = 20
+# The session timeout, and how long to wait for an event.
+TIMEOUT = int(sys.argv[2])
 
 
 def ok(step):
@@ -20,8 +21,8 @@ def ask(what):
 
 
 def client(**options):
-    zk = KazooClient(hosts=sys.argv[1], timeout=10, **options)
-    zk.start(timeout=PATIENCE)
+    zk = KazooClient(hosts=sys.argv[1], timeout=TIMEOUT, **options)
+    zk.start(timeout=TIMEOUT)
     return zk
 
 
@@ -50,10 +51,10 @@ zk.get("/kazoo", watch=events.put)
 zk.get_children("/kazoo", watch=events.put)
 assert zk.exists("/kazoo/new", watch=events.put) is None
 zk.set("/kazoo", b"two")
-event = events.get(timeout=PATIENCE)
+event = events.get(timeout=TIMEOUT)
 assert (event.type, event.path) == ("CHANGED", "/kazoo")
 zk.create("/kazoo/new")
-heard = sorted((event.type, event.path) for event in [events.get(timeout=PATIENCE), events.get(timeout=PATIENCE)])
+heard = sorted((event.type, event.path) for event in [events.get(timeout=TIMEOUT), events.get(timeout=TIMEOUT)])
 assert heard == [("CHILD", "/kazoo"), ("CREATED", "/kazoo/new")], heard
 ok("watches")
 
@@ -99,14 +100,14 @@ ok("sync")
 # Plain watches do not outlive a connection of kazoo's. This kind looks again, and watches anew.
 seen = queue.Queue()
 zk.DataWatch("/kazoo", lambda data, stat: seen.put(data))
-assert seen.get(timeout=PATIENCE) == b"three"
+assert seen.get(timeout=TIMEOUT) == b"three"
 session = zk.client_id[0]
 ask("cut")
-assert states.get(timeout=PATIENCE) == KazooState.SUSPENDED
-assert states.get(timeout=PATIENCE) == KazooState.CONNECTED
+assert states.get(timeout=TIMEOUT) == KazooState.SUSPENDED
+assert states.get(timeout=TIMEOUT) == KazooState.CONNECTED
 assert zk.client_id[0] == session and zk.exists("/kazoo/e") is not None
 other.retry(other.set, "/kazoo", b"four")
-assert seen.get(timeout=PATIENCE) == b"four"
+assert seen.get(timeout=TIMEOUT) == b"four"
 ok("reconnect")
 
 other.create("/kazoo/other", ephemeral=True)
@@ -114,14 +115,14 @@ gone = queue.Queue()
 assert zk.exists("/kazoo/other", watch=gone.put) is not None
 other.stop()
 other.close()
-event = gone.get(timeout=PATIENCE)
+event = gone.get(timeout=TIMEOUT)
 assert (event.type, event.path) == ("DELETED", "/kazoo/other")
 ok("close")
 
 ask("expire")
-while states.get(timeout=PATIENCE) != KazooState.LOST:
+while states.get(timeout=TIMEOUT) != KazooState.LOST:
     pass
-while states.get(timeout=PATIENCE) != KazooState.CONNECTED:
+while states.get(timeout=TIMEOUT) != KazooState.CONNECTED:
     pass
 assert zk.client_id[0] != session and zk.exists("/kazoo/e") is None
 ok("expiry")

@@ -14,8 +14,9 @@ use std::{
 };
 
 use super::languages::Library;
+use crate::foreign::script::HANG_TIMEOUT;
 
-/// How long a test waits for an event. Longer than any event takes.
+/// How long a test waits for an event, once its peers have connected.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The number of error lines that a failure quotes.
@@ -66,7 +67,7 @@ impl Process {
             // The caller notices a failure by the missing answer.
             _ = writeln!(input, "{number} {request}");
         }
-        PeerRequest { process: self.clone(), number, request, answer }
+        PeerRequest { process: self.clone(), number, request, answer, timeout: TIMEOUT }
     }
 
     fn kill(&self) {
@@ -110,7 +111,10 @@ impl Peer {
     #[track_caller]
     fn open_with_timeout(process: Arc<Process>, servers: &str, timeout_ms: u32) -> Self {
         let peer = Self { worker: NEXT.fetch_add(1, Ordering::Relaxed), process };
-        peer.request(&format!("session open {servers} {timeout_ms}"));
+        let mut open = peer.start_request(&format!("session open {servers} {timeout_ms}"));
+        // The process may still be starting.
+        open.timeout = HANG_TIMEOUT;
+        open.answer();
         peer
     }
 
@@ -138,6 +142,7 @@ pub(crate) struct PeerRequest {
     number: usize,
     request: String,
     answer: Receiver<String>,
+    timeout: Duration,
 }
 
 impl PeerRequest {
@@ -166,7 +171,7 @@ impl PeerRequest {
 
     /// Waits for the answer, or for the reason why the request has failed.
     pub(crate) fn result(&self) -> Result<String, String> {
-        let answer = self.answer.recv_timeout(TIMEOUT).map_err(|error| format!("no answer: {error}"))?;
+        let answer = self.answer.recv_timeout(self.timeout).map_err(|error| format!("no answer: {error}"))?;
         match answer.split_once(' ').unwrap_or((&answer, "")) {
             ("ok", words) => Ok(words.to_owned()),
             (_, why) => Err(why.to_owned()),

@@ -53,7 +53,8 @@ class Worker(threading.Thread):
     def session(self, verb, servers=None, timeout_ms=None):
         if verb == "open":
             self.client = KazooClient(servers, timeout=int(timeout_ms) / 1000)
-            self.client.start(timeout=30)
+            # The test limits the wait.
+            self.client.start(timeout=None)
         else:
             self.client.stop()
             self.client.close()
