@@ -175,6 +175,35 @@ fn curator_reads_our_instances() {
 }
 
 #[test]
+fn without_enabled_omits_the_field_so_readers_see_an_enabled_instance() {
+    let (context, client) = connected();
+    let peer = context.curator();
+    let stored_enabled_field = || {
+        let (data, _) = client.get_data("/s/web/one").wait().unwrap();
+        serde_json::from_slice::<serde_json::Value>(&data).unwrap().get("enabled").cloned()
+    };
+    let mut disabled = ours("one");
+    disabled.enabled = false;
+
+    let with_field = discovery(&client).register(&disabled).unwrap();
+    block_on(with_field.registered()).unwrap();
+    assert_eq!(stored_enabled_field(), Some(false.into()));
+    block_on(with_field.unregister()).unwrap();
+
+    let without_field = discovery(&client).without_enabled().register(&disabled).unwrap();
+    block_on(without_field.registered()).unwrap();
+    assert_eq!(stored_enabled_field(), None);
+
+    without_field.update(|instance| instance.port = Some(81));
+    block_on(without_field.registered()).unwrap();
+    assert_eq!(stored_enabled_field(), None, "an update keeps the format");
+    assert_eq!(peer.request("service list /s web"), "one=http://host:81=text");
+    let directory = discovery(&client).directory("web").unwrap();
+    let view = wait_until(&directory, |view| view.len() == 1);
+    assert!(view.iter().all(|found| found.enabled));
+}
+
+#[test]
 fn our_client_reads_curators_instances() {
     let context = TestContext::new();
     let client = context.client();

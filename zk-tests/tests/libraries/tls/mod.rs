@@ -6,6 +6,7 @@ mod files;
 mod forms;
 mod issuers;
 mod large;
+mod platform_roots;
 mod stores;
 pub(crate) mod world;
 

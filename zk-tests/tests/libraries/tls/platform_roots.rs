@@ -1,0 +1,47 @@
+//! Verifies servers with the platform's trust store.
+
+use zk_proto::tls::{Tls, TlsError};
+
+use crate::tls::data::read;
+
+/// On Linux, `SSL_CERT_FILE` replaces the platform's store. Setting it would affect other tests, so
+/// this test runs itself again in a child process.
+#[cfg(target_os = "linux")]
+#[test]
+fn only_authorities_in_the_platform_store_are_trusted() {
+    use std::{env, process::Command};
+
+    use crate::tls::{data::*, world::*};
+
+    const IS_CHILD: &str = "PLATFORM_ROOTS_TEST_CHILD";
+    if env::var_os(IS_CHILD).is_none() {
+        let child = Command::new(env::current_exe().unwrap())
+            .arg("only_authorities_in_the_platform_store_are_trusted")
+            .env(IS_CHILD, "1")
+            .env("SSL_CERT_FILE", path("root.pem"))
+            .env_remove("SSL_CERT_DIR")
+            .output()
+            .unwrap();
+        let report = String::from_utf8_lossy(&child.stdout);
+        assert!(child.status.success() && report.contains(" 1 passed"), "{child:?}");
+        return;
+    }
+
+    let trusted_server = || showing_pem(&read("server.pem"), &read("server.key"), None);
+    let untrusted = zk_testing::Authority::new("not in the store").issue(["zk1"]);
+    // The platform's store is also the default.
+    for options in [Tls::builder().platform_roots(), Tls::builder()] {
+        let tls = options.build().unwrap();
+
+        assert_eq!(connect_with("zk1", &tls, trusted_server()), Ok(()));
+        assert_fails(connect_with("other", &tls, trusted_server()), "not valid for name");
+        assert_fails(connect_with("zk1", &tls, showing(&untrusted, None)), "UnknownIssuer");
+    }
+}
+
+#[test]
+fn platform_roots_cannot_be_combined_with_other_roots() {
+    let result = Tls::builder().platform_roots().roots(read("root.pem")).build();
+
+    assert!(matches!(result, Err(TlsError::Contradiction(_))), "{result:?}");
+}
