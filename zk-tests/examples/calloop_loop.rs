@@ -1,9 +1,9 @@
-//! A program with a calloop loop of its own, in which a ZooKeeper client and the futures that use
-//! it live: one thread, no other runtime. `docs/embedding/event-loops.md` explains it.
+//! Runs a ZooKeeper client and its futures inside a calloop event loop, on one thread and without
+//! another runtime. `docs/embedding/event-loops.md` explains it.
 //!
 //! ```text
-//! cargo run -q -p zk-tests --example calloop_loop                              # on a server in memory
-//! ZK_SERVERS=localhost:2181 cargo run -q -p zk-tests --example calloop_loop    # on yours
+//! cargo run -q -p zk-tests --example calloop_loop # on an in-memory server
+//! ZK_SERVERS=localhost:2181 cargo run -q -p zk-tests --example calloop_loop # on yours
 //! ```
 
 use std::{
@@ -31,7 +31,7 @@ use zk_testing::TestServer;
 /// How long the work may take. Without a limit, a call waits through any outage.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What calloop lends to the callbacks of all sources: here, how the work has ended.
+/// The result of [`work`]. It is the shared data that calloop passes to every callback.
 type Outcome = Result<(), ClientError>;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -50,7 +50,7 @@ pub(crate) fn run(servers: &str) -> Result<End, Box<dyn Error>> {
 
     // calloop polls the futures that replies have woken.
     let (futures, scheduler) = executor()?;
-    events.handle().insert_source(futures, |ended, (), outcome| *outcome = ended)?;
+    events.handle().insert_source(futures, |result, (), outcome| *outcome = result)?;
     scheduler.schedule(work(client))?;
 
     let mut outcome = Ok(());
@@ -66,6 +66,7 @@ pub(crate) fn run(servers: &str) -> Result<End, Box<dyn Error>> {
 
 // The program's part.
 
+/// Interrupts calloop's wait when the driver has new work.
 pub(crate) struct LoopWaker(pub(crate) LoopSignal);
 
 impl Wake for LoopWaker {
@@ -74,20 +75,20 @@ impl Wake for LoopWaker {
     }
 }
 
-/// Makes a node, hears of its change by another thread, and closes the session.
+/// Creates a node, watches another thread change it, and closes the session.
 async fn work(client: Client) -> Outcome {
-    let outcome = client.timeout(TIMEOUT, follow(&client)).await;
+    let outcome = client.timeout(TIMEOUT, create_and_watch(&client)).await;
     // Not awaited: the loop ends with the session, and must have the outcome by then.
     drop(client.close());
     outcome?
 }
 
-async fn follow(client: &Client) -> Outcome {
+async fn create_and_watch(client: &Client) -> Outcome {
     let (path, _) = client.create("/calloop-", b"hello").ephemeral().sequential().await?;
     let (data, _, mut watcher) = client.get_data(&path).watch().resend().await?;
     println!("read      {:?} from {path}", String::from_utf8_lossy(&data));
 
-    // Another thread may wait for its reply, for this one goes on.
+    // Another thread may block on its reply, because this thread keeps the loop running.
     let writing = smol::unblock({
         let client = client.clone();
         let path = path.clone();
@@ -108,33 +109,34 @@ fn seed() -> [u8; 32] {
 
 // The loop's part.
 
+/// The client's driver and its sockets.
 pub(crate) struct ZooKeeper {
     driver: Driver,
     pump: Pump<TcpStream>,
     dialer: Dialer,
-    /// What calloop watches the streams by.
+    /// The calloop registration of each connection.
     tokens: Vec<(LinkId, RegistrationToken)>,
-    began: SystemInstant,
+    start: SystemInstant,
 }
 
 impl ZooKeeper {
     pub(crate) fn new(mut driver: Driver, waker: Waker) -> Self {
-        let began = SystemInstant::now();
-        // Guards then end in time, even while the loop is blocked.
-        driver.set_clock(move || Instant::ORIGIN + began.elapsed());
-        Self { driver, pump: Pump::new(waker), dialer: Dialer::new(), tokens: Vec::new(), began }
+        let start = SystemInstant::now();
+        // With a clock, lock guards expire on time, even while the loop is blocked.
+        driver.set_clock(move || Instant::ORIGIN + start.elapsed());
+        Self { driver, pump: Pump::new(waker), dialer: Dialer::new(), tokens: Vec::new(), start }
     }
 
-    /// Reads, writes and does what is due. The loop may wait only if the answer says so.
+    /// Reads, writes and runs due timers. The loop may block only after [`Next::Wait`].
     pub(crate) fn turn<D>(&mut self, events: &LoopHandle<'_, D>) -> Next {
-        let now = Instant::ORIGIN + self.began.elapsed();
+        let now = Instant::ORIGIN + self.start.elapsed();
         let next = self.dialer.turn_with(&mut self.pump, &mut self.driver, now, |link, _, stream| {
             let source = Generic::new(stream.try_clone()?, Interest::BOTH, Mode::Edge);
             let token = events.insert_source(source, |_, _, _| Ok(PostAction::Continue)).map_err(io::Error::other)?;
             self.tokens.push((link, token));
             Ok(stream)
         });
-        // calloop has a handle of its own, which would keep a connection open.
+        // Unregister closed connections: calloop's clone of the socket would keep them open.
         let is_open = |link| self.pump.streams().any(|(open, _)| open == link);
         for (_, token) in self.tokens.iter().filter(|(link, _)| !is_open(*link)) {
             events.remove(*token);

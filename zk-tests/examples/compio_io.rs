@@ -1,9 +1,9 @@
-//! The client on compio, a runtime of completions: the system is given a buffer, and says later
-//! what became of it. `docs/embedding/runtimes.md` explains it.
+//! Runs the client on compio, a completion-based runtime (io_uring, IOCP): the kernel owns each
+//! buffer until its operation completes. `docs/embedding/runtimes.md` explains it.
 //!
 //! ```text
-//! cargo run -q -p zk-tests --example compio_io                              # on a server in memory
-//! ZK_SERVERS=localhost:2181 cargo run -q -p zk-tests --example compio_io    # on yours
+//! cargo run -q -p zk-tests --example compio_io # on an in-memory server
+//! ZK_SERVERS=localhost:2181 cargo run -q -p zk-tests --example compio_io # on yours
 //! ```
 
 use std::{
@@ -44,7 +44,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 // The program's part.
 
-/// Makes, watches, changes and deletes a node.
+/// Creates, watches, changes and deletes a node.
 pub(crate) async fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     let builder = Builder::new(servers)?.connect_timeout(TIMEOUT).give_up_after(TIMEOUT).on_expiry(OnExpiry::End);
     let client = builder.with_runtime(OnCompio).connect().await?;
@@ -62,7 +62,7 @@ pub(crate) async fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Where the driver runs, and chance.
+/// Spawns the client's driver on compio, and provides its random seed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OnCompio;
 
@@ -74,16 +74,16 @@ impl Runtime for OnCompio {
     }
 
     fn start(&self, mut driver: Driver) {
-        let began = SystemInstant::now();
-        // Guards then end in time, even while the runtime is blocked.
-        driver.set_clock(move || Instant::ORIGIN + began.elapsed());
-        compio::runtime::spawn(drive(driver, CompioIo(began))).detach();
+        let start = SystemInstant::now();
+        // With a clock, lock guards expire on time, even while the runtime is blocked.
+        driver.set_clock(move || Instant::ORIGIN + start.elapsed());
+        compio::runtime::spawn(drive(driver, CompioIo(start))).detach();
     }
 }
 
 // The loop's part.
 
-/// The point in time that the client's clock begins with.
+/// compio's sockets and timers. The field is the origin of the client's clock.
 struct CompioIo(SystemInstant);
 
 /// A read or a write that the system has not completed yet. It owns the buffer.
@@ -97,7 +97,7 @@ struct Stream {
 
 impl Io for CompioIo {
     type Stream = Stream;
-    /// With the deadline that it is set to.
+    /// A deadline, and the sleep that ends at it.
     type Timer = (Instant, Pin<Box<dyn Future<Output = ()>>>);
 
     fn now(&self) -> Instant {
@@ -140,6 +140,7 @@ impl Io for CompioIo {
         if timer.0 != deadline {
             *timer = (deadline, Box::pin(sleep_until(self.0 + deadline.saturating_since(Instant::ORIGIN))));
         }
+        // A finished sleep must not be polled again, so reset the timer.
         timer.1.as_mut().poll(cx).map(|()| *timer = self.timer())
     }
 }

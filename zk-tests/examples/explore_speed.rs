@@ -1,4 +1,5 @@
-//! Measures `explore` and virtual time. Tests are debug builds, so run it as one:
+//! Measures how fast [`Explorer`] reruns a test with injected faults, and how long a day of virtual
+//! time takes. Tests are debug builds, so run it as one:
 //!
 //! ```text
 //! cargo run -q -p zk-tests --example explore_speed
@@ -22,13 +23,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
 
     let start = Instant::now();
-    let batches =
-        tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build()?.block_on(day())?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build()?;
+    let batches = runtime.block_on(lead_for_a_day())?;
     println!("a day of a leader: {batches} batches in {:.3} s", start.elapsed().as_secs_f64());
     Ok(())
 }
 
-/// Creates nodes, one request for each unless it meets a fault.
+/// Creates nodes, and retries each request that an injected fault makes fail.
 async fn create(cluster: Cluster, nodes: usize) -> Result<(), Box<dyn Error>> {
     let client = cluster.connect().await?;
     for number in 0..nodes {
@@ -38,14 +39,16 @@ async fn create(cluster: Cluster, nodes: usize) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Returns how many batches a leader makes in a day.
-async fn day() -> Result<usize, Box<dyn Error>> {
+/// Runs [`lead`] for a day of virtual time, and returns the number of its batches.
+async fn lead_for_a_day() -> Result<usize, Box<dyn Error>> {
     let cluster = Cluster::new();
     tokio::spawn(lead(cluster.connect().await?));
-    sleep(Duration::from_secs(86_430)).await;
+    // Half a minute extra, so that the day's last batch is complete.
+    sleep(Duration::from_secs(24 * 60 * 60 + 30)).await;
     Ok(cluster.children("/batches").map_or(0, |names| names.len()))
 }
 
+/// Becomes the leader, and then creates one batch node a minute.
 async fn lead(client: Client) -> Result<(), zk_proto::client::Error> {
     let candidate = LeaderLatch::new(&client, "/leader")?.campaign();
     candidate.gained().await?;

@@ -1,13 +1,13 @@
-//! Measures what sessions and nodes cost a server in memory and how fast it answers, or what
-//! `dedicated_thread()` costs a client on tokio.
+//! Measures the memory use and read throughput of the in-memory server, or the overhead of
+//! `dedicated_thread()` for a tokio client.
 //!
 //! ```text
 //! cargo run --release -p zk-tests --example measure
 //! cargo run --release -p zk-tests --example measure -- own-thread
 //! ```
 //!
-//! The server is a process of its own, so that its memory is its own. On Linux only, where `/proc`
-//! tells of memory and processor time.
+//! The server runs in a child process, so that its memory is measured separately. Linux only:
+//! memory and CPU time come from `/proc`.
 
 use std::{
     env,
@@ -44,9 +44,9 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 fn main() -> Outcome<()> {
     raise_file_limit()?;
     match env::args().nth(1).as_deref() {
-        None => measure_server(&Serving::start()?),
+        None => measure_server(&ServerProcess::start()?),
         Some("own-thread") => {
-            let server = Serving::start()?;
+            let server = ServerProcess::start()?;
             let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
             runtime.block_on(measure_own_thread(&server.address))
         }
@@ -55,44 +55,49 @@ fn main() -> Outcome<()> {
     }
 }
 
-fn measure_server(server: &Serving) -> Outcome<()> {
+fn measure_server(server: &ServerProcess) -> Outcome<()> {
     let process = server.child.id();
-    let mut client = Client::connect(&server.address)?;
+    let mut client = RawClient::connect(&server.address)?;
     client.create(["/n".to_owned()].into_iter())?;
 
     let before = memory_bytes(process)?;
-    let began = Instant::now();
-    let sessions = (0..SESSIONS).map(|_| Client::connect(&server.address)).collect::<Outcome<Vec<_>>>()?;
-    tell(&format!("{SESSIONS} idle sessions"), began.elapsed(), memory_bytes(process)? - before, SESSIONS);
+    let start = Instant::now();
+    let sessions = (0..SESSIONS).map(|_| RawClient::connect(&server.address)).collect::<Outcome<Vec<_>>>()?;
+    print_cost(&format!("{SESSIONS} idle sessions"), start.elapsed(), memory_bytes(process)? - before, SESSIONS);
 
     let parents = (0..NODES / SIBLINGS).map(|parent| format!("/n/{parent:04}"));
     client.create(parents)?;
     let before = memory_bytes(process)?;
-    let began = Instant::now();
+    let start = Instant::now();
     client.create((0..NODES).map(path))?;
-    tell(&format!("{NODES} nodes of {} bytes", DATA.len()), began.elapsed(), memory_bytes(process)? - before, NODES);
+    print_cost(
+        &format!("{NODES} nodes of {} bytes", DATA.len()),
+        start.elapsed(),
+        memory_bytes(process)? - before,
+        NODES,
+    );
 
-    let began = Instant::now();
-    let busy = processor_time(process)?;
+    let start = Instant::now();
+    let cpu = processor_time(process)?;
     client.read(READS)?;
-    let elapsed = began.elapsed();
-    let busy = processor_time(process)? - busy;
+    let elapsed = start.elapsed();
+    let cpu = processor_time(process)? - cpu;
     let rate = |time: Duration| READS as f64 / time.as_secs_f64();
     println!(
         "{READS} pipelined reads: {elapsed:.2?}, {:.0} a second; {:.0} a second of the server's processor time",
         rate(elapsed),
-        rate(busy)
+        rate(cpu)
     );
     drop(sessions);
     Ok(())
 }
 
-/// Compares a client that is a task among others with one in its own thread. They take turns,
+/// Compares a client that is a task among others with one in its own thread. They alternate,
 /// because the load of the machine changes.
 async fn measure_own_thread(server: &str) -> Outcome<()> {
-    const IDLE: usize = 200;
+    const IDLE_CLIENTS: usize = 200;
     const ROUNDS: usize = 9;
-    const ONE_BY_ONE: u32 = 20_000;
+    const READS_PER_ROUND: u32 = 20_000;
     let connect = async |has_own_thread: bool| {
         let builder = zk_tokio::builder(server)?;
         if has_own_thread { builder.dedicated_thread().connect().await } else { builder.connect().await }
@@ -100,45 +105,45 @@ async fn measure_own_thread(server: &str) -> Outcome<()> {
     let names = ["as a task", "in its own thread"];
     let clients = [connect(false).await?, connect(true).await?];
 
-    // All stay until the end of this part, so that none uses memory that others have freed.
+    // Keep all clients alive, so that none reuses memory that another has freed.
     let mut idle = Vec::new();
     for (name, has_own_thread) in names.into_iter().zip([false, true]) {
-        let began = Instant::now();
+        let start = Instant::now();
         let before = memory_bytes(process::id())?;
-        for _ in 0..IDLE {
+        for _ in 0..IDLE_CLIENTS {
             idle.push(connect(has_own_thread).await?);
         }
-        tell(
-            &format!("{IDLE} idle clients, each {name}"),
-            began.elapsed(),
+        print_cost(
+            &format!("{IDLE_CLIENTS} idle clients, each {name}"),
+            start.elapsed(),
             memory_bytes(process::id())? - before,
-            IDLE,
+            IDLE_CLIENTS,
         );
     }
     drop(idle);
 
     let mut figures = [(Vec::new(), Duration::ZERO), (Vec::new(), Duration::ZERO)];
     for _ in 0..ROUNDS {
-        for (client, (latencies, busy)) in clients.iter().zip(&mut figures) {
+        for (client, (latencies, cpu)) in clients.iter().zip(&mut figures) {
             let before = processor_time(process::id())?;
-            for _ in 0..ONE_BY_ONE {
-                let began = Instant::now();
+            for _ in 0..READS_PER_ROUND {
+                let start = Instant::now();
                 client.exists("/").await?;
-                latencies.push(began.elapsed());
+                latencies.push(start.elapsed());
             }
-            *busy += processor_time(process::id())? - before;
+            *cpu += processor_time(process::id())? - before;
         }
     }
-    for (name, (mut latencies, busy)) in names.into_iter().zip(figures) {
+    for (name, (mut latencies, cpu)) in names.into_iter().zip(figures) {
         latencies.sort_unstable();
         let median = latencies[latencies.len() / 2];
-        let busy = busy.div_f64(latencies.len() as f64);
-        println!("a read of a client {name}: {median:.2?} in the median, {busy:.2?} of processor time");
+        let cpu = cpu.div_f64(latencies.len() as f64);
+        println!("a read of a client {name}: {median:.2?} in the median, {cpu:.2?} of processor time");
     }
     Ok(())
 }
 
-fn tell(what: &str, time: Duration, bytes: u64, count: usize) {
+fn print_cost(what: &str, time: Duration, bytes: u64, count: usize) {
     let each = bytes as f64 / count as f64;
     println!("{what}: {time:.2?}, {} MiB, {each:.0} bytes each", bytes / KIB / KIB);
 }
@@ -182,16 +187,17 @@ fn processor_time(process: u32) -> Outcome<Duration> {
     const TICK: Duration = Duration::from_millis(10);
     let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
     let (_, fields) = stat.rsplit_once(')').ok_or("no name in parentheses")?;
+    // `utime` and `stime` are the 12th and 13th fields after the name; see proc(5).
     Ok(TICK * fields.split_whitespace().skip(11).take(2).map(str::parse::<u32>).sum::<Result<u32, _>>()?)
 }
 
 /// The process of the server.
-struct Serving {
+struct ServerProcess {
     child: Child,
     address: String,
 }
 
-impl Serving {
+impl ServerProcess {
     fn start() -> Outcome<Self> {
         let mut command = Command::new(env::current_exe()?);
         let mut child = command.arg("serve").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
@@ -202,7 +208,7 @@ impl Serving {
     }
 }
 
-impl Drop for Serving {
+impl Drop for ServerProcess {
     fn drop(&mut self) {
         _ = self.child.kill();
         _ = self.child.wait();
@@ -210,12 +216,12 @@ impl Drop for Serving {
 }
 
 /// A session that sends many requests at a time.
-struct Client {
+struct RawClient {
     stream: TcpStream,
     input: BytesMut,
 }
 
-impl Client {
+impl RawClient {
     fn connect(address: &str) -> Outcome<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
@@ -239,7 +245,7 @@ impl Client {
     }
 
     fn read(&mut self, count: usize) -> Outcome<()> {
-        // Encoded beforehand, so that only the server is measured.
+        // Encoded beforehand, so that only the server is measured. The prime spreads the reads.
         let paths: Vec<_> = (0..PIPELINE).map(|number| Text::from(path(number * 997 % NODES))).collect();
         let requests = paths.iter().cycle().take(count);
         let request = |path: &Text| GetDataRequest { path: Some(path.clone()), watch: false };
@@ -261,12 +267,13 @@ impl Client {
                 });
             }
             self.stream.write_all(&output)?;
-            self.answers(std::mem::replace(&mut unanswered, count))?;
+            self.receive_replies(unanswered)?;
+            unanswered = count;
         }
-        self.answers(unanswered)
+        self.receive_replies(unanswered)
     }
 
-    fn answers(&mut self, count: usize) -> Outcome<()> {
+    fn receive_replies(&mut self, count: usize) -> Outcome<()> {
         for _ in 0..count {
             let header: ReplyHeader = Decoder::new(self.receive()?).get()?;
             if header.err != ErrorCode::Ok {
@@ -281,10 +288,10 @@ impl Client {
             if let Some(frame) = split_frame(&mut self.input, FRAME_LIMIT)? {
                 return Ok(frame);
             }
-            let mut piece = [0; 1 << 16];
-            match self.stream.read(&mut piece)? {
+            let mut buffer = [0; 1 << 16];
+            match self.stream.read(&mut buffer)? {
                 0 => return Err("the server hung up".into()),
-                count => self.input.extend_from_slice(&piece[..count]),
+                count => self.input.extend_from_slice(&buffer[..count]),
             }
         }
     }

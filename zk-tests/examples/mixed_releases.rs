@@ -11,8 +11,8 @@ use zk_blocking::{
 };
 
 const SESSIONS: usize = 4;
-const LOCKS: usize = 25;
-/// Enough for a client to keep the list of the queue.
+const ACQUISITIONS: usize = 25;
+/// Enough for a client to cache the queue's child list.
 const ITEMS: usize = 300;
 
 fn main() {
@@ -34,9 +34,9 @@ fn main() {
     thread::scope(|scope| {
         for (session, client) in clients.iter().enumerate() {
             scope.spawn(move || match recipe.as_str() {
-                "lock" => hold(client, session, Path::new(folder)),
-                "queue" => consume(client, session),
-                _ => work(client, session, Path::new(folder)),
+                "lock" => use_lock(client, session, Path::new(folder)),
+                "queue" => drain_queue(client, session),
+                _ => drain_work_queue(client, session, Path::new(folder)),
             });
         }
     });
@@ -44,23 +44,23 @@ fn main() {
 }
 
 /// Fails if another thread or process is in this function with the same file.
-fn alone(file: &Path, time: Duration) {
+fn critical_section(file: &Path, time: Duration) {
     fs::File::create_new(file).expect("there are two holders");
     thread::sleep(time);
     fs::remove_file(file).unwrap();
 }
 
-fn hold(client: &Client, session: usize, folder: &Path) {
+fn use_lock(client: &Client, session: usize, folder: &Path) {
     let lock = Lock::new(client, "/lock").unwrap();
-    for _ in 0..LOCKS {
+    for _ in 0..ACQUISITIONS {
         let guard = lock.acquire().wait().unwrap();
-        alone(&folder.join("lock"), Duration::from_millis(3));
+        critical_section(&folder.join("lock"), Duration::from_millis(3));
         println!("{session} {} held", guard.fencing_token().0);
         guard.release().wait().unwrap();
     }
 }
 
-fn consume(client: &Client, session: usize) {
+fn drain_queue(client: &Client, session: usize) {
     let queue = Queue::new(client, "/queue").unwrap();
     while let Some(taken) = queue.try_take().wait().unwrap() {
         let Taken::Item(item) = taken else { panic!("no reply was lost") };
@@ -68,11 +68,11 @@ fn consume(client: &Client, session: usize) {
     }
 }
 
-fn work(client: &Client, session: usize, folder: &Path) {
+fn drain_work_queue(client: &Client, session: usize, folder: &Path) {
     let queue = WorkQueue::new(client, "/work").unwrap();
     while let Some(delivery) = queue.try_take().wait().unwrap() {
         let item = String::from_utf8_lossy(&delivery.item().data()).into_owned();
-        alone(&folder.join(&item), Duration::from_millis(1));
+        critical_section(&folder.join(&item), Duration::from_millis(1));
         println!("{session} {} {item}", delivery.item().id().0);
         assert_eq!(delivery.ack().wait().unwrap(), Settled::Done);
     }

@@ -1,7 +1,9 @@
-//! A server in memory that goes away, for `.ci/examples`.
+//! An in-memory server that fails after a number of frames. `.ci/examples` runs examples against
+//! it.
 //!
-//! `outage FRAMES silent|down|absent` prints its address, and sends so many frames. Then it stays
-//! silent, or closes the connection and the port. If it is absent, it refuses from the start.
+//! `outage FRAMES silent|down|absent` prints its address, and sends FRAMES frames. Then `silent`
+//! stops answering, and `down` closes the connection and the port. `absent` refuses connections
+//! from the start.
 
 use std::{
     env,
@@ -22,7 +24,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let [_, frames, kind] = &args[..] else { return Err("usage: outage FRAMES silent|down|absent".into()) };
     let frames = Mutex::new(0..frames.parse::<u32>()?);
     let is_silent = kind == "silent";
-    // Only a plain proxy reserves its port, so that a client never finds another server there.
+    // Clients connect to `FRONT`, which relays to `counting`, which relays to the server. Only a
+    // plain proxy reserves its port while it refuses, so that a client never finds another server
+    // there.
     static FRONT: OnceLock<Proxy> = OnceLock::new();
     let server = TestServer::start()?;
     let counting = Proxy::start_with(server.address(), move |mut client, server| {

@@ -1,9 +1,11 @@
-//! A proxy between clients and a server that prints what both say. `docs/embedding/bare-protocol.md`
-//! explains it.
+//! A proxy that decodes and prints the traffic between clients and a server.
+//! `docs/embedding/bare-protocol.md` explains it.
 //!
 //! ```text
-//! cargo run -q -p zk-tests --example printing_proxy                                 # a client and a server in memory
-//! cargo run -q -p zk-tests --example printing_proxy -- 127.0.0.1:2182 zk1:2181    # listens on the first for the second
+//! # With a demo client and an in-memory server:
+//! cargo run -q -p zk-tests --example printing_proxy
+//! # Listens on the first address, and relays to the second:
+//! cargo run -q -p zk-tests --example printing_proxy -- 127.0.0.1:2182 zk1:2181
 //! ```
 
 use std::{
@@ -30,8 +32,8 @@ use zk_testing::TestServer;
 fn main() -> Result<(), Box<dyn Error>> {
     let (printer, lines) = mpsc::channel();
     let mut addresses = env::args().skip(1);
-    if let (Some(here), Some(server)) = (addresses.next(), addresses.next()) {
-        let listener = TcpListener::bind(here)?;
+    if let (Some(listen_address), Some(server)) = (addresses.next(), addresses.next()) {
+        let listener = TcpListener::bind(listen_address)?;
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let server = server.clone();
@@ -44,7 +46,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             }
         });
     } else {
-        converse(printer)?;
+        run_demo(printer)?;
     }
     lines.iter().for_each(|line| println!("{}", line.trim_end()));
     Ok(())
@@ -52,8 +54,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 // The program's part.
 
-/// Has a client make and read a node through a proxy, and fail to delete another one.
-pub(crate) fn converse(printer: Sender<String>) -> Result<(), Box<dyn Error>> {
+/// Creates and reads a node through a proxy, and fails to delete a missing one.
+fn run_demo(printer: Sender<String>) -> Result<(), Box<dyn Error>> {
     let server = TestServer::start()?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let servers = listener.local_addr()?.to_string();
@@ -72,65 +74,67 @@ pub(crate) fn converse(printer: Sender<String>) -> Result<(), Box<dyn Error>> {
 
 // The loop's part.
 
-const FRAME_BYTES: usize = 1 << 26;
+const MAX_FRAME_BYTES: usize = 1 << 26;
 
 /// The requests that wait for a reply, by their xids.
-type Asked = Mutex<Vec<(i32, OpCode)>>;
-type Text = Result<String, DecodeError>;
+type Pending = Mutex<Vec<(i32, OpCode)>>;
+type Description = Result<String, DecodeError>;
 
-/// Connects a client to the server, and prints what they say until one of them leaves.
+/// Connects a client to the server, and prints their traffic until one side disconnects.
 pub(crate) fn pass_on(client: &TcpStream, server: &str, printer: &Sender<String>) -> io::Result<()> {
     let server = TcpStream::connect(server)?;
-    let asked = Asked::default();
+    let pending = Pending::default();
     thread::scope(|scope| {
-        scope.spawn(|| relay(client, &server, printer, "ConnectRequest", |frame| request(frame, &asked)));
-        relay(&server, client, printer, "ConnectResponse", |frame| reply(frame, &asked));
+        scope.spawn(|| relay(client, &server, printer, "ConnectRequest", |frame| request(frame, &pending)));
+        relay(&server, client, printer, "ConnectResponse", |frame| reply(frame, &pending));
     });
     Ok(())
 }
 
-/// Passes on what one side says, and prints it.
+/// Forwards and prints one direction. Its first frame is the record that `handshake` names.
 fn relay(
     mut from: &TcpStream,
     mut to: &TcpStream,
     printer: &Sender<String>,
-    greeting: &str,
-    text: impl Fn(&mut Decoder) -> Text,
+    handshake: &str,
+    describe: impl Fn(&mut Decoder) -> Description,
 ) {
     let mut input = BytesMut::new();
     let mut buffer = [0; 16 * 1024];
-    let mut greeting = Some(greeting);
+    let mut handshake = Some(handshake);
     while let Ok(count @ 1..) = from.read(&mut buffer) {
         input.extend_from_slice(&buffer[..count]);
         // Printed before it is passed on, so that no reply overtakes its request.
-        while let Some(frame) = split_frame(&mut input, FRAME_BYTES).unwrap_or_default() {
+        while let Some(frame) = split_frame(&mut input, MAX_FRAME_BYTES).unwrap_or_default() {
             let mut frame = Decoder::new(frame);
-            let text = if greeting.is_some() { record(greeting.take(), &mut frame) } else { text(&mut frame) };
+            let text = if handshake.is_some() { record(handshake.take(), &mut frame) } else { describe(&mut frame) };
             _ = printer.send(text.unwrap_or_else(|error| error.to_string()));
         }
-        // What is no frame, such as a four-letter word, is passed on unread.
-        input.truncate(FRAME_BYTES + 4);
+        // Bytes that are not frames, such as a four-letter word, are forwarded without decoding.
+        input.truncate(MAX_FRAME_BYTES + 4);
         // If this fails, the other direction ends, and this one with it.
         _ = to.write_all(&buffer[..count]);
     }
     _ = to.shutdown(Shutdown::Both);
 }
 
-fn request(frame: &mut Decoder, asked: &Asked) -> Text {
+/// Describes a request, and remembers its operation for the reply.
+fn request(frame: &mut Decoder, pending: &Pending) -> Description {
     let RequestHeader { xid, op } = frame.get()?;
-    asked.lock().unwrap().push((xid, op));
+    pending.lock().unwrap().push((xid, op));
     Ok(format!("{xid} {op} {}", record(op.request_record(), frame)?))
 }
 
-fn reply(frame: &mut Decoder, asked: &Asked) -> Text {
+/// Describes a reply. A frame that matches no request is a watch event.
+fn reply(frame: &mut Decoder, pending: &Pending) -> Description {
     let ReplyHeader { xid, err, .. } = frame.get()?;
-    let mut asked = asked.lock().unwrap();
-    let index = asked.iter().position(|(asked, _)| *asked == xid);
-    let op = index.map_or(OpCode::Notification, |index| asked.remove(index).1);
+    let mut pending = pending.lock().unwrap();
+    let index = pending.iter().position(|(sent, _)| *sent == xid);
+    let op = index.map_or(OpCode::Notification, |index| pending.remove(index).1);
     Ok(format!("{xid} {op}: {err} {}", record(op.response_record().filter(|_| err == ErrorCode::Ok), frame)?))
 }
 
-/// Returns what follows the header, where anything does.
-fn record(name: Option<&str>, frame: &mut Decoder) -> Text {
+/// Describes the record after the header, if the operation has one.
+fn record(name: Option<&str>, frame: &mut Decoder) -> Description {
     name.and_then(record_type).map_or(Ok(String::new()), |record| record.describe(frame))
 }
