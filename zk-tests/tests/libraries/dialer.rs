@@ -1,4 +1,5 @@
-//! Tests of the dialer of a pump: its rules in virtual time, and TLS on sockets.
+//! Tests of the dialers that open streams for a [`Pump`]: lookups and delays in virtual time, and
+//! `tls://` servers on real sockets.
 
 use std::{
     future::{pending, poll_fn},
@@ -20,21 +21,21 @@ use zk_proto::{
     session::{Event, State},
 };
 
-use crate::pump::{Place, Stream, StreamBehaviour, session};
+use crate::virtual_server::{Stream, StreamBehaviour, VirtualServer, session};
 
 /// A network in which each name has three addresses. Only the one with port 1 answers.
 #[derive(Clone, Default)]
-struct Scripted {
+struct FakeNetwork {
     lookups: Arc<AtomicU32>,
-    is_slow: Arc<AtomicBool>,
+    lookup_hangs: Arc<AtomicBool>,
 }
 
-impl Network for Scripted {
+impl Network for FakeNetwork {
     type Stream = ();
 
     async fn resolve(self, _: Server) -> io::Result<Vec<SocketAddr>> {
         self.lookups.fetch_add(1, SeqCst);
-        poll_fn(|_| if self.is_slow.load(SeqCst) { Poll::Pending } else { Poll::Ready(()) }).await;
+        poll_fn(|_| if self.lookup_hangs.load(SeqCst) { Poll::Pending } else { Poll::Ready(()) }).await;
         Ok([3, 1, 2].map(|port| ([127, 0, 0, 1], port).into()).into())
     }
 
@@ -47,34 +48,42 @@ impl Network for Scripted {
     }
 }
 
-struct Loop {
-    place: Place,
-    network: Scripted,
+struct EventLoop {
+    server: VirtualServer,
+    network: FakeNetwork,
     session: Session<u32>,
     pump: Pump<Stream>,
-    dialer: PumpDialer<Scripted>,
+    dialer: PumpDialer<FakeNetwork>,
     /// The last server to which a stream was opened, and how long after it was wanted.
     opened: Option<(Server, Duration)>,
     wanted_since: Option<Instant>,
 }
 
-impl Loop {
+impl EventLoop {
     fn new(servers: &str) -> Self {
-        let network = Scripted::default();
+        let network = FakeNetwork::default();
         let pump = Pump::new(Waker::noop().clone());
         let dialer = PumpDialer::new(network.clone());
-        Self { place: Place::new(), network, session: session(servers), pump, dialer, opened: None, wanted_since: None }
+        Self {
+            server: VirtualServer::new(),
+            network,
+            session: session(servers),
+            pump,
+            dialer,
+            opened: None,
+            wanted_since: None,
+        }
     }
 
-    /// Takes turns until there is nothing to do. Returns how long the loop may wait.
-    fn settle(&mut self) -> Duration {
-        let now = self.place.now();
+    /// Runs the loop until there is nothing to do. Returns how long it may wait.
+    fn run_until_idle(&mut self) -> Duration {
+        let now = self.server.now();
         let turns = iter::repeat_with(|| {
             let is_wanted = matches!(self.session.wants(), zk_proto::Wants::Link { .. });
             self.wanted_since = self.wanted_since.or(Some(now)).filter(|_| is_wanted);
             self.dialer.turn(&mut self.pump, &mut self.session, now, |_, server, ()| {
                 self.opened = Some((server.clone(), now.saturating_since(self.wanted_since.unwrap_or(now))));
-                Ok(self.place.dial(StreamBehaviour::default()))
+                Ok(self.server.dial(StreamBehaviour::default()))
             })
         });
         // The streams block at about every other call.
@@ -86,11 +95,11 @@ impl Loop {
 
     fn run_until(&mut self, is_awaited: fn(&Event<u32, u32>) -> bool) {
         for _ in 0..100 {
-            let timeout = self.settle();
+            let timeout = self.run_until_idle();
             if iter::from_fn(|| self.session.poll_event()).any(|event| is_awaited(&event)) {
                 return;
             }
-            self.place.pass(timeout);
+            self.server.advance(timeout);
         }
         panic!("the event does not come");
     }
@@ -103,7 +112,7 @@ impl Loop {
     /// Cuts the connection, and returns how long the next one takes to open.
     fn reconnect(&mut self) -> Duration {
         let (link, _) = self.pump.streams().next().unwrap();
-        self.session.handle_disconnected(link, self.place.now());
+        self.session.handle_disconnected(link, self.server.now());
         self.wanted_since = None;
         self.connect().1
     }
@@ -111,52 +120,53 @@ impl Loop {
 
 #[test]
 fn a_lookup_outlasts_its_dials_and_is_named_as_the_slow_stage() {
-    let mut own = Loop::new("zk1");
-    own.network.is_slow.store(true, SeqCst);
+    let mut event_loop = EventLoop::new("zk1");
+    event_loop.network.lookup_hangs.store(true, SeqCst);
 
     for _ in 0..2 {
-        own.run_until(|event| matches!(event, Event::LinkFailed { .. }));
+        event_loop.run_until(|event| matches!(event, Event::LinkFailed { .. }));
     }
-    assert_eq!(own.session.stalled_at(), Some(Stage::Lookup));
-    own.network.is_slow.store(false, SeqCst);
-    own.connect();
+    assert_eq!(event_loop.session.stalled_at(), Some(Stage::Lookup));
+    event_loop.network.lookup_hangs.store(false, SeqCst);
+    event_loop.connect();
 
-    assert_eq!(own.network.lookups.load(SeqCst), 1);
+    assert_eq!(event_loop.network.lookups.load(SeqCst), 1);
 }
 
 #[test]
 fn silent_addresses_delay_once_and_a_hanging_lookup_delays_by_100_ms() {
-    let mut own = Loop::new("zk1");
+    let mut event_loop = EventLoop::new("zk1");
 
-    let delays = own.connect().1 + (0..4).map(|_| own.reconnect()).sum::<Duration>();
+    let delays = event_loop.connect().1 + (0..4).map(|_| event_loop.reconnect()).sum::<Duration>();
+    // Each of the two silent addresses delays one dial.
     assert_eq!(delays, 2 * Duration::from_millis(250));
 
-    own.network.is_slow.store(true, SeqCst);
-    assert_eq!(own.reconnect(), Duration::from_millis(100));
+    event_loop.network.lookup_hangs.store(true, SeqCst);
+    assert_eq!(event_loop.reconnect(), Duration::from_millis(100));
 }
 
 #[test]
 fn a_loop_without_a_waker_polls_only_while_it_dials() {
-    let mut own = Loop { pump: Pump::default(), ..Loop::new("zk1") };
-    own.network.is_slow.store(true, SeqCst);
-    assert_eq!(own.settle(), Duration::from_millis(10));
+    let mut event_loop = EventLoop { pump: Pump::default(), ..EventLoop::new("zk1") };
+    event_loop.network.lookup_hangs.store(true, SeqCst);
+    assert_eq!(event_loop.run_until_idle(), Duration::from_millis(10));
 
-    own.network.is_slow.store(false, SeqCst);
-    own.connect();
+    event_loop.network.lookup_hangs.store(false, SeqCst);
+    event_loop.connect();
 
-    assert!(own.settle() > Duration::from_secs(1));
+    assert!(event_loop.run_until_idle() > Duration::from_secs(1));
 }
 
 #[test]
 fn the_servers_of_a_service_are_dialled() {
-    assert_eq!(&*Loop::new("dns-srv://_zookeeper._tcp.example.com").connect().0.host, "listed");
+    assert_eq!(&*EventLoop::new("dns-srv://_zookeeper._tcp.example.com").connect().0.host, "listed");
 }
 
 #[test]
 fn a_tls_server_is_not_dialled_for_a_bare_session() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
-    // `turn` cannot wrap a stream, whatever the loop has said.
+    // `turn` cannot wrap a stream, even after `own_tls`.
     for mut dialer in [Dialer::new(), Dialer::new().own_tls()] {
         let mut session = session(&format!("tls://{}", listener.local_addr().unwrap()));
         let mut pump = Pump::default();

@@ -10,11 +10,12 @@ mod foreign;
 mod peers;
 mod pump;
 mod readmes;
-mod search;
+mod secret_search;
 mod secrets;
 mod slow_loops;
 mod storage;
 mod tls;
+mod virtual_server;
 
 #[cfg(not(feature = "foreign"))]
 #[test]

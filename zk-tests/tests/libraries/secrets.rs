@@ -26,31 +26,31 @@ use zk_settings::{Sasl, Settings, SettingsError};
 use zk_testing::{Authority, TestServer};
 
 use crate::embedding::smol_io::OnSmol;
-use crate::search::Printed;
+use crate::secret_search::Printed;
 
 const SECRET: &str = "swordfish-and-chips";
 
 /// Everything that any of the tests has traced.
 static TRACED: Mutex<Printed> = Mutex::new(Printed(String::new()));
 
-struct Listener;
+struct TraceCollector;
 
-impl Subscriber for Listener {
+impl Subscriber for TraceCollector {
     fn enabled(&self, _: &Metadata<'_>) -> bool {
         true
     }
 
     fn event(&self, event: &Event<'_>) {
-        event.record(&mut Listener);
+        event.record(&mut TraceCollector);
     }
 
     fn new_span(&self, span: &span::Attributes<'_>) -> span::Id {
-        span.record(&mut Listener);
+        span.record(&mut TraceCollector);
         span::Id::from_u64(1)
     }
 
     fn record(&self, _: &span::Id, values: &span::Record<'_>) {
-        values.record(&mut Listener);
+        values.record(&mut TraceCollector);
     }
 
     fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
@@ -60,15 +60,15 @@ impl Subscriber for Listener {
     fn exit(&self, _: &span::Id) {}
 }
 
-impl Visit for Listener {
+impl Visit for TraceCollector {
     fn record_debug(&mut self, _: &Field, value: &dyn Debug) {
         TRACED.lock().unwrap().value(value);
     }
 }
 
-fn listen() {
+fn collect_traces() {
     static ONCE: Once = Once::new();
-    ONCE.call_once(|| tracing::subscriber::set_global_default(Listener).unwrap());
+    ONCE.call_once(|| tracing::subscriber::set_global_default(TraceCollector).unwrap());
 }
 
 /// Asserts that neither the printed nor the traced text shows the secret.
@@ -81,7 +81,7 @@ fn assert_hidden(printed: &Printed, secret: &[u8]) {
 }
 
 fn builder(servers: &str) -> Builder<OnSmol> {
-    listen();
+    collect_traces();
     let builder = Builder::new(servers).unwrap().with_runtime(OnSmol).on_expiry(OnExpiry::End);
     builder.connect_timeout(Duration::from_millis(300))
 }
@@ -135,12 +135,14 @@ fn credentials_of_a_scheme() {
 fn a_password_of_sasl() {
     let mut printed = Printed::default();
     let login = Arc::new(DigestMd5::new("bob", SECRET));
-    for users in [None, Some("another password"), Some(SECRET)] {
-        let server = TestServer::builder();
-        let server = users.into_iter().fold(server, |server, password| server.sasl_user("bob", password));
+    for server_password in [None, Some("another password"), Some(SECRET)] {
+        let mut server = TestServer::builder();
+        if let Some(password) = server_password {
+            server = server.sasl_user("bob", password);
+        }
         let server = server.start().unwrap();
         let builder = builder(&server.connect_string()).sasl(login.clone());
-        if users == Some(SECRET) {
+        if server_password == Some(SECRET) {
             block_on(async { fail_to_call(&mut printed, &server, &builder.connect().await.unwrap()).await });
         } else {
             fail_to_connect(&mut printed, builder);
@@ -148,7 +150,7 @@ fn a_password_of_sasl() {
     }
 
     let challenge = "realm=\"zk-sasl-md5\",nonce=\"0123456789\",charset=utf-8,algorithm=md5-sess,qop=\"auth\"";
-    for said in [
+    for server_tokens in [
         vec![""],
         vec!["\0\0"],
         vec![&challenge[..40]],
@@ -158,9 +160,9 @@ fn a_password_of_sasl() {
     ] {
         let mut mechanism = login.start(&"zk1:2181".parse::<Server>().unwrap(), [7; 16]);
         printed.value(&mechanism.step(None));
-        let steps = said.iter().map(|token| mechanism.step(Some(Bytes::copy_from_slice(token.as_bytes()))));
+        let steps = server_tokens.iter().map(|token| mechanism.step(Some(Bytes::copy_from_slice(token.as_bytes()))));
         let steps: Vec<_> = steps.collect();
-        assert!(format!("{steps:?}").contains("Fail"), "{said:?}: {steps:?}");
+        assert!(format!("{steps:?}").contains("Fail"), "{server_tokens:?}: {steps:?}");
         printed.value(&steps);
     }
     assert_hidden(&printed, SECRET.as_bytes());
@@ -174,9 +176,9 @@ fn a_password_of_a_session() {
         let client = builder(&server.connect_string()).connect().await.unwrap();
         let credentials = client.detach().unwrap();
         printed.value(&credentials);
-        let heir = builder(&server.connect_string()).resume(credentials.clone()).connect().await.unwrap();
-        assert_eq!(heir.session(), Some(credentials.session));
-        fail_to_call(&mut printed, &server, &heir).await;
+        let resumed = builder(&server.connect_string()).resume(credentials.clone()).connect().await.unwrap();
+        assert_eq!(resumed.session(), Some(credentials.session));
+        fail_to_call(&mut printed, &server, &resumed).await;
         credentials.password
     });
     let credentials = SessionTicket {
@@ -223,6 +225,11 @@ fn a_password_in_a_connect_string() {
 
 #[test]
 fn a_private_key() {
+    struct Case<'a> {
+        server: &'a TestServer,
+        trusted: &'a Authority,
+        presented: &'a zk_testing::Identity,
+    }
     let authority = Authority::new("an authority");
     let identity = authority.issue(["localhost", "127.0.0.1"]);
     let client = authority.issue(["a client"]);
@@ -231,12 +238,12 @@ fn a_private_key() {
     let plain = TestServer::start().unwrap();
     let secure = TestServer::builder().mutual_tls(&identity, &authority.pem()).start().unwrap();
 
-    for (server, trusted, shown) in [
-        (&plain, &authority, &client),
-        (&secure, &Authority::new("another"), &client),
-        (&secure, &authority, &Authority::new("another").issue(["a client"])),
+    for Case { server, trusted, presented } in [
+        Case { server: &plain, trusted: &authority, presented: &client },
+        Case { server: &secure, trusted: &Authority::new("another"), presented: &client },
+        Case { server: &secure, trusted: &authority, presented: &Authority::new("another").issue(["a client"]) },
     ] {
-        let options = trusting(trusted).identity(&shown.certificates, &client.key);
+        let options = trusting(trusted).identity(&presented.certificates, &client.key);
         printed.value(&options);
         match options.build() {
             Ok(tls) => fail_to_connect(&mut printed, builder(&server.connect_string()).tls(tls)),
@@ -256,7 +263,7 @@ fn a_private_key() {
 #[test]
 fn the_password_of_a_key_store() {
     // `SECRET` is the password of these files.
-    let file = crate::tls::data::path;
+    let file = crate::tls::support::path;
     let trusting = || Tls::builder().roots_file(file("root.pem"));
     let wrong = format!("{SECRET}!");
     let mut printed = Printed::default();
@@ -280,7 +287,7 @@ fn the_password_of_a_key_store() {
 
 #[test]
 fn a_key_store_that_cannot_be_reloaded_is_traced_and_counted_without_its_password() {
-    let file = crate::tls::data::path;
+    let file = crate::tls::support::path;
     let password = format!("{}/secrets-password-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     std::fs::write(&password, SECRET).unwrap();
     let authority = Authority::new("an authority");
@@ -304,7 +311,7 @@ fn a_key_store_that_cannot_be_reloaded_is_traced_and_counted_without_its_passwor
 }
 
 impl Printed {
-    /// Prints settings, or why there are none, and what making a builder of them gives.
+    /// Prints the settings or their error, and the result of making a builder from them.
     fn settings(&mut self, settings: Result<Settings, SettingsError>) {
         let mut defaults = Settings::default();
         defaults.servers = "zk1".parse().ok();
@@ -346,8 +353,8 @@ fn settings_in_properties() {
     for text in damaged("zookeeper.ssl.keyStore.password=@\nzookeeper.ssl.truststore.password=a\\\n@\\u0041") {
         printed.settings(Settings::from_properties(text.as_bytes()));
     }
-    for joint in [" ", " -D", " \\\n"] {
-        let text = format!("zookeeper.ssl.trustStore.location=a{joint}zookeeper.ssl.trustStore.password={SECRET}");
+    for separator in [" ", " -D", " \\\n"] {
+        let text = format!("zookeeper.ssl.trustStore.location=a{separator}zookeeper.ssl.trustStore.password={SECRET}");
         printed.settings(Settings::from_properties(format!("zookeeper.client.secure=true\n{text}").as_bytes()));
     }
     for key in

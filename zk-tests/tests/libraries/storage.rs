@@ -15,12 +15,12 @@ use zk_proto::storage::{
 use zk_testing::ensemble::{Builder, Server, skip};
 
 #[test]
-fn the_log_and_a_snapshot_are_each_the_tree_of_the_server() {
+fn the_log_alone_or_a_snapshot_alone_rebuilds_the_tree() {
     if skip::without_server() {
         return;
     }
     let server = Server::start().unwrap();
-    let session = live(&server);
+    let session = write_every_record_kind(&server);
     let expected = nodes(&connect(&server));
     server.kill().unwrap();
     let records = records(&server);
@@ -50,7 +50,7 @@ fn the_log_and_a_snapshot_are_each_the_tree_of_the_server() {
 }
 
 #[test]
-fn a_snapshot_and_the_log_behind_it_are_the_tree_of_the_server() {
+fn any_snapshot_with_the_later_log_records_rebuilds_the_tree() {
     if skip::without_server() {
         return;
     }
@@ -101,13 +101,14 @@ fn assert_end_of_a_session(records: &[LogRecord], session: SessionId) {
     let mut tree = Tree::unknown(Scope::Below("/member".into()));
     let last = records.iter().flat_map(|record| tree.apply(record)).last().unwrap();
 
-    assert_eq!((&*last.path, last.kind), ("/member", ChangeKind::Deleted));
+    assert_eq!(&*last.path, "/member");
+    assert_eq!(last.kind, ChangeKind::Deleted);
     let Before::Node(before) = last.before else { panic!("{last:?}") };
     assert_eq!(before.owner(), Owner::Session(session));
 }
 
 /// Causes every kind of record in the log. Returns the session.
-fn live(server: &Server) -> SessionId {
+fn write_every_record_kind(server: &Server) -> SessionId {
     let client = connect(server);
     client.create("/config", b"").wait().unwrap();
     client.create("/config/db", b"host=db1").wait().unwrap();

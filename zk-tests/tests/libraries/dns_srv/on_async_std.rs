@@ -7,10 +7,10 @@ use zk_async_std::{
 };
 use zk_testing::TestServer;
 
-/// Runs clients on async-std that ask a DNS server of the test.
-struct AsksTestServer(DnsServer);
+/// Runs clients on async-std with the test's DNS server as their resolver.
+struct WithTestDns(DnsServer);
 
-impl Runtime for AsksTestServer {
+impl Runtime for WithTestDns {
     fn seed(&self) -> [u8; 32] {
         AsyncStd.seed()
     }
@@ -23,12 +23,12 @@ impl Runtime for AsksTestServer {
 #[test]
 fn a_client_connects_to_a_server_of_the_records() -> Result<(), Box<dyn std::error::Error>> {
     let server = TestServer::start()?;
-    let names = DnsServer::start("_zookeeper._tcp.example.com")?;
-    names.list(&[("localhost", server.port())]);
+    let dns = DnsServer::start("_zookeeper._tcp.example.com")?;
+    dns.list(&[("localhost", server.port())]);
 
     let builder = zk_async_std::builder("dns-srv://_zookeeper._tcp.example.com")?;
     async_std::task::block_on(async {
-        let client = builder.with_runtime(AsksTestServer(names)).connect().await?;
+        let client = builder.with_runtime(WithTestDns(dns)).connect().await?;
 
         client.create("/a", b"1").await?;
         assert_eq!(client.servers().to_string(), format!("localhost:{}", server.port()));

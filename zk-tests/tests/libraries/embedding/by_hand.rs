@@ -18,7 +18,7 @@ use super::{
 };
 
 #[test]
-fn the_examples_pass_over_servers_that_refuse_and_leave_nothing() {
+fn the_examples_skip_unreachable_servers_and_clean_up() {
     let server = TestServer::start().unwrap();
     let servers = format!("{},{},{}", refusing_address(), server.address(), refusing_address());
 

@@ -1,5 +1,5 @@
-//! What each adapter and each documented loop must do: write and run timers although it always has
-//! input, and let guards end in time although it is blocked.
+//! Two requirements for every adapter and example loop: steady input does not starve writes or
+//! timers, and lock guards expire on time while the loop is blocked.
 
 use std::{
     io::{self, ErrorKind, Read, Write},
@@ -45,14 +45,14 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const BUSY: &str = "/busy";
 
 /// After so many events, a loop's input is steady.
-const WARM_UP: u32 = 5;
+const WARM_UP_EVENTS: u32 = 5;
 
 /// The work of a slow loop for each event. The next event arrives meanwhile.
-const WORK: Duration = Duration::from_millis(5);
+const WORK_PER_EVENT: Duration = Duration::from_millis(5);
 
 /// A loop that handles this many events before it sends a request has starved it. A correct loop
 /// needs about twenty; the rest allows for a busy machine.
-const STARVED: u32 = 500;
+const STARVATION_LIMIT: u32 = 500;
 
 /// Starts a client whose loop runs in another thread until the client has ended.
 type Start = fn(servers: &str, session_timeout: Duration) -> Client;
@@ -99,8 +99,8 @@ const LOOPS: &[(&str, Start)] = &[
 
 fn in_thread(servers: &str, session_timeout: Duration, run: fn(Client, Driver)) -> Client {
     let (client, driver) = Builder::new(servers).unwrap().session_timeout(session_timeout).build([7; 32]);
-    let of_loop = client.clone();
-    thread::spawn(move || run(of_loop, driver));
+    let loop_client = client.clone();
+    thread::spawn(move || run(loop_client, driver));
     client
 }
 
@@ -116,8 +116,8 @@ fn run_mio_driver(driver: Driver) {
     }
 }
 
-/// Waits for a future by a clock other than the client's.
-fn in_time<T>(name: &str, future: impl Future<Output = T>) -> T {
+/// Waits for a future. The timeout does not depend on the client's loop.
+fn block_on_with_timeout<T>(name: &str, future: impl Future<Output = T>) -> T {
     block_on(or(future, async {
         Timer::after(TIMEOUT).await;
         panic!("{name} hangs");
@@ -134,10 +134,10 @@ impl Writer {
         Self(client)
     }
 
-    /// Causes an event, and takes the time of [`WORK`].
+    /// Causes an event, and takes the time of [`WORK_PER_EVENT`].
     fn write(&self) {
         block_on(self.0.set_data(BUSY, b"").send()).unwrap();
-        thread::sleep(WORK);
+        thread::sleep(WORK_PER_EVENT);
     }
 }
 
@@ -147,12 +147,12 @@ struct Flood {
     writer: Writer,
     watcher: Mutex<Watcher>,
     events: AtomicU32,
-    is_over: AtomicBool,
+    is_stopped: AtomicBool,
 }
 
 impl Wake for Flood {
     fn wake(self: Arc<Self>) {
-        if self.is_over.load(SeqCst) {
+        if self.is_stopped.load(SeqCst) {
             return;
         }
         let waker = Waker::from(self.clone());
@@ -166,8 +166,8 @@ impl Wake for Flood {
 }
 
 impl Flood {
-    async fn more_events(&self) {
-        let goal = self.events.load(SeqCst) + WARM_UP;
+    async fn wait_for_more_events(&self) {
+        let goal = self.events.load(SeqCst) + WARM_UP_EVENTS;
         while self.events.load(SeqCst) < goal {
             Timer::after(Duration::from_millis(1)).await;
         }
@@ -179,25 +179,26 @@ fn the_loops_of_clients_write_and_run_timers_under_steady_input() {
     for (name, start) in LOOPS {
         let server = TestServer::start().unwrap();
         let client = start(&server.connect_string(), TIMEOUT);
-        let watcher = in_time(name, client.add_watch(BUSY, AddWatchMode::Persistent).into_future()).unwrap();
+        let watcher =
+            block_on_with_timeout(name, client.add_watch(BUSY, AddWatchMode::Persistent).into_future()).unwrap();
         let flood = Arc::new(Flood {
             writer: Writer::new(&server),
             watcher: Mutex::new(watcher),
             events: AtomicU32::new(0),
-            is_over: AtomicBool::new(false),
+            is_stopped: AtomicBool::new(false),
         });
         flood.clone().wake();
 
-        in_time(name, async {
-            flood.more_events().await;
+        block_on_with_timeout(name, async {
+            flood.wait_for_more_events().await;
             client.create("/written", b"").await.unwrap();
             client.sleep(Duration::from_millis(10)).await.unwrap();
-            flood.more_events().await;
+            flood.wait_for_more_events().await;
         });
 
-        flood.is_over.store(true, SeqCst);
-        assert!(flood.events.load(SeqCst) < STARVED, "{name}");
-        in_time(name, client.close());
+        flood.is_stopped.store(true, SeqCst);
+        assert!(flood.events.load(SeqCst) < STARVATION_LIMIT, "{name}");
+        block_on_with_timeout(name, client.close());
     }
 }
 
@@ -206,16 +207,16 @@ fn a_guard_ends_in_time_while_its_loop_is_blocked() {
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
     let check = |name: &str, start: Start| {
         let client = start(&server.connect_string(), Duration::from_secs(2));
-        let held = in_time(name, Lock::new(&client, &format!("/{name}")).unwrap().acquire()).unwrap();
+        let held = block_on_with_timeout(name, Lock::new(&client, &format!("/{name}")).unwrap().acquire()).unwrap();
         let (unblock, blocked) = mpsc::channel::<()>();
         client.spawn(|_| async move { _ = blocked.recv() });
 
         let successor = zk_blocking::connect(&server.connect_string()).unwrap();
-        let _next = in_time(name, Lock::new(&successor, &format!("/{name}")).unwrap().acquire()).unwrap();
+        let _next = block_on_with_timeout(name, Lock::new(&successor, &format!("/{name}")).unwrap().acquire()).unwrap();
 
         assert_eq!(held.status(), LockStatus::Lost(Loss::Presumed), "{name}");
         drop(unblock);
-        in_time(name, client.close());
+        block_on_with_timeout(name, client.close());
     };
     // These two would block an executor that other tests share.
     let own_threads = LOOPS.iter().filter(|(name, _)| !matches!(*name, "zk-async-std" | "smol_io"));
@@ -246,9 +247,9 @@ fn flooding_handler(server: &TestServer) -> impl FnMut(Event<&'static str, ()>, 
             session.close();
         }
         Event::Reply { .. } | Event::Watch { .. } => {
-            assert!(events < STARVED, "the request is not sent");
+            assert!(events < STARVATION_LIMIT, "the request is not sent");
             events += 1;
-            if events == WARM_UP {
+            if events == WARM_UP_EVENTS {
                 session.submit(&GetChildren::new("/"), "list", SubmitOptions::default()).unwrap();
             }
             writer.write();
@@ -289,13 +290,13 @@ fn the_frame_loop_writes_under_steady_input() {
     let mut game = frame_loop::Game::default();
     let watch = AddWatch { path: BUSY, mode: AddWatchMode::Persistent };
     frame_loop::create_piece(&mut network.session).unwrap();
-    // The game takes the reply for that of a position.
+    // The game treats this reply as that of a published position.
     network.session.submit_watched(&watch, frame_loop::Request::Publish, (), SubmitOptions::default()).unwrap();
 
     let mut frames = 0;
-    while game.published < WARM_UP {
+    while game.published < WARM_UP_EVENTS {
         frames += 1;
-        assert!(frames < STARVED, "the positions are not sent");
+        assert!(frames < STARVATION_LIMIT, "the positions are not sent");
         writer.write();
         assert_eq!(network.turn(&mut game).unwrap(), None);
     }

@@ -1,4 +1,5 @@
-//! The client beside a service, in one mio loop.
+//! Tests of the example `mio_loop`: a TCP echo service that shares a mio loop with the client, and
+//! sends the data of `/greeting` to its visitors.
 
 use std::{
     io::{BufRead, BufReader, ErrorKind, Write},
@@ -15,7 +16,7 @@ use zk_testing::TestServer;
 use super::{assert_nothing_is_left, mio_loop, refusing_address};
 
 /// Runs the service while `test` visits it, and closes its client afterwards.
-/// The client must look up the name of its server, and pass over another that refuses.
+/// The client must look up the name of its server, and skip another that refuses.
 fn with_service(test: impl FnOnce(SocketAddr, &Client, &TestServer)) {
     let server = TestServer::start().unwrap();
     let servers = &format!("{},localhost:{}", refusing_address(), server.port());
@@ -32,45 +33,47 @@ fn with_service(test: impl FnOnce(SocketAddr, &Client, &TestServer)) {
     assert_nothing_is_left(&server);
 }
 
-/// A visitor of the service.
+/// A TCP client of the service.
 struct Visitor {
     stream: TcpStream,
     lines: std::io::Lines<BufReader<TcpStream>>,
 }
 
 impl Visitor {
-    fn of(service: SocketAddr) -> Self {
+    fn connect(service: SocketAddr) -> Self {
         let stream = TcpStream::connect(service).unwrap();
         let lines = BufReader::new(stream.try_clone().unwrap()).lines();
         let mut visitor = Self { stream, lines };
-        assert_eq!(visitor.hears(), "hello");
+        assert_eq!(visitor.read_line(), "hello");
         visitor
     }
 
-    fn hears(&mut self) -> String {
+    fn read_line(&mut self) -> String {
         self.lines.next().unwrap().unwrap()
     }
 }
 
 #[test]
-fn visitors_are_greeted_echoed_and_told_of_changes() {
+fn visitors_receive_the_greeting_their_echo_and_each_change() {
     with_service(|service, client, _| {
-        let mut first = Visitor::of(service);
-        let mut second = Visitor::of(service);
+        let mut first = Visitor::connect(service);
+        let mut second = Visitor::connect(service);
 
         first.stream.write_all(b"one\ntwo\n").unwrap();
-        assert_eq!((first.hears(), first.hears()), ("one".into(), "two".into()));
+        assert_eq!(first.read_line(), "one");
+        assert_eq!(first.read_line(), "two");
 
         let writing = client.set_data("/greeting", b"good night").send();
-        assert_eq!((first.hears(), second.hears()), ("good night".into(), "good night".into()));
+        assert_eq!(first.read_line(), "good night");
+        assert_eq!(second.read_line(), "good night");
         drop(writing);
     });
 }
 
 #[test]
-fn a_lost_link_is_made_anew_and_changes_are_told_again() {
+fn changes_reach_visitors_after_a_reconnect() {
     with_service(|service, client, server| {
-        let mut visitor = Visitor::of(service);
+        let mut visitor = Visitor::connect(service);
 
         for round in 0..5 {
             server.cut_connections();
@@ -80,21 +83,21 @@ fn a_lost_link_is_made_anew_and_changes_are_told_again() {
             while server.get("/greeting").is_none_or(|(data, _)| data.as_deref() != Some(text.as_bytes())) {
                 _ = smol::block_on(client.set_data("/greeting", text.as_bytes()).send());
             }
-            assert_eq!(visitor.hears(), text);
+            assert_eq!(visitor.read_line(), text);
         }
     });
 }
 
 #[test]
-fn the_service_goes_on_after_its_session_has_expired() {
+fn the_service_survives_a_session_expiry() {
     with_service(|service, client, server| {
-        let mut visitor = Visitor::of(service);
+        let mut visitor = Visitor::connect(service);
         smol::block_on(client.set_data("/greeting", b"before").send()).unwrap();
-        assert_eq!(visitor.hears(), "before");
+        assert_eq!(visitor.read_line(), "before");
 
         server.expire_sessions();
 
-        assert_eq!(visitor.hears(), "hello", "the node is another one, and so is the session");
+        assert_eq!(visitor.read_line(), "hello", "the new session creates the node again");
     });
 }
 
@@ -102,28 +105,28 @@ fn the_service_goes_on_after_its_session_has_expired() {
 fn a_large_node_passes_in_pieces_through_all_sockets() {
     let text = "0123456789".repeat(100_000);
     with_service(|service, client, _| {
-        let mut visitor = Visitor::of(service);
+        let mut visitor = Visitor::connect(service);
 
         smol::block_on(client.set_data("/greeting", text.as_bytes()).send()).unwrap();
 
-        assert!(visitor.hears() == text);
+        assert!(visitor.read_line() == text);
     });
 }
 
 #[test]
 fn a_visitor_that_never_reads_delays_no_other() {
     with_service(|service, client, _| {
-        let mut chatterbox = TcpStream::connect(service).unwrap();
-        chatterbox.set_nonblocking(true).unwrap();
+        let mut never_reads = TcpStream::connect(service).unwrap();
+        never_reads.set_nonblocking(true).unwrap();
         let refused = loop {
-            if let Err(error) = chatterbox.write(&[b'x'; 64 * 1024]) {
+            if let Err(error) = never_reads.write(&[b'x'; 64 * 1024]) {
                 break error;
             }
         };
         assert_eq!(refused.kind(), ErrorKind::WouldBlock);
 
-        let mut visitor = Visitor::of(service);
+        let mut visitor = Visitor::connect(service);
         smol::block_on(client.set_data("/greeting", b"still here").send()).unwrap();
-        assert_eq!(visitor.hears(), "still here");
+        assert_eq!(visitor.read_line(), "still here");
     });
 }

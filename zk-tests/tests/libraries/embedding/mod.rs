@@ -1,6 +1,7 @@
-//! Tests of the examples that drive a session in a loop, on a server in memory.
+//! Tests of the examples that drive a session in a loop, on an in-memory server.
 #![cfg(unix)]
 
+// Cargo cannot import examples, so the tests compile them as modules.
 #[path = "../../../examples"]
 #[expect(dead_code, reason = "the tests call what each `main` calls")]
 mod examples {
@@ -8,17 +9,21 @@ mod examples {
     pub(super) mod compio_io;
     pub(super) mod printing_proxy;
 }
+// The examples of zk-proto cannot be imported either.
 #[path = "../../../../zk-proto/examples"]
 #[expect(dead_code, reason = "the tests call what each `main` calls")]
 mod proto_examples {
     pub(super) mod frame_loop;
+    // The root of this example is not a `mod.rs`.
     #[path = "mio_loop/main.rs"]
     pub(super) mod mio_loop;
+    // This example is a crate of its own.
     #[path = "no_std/src/lib.rs"]
     #[allow(unused_attributes, unreachable_pub, reason = "it is the root of a crate")]
     pub(super) mod no_std;
     pub(super) mod one_thread;
     pub(crate) mod smol_io;
+    // The root of this example is not a `mod.rs`.
     #[path = "toy_executor/main.rs"]
     pub(super) mod toy_executor;
 }
@@ -63,7 +68,7 @@ async fn survive_a_cut_and_silence(client: &Client, server: &TestServer) {
     client.connected().await.unwrap();
 }
 
-/// Asserts that the server has no session and no connection, and no node but its own.
+/// Asserts that the server has no session, and no node except `/zookeeper`.
 fn assert_nothing_is_left(server: &TestServer) {
     assert!(server.sessions().is_empty(), "{:?}", server.sessions());
     assert_eq!(server.children("/").unwrap(), ["zookeeper"]);

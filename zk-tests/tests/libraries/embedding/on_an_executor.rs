@@ -1,5 +1,5 @@
-//! The client on executors that it has no adapter for: smol, a toy, and compio, a runtime of
-//! completions.
+//! Runs the client on executors without an adapter crate: smol, the example `toy_executor`, and
+//! compio.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -18,7 +18,7 @@ use super::{
 };
 
 #[test]
-fn the_examples_resolve_names_pass_over_servers_that_refuse_and_leave_nothing() {
+fn the_examples_resolve_names_skip_unreachable_servers_and_clean_up() {
     let examples: [fn(&str); 3] = [
         |servers| smol::block_on(smol_io::run(servers)).unwrap(),
         |servers| count::run(servers).unwrap(),
@@ -46,7 +46,7 @@ fn clients_on_smol_and_compio_survive_a_cut_connection_and_a_silent_server() {
 }
 
 #[test]
-fn the_toy_executor_watches_the_clock() {
+fn the_toy_executor_runs_heartbeats_and_timeouts() {
     let server = Rc::new(TestServer::builder().tick_time(Duration::from_millis(50)).start().unwrap());
     let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(Duration::from_secs(1));
     let (client, mut driver) = builder.build([7; 32]);

@@ -1,4 +1,4 @@
-//! Checks that the pages about the examples show their code.
+//! Checks that the snippets in `docs/embedding` match the examples.
 
 use std::{fs, path::Path};
 

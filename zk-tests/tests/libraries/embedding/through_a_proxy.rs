@@ -1,4 +1,4 @@
-//! The proxy that prints what both sides say. `.ci/examples` compares its output with its page.
+//! Tests of the example `printing_proxy`. `.ci/examples` checks its output.
 
 use std::{
     io::{Read, Write},

@@ -16,6 +16,7 @@ fn any_client_removes_a_barrier_for_all_waiters() {
     let barrier = Barrier::new(&client, "/barrier").unwrap();
     let waiters = Library::ALL.map(|library| context.peer(library));
     let setters = Library::ALL.map(|library| context.peer(library));
+    // With `None`, our client sets the barrier.
     for setter in [None, Some(&setters[0]), Some(&setters[1])] {
         match setter {
             Some(peer) => _ = peer.request("barrier set /barrier"),
@@ -36,26 +37,30 @@ fn any_client_removes_a_barrier_for_all_waiters() {
     }
 }
 
-fn double(client: &Client, layout: DoubleBarrierLayout, members: usize) -> DoubleBarrier {
+fn double_barrier(client: &Client, layout: DoubleBarrierLayout, members: usize) -> DoubleBarrier {
     DoubleBarrier::new(client, "/double", members).unwrap().layout(layout)
 }
 
-/// Lets our client, Curator and kazoo enter and leave together. The library with the number `last`
-/// enters and leaves last.
+// The members of a double barrier. The first two are also indexes into `Library::ALL`.
+const CURATOR: usize = 0;
+const KAZOO: usize = 1;
+const OURS: usize = 2;
+
+/// Lets our client, Curator and kazoo enter and leave together, with the member `last` at the end.
 fn all_enter_and_leave_together(layout: DoubleBarrierLayout, last: usize) {
     let (context, client) = connected();
     let peers = Library::ALL.map(|library| context.peer(library));
     for _round in 0..2 {
-        let barrier = double(&client, layout, 3);
+        let barrier = double_barrier(&client, layout, 3);
         let entering = PolledFuture::new(&client, async move { barrier.enter().await.unwrap() });
-        let inside = together(entering, &peers, last, "double enter /double 3", "entered");
+        let inside = pass_together(entering, &peers, last, "double enter /double 3", "entered");
         let leaving = PolledFuture::new(&client, async move { inside.leave().await.unwrap() });
-        together(leaving, &peers, last, "double leave /double", "left");
+        pass_together(leaving, &peers, last, "double leave /double", "left");
     }
 }
 
-/// Asserts that the members wait for the last one, and that all go on then. Ours has the number 2.
-fn together<T: Debug>(mut ours: PolledFuture<T>, peers: &[Peer], last: usize, request: &str, answer: &str) -> T {
+/// Asserts that the members wait for the last one, and that all continue then.
+fn pass_together<T: Debug>(mut ours: PolledFuture<T>, peers: &[Peer], last: usize, request: &str, answer: &str) -> T {
     let mut theirs = Vec::new();
     for member in [(last + 1) % 3, (last + 2) % 3] {
         let started = peers.get(member).map(|peer| peer.start_request(request));
@@ -73,9 +78,9 @@ fn together<T: Debug>(mut ours: PolledFuture<T>, peers: &[Peer], last: usize, re
 
 #[test]
 fn all_enter_and_leave_together_whichever_library_is_last() {
-    all_enter_and_leave_together(DoubleBarrierLayout::Curator, 0);
-    all_enter_and_leave_together(DoubleBarrierLayout::Kazoo, 1);
-    all_enter_and_leave_together(DoubleBarrierLayout::Curator, 2);
+    all_enter_and_leave_together(DoubleBarrierLayout::Curator, CURATOR);
+    all_enter_and_leave_together(DoubleBarrierLayout::Kazoo, KAZOO);
+    all_enter_and_leave_together(DoubleBarrierLayout::Curator, OURS);
 }
 
 #[test]
@@ -85,7 +90,7 @@ fn a_member_whose_session_ended_has_left() {
         let killable_peer = context.killable_peer(library);
         let entering = killable_peer.start_request("double enter /double 2");
         entering.assert_waiting();
-        let inside = block_on(double(&client, DoubleBarrierLayout::Curator, 2).enter()).unwrap();
+        let inside = block_on(double_barrier(&client, DoubleBarrierLayout::Curator, 2).enter()).unwrap();
         assert_eq!(entering.answer(), "entered");
         let mut leaving = PolledFuture::new(&client, async move { inside.leave().await.unwrap() });
         leaving.assert_waiting();
@@ -93,11 +98,11 @@ fn a_member_whose_session_ended_has_left() {
         leaving.finish();
 
         let peer = context.peer(library);
-        // Curator's, if it were the last to come, would take word of its own `ready` for that of
-        // the one it waits for when it leaves.
+        // The peer enters first. If Curator entered last, it would mistake the event of its own
+        // `ready` node for the event that it waits for when it leaves.
         let entering = peer.start_request("double enter /double 2");
         entering.assert_waiting();
-        let inside = block_on(double(&proxied_client.client, DoubleBarrierLayout::Curator, 2).enter()).unwrap();
+        let inside = block_on(double_barrier(&proxied_client.client, DoubleBarrierLayout::Curator, 2).enter()).unwrap();
         assert_eq!(entering.answer(), "entered");
         let leaving = peer.start_request("double leave /double");
         leaving.assert_waiting();

@@ -59,10 +59,10 @@ impl Kind {
     fn wait_for_candidates(self, client: &Client, ids: &[&str]) {
         let observer = self.observer(client);
         loop {
-            let line = block_on(observer.participants()).unwrap();
-            if line.len() == ids.len() {
-                let line: Vec<_> = line.iter().map(|participant| participant.id()).collect();
-                assert_eq!(line, ids);
+            let queue = block_on(observer.participants()).unwrap();
+            if queue.len() == ids.len() {
+                let queue: Vec<_> = queue.iter().map(|participant| participant.id()).collect();
+                assert_eq!(queue, ids);
                 return;
             }
         }
@@ -107,7 +107,8 @@ fn candidates_lead_in_turn() {
         assert_eq!(kind.request(&last, "leads"), "no");
         assert_eq!(kind.leader(&last), "ours");
         let Observed::Leader(leader) = wait_for_leader("ours") else { unreachable!("a leader is seen") };
-        assert_eq!((leader.token, leader.path.as_str()), (term.fencing_token(), term.path()));
+        assert_eq!(leader.token, term.fencing_token());
+        assert_eq!(leader.path.as_str(), term.path());
 
         candidacy.relinquish(&term);
         assert_eq!(kind.request(&last, "lead"), "leads");
@@ -151,7 +152,7 @@ fn the_end_of_a_process_ends_its_leadership() {
 }
 
 #[test]
-fn all_see_new_data_of_the_leader_but_curators_latch_is_not_elected_after_it() {
+fn peers_see_proclaimed_data_but_it_stalls_curators_latch() {
     for_each(&Kind::ALL, |kind, context, client| {
         let peer = context.peer(kind.library());
         let candidacy = kind.latch(&client, "ours").campaign();
@@ -166,9 +167,10 @@ fn all_see_new_data_of_the_leader_but_curators_latch_is_not_elected_after_it() {
         if kind != Kind::Latch {
             return assert_eq!(kind.request(&peer, "lead"), "leads");
         }
-        // Curator's latch gets only the first event of the node ahead, and looks at its children
-        // only if that event is the deletion.
+        // Curator's latch gets only the first event of the node ahead, and lists the candidates
+        // again only if that event is the deletion.
         kind.wait_for_candidates(&client, &["peer"]);
+        // These round trips give it time to react.
         for _ in 0..20 {
             assert_eq!(kind.request(&peer, "participants"), "peer");
             assert_eq!(kind.request(&peer, "leads"), "no", "Curator now elects it: change docs/interoperability.md");

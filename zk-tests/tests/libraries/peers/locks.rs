@@ -40,12 +40,12 @@ fn waiters_of_all_libraries_get_the_lock_in_order() {
     second.assert_waiting();
     let mut third = acquire(&two, LockLayout::GoZookeeper);
     third.assert_waiting();
-    let line = contenders(&one);
-    assert_eq!(line.len(), 4, "{line:?}");
+    let queue = contenders(&one);
+    assert_eq!(queue.len(), 4, "{queue:?}");
 
     curator.request("lock release /lock");
     let held = first.finish();
-    assert!(held.path().ends_with(&line[1]), "{} in {line:?}", held.path());
+    assert!(held.path().ends_with(&queue[1]), "{} in {queue:?}", held.path());
     second.assert_waiting();
     third.assert_waiting();
     held.release().wait().unwrap();
@@ -53,8 +53,8 @@ fn waiters_of_all_libraries_get_the_lock_in_order() {
     third.assert_waiting();
     kazoo.request("lock release /lock");
     let held = third.finish();
-    assert!(held.path().ends_with(&line[3]), "{} in {line:?}", held.path());
-    assert_eq!(contenders(&one), line[3..]);
+    assert!(held.path().ends_with(&queue[3]), "{} in {queue:?}", held.path());
+    assert_eq!(contenders(&one), queue[3..]);
 }
 
 #[test]
@@ -66,12 +66,12 @@ fn all_libraries_list_the_same_contenders() {
     let waiting = curator.start_request("lock acquire /lock");
     waiting.assert_waiting();
 
-    let line = contenders(&client);
-    assert_eq!(line.len(), 2);
-    assert_eq!(context.curator().request("lock contenders /lock"), line.join(" "));
+    let queue = contenders(&client);
+    assert_eq!(queue.len(), 2);
+    assert_eq!(context.curator().request("lock contenders /lock"), queue.join(" "));
     assert_eq!(kazoo.request("lock contenders /lock"), "", "kazoo counts its own only");
     assert_eq!(kazoo.request("lock try /lock kazoo lock-"), "no");
-    assert_eq!(contenders(&client), line, "kazoo has cleaned up");
+    assert_eq!(contenders(&client), queue, "kazoo has cleaned up");
 
     let own = block_on(lock(&client, LockLayout::Kazoo).data(b"me").try_acquire()).unwrap();
     assert!(own.is_none(), "there are two already");
@@ -137,7 +137,7 @@ fn other_nodes_below_a_lock_only_block_curator() {
     let kazoo = context.kazoo();
     client.create("/lock", b"").wait().unwrap();
     client.create("/lock/config", b"").wait().unwrap();
-    assert_eq!(curator.request("lock acquire /lock"), "held", "letters come behind numbers");
+    assert_eq!(curator.request("lock acquire /lock"), "held", "letters sort after digits");
     curator.request("lock release /lock");
 
     client.create("/lock/#config", b"").wait().unwrap();
@@ -186,7 +186,7 @@ fn a_peer_gets_the_lock_of_our_expired_session() {
 
         proxied_client.cut_off();
         assert_eq!(waiting.answer(), "held");
-        // The holder notices without a server that would tell it.
+        // The holder detects the loss without reaching a server.
         block_on(held.lost());
     });
 }
@@ -302,8 +302,8 @@ fn number_by_go(name: &str) -> Option<usize> {
 #[test]
 fn go_zookeeper_can_read_the_numbers_of_all_layouts() {
     let (context, client) = connected();
-    let mut wanting = KINDS.map(|kind| contender(&context, kind)("/lock"));
-    wanting.iter_mut().for_each(|wanting| _ = wanting.is_waiting());
+    let mut acquisition = KINDS.map(|kind| contender(&context, kind)("/lock"));
+    acquisition.iter_mut().for_each(|acquisition| _ = acquisition.is_waiting());
 
     let (names, _) = client.get_children("/lock").wait().unwrap();
     let mut numbers: Vec<_> = names.iter().map(number_by_go).collect();

@@ -159,16 +159,19 @@ fn curator_reads_our_instances() {
     let client = context.client();
     let peer = context.curator();
     let registration = discovery(&client).register(&ours("one")).unwrap();
-    let lasting = discovery(&client).register(&ours("two").service_type(ServiceType::Permanent)).unwrap();
+    let permanent = discovery(&client).register(&ours("two").service_type(ServiceType::Permanent)).unwrap();
     block_on(registration.registered()).unwrap();
-    block_on(lasting.registered()).unwrap();
+    block_on(permanent.registered()).unwrap();
 
     assert_eq!(peer.request("service names /s"), "web");
     assert_eq!(peer.request("service list /s web"), "one=http://host:80=text two=http://host:80=text");
 
-    registration.update(|instance| (instance.port, instance.enabled) = (Some(81), false));
+    registration.update(|instance| {
+        instance.port = Some(81);
+        instance.enabled = false;
+    });
     block_on(registration.registered()).unwrap();
-    block_on(lasting.unregister()).unwrap();
+    block_on(permanent.unregister()).unwrap();
     assert_eq!(peer.request("service list /s web"), "one=http://host:81=text=disabled");
     block_on(registration.unregister()).unwrap();
     assert_eq!(peer.request("service list /s web"), "");
@@ -214,7 +217,8 @@ fn our_client_reads_curators_instances() {
     let view = wait_until(&directory, |view| view.len() == 1);
     let found = view.iter().next().unwrap();
     let expected = ours("one").registered_at_ms(found.registered_at_ms);
-    assert_eq!((&found.instance, &*found.node), (&expected, "one"));
+    assert_eq!(&found.instance, &expected);
+    assert_eq!(&*found.node, "one");
     assert!(found.registered_at_ms > 1_500_000_000_000);
     assert_eq!(found.uri(|_| None).as_deref(), Some("http://host:80"));
 

@@ -88,7 +88,8 @@ fn kazoos_queue_is_filled_and_emptied_by_either_side() {
 
     assert_eq!(kazoo.request("queue get /queue"), "fire");
     let first = block_on(urgent.take()).unwrap().into_item();
-    assert_eq!((first.data().as_ref(), first.priority()), (&b"urgent"[..], Some(5)));
+    assert_eq!(first.data().as_ref(), &b"urgent"[..]);
+    assert_eq!(first.priority(), Some(5));
     assert_eq!(text(block_on(queue.take()).unwrap()), "less urgent");
     assert_eq!(text(block_on(queue.take()).unwrap()), "one");
     assert_eq!(kazoo.request("queue get /queue"), "two");
@@ -103,82 +104,83 @@ fn kazoos_queue_is_filled_and_emptied_by_either_side() {
 #[test]
 fn curators_queue_is_filled_and_emptied_by_either_side() {
     let (context, client) = connected();
-    let putter = context.curator();
-    let taker = context.curator();
+    let producer = context.curator();
+    let consumer = context.curator();
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Curator);
-    putter.request("queue open /queue");
-    putter.request("queue put /queue one");
+    producer.request("queue open /queue");
+    producer.request("queue put /queue one");
     assert_eq!(block_on(queue.put(b"two")).unwrap(), Put::Done);
     assert_eq!(text(block_on(queue.take()).unwrap()), "one");
-    taker.request("queue consume /queue");
-    assert_eq!(taker.request("queue next /queue"), "two");
-    taker.request("queue done /queue");
+    consumer.request("queue consume /queue");
+    assert_eq!(consumer.request("queue next /queue"), "two");
+    consumer.request("queue done /queue");
 
     assert_eq!(block_on(queue.put(b"three")).unwrap(), Put::Done);
-    assert_eq!(taker.request("queue next /queue"), "three");
+    assert_eq!(consumer.request("queue next /queue"), "three");
     // The consumer works on that item, and takes no other meanwhile.
-    putter.request("queue put /queue four");
+    producer.request("queue put /queue four");
     assert_eq!(text(block_on(queue.take()).unwrap()), "four");
-    taker.request("queue done /queue");
+    consumer.request("queue done /queue");
 }
 
 #[test]
 fn curators_priorities_order_items_for_either_side() {
     let (context, client) = connected();
-    let putter = context.curator();
-    let taker = context.curator();
+    let producer = context.curator();
+    let consumer = context.curator();
     let queue = PriorityQueue::new(&client, "/queue").unwrap().layout(PriorityLayout::Curator);
-    putter.request("priority open /queue");
+    producer.request("priority open /queue");
     for (priority, by_ours) in [(5, true), (-1, false), (i32::MIN, true), (1000, false), (0, true), (-300, true)] {
         match by_ours {
             true => assert_eq!(block_on(queue.put(priority, priority.to_string().as_bytes())).unwrap(), Put::Done),
-            false => _ = putter.request(&format!("priority put /queue {priority} {priority}")),
+            false => _ = producer.request(&format!("priority put /queue {priority} {priority}")),
         }
     }
     for priority in [i32::MIN, -300, -1] {
         let item = block_on(queue.take()).unwrap().into_item();
-        assert_eq!((item.data(), item.priority()), (priority.to_string().into(), Some(priority)));
+        assert_eq!(item.data(), priority.to_string());
+        assert_eq!(item.priority(), Some(priority));
     }
-    taker.request("priority consume /queue");
+    consumer.request("priority consume /queue");
     for priority in ["0", "5", "1000"] {
-        assert_eq!(taker.request("priority next /queue"), priority);
-        taker.request("priority done /queue");
+        assert_eq!(consumer.request("priority next /queue"), priority);
+        consumer.request("priority done /queue");
     }
 }
 
 #[test]
 fn items_are_delayed_for_either_side() {
     let (context, client) = connected();
-    let putter = context.curator();
-    let taker = context.curator();
+    let producer = context.curator();
+    let consumer = context.curator();
     let now = SystemTime::now();
     let millis = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
     let past = now - Duration::from_secs(9);
     let soon_due = now + Duration::from_millis(300);
     let late = now + Duration::from_secs(3_600);
     let queue = DelayQueue::new(&client, "/queue", SystemTime::now).unwrap();
-    putter.request("delay open /queue");
-    putter.request(&format!("delay put /queue late {}", millis(late)));
+    producer.request("delay open /queue");
+    producer.request(&format!("delay put /queue late {}", millis(late)));
     assert!(block_on(queue.try_take()).unwrap().is_none());
-    putter.request(&format!("delay put /queue soon {}", millis(soon_due)));
+    producer.request(&format!("delay put /queue soon {}", millis(soon_due)));
     assert_eq!(text(block_on(queue.take()).unwrap()), "soon");
     assert!(SystemTime::now() >= soon_due - Duration::from_millis(1));
-    putter.request(&format!("delay put /queue past {}", millis(past)));
+    producer.request(&format!("delay put /queue past {}", millis(past)));
     assert_eq!(text(block_on(queue.take()).unwrap()), "past");
 
     let due = SystemTime::now() + Duration::from_millis(300);
     assert_eq!(block_on(queue.put(due, b"ours")).unwrap(), Put::Done);
-    taker.request("delay consume /queue");
-    assert_eq!(taker.request("delay next /queue"), "ours");
+    consumer.request("delay consume /queue");
+    assert_eq!(consumer.request("delay next /queue"), "ours");
     assert!(SystemTime::now() >= due - Duration::from_millis(1));
-    taker.request("delay done /queue");
+    consumer.request("delay done /queue");
 }
 
-fn kazoos(client: &Client) -> WorkQueue {
+fn kazoo_work_queue(client: &Client) -> WorkQueue {
     WorkQueue::new(client, "/queue").unwrap().layout(WorkLayout::Kazoo)
 }
 
-fn curators(client: &Client) -> WorkQueue {
+fn curator_work_queue(client: &Client) -> WorkQueue {
     WorkQueue::new(client, "/queue").unwrap().layout(WorkLayout::Curator).claims_below("/claims").unwrap()
 }
 
@@ -196,7 +198,7 @@ fn our_client_and_kazoo_respect_each_others_claims() {
     let (context, client) = connected();
     let kazoo = context.kazoo();
     let other = context.kazoo();
-    let queue = kazoos(&client);
+    let queue = kazoo_work_queue(&client);
     assert_eq!(block_on(queue.put(b"one")).unwrap(), Put::Done);
     kazoo.request("locking put /queue two");
     assert_eq!(block_on(queue.put_with_priority(7, b"urgent")).unwrap(), Put::Done);
@@ -225,13 +227,14 @@ fn our_client_and_kazoo_respect_each_others_claims() {
     assert!(block_on(queue.is_empty()).unwrap());
 }
 
-/// A worker that competes has a marker among the claims for a moment. Here, it stays.
+/// A competing worker briefly creates a marker node among the claims. In this test the marker
+/// stays.
 #[test]
 fn kazoo_and_curator_ignore_the_marker_of_a_worker() {
     let (context, client) = connected();
     let kazoo = context.kazoo();
     let curator = context.curator();
-    assert_eq!(block_on(kazoos(&client).put(b"one")).unwrap(), Put::Done);
+    assert_eq!(block_on(kazoo_work_queue(&client).put(b"one")).unwrap(), Put::Done);
     let theirs = WorkQueue::new(&client, "/other").unwrap().layout(WorkLayout::Curator);
     assert_eq!(block_on(theirs.put(b"two")).unwrap(), Put::Done);
     for claims in ["/queue/taken", "/claims"] {
@@ -250,7 +253,7 @@ fn kazoo_and_curator_ignore_the_marker_of_a_worker() {
 fn an_item_of_a_killed_worker_is_delivered_again() {
     for_each(&Library::ALL, |library, context, client| {
         let killable_peer = context.killable_peer(library);
-        let queue = if library == Library::Kazoo { kazoos(&client) } else { curators(&client) };
+        let queue = if library == Library::Kazoo { kazoo_work_queue(&client) } else { curator_work_queue(&client) };
         assert_eq!(block_on(queue.put(b"item")).unwrap(), Put::Done);
         if library == Library::Kazoo {
             assert_eq!(killable_peer.request("locking get /queue"), "item");
@@ -270,10 +273,10 @@ fn kazoo_takes_the_item_of_our_expired_session() {
     let context = TestContext::new();
     let proxied_client = context.proxied_client();
     let kazoo = context.kazoo();
-    // Its nodes stay when they are empty. It would not get over it if the one with the claims went
-    // with the last of them.
+    // kazoo creates the queue, because its parent nodes are persistent. kazoo would not recover if
+    // the parent of the claims were deleted with the last claim.
     kazoo.request("locking put /queue item");
-    let delivery = block_on(kazoos(&proxied_client.client).take()).unwrap();
+    let delivery = block_on(kazoo_work_queue(&proxied_client.client).take()).unwrap();
     let waiting = kazoo.start_request("locking get /queue");
     waiting.assert_waiting();
     proxied_client.cut_off();
@@ -284,16 +287,16 @@ fn kazoo_takes_the_item_of_our_expired_session() {
 #[test]
 fn our_client_and_curator_respect_each_others_claims() {
     let (context, client) = connected();
-    let putter = context.curator();
-    let taker = context.curator();
-    let queue = curators(&client);
-    putter.request("queue open /queue /claims");
-    putter.request("queue put /queue one");
+    let producer = context.curator();
+    let consumer = context.curator();
+    let queue = curator_work_queue(&client);
+    producer.request("queue open /queue /claims");
+    producer.request("queue put /queue one");
     assert_eq!(block_on(queue.put(b"two")).unwrap(), Put::Done);
     let one = block_on(queue.take()).unwrap();
     assert_eq!(item_text(&one), "one");
-    taker.request("queue consume /queue /claims");
-    assert_eq!(taker.request("queue next /queue"), "two");
+    consumer.request("queue consume /queue /claims");
+    assert_eq!(consumer.request("queue next /queue"), "two");
     assert!(block_on(queue.try_take()).unwrap().is_none());
 
     // Curator puts a failed item to the end.
@@ -303,33 +306,33 @@ fn our_client_and_curator_respect_each_others_claims() {
     assert_eq!(block_on(queue.put(b"three")).unwrap(), Put::Done);
     let three = waiting.finish();
     assert_eq!(item_text(&three), "three");
-    taker.request("queue fail /queue");
-    assert_eq!(taker.request("queue next /queue"), "two");
-    taker.request("queue done /queue");
+    consumer.request("queue fail /queue");
+    assert_eq!(consumer.request("queue next /queue"), "two");
+    consumer.request("queue done /queue");
 
     assert_eq!(block_on(three.ack()).unwrap(), Settled::Done);
     assert_eq!(block_on(one.ack()).unwrap(), Settled::Done);
     while !block_on(queue.is_empty()).unwrap() {}
 }
 
-/// Curator does not look at claims before something else happens to the queue.
+/// Curator checks claims again only when the queue changes.
 #[test]
 fn curator_takes_returned_items_when_the_next_one_comes() {
     let (context, client) = connected();
-    let taker = context.curator();
-    let queue = curators(&client);
+    let consumer = context.curator();
+    let queue = curator_work_queue(&client);
     assert_eq!(block_on(queue.put_all(&[b"one", b"two"])).unwrap(), Put::Done);
     let both = block_on(queue.take()).unwrap();
     assert_eq!(both.item().parts(), ["one", "two"]);
-    taker.request("queue consume /queue /claims");
+    consumer.request("queue consume /queue /claims");
     assert_eq!(block_on(queue.put(b"three")).unwrap(), Put::Done);
-    assert_eq!(taker.request("queue next /queue"), "three", "it has seen that the first is claimed");
+    assert_eq!(consumer.request("queue next /queue"), "three", "it has seen that the first is claimed");
 
     block_on(both.nack()).unwrap();
-    taker.request("queue done /queue");
+    consumer.request("queue done /queue");
     for item in ["one", "two"] {
-        assert_eq!(taker.request("queue next /queue"), item);
-        taker.request("queue done /queue");
+        assert_eq!(consumer.request("queue next /queue"), item);
+        consumer.request("queue done /queue");
     }
 }
 
@@ -345,8 +348,9 @@ fn items_with_ids_are_removed_by_either_side_unless_they_are_worked_on() {
     assert_eq!(block_on(queue.remove("third")).unwrap(), 1);
 
     let one = block_on(queue.take()).unwrap();
-    assert_eq!((item_text(&one).as_str(), one.item().key()), ("one", Some("first_id")));
-    // Curator writes slashes as underscores when it puts, but not when it looks.
+    assert_eq!(item_text(&one).as_str(), "one");
+    assert_eq!(one.item().key(), Some("first_id"));
+    // Curator writes slashes as underscores when it puts, but not when it searches.
     assert_eq!(curator.request("id remove /queue first_id"), "0", "it is worked on");
     assert_eq!(curator.request("id remove /queue second_id"), "1");
     assert_eq!(block_on(one.ack()).unwrap(), Settled::Done);

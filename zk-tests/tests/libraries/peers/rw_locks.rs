@@ -24,11 +24,14 @@ use Intent::{Read, Write};
 
 /// A contender that reads or writes.
 #[derive(Clone, Copy, Debug)]
-struct Kind(Implementation, Intent);
+struct Kind {
+    implementation: Implementation,
+    intent: Intent,
+}
 
 impl Implementation {
     /// Returns the library that names nodes in the same way.
-    fn names(self) -> Library {
+    fn naming_scheme(self) -> Library {
         match self {
             Self::Ours(RwLockLayout::Kazoo) | Self::Theirs(Library::Kazoo) => Library::Kazoo,
             Self::Ours(_) | Self::Theirs(Library::Curator) => Library::Curator,
@@ -37,8 +40,9 @@ impl Implementation {
 }
 
 fn waits_for(challenger: Kind, holder: Kind) -> bool {
-    let sees = matches!(challenger.0, Implementation::Ours(_)) || challenger.0.names() == holder.0.names();
-    sees && (challenger.1 == Write || holder.1 == Write)
+    let sees_holder = matches!(challenger.implementation, Implementation::Ours(_))
+        || challenger.implementation.naming_scheme() == holder.implementation.naming_scheme();
+    sees_holder && (challenger.intent == Write || holder.intent == Write)
 }
 
 fn acquire_by_client(client: &Client, lock: RwLock, intent: Intent) -> Acquisition {
@@ -56,7 +60,7 @@ fn acquire_by_peer_at(peer: &Peer, path: &str, intent: Intent) -> Acquisition {
     acquire_by_peer(peer, &format!("{recipe} acquire {path}"), format!("{recipe} release {path}"))
 }
 
-fn contender(context: &TestContext, Kind(implementation, intent): Kind) -> Contender {
+fn contender(context: &TestContext, Kind { implementation, intent }: Kind) -> Contender {
     match implementation {
         Implementation::Ours(layout) => {
             let client = context.client();
@@ -77,7 +81,7 @@ fn contenders_wait_for_each_other_as_documented() {
         Implementation::Theirs(Library::Curator),
         Implementation::Theirs(Library::Kazoo),
     ];
-    let kinds = all.map(|implementation| [Kind(implementation, Read), Kind(implementation, Write)]);
+    let kinds = all.map(|implementation| [Read, Write].map(|intent| Kind { implementation, intent }));
     assert_exclusion(kinds.as_flattened(), contender, waits_for);
 }
 

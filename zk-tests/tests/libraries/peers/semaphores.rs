@@ -215,13 +215,13 @@ fn our_client_and_kazoo_refuse_another_maximum() {
 fn a_shared_count_sets_the_number_of_leases() {
     let (context, client) = connected();
     let curator = context.curator();
-    let teller = context.curator();
-    teller.request("count start /count 1");
+    let count_setter = context.curator();
+    count_setter.request("count start /count 1");
     acquire_by_peer_at(&curator, "/leases", 2).acquired();
     let semaphore = Semaphore::new(&client, "/leases", Maximum::Node("/count".into())).unwrap();
     let mut waiting = PolledFuture::new(&client, async move { semaphore.acquire().await.unwrap() });
     waiting.assert_waiting();
 
-    teller.request("count set /count 2");
+    count_setter.request("count set /count 2");
     waiting.finish().release().wait().unwrap();
 }

@@ -54,7 +54,7 @@ impl Theirs {
     /// Polls until the future is done or waits for an event. Returns whether it waits.
     fn is_waiting(&self, mut future: Pin<&mut impl Future>) -> bool {
         (0..MAX_REQUESTS).all(|_| {
-            // This reply comes behind the replies to all that the future has sent.
+            // Replies arrive in order, so the future's requests are answered before this one.
             block_on(self.client.sync(PATH)).unwrap();
             block_on(poll_once(&mut future)).is_none()
         })

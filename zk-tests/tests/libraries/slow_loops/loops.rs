@@ -1,4 +1,5 @@
-//! The loops that call a machine, written as the manual describes them. Each stops at the end.
+//! Event loops that drive a [`Machine`], written as the manual describes them. A *pass* is one
+//! iteration of a loop.
 
 use std::{
     io::{Read, Write},
@@ -11,9 +12,9 @@ use zk_proto::{Action, Instant, LinkId, Links, Machine, Next, Pump, Transmit, Wa
 
 use super::{network::Network, programs::Program};
 
-/// What a turn tells the loop.
+/// What the loop should do after it has driven the machine.
 #[derive(Clone, Copy)]
-pub(super) enum Turn {
+pub(super) enum NextStep {
     Again,
     /// Wait for the stream, the waker or this deadline.
     Wait(Option<Instant>),
@@ -27,8 +28,8 @@ pub(super) trait EventLoop<P: Program> {
     const MAX_DELAY: usize = 20;
 
     fn new(machine: P::Machine, network: &Network) -> Self;
-    /// Lets the program work once, and takes one turn.
-    fn pass(&mut self, program: &mut P) -> Turn;
+    /// Runs the program once, and drives the machine once.
+    fn pass(&mut self, program: &mut P) -> NextStep;
 }
 
 pub(super) struct PumpLoop<M> {
@@ -38,15 +39,15 @@ pub(super) struct PumpLoop<M> {
 }
 
 impl<M> PumpLoop<M> {
-    fn follow(&mut self, next: Next) -> Turn {
+    fn handle_next(&mut self, next: Next) -> NextStep {
         match next {
-            Next::Work => Turn::Again,
+            Next::Work => NextStep::Again,
             Next::Dial { link, .. } => {
                 self.pump.open(link, self.network.dial());
-                Turn::Again
+                NextStep::Again
             }
-            Next::Wait { timeout, .. } => Turn::Wait(timeout.map(|timeout| self.network.now() + timeout)),
-            Next::End(_) => Turn::End,
+            Next::Wait { timeout, .. } => NextStep::Wait(timeout.map(|timeout| self.network.now() + timeout)),
+            Next::End(_) => NextStep::End,
         }
     }
 }
@@ -56,10 +57,10 @@ impl<P: Program> EventLoop<P> for PumpLoop<P::Machine> {
         Self { machine, network: network.clone(), pump: Pump::new(network.waker()) }
     }
 
-    fn pass(&mut self, program: &mut P) -> Turn {
+    fn pass(&mut self, program: &mut P) -> NextStep {
         program.work(&mut self.machine);
         let next = self.pump.turn(&mut self.machine, self.network.now());
-        self.follow(next)
+        self.handle_next(next)
     }
 }
 
@@ -73,11 +74,11 @@ impl<P: Program> EventLoop<P> for DialerLoop<P::Machine> {
         Self { inner: EventLoop::<P>::new(machine, network), dialer: Dialer::new() }
     }
 
-    fn pass(&mut self, program: &mut P) -> Turn {
+    fn pass(&mut self, program: &mut P) -> NextStep {
         let PumpLoop { machine, network, pump } = &mut self.inner;
         program.work(machine);
         let next = self.dialer.turn_with(pump, machine, network.now(), |_, _, _socket| Ok(network.dial()));
-        self.inner.follow(next)
+        self.inner.handle_next(next)
     }
 }
 
@@ -125,7 +126,7 @@ impl<P: Program> EventLoop<P> for StepLoop<P::Machine> {
         Self { machine, network: network.clone(), link: None, input: BytesMut::new(), output: None }
     }
 
-    fn pass(&mut self, program: &mut P) -> Turn {
+    fn pass(&mut self, program: &mut P) -> NextStep {
         let now = self.network.now();
         let is_stalled = self.receive();
         program.work(&mut self.machine);
@@ -135,7 +136,7 @@ impl<P: Program> EventLoop<P> for StepLoop<P::Machine> {
         let link = match self.machine.wants() {
             Wants::Link { id, .. } => id,
             Wants::Offline => panic!("the connection is lost"),
-            Wants::Nothing(_) => return Turn::End,
+            Wants::Nothing(_) => return NextStep::End,
         };
         if self.link != Some(link) {
             self.open(link);
@@ -145,7 +146,7 @@ impl<P: Program> EventLoop<P> for StepLoop<P::Machine> {
             self.output = Some(bytes);
         }
         let has_work = self.machine.poll_work(&mut Context::from_waker(&self.network.waker()), now).is_ready();
-        if has_work || is_stalled { Turn::Again } else { Turn::Wait(self.machine.poll_timeout()) }
+        if has_work || is_stalled { NextStep::Again } else { NextStep::Wait(self.machine.poll_timeout()) }
     }
 }
 
@@ -159,7 +160,7 @@ impl<P: Program> EventLoop<P> for ActionLoop<P::Machine> {
         Self { inner: EventLoop::<P>::new(machine, network), links: Links::new(network.waker()) }
     }
 
-    fn pass(&mut self, program: &mut P) -> Turn {
+    fn pass(&mut self, program: &mut P) -> NextStep {
         let Self { inner, links } = self;
         let now = inner.network.now();
         let is_stalled = inner.receive();
@@ -172,9 +173,11 @@ impl<P: Program> EventLoop<P> for ActionLoop<P::Machine> {
                 Action::Close(_) => panic!("the connection is lost"),
                 Action::Dial { link, .. } => inner.open(link),
                 Action::Write { bytes, .. } => inner.output = Some(bytes),
-                Action::Wait { timeout, .. } if !is_stalled => return Turn::Wait(timeout.map(|timeout| now + timeout)),
-                Action::Wait { .. } | Action::Work => return Turn::Again,
-                Action::End(_) => return Turn::End,
+                Action::Wait { timeout, .. } if !is_stalled => {
+                    return NextStep::Wait(timeout.map(|timeout| now + timeout));
+                }
+                Action::Wait { .. } | Action::Work => return NextStep::Again,
+                Action::End(_) => return NextStep::End,
             }
         }
     }

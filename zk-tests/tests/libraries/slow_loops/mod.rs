@@ -1,4 +1,5 @@
-//! A property test of every documented way to embed, with one turn in each pass of the loop.
+//! A property test of every documented way to embed the client in a slow event loop. A *pass* is
+//! one iteration of that loop. It drives the session only once, for example with one `Pump::turn`.
 //!
 //! On a healthy server, the session survives, each result and event arrives within a bounded number
 //! of passes, and the code after `close` runs. A seed draws the [`Conditions`], which a failure
@@ -15,7 +16,7 @@ use zk_proto::tls::Tls;
 use zk_testing::{Authority, sim::Rng, size::sized};
 
 use self::{
-    loops::{ActionLoop, DialerLoop, EventLoop, PumpLoop, StepLoop, Turn},
+    loops::{ActionLoop, DialerLoop, EventLoop, NextStep, PumpLoop, StepLoop},
     network::Network,
     programs::{ClientProgram, Program, SessionProgram},
     runtimes::{IoLoop, MioLoop},
@@ -97,7 +98,7 @@ struct Conditions {
     write_bytes: usize,
     pass_bytes: usize,
     pause: Duration,
-    /// Whether the loop skips its turn until what it was told to wait for has happened.
+    /// Whether the loop skips passes after [`NextStep::Wait`], until that wait is over.
     obeys_waits: bool,
 }
 
@@ -146,7 +147,7 @@ fn run<P: Program, L: EventLoop<P>>(
     conditions: Conditions,
     mut rng: Rng,
 ) {
-    // Virtual time stands still here, because a `Dialer` connects in a real thread.
+    // Virtual time does not advance here, because a `Dialer` connects in a real thread.
     let start = std::time::Instant::now();
     while !program.progress().is_ready {
         assert!(start.elapsed() < Duration::from_secs(60), "the program does not start");
@@ -159,7 +160,7 @@ fn run<P: Program, L: EventLoop<P>>(
     let close_at = PASSES + L::MAX_DELAY;
     let mut results = Expected::default();
     let mut events = Expected::default();
-    let mut last_turn = Turn::Again;
+    let mut next_step = NextStep::Again;
     for pass in 0..close_at + L::MAX_DELAY {
         let burst = if pass == burst_at { BURST } else { 0 };
         let changes = if pass < PASSES { conditions.events_per_pass + burst } else { 0 };
@@ -176,16 +177,16 @@ fn run<P: Program, L: EventLoop<P>>(
             program.close();
         }
 
-        let is_waiting = matches!(last_turn, Turn::Wait(deadline) if !network.ends_wait(deadline));
+        let is_waiting = matches!(next_step, NextStep::Wait(deadline) if !network.ends_wait(deadline));
         if !(is_waiting && conditions.obeys_waits) {
-            last_turn = event_loop.pass(&mut program);
+            next_step = event_loop.pass(&mut program);
         }
         network.run_concurrent_call();
 
         let progress = program.progress();
         assert!(results.longest_wait(progress.results, pass) < L::MAX_DELAY, "a result is late in pass {pass}");
         assert!(events.longest_wait(progress.events, pass) < L::MAX_DELAY, "an event is late in pass {pass}");
-        if matches!(last_turn, Turn::End) {
+        if matches!(next_step, NextStep::End) {
             assert!(progress.has_closed, "the loop has ended before the code after `close` ran");
             assert_eq!(network.dials(), 1);
             assert!(!network.has_client_session());

@@ -28,7 +28,7 @@ use zk_testing::{
 };
 
 use super::Conditions;
-use crate::tls::world::{ServerProtocol, showing};
+use crate::tls::pair::{ServerProtocol, tls_server};
 
 /// The node that the program watches, and the node that it writes.
 pub(super) const WATCHED: &str = "/watched";
@@ -77,7 +77,7 @@ impl Network {
         let now = Instant::ORIGIN;
         let mut server = Server::new(Options::default(), 1);
         let tls = identity.map(|identity| {
-            let ServerProtocol::Tls(config) = showing(identity, None) else { unreachable!() };
+            let ServerProtocol::Tls(config) = tls_server(identity, None) else { unreachable!() };
             ServerConnection::new(config).unwrap()
         });
         let mut state = State {
@@ -92,7 +92,7 @@ impl Network {
             to_client: VecDeque::new(),
             was_blocked: false,
             concurrent_call: None,
-            writer: crate::pump::session("zk1"),
+            writer: crate::virtual_server::session("zk1"),
         };
         state.writer.handle_timeout(now);
         let Wants::Link { id, .. } = state.writer.wants() else { panic!("a new session wants a link") };

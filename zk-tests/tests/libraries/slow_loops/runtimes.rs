@@ -19,7 +19,7 @@ use zk_proto::{
 };
 
 use super::{
-    loops::{EventLoop, Turn},
+    loops::{EventLoop, NextStep},
     network::Network,
     programs::ClientProgram,
 };
@@ -35,10 +35,10 @@ impl EventLoop<ClientProgram> for IoLoop {
         Self { driving: Box::pin(drive(driver, io.clone())), io }
     }
 
-    fn pass(&mut self, program: &mut ClientProgram) -> Turn {
+    fn pass(&mut self, program: &mut ClientProgram) -> NextStep {
         let polled = self.driving.as_mut().poll(&mut Context::from_waker(&self.io.network.waker()));
         program.poll_tasks();
-        if polled.is_ready() { Turn::End } else { Turn::Wait(self.io.deadline.get()) }
+        if polled.is_ready() { NextStep::End } else { NextStep::Wait(self.io.deadline.get()) }
     }
 }
 
@@ -119,7 +119,7 @@ impl EventLoop<ClientProgram> for MioLoop {
         Self { driver, poll, network: network.clone(), accepted: None }
     }
 
-    fn pass(&mut self, program: &mut ClientProgram) -> Turn {
+    fn pass(&mut self, program: &mut ClientProgram) -> NextStep {
         self.relay();
         let mut events = mio::Events::with_capacity(4);
         // An interrupted wait has no events.
@@ -129,6 +129,6 @@ impl EventLoop<ClientProgram> for MioLoop {
         }
         let end = self.driver.turn();
         program.poll_tasks();
-        if end.is_some() { Turn::End } else { Turn::Again }
+        if end.is_some() { NextStep::End } else { NextStep::Again }
     }
 }

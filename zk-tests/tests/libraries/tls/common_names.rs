@@ -3,17 +3,17 @@
 use zk_proto::tls::Tls;
 use zk_testing::{Authority, ensemble};
 
-use crate::tls::{data::*, world::*};
+use crate::tls::{pair::*, support::*};
 
 fn server(certificates: &[&str]) -> ServerProtocol {
     let chain: Vec<u8> = certificates.iter().flat_map(|name| read(name)).collect();
-    showing_pem(&chain, &read("server.key"), None)
+    tls_server_from_pem(&chain, &read("server.key"), None)
 }
 
 #[test]
 fn certificates_of_plain_keytool_are_accepted_for_their_name_only() {
     let pem = read("generated-rsa.pem");
-    let server = || showing_pem(&pem, &pem, Some(pem.clone()));
+    let server = || tls_server_from_pem(&pem, &pem, Some(pem.clone()));
     let strict = Tls::builder().roots_store(store("trust-generated.jks")).identity_store(store("generated-rsa.p12"));
     let accepting = strict.clone().accept_common_name();
 
@@ -24,27 +24,32 @@ fn certificates_of_plain_keytool_are_accepted_for_their_name_only() {
 
 #[test]
 fn a_common_name_is_compared_without_case_and_with_one_wildcard() {
+    struct Case {
+        common_name: &'static str,
+        host: &'static str,
+        is_accepted: bool,
+    }
     let authority = Authority::new("an authority");
-    for (common_name, host, is_accepted) in [
-        ("ZK1.Example.com", "zk1.example.COM", true),
-        ("zk1.example.com", "zk1.example.com.", true),
-        ("zk1.example.com", "zk1", false),
-        ("zk1", "zk10", false),
-        ("zk1\0.example.com", "zk1", false),
-        ("*.example.com", "zk1.example.com", true),
-        ("*.example.com", "a.zk1.example.com", false),
-        ("*.example.com", "example.com", false),
-        ("zk*.example.com", "zk1.example.com", true),
-        ("zk*.example.com", "db1.example.com", false),
-        ("zk*k", "zk", false),
-        ("*.*.com", "zk1.example.com", false),
-        ("10.0.0.7", "10.0.0.7", true),
-        ("10.0.0.*", "10.0.0.7", false),
-        ("0:0:0:0:0:0:0:1", "[::1]", true),
-        ("", "zk1", false),
+    for Case { common_name, host, is_accepted } in [
+        Case { common_name: "ZK1.Example.com", host: "zk1.example.COM", is_accepted: true },
+        Case { common_name: "zk1.example.com", host: "zk1.example.com.", is_accepted: true },
+        Case { common_name: "zk1.example.com", host: "zk1", is_accepted: false },
+        Case { common_name: "zk1", host: "zk10", is_accepted: false },
+        Case { common_name: "zk1\0.example.com", host: "zk1", is_accepted: false },
+        Case { common_name: "*.example.com", host: "zk1.example.com", is_accepted: true },
+        Case { common_name: "*.example.com", host: "a.zk1.example.com", is_accepted: false },
+        Case { common_name: "*.example.com", host: "example.com", is_accepted: false },
+        Case { common_name: "zk*.example.com", host: "zk1.example.com", is_accepted: true },
+        Case { common_name: "zk*.example.com", host: "db1.example.com", is_accepted: false },
+        Case { common_name: "zk*k", host: "zk", is_accepted: false },
+        Case { common_name: "*.*.com", host: "zk1.example.com", is_accepted: false },
+        Case { common_name: "10.0.0.7", host: "10.0.0.7", is_accepted: true },
+        Case { common_name: "10.0.0.*", host: "10.0.0.7", is_accepted: false },
+        Case { common_name: "0:0:0:0:0:0:0:1", host: "[::1]", is_accepted: true },
+        Case { common_name: "", host: "zk1", is_accepted: false },
     ] {
         let options = Tls::builder().roots(authority.pem()).accept_common_name();
-        let result = connect(host, options, showing(&authority.issue_by_common_name(common_name), None));
+        let result = connect(host, options, tls_server(&authority.issue_by_common_name(common_name), None));
         assert_eq!(result.is_ok(), is_accepted, "{common_name:?} for {host}: {result:?}");
         assert!(result.err().is_none_or(|error| error.contains("not valid for name") && !error.contains('\0')));
     }
@@ -81,8 +86,8 @@ fn a_common_name_does_not_replace_the_other_checks() {
     let identity = authority.issue_by_common_name("zk1");
     let revoking = Tls::builder().roots(authority.pem()).revocations(authority.revoke([&identity]));
 
-    assert_fails(connect("zk1", trusting_root().accept_common_name(), showing(&identity, None)), "UnknownIssuer");
-    assert_fails(connect("zk1", revoking.accept_common_name(), showing(&identity, None)), "Revoked");
+    assert_fails(connect("zk1", trusting_root().accept_common_name(), tls_server(&identity, None)), "UnknownIssuer");
+    assert_fails(connect("zk1", revoking.accept_common_name(), tls_server(&identity, None)), "Revoked");
 }
 
 #[test]

@@ -4,10 +4,10 @@
 use zk_proto::tls::{KeyStore, Tls};
 use zk_testing::Authority;
 
-use crate::tls::{data::*, world::*};
+use crate::tls::{pair::*, support::*};
 
 fn is_accepted(tls: &Tls) -> bool {
-    connect_with("zk1", tls, demanding_server()).is_ok()
+    connect_with("zk1", tls, mutual_tls_server()).is_ok()
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn changed_roots_are_read_again_and_incomplete_ones_are_ignored() {
     let [old, new] = ["old", "new"].map(Authority::new);
     let roots = TempFile::new("roots", old.pem());
     let tls = Tls::builder().roots_file(&roots.0).build().unwrap();
-    let trusts = |authority: &Authority| connect_with("zk1", &tls, showing(&authority.issue(["zk1"]), None)).is_ok();
+    let trusts = |authority: &Authority| connect_with("zk1", &tls, tls_server(&authority.issue(["zk1"]), None)).is_ok();
     assert!(trusts(&old) && !trusts(&new));
 
     roots.write(&new.pem()[..100]);
@@ -68,7 +68,7 @@ fn changed_roots_are_read_again_and_incomplete_ones_are_ignored() {
 }
 
 #[test]
-fn a_key_that_does_not_fit_counts_once_and_the_old_one_stays_in_use() {
+fn a_mismatched_key_is_one_reload_failure_and_the_old_key_stays_in_use() {
     let certificates = TempFile::new("chain", read("client.pem"));
     let key = TempFile::new("key", read("client.key"));
     let tls = trusting_root().identity_files(&certificates.0, &key.0).build().unwrap();
@@ -103,7 +103,7 @@ fn a_password_file_is_read_as_editors_save_it() {
         let file = TempFile::new("edited", contents);
         let of_store = trusting_root().identity_store(store("keytool.jks").password_file(&file.0));
         let of_key = trusting_root().identity_files(path("client.pem"), path("pkcs8-md5-des.key"));
-        [of_store, of_key.key_password_file(&file.0)].map(|options| connect("zk1", options, demanding_server()))
+        [of_store, of_key.key_password_file(&file.0)].map(|options| connect("zk1", options, mutual_tls_server()))
     };
     let utf_16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
 
@@ -123,31 +123,59 @@ mod limits {
 
     use zk_proto::tls::{KeyStore, TlsBuilder};
 
-    use crate::tls::data::{
-        PASSWORD, TempFile, assert_fails, connect_with, demanding_server, path, read, store, trusting_root,
+    use crate::tls::support::{
+        PASSWORD, TempFile, assert_fails, connect_with, mutual_tls_server, path, read, store, trusting_root,
     };
 
     /// An option that names a file, with valid contents and its limit.
-    type FileOption = (fn(&Path) -> TlsBuilder, Vec<u8>, u64);
+    struct FileOption {
+        configure: fn(&Path) -> TlsBuilder,
+        contents: Vec<u8>,
+        limit: u64,
+    }
 
     fn file_options() -> [FileOption; 7] {
         fn complete() -> TlsBuilder {
             trusting_root().identity_files(path("client.pem"), path("pkcs8-md5-des.key")).key_password(PASSWORD)
         }
         [
-            (|file| complete().roots_file(file), read("root.pem"), 4 << 20),
-            (|file| complete().roots_store(KeyStore::file(file)), read("trust.jks"), 4 << 20),
-            (|file| complete().identity_files(file, path("client.key")), read("client.pem"), 4 << 20),
-            (|file| complete().identity_files(file, file), [read("client.pem"), read("client.key")].concat(), 4 << 20),
-            (|file| complete().identity_store(KeyStore::file(file).password(PASSWORD)), read("keytool.jks"), 4 << 20),
-            (|file| complete().identity_store(store("keytool.jks").password_file(file)), PASSWORD.into(), 4096),
-            (|file| complete().key_password_file(file), PASSWORD.into(), 4096),
+            FileOption { configure: |file| complete().roots_file(file), contents: read("root.pem"), limit: 4 << 20 },
+            FileOption {
+                configure: |file| complete().roots_store(KeyStore::file(file)),
+                contents: read("trust.jks"),
+                limit: 4 << 20,
+            },
+            FileOption {
+                configure: |file| complete().identity_files(file, path("client.key")),
+                contents: read("client.pem"),
+                limit: 4 << 20,
+            },
+            FileOption {
+                configure: |file| complete().identity_files(file, file),
+                contents: [read("client.pem"), read("client.key")].concat(),
+                limit: 4 << 20,
+            },
+            FileOption {
+                configure: |file| complete().identity_store(KeyStore::file(file).password(PASSWORD)),
+                contents: read("keytool.jks"),
+                limit: 4 << 20,
+            },
+            FileOption {
+                configure: |file| complete().identity_store(store("keytool.jks").password_file(file)),
+                contents: PASSWORD.into(),
+                limit: 4096,
+            },
+            FileOption { configure: |file| complete().key_password_file(file), contents: PASSWORD.into(), limit: 4096 },
         ]
     }
 
     fn every_file_option() -> impl Iterator<Item = FileOption> {
-        let lists: FileOption = (|file| trusting_root().revocations_file(file), read("lists.pem"), 64 << 20);
-        file_options().into_iter().chain([lists])
+        let revocations = FileOption {
+            configure: |file| trusting_root().revocations_file(file),
+            contents: read("lists.pem"),
+            limit: 64 << 20,
+        };
+        file_options().into_iter().chain([revocations])
     }
 
     fn replace_by_pipe(file: &TempFile) {
@@ -161,42 +189,42 @@ mod limits {
 
     #[test]
     fn every_file_has_a_limit() {
-        for (option, contents, limit) in every_file_option() {
+        for FileOption { configure, contents, limit } in every_file_option() {
             let file = TempFile::new("large", contents);
             fs::File::options().write(true).open(&file.0).unwrap().set_len(limit + 1).unwrap();
 
-            assert_fails(build(option(&file.0)), &format!("larger than the limit of {limit} bytes"));
+            assert_fails(build(configure(&file.0)), &format!("larger than the limit of {limit} bytes"));
         }
     }
 
     #[test]
-    fn a_silent_pipe_times_out_and_an_empty_one_is_no_empty_password_or_file() {
-        for (number, (option, ..)) in every_file_option().enumerate() {
+    fn a_silent_pipe_times_out_and_an_empty_pipe_is_an_error() {
+        for (number, FileOption { configure, .. }) in every_file_option().enumerate() {
             let [silent, pipe] = ["silent", "empty"].map(|name| TempFile::new(&format!("{name}-{number}"), ""));
             replace_by_pipe(&silent);
             replace_by_pipe(&pipe);
 
-            assert_fails(build(option(&silent.0).pipe_timeout(Duration::from_millis(1))), "did not end within 1ms");
+            assert_fails(build(configure(&silent.0).pipe_timeout(Duration::from_millis(1))), "did not end within 1ms");
             thread::scope(|scope| {
                 scope.spawn(|| pipe.write(""));
-                assert_fails(build(option(&pipe.0).pipe_timeout(Duration::from_secs(600))), "the pipe is empty");
+                assert_fails(build(configure(&pipe.0).pipe_timeout(Duration::from_secs(600))), "the pipe is empty");
             });
         }
     }
 
     #[test]
     fn a_pipe_is_read_once_and_no_connection_waits_for_one() {
-        for (option, contents, _) in file_options() {
+        for FileOption { configure, contents, .. } in file_options() {
             let file = TempFile::new("pipe", &contents);
-            let from_file = option(&file.0).build().unwrap();
+            let from_file = configure(&file.0).build().unwrap();
             replace_by_pipe(&file);
             let from_pipe = thread::scope(|scope| {
                 scope.spawn(|| file.write(&contents));
-                option(&file.0).pipe_timeout(Duration::from_secs(600)).build().unwrap()
+                configure(&file.0).pipe_timeout(Duration::from_secs(600)).build().unwrap()
             });
 
             for (tls, failures) in [(from_pipe, 0), (from_file, 1)] {
-                assert_eq!(connect_with("zk1", &tls, demanding_server()), Ok(()));
+                assert_eq!(connect_with("zk1", &tls, mutual_tls_server()), Ok(()));
                 assert_eq!(tls.reload_failures(), failures);
             }
         }

@@ -1,12 +1,12 @@
-//! Certificates and keys in the forms that people have, and servers with certificates as common
-//! tools make them. No error shows a key, however damaged its text is.
+//! PEM input in unusual encodings or damaged, and self-signed server certificates. No error message
+//! may contain a private key.
 
 use zk_proto::tls::{Tls, TlsBuilder};
 use zk_testing::{Authority, Identity};
 
 use crate::{
-    search::{Printed, shows},
-    tls::{data::*, world::*},
+    secret_search::{Printed, shows},
+    tls::{pair::*, support::*},
 };
 
 /// A key on a curve that `ring` does not support, made for this test.
@@ -16,7 +16,7 @@ QRH6+ce1O2zAfQQU9rvjTgGgH9GkQncrUaAHBgUrgQQAIw==
 -----END EC PRIVATE KEY-----
 ";
 
-fn refusal(builder: TlsBuilder) -> String {
+fn build_error(builder: TlsBuilder) -> String {
     builder.build().map(|_| ()).unwrap_err().to_string()
 }
 
@@ -54,7 +54,7 @@ fn certificates_and_keys_are_read_in_every_common_form() {
 
     for (((form, roots), (_, certificates)), (_, key)) in forms {
         let options = Tls::builder().roots(roots).identity(certificates, key);
-        assert_eq!(connect("zk1", options, showing(&server, Some(&authority))), Ok(()), "{form}");
+        assert_eq!(connect("zk1", options, tls_server(&server, Some(&authority))), Ok(()), "{form}");
     }
 }
 
@@ -63,12 +63,12 @@ fn a_text_is_accepted_instead_of_the_name_of_a_file() {
     let authority = Authority::new("an authority");
     let server = authority.issue(["zk1"]);
     let client = authority.issue(["a client"]);
-    let written_out = |pem: &str| pem.replace('\n', "\\n");
-    let builder = Tls::builder().roots_file(written_out(&authority.pem()));
+    let escape_newlines = |pem: &str| pem.replace('\n', "\\n");
+    let builder = Tls::builder().roots_file(escape_newlines(&authority.pem()));
 
-    let options = builder.identity_files(&client.certificates, written_out(&client.key));
+    let options = builder.identity_files(&client.certificates, escape_newlines(&client.key));
 
-    assert_eq!(connect("zk1", options, showing(&server, Some(&authority))), Ok(()));
+    assert_eq!(connect("zk1", options, tls_server(&server, Some(&authority))), Ok(()));
 }
 
 #[test]
@@ -81,15 +81,15 @@ fn the_matching_certificate_and_key_are_found_among_several() {
 
     let options = Tls::builder().roots(&everything).identity(&everything, &everything);
 
-    assert_eq!(connect("zk1", options, showing(&server, Some(&authority))), Ok(()));
+    assert_eq!(connect("zk1", options, tls_server(&server, Some(&authority))), Ok(()));
 }
 
 #[test]
 fn the_error_of_an_unusable_text_names_the_cause() {
     let authority = Authority::new("an authority");
     let client = authority.issue(["a client"]);
-    let with_key = |key: &[u8]| refusal(Tls::builder().roots(authority.pem()).identity(&client.certificates, key));
-    let with_roots = |roots: &[u8]| refusal(Tls::builder().roots(roots));
+    let with_key = |key: &[u8]| build_error(Tls::builder().roots(authority.pem()).identity(&client.certificates, key));
+    let with_roots = |roots: &[u8]| build_error(Tls::builder().roots(roots));
     let relabelled = |label: &str| client.key.replace("PRIVATE KEY", label);
     let old_encrypted =
         client.key.replace("KEY-----\nM", "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,0A\n\nM");
@@ -114,35 +114,41 @@ fn the_error_of_an_unusable_text_names_the_cause() {
         (with_roots(b"LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0t"), "base64 -d"),
         (with_roots(b"MIIBszCCAVmgAwIBAgIU"), "no line like -----BEGIN CERTIFICATE-----"),
     ] {
-        assert!(message.contains(expected), "{message}");
+        assert!(message.contains(expected), "{message:?} lacks {expected:?}");
     }
 }
 
 #[test]
 fn a_self_signed_certificate_is_trusted_when_it_is_given_itself() {
+    struct Case<'a> {
+        name: &'a str,
+        builder: TlsBuilder,
+        presented: &'a Identity,
+        expected: &'a str,
+    }
     let server = Identity::self_signed(["zk1"]);
     let trusting = |identity: &Identity| Tls::builder().roots(&identity.certificates);
 
     for server in [&server, &Identity::self_signed_leaf(["zk1"])] {
-        assert_eq!(connect("zk1", trusting(server), showing(server, None)), Ok(()));
+        assert_eq!(connect("zk1", trusting(server), tls_server(server, None)), Ok(()));
     }
 
     let expired = Identity::self_signed_expired(["zk1"]);
     let other = Identity::self_signed(["zk1"]);
     let revoking = trusting(&server).revocations(Authority::new("an authority").revoke([&other]));
-    for (name, builder, shown, expected) in [
-        ("zk2", trusting(&server), &server, "not valid for name"),
-        ("zk1", trusting(&expired), &expired, "expired"),
-        ("zk1", trusting(&server), &other, "trust that very certificate"),
-        ("zk1", revoking, &server, "without revocation lists"),
+    for Case { name, builder, presented, expected } in [
+        Case { name: "zk2", builder: trusting(&server), presented: &server, expected: "not valid for name" },
+        Case { name: "zk1", builder: trusting(&expired), presented: &expired, expected: "expired" },
+        Case { name: "zk1", builder: trusting(&server), presented: &other, expected: "trust that very certificate" },
+        Case { name: "zk1", builder: revoking, presented: &server, expected: "without revocation lists" },
     ] {
-        assert_fails(connect(name, builder, showing(shown, None)), expected);
+        assert_fails(connect(name, builder, tls_server(presented, None)), expected);
     }
-    assert_eq!(connect("zk2", trusting(&server).dangerous_without_name_check(), showing(&server, None)), Ok(()));
+    assert_eq!(connect("zk2", trusting(&server).dangerous_without_name_check(), tls_server(&server, None)), Ok(()));
 }
 
 /// Builds a configuration from a text.
-type Way<'a> = &'a dyn Fn(&[u8]) -> TlsBuilder;
+type UseText<'a> = &'a dyn Fn(&[u8]) -> TlsBuilder;
 
 #[test]
 fn no_error_shows_a_private_key() {
@@ -151,7 +157,7 @@ fn no_error_shows_a_private_key() {
     let trusting = || Tls::builder().roots(authority.pem());
     let secret: String = client.key.lines().filter(|line| !line.starts_with('-')).collect();
     let as_name = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
-    let ways: [(&str, Way<'_>); 6] = [
+    let inputs: [(&str, UseText<'_>); 6] = [
         ("roots", &|text| Tls::builder().roots(text)),
         ("certificates", &|text| trusting().identity(text, &client.key)),
         ("key", &|text| trusting().identity(&client.certificates, text)),
@@ -169,7 +175,7 @@ fn no_error_shows_a_private_key() {
         broken.extend((0..text.len()).step_by(31).map(|end| text[..end].to_vec()));
         broken.extend((0..text.len()).step_by(23).map(|at| [&text[..at], b"-", &text[at + 1..]].concat()));
         for text in broken {
-            for (way, builder) in &ways {
+            for (input, builder) in &inputs {
                 let builder = builder(&text);
                 let mut printed = Printed::default();
                 printed.value(&builder);
@@ -177,7 +183,7 @@ fn no_error_shows_a_private_key() {
                     refused += 1;
                     printed.error(&error);
                 }
-                assert!(!shows(&printed.0, secret.as_bytes()), "{way}, {form}: {}", printed.0);
+                assert!(!shows(&printed.0, secret.as_bytes()), "{input}, {form}: {}", printed.0);
             }
         }
     }

@@ -9,16 +9,16 @@ use rustls::{
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use zk_proto::tls::{Tls, TlsBuilder};
-use zk_testing::{Authority, ensemble};
+use zk_testing::{Authority, Identity, ensemble};
 
-use crate::tls::{data::*, world::*};
+use crate::tls::{pair::*, support::*};
 
 fn trusting() -> TlsBuilder {
     Tls::builder().roots_file(path("second-root.pem"))
 }
 
 fn server(clients: Option<&str>) -> ServerProtocol {
-    showing_pem(&read("second-server.pem"), &read("server.key"), clients.map(read))
+    tls_server_from_pem(&read("second-server.pem"), &read("server.key"), clients.map(read))
 }
 
 fn with_version_1() -> TlsBuilder {
@@ -26,18 +26,18 @@ fn with_version_1() -> TlsBuilder {
 }
 
 /// Returns the objects of a file, each as PEM.
-fn objects(name: &str) -> Vec<String> {
+fn pem_objects(name: &str) -> Vec<String> {
     let text = String::from_utf8(read(name)).unwrap();
     text.split("-----BEGIN").skip(1).map(|rest| format!("-----BEGIN{rest}")).collect()
 }
 
 fn server_of_signer() -> ServerProtocol {
-    showing_pem(&read("server-of-signer.pem"), &read("server.key"), None)
+    tls_server_from_pem(&read("server-of-signer.pem"), &read("server.key"), None)
 }
 
 #[test]
 fn only_an_authority_or_a_root_of_version_1_may_sign() {
-    let [version_1, no_authority, unmarked] = objects("signers.pem").try_into().unwrap();
+    let [version_1, no_authority, unmarked] = pem_objects("signers.pem").try_into().unwrap();
 
     assert_eq!(connect("zk1", Tls::builder().roots(version_1), server_of_signer()), Ok(()));
     for pinned in [no_authority, unmarked] {
@@ -48,9 +48,9 @@ fn only_an_authority_or_a_root_of_version_1_may_sign() {
 }
 
 #[test]
-fn the_newest_list_of_each_scope_counts() {
-    let root = &objects("signers.pem")[0];
-    let lists = objects("scoped-lists.pem");
+fn the_newest_crl_of_each_scope_counts() {
+    let root = &pem_objects("signers.pem")[0];
+    let lists = pem_objects("scoped-lists.pem");
 
     for (chosen, is_revoked) in [([0, 1], true), ([3, 0], true), ([1, 2], true), ([2, 3], false), ([1, 3], false)] {
         let options = Tls::builder().roots(root).revocations(chosen.map(|index| &*lists[index]).concat());
@@ -60,7 +60,7 @@ fn the_newest_list_of_each_scope_counts() {
 }
 
 #[test]
-fn each_key_of_an_authority_has_its_own_list() {
+fn each_key_of_an_authority_has_its_own_crl() {
     let keys = [Authority::new("one name"), Authority::new("one name")];
     let roots = || Tls::builder().roots(keys[0].pem()).roots(keys[1].pem());
 
@@ -70,16 +70,16 @@ fn each_key_of_an_authority_has_its_own_list() {
         let others = || roots().revocations(other.revoke([&stranger, &good]));
         let both = || others().revocations(own.revoke([&revoked]));
 
-        assert_eq!(connect("zk1", both(), showing(&good, None)), Ok(()));
-        assert_fails(connect("zk2", both(), showing(&good, None)), "not valid for name");
-        assert_fails(connect("zk1", both(), showing(&revoked, None)), "Revoked");
-        assert_fails(connect("zk1", others(), showing(&good, None)), "BadSignature");
+        assert_eq!(connect("zk1", both(), tls_server(&good, None)), Ok(()));
+        assert_fails(connect("zk2", both(), tls_server(&good, None)), "not valid for name");
+        assert_fails(connect("zk1", both(), tls_server(&revoked, None)), "Revoked");
+        assert_fails(connect("zk1", others(), tls_server(&good, None)), "BadSignature");
     }
 }
 
 #[test]
-fn the_newest_list_of_an_authority_counts_also_after_it_has_expired() {
-    let lists = objects("lists.pem");
+fn the_newest_crl_of_an_authority_counts_also_after_it_has_expired() {
+    let lists = pem_objects("lists.pem");
     let revokes = [false, true, false, true];
 
     for (first, second) in (0..4).flat_map(|first| (0..4).map(move |second| (first, second))) {
@@ -92,28 +92,54 @@ fn the_newest_list_of_an_authority_counts_also_after_it_has_expired() {
 }
 
 #[test]
-fn a_trusted_certificate_needs_no_issuer_but_its_dates_and_its_name() {
+fn a_pinned_certificate_needs_no_issuer_but_is_still_validated() {
+    struct Case<'a> {
+        host: &'a str,
+        options: TlsBuilder,
+        presented: &'a Identity,
+        expected: &'a str,
+    }
     let authority = Authority::new("an authority");
     let [own, sibling, expired] =
         [authority.issue(["zk1"]), authority.issue(["zk1"]), authority.issue_expired(["zk1"])];
     let pinned = || Tls::builder().roots(&own.certificates).roots(&expired.certificates);
 
-    assert_eq!(connect("zk1", pinned(), showing(&own, None)), Ok(()));
-    for (host, options, shown, expected) in [
-        ("zk2", pinned(), &own, "not valid for name"),
-        ("zk1", pinned(), &sibling, "UnknownIssuer"),
-        ("zk1", pinned(), &expired, "expired"),
-        ("zk1", pinned().revocations(authority.revoke([&own])), &own, "without revocation lists"),
-        ("zk1", pinned().roots(authority.pem()).revocations(authority.revoke([&own])), &own, "Revoked"),
-        ("zk1", Tls::builder().roots(authority.pem() + &authority.revoke([&own])), &own, "Revoked"),
-        ("zk1", trusting().revocations([0x30, 0x82, 1, 0x0B, 0x30]), &own, "`openssl crl -inform DER`"),
+    assert_eq!(connect("zk1", pinned(), tls_server(&own, None)), Ok(()));
+    for Case { host, options, presented, expected } in [
+        Case { host: "zk2", options: pinned(), presented: &own, expected: "not valid for name" },
+        Case { host: "zk1", options: pinned(), presented: &sibling, expected: "UnknownIssuer" },
+        Case { host: "zk1", options: pinned(), presented: &expired, expected: "expired" },
+        Case {
+            host: "zk1",
+            options: pinned().revocations(authority.revoke([&own])),
+            presented: &own,
+            expected: "without revocation lists",
+        },
+        Case {
+            host: "zk1",
+            options: pinned().roots(authority.pem()).revocations(authority.revoke([&own])),
+            presented: &own,
+            expected: "Revoked",
+        },
+        Case {
+            host: "zk1",
+            options: Tls::builder().roots(authority.pem() + &authority.revoke([&own])),
+            presented: &own,
+            expected: "Revoked",
+        },
+        Case {
+            host: "zk1",
+            options: trusting().revocations([0x30, 0x82, 1, 0x0B, 0x30]),
+            presented: &own,
+            expected: "`openssl crl -inform DER`",
+        },
     ] {
-        assert_fails(connect(host, options, showing(shown, None)), expected);
+        assert_fails(connect(host, options, tls_server(presented, None)), expected);
     }
 }
 
 #[test]
-fn of_issuers_under_one_name_the_client_sends_the_valid_one_that_has_signed() {
+fn the_client_sends_the_valid_signer_among_issuers_with_the_same_name() {
     let options = trusting().identity_store(store("rekeyed-issuer.p12"));
 
     assert_eq!(connect("zk1", options, server(Some("second-root.pem"))), Ok(()));
@@ -137,16 +163,16 @@ fn a_name_with_an_underscore_is_verified_but_not_sent() {
 
 #[test]
 fn the_client_sends_a_certificate_of_version_1() {
-    let mut world = World::new("zk1:2281", Some(with_version_1().build().unwrap()), server(Some("second-root.pem")));
+    let mut pair = Pair::new("zk1:2281", Some(with_version_1().build().unwrap()), server(Some("second-root.pem")));
 
-    world.run_to_failure();
+    pair.run_to_failure();
 
     // Unlike Java's, this server refuses it.
-    assert!(world.server_error.unwrap().contains("UnsupportedCertVersion"));
+    assert!(pair.server_error.unwrap().contains("UnsupportedCertVersion"));
 }
 
 #[test]
-fn a_server_with_a_certificate_of_version_1_is_told_how_to_get_another() {
+fn the_error_for_a_version_1_server_certificate_explains_the_fix() {
     let chain = vec![CertificateDer::from_pem_slice(&read("version-1.pem")).unwrap()];
     let key = provider().key_provider.load_private_key(PrivateKeyDer::from_pem_slice(&read("client.key")).unwrap());
     let identity = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key.unwrap())));

@@ -4,37 +4,38 @@ use allocation_counter::measure;
 use bytes::Bytes;
 use zk_proto::{Machine, session::RequestError};
 
-use crate::tls::{connected, world::World};
+use crate::tls::{connected, pair::Pair};
 
 fn large() -> Bytes {
     (0..300_000_u32).flat_map(|number| number.to_le_bytes()).take(900_000).collect()
 }
 
 #[test]
-fn large_messages_pass_in_both_directions_in_pieces_of_any_size() {
-    for piece in [1000, 16_406, 100_000, usize::MAX] {
-        let mut world = connected();
-        world.piece = piece;
-        world.submit_write(1, &large());
-        (2..6).for_each(|number| world.submit_read(number));
+fn large_messages_pass_in_both_directions_in_chunks_of_any_size() {
+    for chunk_size in [1000, 16_406, 100_000, usize::MAX] {
+        let mut pair = connected();
+        pair.chunk_size = chunk_size;
+        pair.submit_write(1, &large());
+        (2..6).for_each(|number| pair.submit_read(number));
 
-        world.run();
+        pair.run();
 
-        let numbers: Vec<u32> = world.read.iter().map(|(number, _)| *number).collect();
-        assert_eq!(numbers, [2, 3, 4, 5], "pieces of {piece}: {:?}", world.failure);
-        assert!(world.read.iter().all(|(_, data)| *data == large()), "pieces of {piece}");
+        let numbers: Vec<u32> = pair.reads.iter().map(|(number, _)| *number).collect();
+        assert_eq!(numbers, [2, 3, 4, 5], "chunks of {chunk_size}: {:?}", pair.failure);
+        assert!(pair.reads.iter().all(|(_, data)| *data == large()), "chunks of {chunk_size}");
     }
 }
 
 #[test]
 fn a_large_message_is_encrypted_as_the_transport_takes_it() {
-    let mut world = connected();
-    world.submit_write(1, &large());
+    let mut pair = connected();
+    pair.submit_write(1, &large());
 
-    let encrypted = measure(|| world.machine.poll_transmit(world.link(), world.now).map(drop).expect("the first bite"));
-    assert!(encrypted.bytes_max < 96 << 10, "{} bytes for one bite", encrypted.bytes_max);
-    let link = world.link();
-    let rest = measure(|| while world.machine.poll_transmit(link, world.now).is_some() {});
+    let encrypted =
+        measure(|| pair.machine.poll_transmit(pair.link(), pair.now).map(drop).expect("the first transmit"));
+    assert!(encrypted.bytes_max < 96 << 10, "{} bytes for one transmit", encrypted.bytes_max);
+    let link = pair.link();
+    let rest = measure(|| while pair.machine.poll_transmit(link, pair.now).is_some() {});
     // Nearly all of it is allocated by rustls, for each record.
     assert!(rest.bytes_total < 1_000_000, "{} bytes for all others", rest.bytes_total);
     assert!(rest.bytes_current < 0, "the memory for it is not given back");
@@ -42,20 +43,20 @@ fn a_large_message_is_encrypted_as_the_transport_takes_it() {
 
 #[test]
 fn memory_for_large_messages_is_reused_and_released_when_the_link_is_idle() {
-    let mut world = connected();
-    world.submit_write(1, &large());
-    let read = |world: &mut World| {
-        world.submit_read(2);
-        world.run();
-        assert!(world.read.pop().is_some_and(|(_, data)| data == large()));
+    let mut pair = connected();
+    pair.submit_write(1, &large());
+    let read = |pair: &mut Pair| {
+        pair.submit_read(2);
+        pair.run();
+        assert!(pair.reads.pop().is_some_and(|(_, data)| data == large()));
     };
-    (0..3).for_each(|_| read(&mut world));
+    (0..3).for_each(|_| read(&mut pair));
 
-    let more = measure(|| (0..10).for_each(|_| read(&mut world)));
+    let more = measure(|| (0..10).for_each(|_| read(&mut pair)));
     let quiet = measure(|| {
         for _ in 0..4 {
-            world.now = world.machine.poll_timeout().expect("a heartbeat is due");
-            world.run();
+            pair.now = pair.machine.poll_timeout().expect("a heartbeat is due");
+            pair.run();
         }
     });
 
@@ -66,57 +67,57 @@ fn memory_for_large_messages_is_reused_and_released_when_the_link_is_idle() {
 
 #[test]
 fn small_requests_are_sent_in_one_transmit() {
-    let mut world = connected();
-    (0..100).for_each(|number| world.submit_read(number));
+    let mut pair = connected();
+    (0..100).for_each(|number| pair.submit_read(number));
 
-    let link = world.link();
-    let transmits = std::iter::from_fn(|| world.machine.poll_transmit(link, world.now)).count();
+    let link = pair.link();
+    let transmits = std::iter::from_fn(|| pair.machine.poll_transmit(link, pair.now)).count();
 
     assert_eq!(transmits, 1);
 }
 
 #[test]
 fn keys_are_changed_amid_a_large_request() {
-    let mut world = connected();
-    world.transmits_a_turn = 1;
-    world.submit_write(1, &large());
+    let mut pair = connected();
+    pair.transmits_per_step = 1;
+    pair.submit_write(1, &large());
     for _ in 0..5 {
-        world.change_keys();
-        world.turn();
-        world.turn();
+        pair.change_keys();
+        pair.step();
+        pair.step();
     }
-    assert!(world.longest_transmit < 68 << 10, "{} bytes at once", world.longest_transmit);
-    world.submit_read(2);
-    world.run();
+    assert!(pair.longest_transmit < 68 << 10, "{} bytes at once", pair.longest_transmit);
+    pair.submit_read(2);
+    pair.run();
 
-    assert_eq!(world.server_error, None);
-    assert_eq!(world.read, [(2, large())], "{:?}", world.failure);
+    assert_eq!(pair.server_error, None);
+    assert_eq!(pair.reads, [(2, large())], "{:?}", pair.failure);
 }
 
 #[test]
 fn a_partly_sent_message_is_lost_with_its_link() {
-    let mut world = connected();
-    world.submit_write(1, &large());
-    world.machine.poll_transmit(world.link(), world.now).expect("the first bite");
-    world.submit_read(2);
-    world.machine.handle_disconnected(world.link(), world.now);
-    world.now = world.machine.poll_timeout().expect("it dials again");
-    world.run();
+    let mut pair = connected();
+    pair.submit_write(1, &large());
+    pair.machine.poll_transmit(pair.link(), pair.now).expect("the first transmit");
+    pair.submit_read(2);
+    pair.machine.handle_disconnected(pair.link(), pair.now);
+    pair.now = pair.machine.poll_timeout().expect("it dials again");
+    pair.run();
 
     // Nothing of the first link is sent on the second one.
-    assert_eq!(world.server_error, None);
-    assert!(matches!(world.failed[..], [(1, RequestError::Lost)]), "{:?}", world.failed);
-    assert!(matches!(&world.read[..], [(2, data)] if *data != large()), "{:?}", world.read);
+    assert_eq!(pair.server_error, None);
+    assert!(matches!(pair.failed[..], [(1, RequestError::Lost)]), "{:?}", pair.failed);
+    assert!(matches!(&pair.reads[..], [(2, data)] if *data != large()), "{:?}", pair.reads);
 }
 
 #[test]
 fn a_length_that_is_merely_claimed_reserves_little() {
-    let mut world = connected();
+    let mut pair = connected();
     let claim = [&(3_u32 << 20).to_be_bytes()[..], &[0; 10]].concat();
 
     let claimed = measure(|| {
-        world.say(&claim);
-        world.run();
+        pair.send_unsolicited(&claim);
+        pair.run();
     });
 
     assert!(claimed.bytes_max < 200 << 10, "{} bytes for a claim", claimed.bytes_max);

@@ -1,14 +1,14 @@
 //! Tests of the TLS layer, with rustls as the server, and with servers that send something else.
 
 mod common_names;
-pub(crate) mod data;
 mod files;
 mod forms;
 mod issuers;
 mod large;
+pub(crate) mod pair;
 mod platform_roots;
 mod stores;
-pub(crate) mod world;
+pub(crate) mod support;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,11 +17,11 @@ use bytes::BytesMut;
 use rustls::{ClientConfig, RootCertStore, pki_types::pem::PemObject};
 use zk_proto::{
     Machine,
-    tls::{Tls, TlsError},
+    tls::{Tls, TlsBuilder, TlsError},
 };
 use zk_testing::{Authority, Identity};
 
-use self::{data::*, world::*};
+use self::{pair::*, support::*};
 
 /// Returns an authority and a server that it has certified.
 fn certified(names: [&str; 2]) -> (Authority, Identity) {
@@ -34,40 +34,40 @@ fn trusting(authority: &Authority) -> Tls {
     Tls::builder().roots(authority.pem()).build().unwrap()
 }
 
-/// Returns a connected world.
-fn connected() -> World {
+/// Returns a session that is connected over TLS.
+fn connected() -> Pair {
     let (authority, identity) = certified(["zk1", "zk2"]);
-    let mut world = World::new("zk1:2281", Some(trusting(&authority)), showing(&identity, None));
-    world.run();
-    assert!(world.is_connected, "{:?}", world.failure);
-    world
+    let mut pair = Pair::new("zk1:2281", Some(trusting(&authority)), tls_server(&identity, None));
+    pair.run();
+    assert!(pair.is_connected, "{:?}", pair.failure);
+    pair
 }
 
 /// Connects to a server, and returns why that fails.
 fn failure(tls: Tls, protocol: ServerProtocol) -> String {
-    World::new("zk1:2281", Some(tls), protocol).run_to_failure()
+    Pair::new("zk1:2281", Some(tls), protocol).run_to_failure()
 }
 
 #[test]
-fn a_session_goes_through_tls_in_pieces_of_any_size() {
+fn a_session_works_over_tls_with_chunks_of_any_size() {
     let (authority, identity) = certified(["zk1", "zk2"]);
-    for piece in [1, 2, 5, 6, 7, 100, 16_384, usize::MAX] {
-        let mut world = World::new("zk1:2281", Some(trusting(&authority)), showing(&identity, None));
-        world.piece = piece;
-        (0..50).for_each(|number| world.submit_read(number));
+    for chunk_size in [1, 2, 5, 6, 7, 100, 16_384, usize::MAX] {
+        let mut pair = Pair::new("zk1:2281", Some(trusting(&authority)), tls_server(&identity, None));
+        pair.chunk_size = chunk_size;
+        (0..50).for_each(|number| pair.submit_read(number));
 
-        world.run();
+        pair.run();
 
-        assert!(world.is_connected, "pieces of {piece}: {:?}", world.failure);
-        let numbers: Vec<u32> = world.read.iter().map(|(number, _)| *number).collect();
-        assert_eq!(numbers, Vec::from_iter(0..50), "pieces of {piece}");
+        assert!(pair.is_connected, "chunks of {chunk_size}: {:?}", pair.failure);
+        let numbers: Vec<u32> = pair.reads.iter().map(|(number, _)| *number).collect();
+        assert_eq!(numbers, Vec::from_iter(0..50), "chunks of {chunk_size}");
     }
 }
 
 #[test]
 fn an_address_is_found_in_the_certificate() {
     let (authority, identity) = certified(["10.0.0.7", "::1"]);
-    let attempt = |host| connect_with(host, &trusting(&authority), showing(&identity, None));
+    let attempt = |host| connect_with(host, &trusting(&authority), tls_server(&identity, None));
 
     assert_eq!(["10.0.0.7", "[::1]"].map(attempt), [Ok(()), Ok(())]);
     assert_fails(attempt("10.0.0.8"), "not valid for name");
@@ -75,25 +75,34 @@ fn an_address_is_found_in_the_certificate() {
 
 #[test]
 fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
+    struct Case<'a> {
+        tls: Tls,
+        identity: &'a Identity,
+        expected: &'a str,
+    }
     let (authority, identity) = certified(["zk1", "zk2"]);
     let other = Authority::new("another authority");
     let named_otherwise = authority.issue(["zk3"]);
     let expired = authority.issue_expired(["zk1"]);
     let revoking = || Tls::builder().roots(authority.pem()).revocations(authority.revoke([&identity])).build().unwrap();
 
-    for (tls, identity, expected) in [
-        (trusting(&other), &identity, "UnknownIssuer"),
-        (trusting(&authority), &named_otherwise, "not valid for name"),
-        (trusting(&authority), &authority.issue_by_common_name("zk1"), "it has no subject alternative name"),
-        (trusting(&authority), &expired, "expired"),
-        (revoking(), &identity, "Revoked"),
+    for Case { tls, identity, expected } in [
+        Case { tls: trusting(&other), identity: &identity, expected: "UnknownIssuer" },
+        Case { tls: trusting(&authority), identity: &named_otherwise, expected: "not valid for name" },
+        Case {
+            tls: trusting(&authority),
+            identity: &authority.issue_by_common_name("zk1"),
+            expected: "it has no subject alternative name",
+        },
+        Case { tls: trusting(&authority), identity: &expired, expected: "expired" },
+        Case { tls: revoking(), identity: &identity, expected: "Revoked" },
     ] {
-        let mut world = World::new("zk1:2281", Some(tls), showing(identity, None));
-        let failure = world.run_to_failure();
+        let mut pair = Pair::new("zk1:2281", Some(tls), tls_server(identity, None));
+        let failure = pair.run_to_failure();
 
-        assert!(failure.starts_with("TLS: ") && failure.contains(expected), "{failure}");
-        assert!(world.reported_failures > 0, "a bare session reports it too");
-        let alert = world.server_error.expect("the server gets an alert");
+        assert!(failure.starts_with("TLS: ") && failure.contains(expected), "{failure:?} lacks {expected:?}");
+        assert!(pair.reported_failures > 0, "a bare session reports it too");
+        let alert = pair.server_error.expect("the server gets an alert");
         assert!(alert.contains("alert"), "{alert}");
     }
     assert!(revoking().server_name("zk1").is_ok());
@@ -101,16 +110,25 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
 
 #[test]
 fn without_the_check_of_names_everything_else_is_checked() {
+    struct Case<'a> {
+        options: TlsBuilder,
+        identity: &'a Identity,
+        expected: &'a str,
+    }
     let (authority, identity) = certified(["somebody", "else"]);
     let lenient = |roots: &Authority| Tls::builder().roots(roots.pem()).dangerous_without_name_check();
 
-    assert_eq!(connect("zk1", lenient(&authority), showing(&identity, None)), Ok(()));
-    for (options, identity, expected) in [
-        (lenient(&Authority::new("another")), &identity, "UnknownIssuer"),
-        (lenient(&authority), &authority.issue_expired(["somebody"]), "expired"),
-        (lenient(&authority).revocations(authority.revoke([&identity])), &identity, "Revoked"),
+    assert_eq!(connect("zk1", lenient(&authority), tls_server(&identity, None)), Ok(()));
+    for Case { options, identity, expected } in [
+        Case { options: lenient(&Authority::new("another")), identity: &identity, expected: "UnknownIssuer" },
+        Case { options: lenient(&authority), identity: &authority.issue_expired(["somebody"]), expected: "expired" },
+        Case {
+            options: lenient(&authority).revocations(authority.revoke([&identity])),
+            identity: &identity,
+            expected: "Revoked",
+        },
     ] {
-        assert_fails(connect("zk1", options, showing(identity, None)), expected);
+        assert_fails(connect("zk1", options, tls_server(identity, None)), expected);
     }
 }
 
@@ -119,7 +137,7 @@ fn another_server_name_can_be_expected() {
     let (authority, identity) = certified(["ensemble.example.com", "x"]);
     let tls = trusting(&authority).server_name("ensemble.example.com").unwrap();
 
-    assert_eq!(connect_with("10.1.2.3", &tls, showing(&identity, None)), Ok(()));
+    assert_eq!(connect_with("10.1.2.3", &tls, tls_server(&identity, None)), Ok(()));
     let error = trusting(&authority).server_name("no name").unwrap_err();
     assert!(error.to_string().contains("\"no name\""), "{error}");
 }
@@ -129,9 +147,13 @@ fn the_error_shows_whether_the_server_uses_tls() {
     let (authority, _) = certified(["zk1", "zk2"]);
     let failure_of = |bytes: &[u8]| failure(trusting(&authority), ServerProtocol::Raw(bytes.to_vec()));
 
+    // A frame of the size of a plain-text connect response.
     let handshake = [&37_u32.to_be_bytes()[..], &[0; 37]].concat();
     assert!(failure_of(&handshake).contains("is this its plain-text port?"), "{}", failure_of(&handshake));
-    for noise in [&[22, 3, 3, 0xFF, 0xFF][..], &[22, 3, 3, 0, 4, 2, 0xFF, 0xFF, 0xFF], &[21, 3, 3, 0, 2, 2, 80]] {
+    let oversized_record = [22, 3, 3, 0xFF, 0xFF];
+    let oversized_hello = [22, 3, 3, 0, 4, 2, 0xFF, 0xFF, 0xFF];
+    let internal_error_alert = [21, 3, 3, 0, 2, 2, 80];
+    for noise in [&oversized_record[..], &oversized_hello, &internal_error_alert] {
         assert!(failure_of(noise).starts_with("TLS: "), "{}", failure_of(noise));
     }
 }
@@ -139,73 +161,73 @@ fn the_error_shows_whether_the_server_uses_tls() {
 #[test]
 fn an_alert_or_http_is_named_although_the_connection_is_closed_right_after_it() {
     let (authority, _) = certified(["zk1", "zk2"]);
-    for (answer, expected) in [(&[21, 3, 3, 0, 2, 2, 48][..], "UnknownCA"), (b"HTTP/1.1 400 Bad", "the answer is HTTP")]
-    {
-        let mut world = World::new("zk1:2281", Some(trusting(&authority)), ServerProtocol::Raw(Vec::new()));
-        world.run();
+    let unknown_ca_alert = [21, 3, 3, 0, 2, 2, 48];
+    for (answer, expected) in [(&unknown_ca_alert[..], "UnknownCA"), (b"HTTP/1.1 400 Bad", "the answer is HTTP")] {
+        let mut pair = Pair::new("zk1:2281", Some(trusting(&authority)), ServerProtocol::Raw(Vec::new()));
+        pair.run();
 
-        world.machine.handle_input(world.link(), &mut answer.into(), world.now);
-        world.machine.handle_failure(world.link(), &"connection closed", world.now);
+        pair.machine.handle_input(pair.link(), &mut answer.into(), pair.now);
+        pair.machine.handle_failure(pair.link(), &"connection closed", pair.now);
 
-        let failure = world.machine.last_failure().unwrap();
-        assert!(failure.contains(expected), "{failure}");
+        let failure = pair.machine.last_failure().unwrap();
+        assert!(failure.contains(expected), "{failure:?} lacks {expected:?}");
     }
 }
 
 #[test]
 fn a_server_that_is_silent_in_the_handshake_loses_the_link() {
     let (authority, _) = certified(["zk1", "zk2"]);
-    let mut world = World::new("zk1:2281,zk2:2281", Some(trusting(&authority)), ServerProtocol::Raw(Vec::new()));
-    world.run();
-    let first = world.machine.wants();
+    let mut pair = Pair::new("zk1:2281,zk2:2281", Some(trusting(&authority)), ServerProtocol::Raw(Vec::new()));
+    pair.run();
+    let first = pair.machine.wants();
 
-    let due = world.machine.poll_timeout().expect("it does not wait for ever");
-    world.now = due;
-    world.run();
+    let due = pair.machine.poll_timeout().expect("it does not wait for ever");
+    pair.now = due;
+    pair.run();
 
     assert!(due < zk_proto::Instant::ORIGIN + Duration::from_secs(10), "{due:?}");
-    assert_ne!(world.machine.wants(), first);
+    assert_ne!(pair.machine.wants(), first);
 }
 
 #[test]
 fn tampered_data_loses_the_link() {
-    let mut world = connected();
+    let mut pair = connected();
 
-    world.submit_and_tamper(1, |bytes| {
+    pair.submit_and_tamper(1, |bytes| {
         let last = bytes.len() - 1;
         bytes[last] ^= 1;
     });
 
-    let failure = world.run_to_failure();
+    let failure = pair.run_to_failure();
     assert!(failure.contains("decrypt"), "{failure}");
-    assert!(world.read.is_empty(), "{:?}", world.read);
+    assert!(pair.reads.is_empty(), "{:?}", pair.reads);
 }
 
 #[test]
 fn the_server_can_change_the_keys_at_any_time() {
-    let mut world = connected();
-    world.piece = 3;
+    let mut pair = connected();
+    pair.chunk_size = 3;
     for number in 0..5 {
-        world.change_keys();
-        world.submit_read(number);
-        world.run();
+        pair.change_keys();
+        pair.submit_read(number);
+        pair.run();
     }
 
-    assert_eq!(world.read.len(), 5, "{:?}", world.failure);
+    assert_eq!(pair.reads.len(), 5, "{:?}", pair.failure);
 }
 
 #[test]
 fn connections_without_tls_need_the_scheme_tcp_or_no_configuration() {
     let (authority, identity) = certified(["zk1", "zk2"]);
-    let mut plain = World::new("tcp://zk1:2181", Some(trusting(&authority)), ServerProtocol::Plain);
+    let mut plain = Pair::new("tcp://zk1:2181", Some(trusting(&authority)), ServerProtocol::Plain);
     plain.run();
     assert!(plain.is_connected);
 
-    let mut secure = World::new("tls://zk1:2281", Some(trusting(&authority)), showing(&identity, None));
+    let mut secure = Pair::new("tls://zk1:2281", Some(trusting(&authority)), tls_server(&identity, None));
     secure.run();
     assert!(secure.is_connected);
 
-    let mut without = World::new("tls://zk1:2281", None, ServerProtocol::Plain);
+    let mut without = Pair::new("tls://zk1:2281", None, ServerProtocol::Plain);
     let failure = without.run_to_failure();
     assert!(failure.contains("not configured"), "{failure}");
     assert!(!without.is_connected);
@@ -213,14 +235,14 @@ fn connections_without_tls_need_the_scheme_tcp_or_no_configuration() {
 
 #[test]
 fn an_idle_link_keeps_no_buffers() {
-    let mut world = connected();
-    (0..500).for_each(|number| world.submit_read(number));
-    world.run();
+    let mut pair = connected();
+    (0..500).for_each(|number| pair.submit_read(number));
+    pair.run();
 
     // The machine returns the buffer that it was given, empty.
     let mut input = BytesMut::with_capacity(4096);
     let before = input.capacity();
-    world.machine.handle_input(world.link(), &mut input, world.now);
+    pair.machine.handle_input(pair.link(), &mut input, pair.now);
 
     assert!(input.is_empty() && input.capacity() == before);
 }
@@ -242,7 +264,7 @@ fn invalid_options_are_reported_by_build() {
         (trusting().revocations(nothing), "the revocations given"),
     ] {
         let error = builder.build().map(|_| ()).unwrap_err();
-        assert!(error.to_string().contains(expected), "{error}");
+        assert!(error.to_string().contains(expected), "{error} lacks {expected:?}");
     }
 }
 
@@ -256,7 +278,7 @@ fn a_configuration_of_rustls_is_used_unchanged() {
     let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();
 
-    assert_eq!(connect_with("zk1", &Tls::from(config), showing(&identity, None)), Ok(()));
+    assert_eq!(connect_with("zk1", &Tls::from(config), tls_server(&identity, None)), Ok(()));
 }
 
 #[test]

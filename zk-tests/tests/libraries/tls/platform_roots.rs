@@ -2,7 +2,7 @@
 
 use zk_proto::tls::{Tls, TlsError};
 
-use crate::tls::data::read;
+use crate::tls::support::read;
 
 /// On Linux, `SSL_CERT_FILE` replaces the platform's store. Setting it would affect other tests, so
 /// this test runs itself again in a child process.
@@ -11,7 +11,7 @@ use crate::tls::data::read;
 fn only_authorities_in_the_platform_store_are_trusted() {
     use std::{env, process::Command};
 
-    use crate::tls::{data::*, world::*};
+    use crate::tls::{pair::*, support::*};
 
     const IS_CHILD: &str = "PLATFORM_ROOTS_TEST_CHILD";
     if env::var_os(IS_CHILD).is_none() {
@@ -27,7 +27,7 @@ fn only_authorities_in_the_platform_store_are_trusted() {
         return;
     }
 
-    let trusted_server = || showing_pem(&read("server.pem"), &read("server.key"), None);
+    let trusted_server = || tls_server_from_pem(&read("server.pem"), &read("server.key"), None);
     let untrusted = zk_testing::Authority::new("not in the store").issue(["zk1"]);
     // The platform's store is also the default.
     for options in [Tls::builder().platform_roots(), Tls::builder()] {
@@ -35,7 +35,7 @@ fn only_authorities_in_the_platform_store_are_trusted() {
 
         assert_eq!(connect_with("zk1", &tls, trusted_server()), Ok(()));
         assert_fails(connect_with("other", &tls, trusted_server()), "not valid for name");
-        assert_fails(connect_with("zk1", &tls, showing(&untrusted, None)), "UnknownIssuer");
+        assert_fails(connect_with("zk1", &tls, tls_server(&untrusted, None)), "UnknownIssuer");
     }
 }
 

@@ -5,15 +5,17 @@ use allocation_counter::measure;
 use der::{AnyRef, Encode, Reader, SliceReader, Tag, Tagged};
 use zk_proto::tls::{KeyStore, Tls, TlsBuilder, TlsError};
 
-use crate::tls::{data::*, forms::forms, world::*};
+use crate::tls::{forms::forms, pair::*, support::*};
 
+/// Connects with the store as the client's identity.
 fn present(store: KeyStore) -> Result<(), String> {
-    connect("zk1", trusting_root().identity_store(store), demanding_server())
+    connect("zk1", trusting_root().identity_store(store), mutual_tls_server())
 }
 
+/// Connects with the store as the client's trust store.
 fn trust(store: KeyStore) -> Result<(), String> {
     let options = Tls::builder().roots_store(store).identity_files(path("client.pem"), path("client.key"));
-    connect("zk1", options, demanding_server())
+    connect("zk1", options, mutual_tls_server())
 }
 
 fn with_key(key: &str, password: &str) -> TlsBuilder {
@@ -47,15 +49,16 @@ fn the_client_presents_the_key_of_a_store_with_its_chain() {
     ] {
         assert_eq!(present(store(name)), Ok(()), "{name}");
     }
-    assert_fails(connect("zk1", trusting_root(), demanding_server()), "requires a client certificate");
-    assert_fails(connect("zk1", trusting_root(), demanding_server()), "CertificateRequired");
+    assert_fails(connect("zk1", trusting_root(), mutual_tls_server()), "requires a client certificate");
+    assert_fails(connect("zk1", trusting_root(), mutual_tls_server()), "CertificateRequired");
 }
 
 #[test]
 fn a_key_on_an_elliptic_curve_needs_no_public_key_as_java_writes_none() {
     let pem = read("generated-ec.pem");
-    let attempt =
-        |options| connect("zk1", options, showing_pem(&read("server.pem"), &read("server.key"), Some(pem.clone())));
+    let attempt = |options| {
+        connect("zk1", options, tls_server_from_pem(&read("server.pem"), &read("server.key"), Some(pem.clone())))
+    };
 
     assert_eq!(attempt(trusting_root().identity_store(store("generated-ec.p12"))), Ok(()));
     assert_eq!(attempt(trusting_root().identity([read("client.pem"), pem.clone()].concat(), &pem)), Ok(()));
@@ -74,7 +77,7 @@ fn the_client_trusts_the_certificates_of_a_store() {
 fn one_store_may_have_both_the_key_and_the_trusted_certificates() {
     let options = Tls::builder().roots_store(store("key-and-trust.p12")).identity_store(store("key-and-trust.p12"));
 
-    assert_eq!(connect("zk1", options, demanding_server()), Ok(()));
+    assert_eq!(connect("zk1", options, mutual_tls_server()), Ok(()));
 }
 
 #[test]
@@ -95,8 +98,8 @@ fn passwords_may_be_empty_or_beyond_ascii() {
 fn a_key_may_have_its_own_password() {
     let options = trusting_root().identity_store(store("keytool-key-password.jks"));
 
-    assert_fails(connect("zk1", options.clone(), demanding_server()), "wrong password for the private key in ");
-    assert_eq!(connect("zk1", options.key_password("another password"), demanding_server()), Ok(()));
+    assert_fails(connect("zk1", options.clone(), mutual_tls_server()), "wrong password for the private key in ");
+    assert_eq!(connect("zk1", options.key_password("another password"), mutual_tls_server()), Ok(()));
 }
 
 #[test]
@@ -111,7 +114,7 @@ fn the_alias_chooses_among_several_keys() {
 #[test]
 fn encrypted_pem_keys_are_read() {
     for name in KEYS.into_iter().chain(["pkcs8-default.key", "client.key"]) {
-        assert_eq!(connect("zk1", with_key(name, PASSWORD), demanding_server()), Ok(()), "{name}");
+        assert_eq!(connect("zk1", with_key(name, PASSWORD), mutual_tls_server()), Ok(()), "{name}");
     }
 }
 
@@ -177,7 +180,7 @@ fn the_error_of_an_unusable_encrypted_key_names_the_cause() {
         (trusting_root().identity(read("client.pem"), read("pkcs8-default.key")), "no password was given"),
         (trusting_root().identity(read("client.pem"), read("keytool.jks")), "give it as a key store"),
     ] {
-        assert_fails(connect("zk1", options, demanding_server()), expected);
+        assert_fails(connect("zk1", options, mutual_tls_server()), expected);
     }
 }
 
@@ -222,6 +225,7 @@ fn encode(tag: Tag, contents: &[u8]) -> Vec<u8> {
 
 #[test]
 fn the_hash_function_of_pbkdf2_needs_no_null_after_its_name() {
+    // The OID 1.2.840.113549.2.`last`, in DER.
     let hmac = |last: u8| [b"\x06\x08\x2A\x86\x48\x86\xF7\x0D\x02", &[last][..]].concat();
     let sha_256 = encode(Tag::Sequence, &[hmac(9), encode(Tag::Null, &[])].concat());
 
@@ -230,7 +234,7 @@ fn the_hash_function_of_pbkdf2_needs_no_null_after_its_name() {
 }
 
 #[test]
-fn a_short_iv_is_damage() {
+fn a_short_iv_is_reported_as_damage() {
     let aes_256 = b"\x30\x1D\x06\x09\x60\x86\x48\x01\x65\x03\x04\x01\x2A";
     let triple_des = b"\x06\x08\x2A\x86\x48\x86\xF7\x0D\x03\x07";
     let cipher = [&triple_des[..], &encode(Tag::OctetString, &[0; 7])].concat();
@@ -239,7 +243,7 @@ fn a_short_iv_is_damage() {
 }
 
 #[test]
-fn large_sets_and_deep_nesting_are_damage() {
+fn large_sets_and_deep_nesting_are_reported_as_damage() {
     let alias = b"\x1E\x0C\0c\0l\0i\0e\0n\0t";
     let values = |count: u8| (0..count).flat_map(|byte| encode(Tag::OctetString, &[byte])).collect::<Vec<_>>();
     let nested = |depth| (0..depth).fold(Vec::new(), |inner, _| encode(Tag::Sequence, &inner));
@@ -251,7 +255,8 @@ fn large_sets_and_deep_nesting_are_damage() {
 }
 
 #[test]
-fn a_claimed_length_reserves_no_memory_wherever_it_stands() {
+fn a_huge_length_field_at_any_offset_allocates_little() {
+    // A DER length of 240 MiB.
     const CLAIM: [u8; 5] = [0x84, 0x0F, 0, 0, 0];
     for name in [EDITED, "openssl-plain.p12", "keytool.jks"] {
         let whole = read(name);

@@ -14,24 +14,24 @@ use super::{
 };
 
 /// A lock or lease that a contender holds, with the way to release it.
-pub(crate) struct Held(Box<dyn FnOnce()>);
+pub(crate) struct Guard(Box<dyn FnOnce()>);
 
 /// A request for a lock or lease.
 pub(crate) enum Acquisition {
-    Ours(PolledFuture<Held>),
-    Theirs(PeerRequest, Held),
+    Ours(PolledFuture<Guard>),
+    Theirs(PeerRequest, Guard),
 }
 
 /// Requests the lock or lease at a path, as one client.
 pub(crate) type Contender = Box<dyn Fn(&str) -> Acquisition>;
 
-impl Debug for Held {
+impl Debug for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Release").finish_non_exhaustive()
     }
 }
 
-impl Held {
+impl Guard {
     pub(crate) fn release(self) {
         (self.0)();
     }
@@ -47,17 +47,17 @@ where
     T: 'static,
     R: Future<Output = Result<(), E>>,
 {
-    let had = async move {
+    let acquired = async move {
         let held = acquire.await;
-        Held(Box::new(move || block_on(release(held)).expect("the server takes it back")))
+        Guard(Box::new(move || block_on(release(held)).expect("the release succeeds")))
     };
-    Acquisition::Ours(PolledFuture::new(client, had))
+    Acquisition::Ours(PolledFuture::new(client, acquired))
 }
 
 /// Lets a peer acquire a lock or lease with one request, and release it with another.
 pub(crate) fn acquire_by_peer(peer: &Peer, acquire: &str, release: String) -> Acquisition {
     let owner = peer.clone();
-    Acquisition::Theirs(peer.start_request(acquire), Held(Box::new(move || _ = owner.request(&release))))
+    Acquisition::Theirs(peer.start_request(acquire), Guard(Box::new(move || _ = owner.request(&release))))
 }
 
 impl Acquisition {
@@ -79,7 +79,7 @@ impl Acquisition {
 
     /// Waits until it is acquired.
     #[track_caller]
-    pub(crate) fn acquired(self) -> Held {
+    pub(crate) fn acquired(self) -> Guard {
         match self {
             Self::Ours(future) => future.finish(),
             Self::Theirs(request, release) => {
@@ -103,17 +103,17 @@ pub(crate) fn assert_exclusion<K: Copy + Debug>(
     let holders = contenders();
     let challengers = contenders();
     let mut wrong = Vec::new();
-    for (i, (holder, has)) in holders.iter().enumerate() {
-        for (j, (challenger, wants)) in challengers.iter().enumerate() {
+    for (i, (holder, hold)) in holders.iter().enumerate() {
+        for (j, (challenger, challenge)) in challengers.iter().enumerate() {
             let path = format!("/contest-{i}-{j}");
-            let held = has(&path).acquired();
-            let mut wanting = wants(&path);
-            let is_waiting = wanting.is_waiting();
+            let held = hold(&path).acquired();
+            let mut acquisition = challenge(&path);
+            let is_waiting = acquisition.is_waiting();
             if is_waiting != waits_for(*challenger, *holder) {
                 wrong.push(format!("{challenger:?} waits for {holder:?}: {is_waiting}"));
             }
             held.release();
-            wanting.acquired().release();
+            acquisition.acquired().release();
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");

@@ -47,7 +47,7 @@ impl<T: Debug> PolledFuture<T> {
         for _ in 0..MAX_REQUESTS {
             let State::Pending(future) = &mut self.state else { return false };
             match future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-                // This reply comes behind the replies to all that the future has sent.
+                // Replies arrive in order, so the future's requests are answered before this one.
                 Poll::Pending => block_on(self.client.sync("/").into_future()).expect("the server answers"),
                 Poll::Ready(output) => self.state = State::Done(output),
             }

@@ -1,4 +1,5 @@
-//! The files that `keytool` and `openssl` have written, by `data/stores/make`.
+//! Helpers of the TLS tests, and access to the files that `zk-proto/tests/data/stores/make` has
+//! written with `keytool` and `openssl`.
 
 use std::{
     fs,
@@ -13,8 +14,9 @@ use rustls::StreamOwned;
 use zk_proto::tls::{KeyStore, Tls, TlsBuilder};
 
 use self::stores::FILES;
-use crate::tls::world::{ServerProtocol, World, showing_pem};
+use crate::tls::pair::{Pair, ServerProtocol, tls_server_from_pem};
 
+// The test data of zk-proto, which that crate does not export.
 #[path = "../../../../zk-proto/tests/data/stores/mod.rs"]
 mod stores;
 
@@ -52,8 +54,8 @@ pub(crate) fn trusting_root() -> TlsBuilder {
 }
 
 /// Returns the server `zk1`, which requires a client certificate that leads to the root.
-pub(crate) fn demanding_server() -> ServerProtocol {
-    showing_pem(&read("server.pem"), &read("server.key"), Some(read("root.pem")))
+pub(crate) fn mutual_tls_server() -> ServerProtocol {
+    tls_server_from_pem(&read("server.pem"), &read("server.key"), Some(read("root.pem")))
 }
 
 /// Opens a session, or returns why the configuration or the connection fails.
@@ -62,9 +64,9 @@ pub(crate) fn connect(host: &str, options: TlsBuilder, server: ServerProtocol) -
 }
 
 pub(crate) fn connect_with(host: &str, tls: &Tls, server: ServerProtocol) -> Result<(), String> {
-    let mut world = World::new(&format!("{host}:2281"), Some(tls.clone()), server);
-    world.run();
-    if world.is_connected { Ok(()) } else { Err(world.run_to_failure()) }
+    let mut pair = Pair::new(&format!("{host}:2281"), Some(tls.clone()), server);
+    pair.run();
+    if pair.is_connected { Ok(()) } else { Err(pair.run_to_failure()) }
 }
 
 /// A file that is removed at the end of a test.

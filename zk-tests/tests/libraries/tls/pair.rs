@@ -1,4 +1,4 @@
-//! A session, TLS, and a server in memory, which exchange bytes in pieces of any size.
+//! A session and an in-memory server that talk TLS without sockets, in virtual time.
 
 use std::collections::HashSet;
 use std::io::{Read, Write};
@@ -39,12 +39,16 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 /// Returns a server that presents an identity, and requires a client certificate if an authority
 /// for that is given.
-pub(crate) fn showing(identity: &Identity, clients: Option<&Authority>) -> ServerProtocol {
-    showing_pem(identity.certificates.as_bytes(), identity.key.as_bytes(), clients.map(|clients| clients.pem().into()))
+pub(crate) fn tls_server(identity: &Identity, clients: Option<&Authority>) -> ServerProtocol {
+    tls_server_from_pem(
+        identity.certificates.as_bytes(),
+        identity.key.as_bytes(),
+        clients.map(|clients| clients.pem().into()),
+    )
 }
 
-/// Does the same as [`showing`], with PEM texts.
-pub(crate) fn showing_pem(certificates: &[u8], key: &[u8], clients: Option<Vec<u8>>) -> ServerProtocol {
+/// Does the same as [`tls_server`], with PEM texts.
+pub(crate) fn tls_server_from_pem(certificates: &[u8], key: &[u8], clients: Option<Vec<u8>>) -> ServerProtocol {
     let provider = provider();
     let config = ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().unwrap();
     let config = match clients {
@@ -66,11 +70,12 @@ struct Peer {
     tls: Option<ServerConnection>,
     connection: ConnectionId,
     /// Decrypted bytes that the server has not handled yet.
-    heard: BytesMut,
+    from_client: BytesMut,
     to_client: BytesMut,
 }
 
-pub(crate) struct World {
+/// A client session and its server. [`run`](Self::run) moves bytes between them.
+pub(crate) struct Pair {
     pub(crate) machine: Secured<Session<u32>>,
     protocol: ServerProtocol,
     server: Server,
@@ -78,8 +83,8 @@ pub(crate) struct World {
     /// Bytes that have arrived at the client and were not taken.
     input: BytesMut,
     pub(crate) now: Instant,
-    /// The size of the pieces in which bytes are delivered.
-    pub(crate) piece: usize,
+    /// The size of the chunks in which bytes are delivered.
+    pub(crate) chunk_size: usize,
     /// The server's error, if TLS failed there.
     pub(crate) server_error: Option<String>,
     /// The last failure that the client reported.
@@ -88,19 +93,19 @@ pub(crate) struct World {
     pub(crate) reported_failures: u32,
     pub(crate) is_connected: bool,
     /// The data of reads, by the number of the request.
-    pub(crate) read: Vec<(u32, Bytes)>,
+    pub(crate) reads: Vec<(u32, Bytes)>,
     /// The writes that were not answered yet.
     writes: HashSet<u32>,
     pub(crate) failed: Vec<(u32, RequestError)>,
-    /// How many transmits the client may send in one turn, and the largest one so far.
-    pub(crate) transmits_a_turn: usize,
+    /// How many transmits the client may send in one step, and the largest one so far.
+    pub(crate) transmits_per_step: usize,
     pub(crate) longest_transmit: usize,
 }
 
 /// A node that every server has.
 const PATH: &str = "/zookeeper/quota";
 
-impl World {
+impl Pair {
     pub(crate) fn new(servers: &str, tls: Option<Tls>, protocol: ServerProtocol) -> Self {
         let config = Config::from(servers.parse::<ConnectString>().unwrap());
         Self {
@@ -110,15 +115,15 @@ impl World {
             peer: None,
             input: BytesMut::new(),
             now: Instant::ORIGIN,
-            piece: usize::MAX,
+            chunk_size: usize::MAX,
             server_error: None,
             failure: None,
             reported_failures: 0,
             is_connected: false,
-            read: Vec::new(),
+            reads: Vec::new(),
             writes: HashSet::new(),
             failed: Vec::new(),
-            transmits_a_turn: usize::MAX,
+            transmits_per_step: usize::MAX,
             longest_transmit: 0,
         }
     }
@@ -140,7 +145,7 @@ impl World {
     }
 
     /// Sends bytes from the server without a request.
-    pub(crate) fn say(&mut self, bytes: &[u8]) {
+    pub(crate) fn send_unsolicited(&mut self, bytes: &[u8]) {
         let (_, peer) = self.peer.as_mut().unwrap();
         peer.tls.as_mut().unwrap().writer().write_all(bytes).unwrap();
     }
@@ -155,23 +160,23 @@ impl World {
     pub(crate) fn submit_and_tamper(&mut self, number: u32, change: impl FnOnce(&mut BytesMut)) {
         self.submit_read(number);
         // Deliver the request to the server, but nothing back yet.
-        let piece = std::mem::replace(&mut self.piece, 0);
+        let chunk_size = std::mem::replace(&mut self.chunk_size, 0);
         self.run();
-        self.piece = piece;
+        self.chunk_size = chunk_size;
         change(&mut self.peer.as_mut().unwrap().1.to_client);
     }
 
-    /// Takes turns until nothing moves, or until the session is connected and everything is sent.
+    /// Steps until neither side makes progress, or a link has failed.
     pub(crate) fn run(&mut self) {
         for _ in 0..200_000 {
-            if !self.turn() || self.failure.is_some() {
+            if !self.step() || self.failure.is_some() {
                 return;
             }
         }
-        panic!("it does not come to rest");
+        panic!("the exchange does not end");
     }
 
-    /// Takes turns, and lets time pass when nothing moves, until a link has failed.
+    /// Runs and advances the time until a link has failed. Returns the error.
     pub(crate) fn run_to_failure(&mut self) -> String {
         for _ in 0..1_000 {
             self.run();
@@ -180,27 +185,28 @@ impl World {
             }
             self.now = self.now + Duration::from_millis(100);
         }
-        panic!("nothing fails");
+        panic!("no link has failed");
     }
 
-    pub(crate) fn turn(&mut self) -> bool {
-        let mut has_moved = false;
+    /// Exchanges bytes once, and records the session's events. Returns whether anything happened.
+    pub(crate) fn step(&mut self) -> bool {
+        let mut made_progress = false;
         if let Some(failure) = self.machine.last_failure().filter(|failure| self.failure.as_deref() != Some(failure)) {
             self.failure = Some(failure.to_owned());
         }
         match self.machine.wants() {
             Wants::Link { id, .. } if self.peer.as_ref().is_none_or(|(link, _)| *link != id) => {
                 self.dial(id);
-                has_moved = true;
+                made_progress = true;
             }
             Wants::Offline | Wants::Nothing(_) => self.peer = None,
             Wants::Link { .. } => {}
         }
-        has_moved |= self.pump_client();
-        has_moved |= self.pump_server();
+        made_progress |= self.pump_client();
+        made_progress |= self.pump_server();
         if self.machine.poll_timeout().is_some_and(|due| due <= self.now) {
             self.machine.handle_timeout(self.now);
-            has_moved = true;
+            made_progress = true;
         }
         while let Some(event) = self.machine.get_mut().poll_event() {
             match event {
@@ -214,12 +220,12 @@ impl World {
                 Event::Reply { tag, result: Err(error) } => self.failed.push((tag, error)),
                 Event::Reply { tag, .. } if self.writes.remove(&tag) => {}
                 Event::Reply { tag, result: Ok(reply) } => {
-                    self.read.push((tag, reply.decode::<GetData>().unwrap().data.unwrap_or_default()));
+                    self.reads.push((tag, reply.decode::<GetData>().unwrap().data.unwrap_or_default()));
                 }
                 _ => {}
             }
         }
-        has_moved
+        made_progress
     }
 
     fn dial(&mut self, link: LinkId) {
@@ -237,27 +243,27 @@ impl World {
         };
         let connection = self.server.connect(([127, 0, 0, 1], 50_000).into(), self.now);
         self.input.clear();
-        self.peer = Some((link, Peer { tls, connection, heard: BytesMut::new(), to_client }));
+        self.peer = Some((link, Peer { tls, connection, from_client: BytesMut::new(), to_client }));
         self.machine.handle_connected(link, self.now);
     }
 
-    /// Delivers bytes to the client piece by piece, and takes its output.
+    /// Delivers one chunk to the client, and takes its output.
     fn pump_client(&mut self) -> bool {
         let Some((link, peer)) = &mut self.peer else { return false };
-        let mut has_moved = false;
-        let count = self.piece.min(peer.to_client.len());
+        let mut made_progress = false;
+        let count = self.chunk_size.min(peer.to_client.len());
         if count > 0 {
             self.input.extend_from_slice(&peer.to_client.split_to(count));
             self.machine.handle_input(*link, &mut self.input, self.now);
-            has_moved = true;
+            made_progress = true;
         }
-        for _ in 0..self.transmits_a_turn {
+        for _ in 0..self.transmits_per_step {
             let Some(mut transmit) = self.machine.poll_transmit(*link, self.now) else { break };
             self.longest_transmit = self.longest_transmit.max(transmit.remaining());
             let bytes = transmit.copy_to_bytes(transmit.remaining());
-            has_moved = true;
+            made_progress = true;
             match &mut peer.tls {
-                None => peer.heard.extend_from_slice(&bytes),
+                None => peer.from_client.extend_from_slice(&bytes),
                 Some(tls) => {
                     let mut rest = &bytes[..];
                     while !rest.is_empty() {
@@ -266,15 +272,15 @@ impl World {
                             self.server_error.get_or_insert(error.to_string());
                             break;
                         }
-                        let mut piece = [0; 20_000];
-                        while let Ok(count @ 1..) = tls.reader().read(&mut piece) {
-                            peer.heard.extend_from_slice(&piece[..count]);
+                        let mut buffer = [0; 20_000];
+                        while let Ok(count @ 1..) = tls.reader().read(&mut buffer) {
+                            peer.from_client.extend_from_slice(&buffer[..count]);
                         }
                     }
                 }
             }
         }
-        has_moved
+        made_progress
     }
 
     fn pump_server(&mut self) -> bool {
@@ -282,8 +288,8 @@ impl World {
         if matches!(self.protocol, ServerProtocol::Raw(_)) {
             return false;
         }
-        let before = (peer.heard.len(), peer.to_client.len());
-        self.server.handle_input(peer.connection, &mut peer.heard, self.now);
+        let before = (peer.from_client.len(), peer.to_client.len());
+        self.server.handle_input(peer.connection, &mut peer.from_client, self.now);
         while let Some(bytes) = self.server.poll_transmit(peer.connection) {
             match &mut peer.tls {
                 None => peer.to_client.extend_from_slice(&bytes),
@@ -291,12 +297,12 @@ impl World {
             }
         }
         if let Some(tls) = &mut peer.tls {
-            let mut secret = Vec::new();
+            let mut encrypted = Vec::new();
             while tls.wants_write() {
-                tls.write_tls(&mut secret).unwrap();
+                tls.write_tls(&mut encrypted).unwrap();
             }
-            peer.to_client.extend_from_slice(&secret);
+            peer.to_client.extend_from_slice(&encrypted);
         }
-        before != (peer.heard.len(), peer.to_client.len())
+        before != (peer.from_client.len(), peer.to_client.len())
     }
 }

@@ -1,0 +1,186 @@
+//! An in-memory server with a virtual clock, and non-blocking streams to it, for tests of [`Pump`].
+
+use std::{
+    cell::RefCell,
+    io::{self, ErrorKind, Read, Write},
+    rc::Rc,
+    time::Duration,
+};
+
+use bytes::{Buf, BytesMut};
+use zk_proto::{Config, ConnectString, Instant, Machine, Next, Pump, Session};
+use zk_testing::{
+    Server,
+    server::{ConnectionId, Options},
+};
+
+/// After this many waits in a row, the streams have no input, and did not just block by chance.
+const IDLE_WAITS: u32 = 30;
+
+pub(crate) fn session(servers: &str) -> Session<u32> {
+    Session::new(Config::from(servers.parse::<ConnectString>().unwrap()), [7; 32])
+}
+
+/// A handle to the server and its clock, shared by all streams.
+#[derive(Clone)]
+pub(crate) struct VirtualServer {
+    inner: Rc<RefCell<Server>>,
+    now: Rc<RefCell<Instant>>,
+}
+
+/// The behaviour of a stream.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StreamBehaviour {
+    /// How many calls fail because the stream is not connected yet.
+    pub(crate) connects_after: u32,
+    /// The error with which connecting fails.
+    pub(crate) connect_error: Option<ErrorKind>,
+    /// The most bytes of one read or write.
+    pub(crate) chunk_size: usize,
+    /// Whether written bytes stay in a buffer until they are flushed, as with TLS.
+    pub(crate) needs_flush: bool,
+    /// Whether about every other call would block.
+    pub(crate) blocks: bool,
+}
+
+impl Default for StreamBehaviour {
+    fn default() -> Self {
+        Self { connects_after: 0, connect_error: None, chunk_size: usize::MAX, needs_flush: false, blocks: true }
+    }
+}
+
+/// A stream to the server. Like a real socket, it can block, and read or write only a part.
+pub(crate) struct Stream {
+    server: VirtualServer,
+    connection: ConnectionId,
+    behaviour: StreamBehaviour,
+    /// Decides which calls would block: about every other one, in an irregular order.
+    random: u32,
+    unflushed: BytesMut,
+    to_server: BytesMut,
+    to_client: BytesMut,
+}
+
+impl VirtualServer {
+    pub(crate) fn new() -> Self {
+        let server = Rc::new(RefCell::new(Server::new(Options::default(), 1)));
+        Self { inner: server, now: Rc::new(RefCell::new(Instant::ORIGIN)) }
+    }
+
+    pub(crate) fn now(&self) -> Instant {
+        *self.now.borrow()
+    }
+
+    pub(crate) fn advance(&self, time: Duration) {
+        let now = self.now() + time;
+        *self.now.borrow_mut() = now;
+        self.inner.borrow_mut().handle_timeout(now);
+    }
+
+    /// As [`run`](Self::run), and lets time pass until a link was dialled.
+    pub(crate) fn run_until_dialled<M: Machine>(&self, machine: &mut M, pump: &mut Pump<Stream>) {
+        for _ in 0..10 {
+            match self.run(machine, pump, StreamBehaviour::default()) {
+                (Next::Wait { timeout: Some(timeout), .. }, 0) => self.advance(timeout),
+                _ => return,
+            }
+        }
+        panic!("no link is dialled");
+    }
+
+    pub(crate) fn dial(&self, behaviour: StreamBehaviour) -> Stream {
+        let connection = self.inner.borrow_mut().connect(([127, 0, 0, 1], 50_000).into(), self.now());
+        Stream {
+            server: self.clone(),
+            connection,
+            behaviour,
+            random: 1,
+            unflushed: BytesMut::new(),
+            to_server: BytesMut::new(),
+            to_client: BytesMut::new(),
+        }
+    }
+
+    /// Calls [`Pump::turn`] until the machine is idle or has ended. Returns the last result and the
+    /// number of dials.
+    pub(crate) fn run<M: Machine>(
+        &self,
+        machine: &mut M,
+        pump: &mut Pump<Stream>,
+        behaviour: StreamBehaviour,
+    ) -> (Next, u32) {
+        let mut dials = 0;
+        let mut waits = 0;
+        loop {
+            match pump.turn(machine, self.now()) {
+                Next::Work => waits = 0,
+                Next::Dial { link, .. } => {
+                    dials += 1;
+                    pump.open(link, self.dial(behaviour));
+                }
+                // A stream that would have blocked is ready the next time.
+                Next::Wait { write: true, .. } => {}
+                Next::Wait { .. } if waits < IDLE_WAITS => waits += 1,
+                next => return (next, dials),
+            }
+        }
+    }
+}
+
+impl Stream {
+    /// Returns an error if this call has to fail or block.
+    fn check(&mut self) -> io::Result<()> {
+        if self.behaviour.connects_after > 0 {
+            self.behaviour.connects_after -= 1;
+            return Err(ErrorKind::NotConnected.into());
+        }
+        if let Some(refused) = self.behaviour.connect_error {
+            return Err(refused.into());
+        }
+        // A linear congruential generator.
+        self.random = self.random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        if !self.behaviour.blocks || self.random >> 31 == 0 { Ok(()) } else { Err(ErrorKind::WouldBlock.into()) }
+    }
+}
+
+impl Read for Stream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.check()?;
+        let mut server = self.server.inner.borrow_mut();
+        server.handle_input(self.connection, &mut self.to_server, self.server.now());
+        while let Some(bytes) = server.poll_transmit(self.connection) {
+            self.to_client.extend_from_slice(&bytes);
+        }
+        if self.to_client.is_empty() {
+            return if server.wants_close(self.connection) { Ok(0) } else { Err(ErrorKind::WouldBlock.into()) };
+        }
+        let count = self.to_client.len().min(buffer.len()).min(self.behaviour.chunk_size);
+        self.to_client.copy_to_slice(&mut buffer[..count]);
+        Ok(count)
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.check()?;
+        let count = bytes.len().min(self.behaviour.chunk_size);
+        let buffer = if self.behaviour.needs_flush { &mut self.unflushed } else { &mut self.to_server };
+        buffer.extend_from_slice(&bytes[..count]);
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        while !self.unflushed.is_empty() {
+            self.check()?;
+            let count = self.unflushed.len().min(self.behaviour.chunk_size);
+            self.to_server.extend_from_slice(&self.unflushed.split_to(count));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.server.inner.borrow_mut().handle_disconnected(self.connection);
+    }
+}
