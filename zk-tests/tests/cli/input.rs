@@ -1,9 +1,10 @@
-//! Text from people and other programs, in the encodings in which they save it.
+//! How `zk` treats its input: text encodings, malformed files, empty pipes, and alternative
+//! spellings of options.
 
 use crate::prelude::*;
 
 /// Returns a text in the forms in which editors save it.
-fn forms(text: &str) -> Vec<(&'static str, Vec<u8>)> {
+fn encodings(text: &str) -> Vec<(&'static str, Vec<u8>)> {
     let with_crlf = text.replace('\n', "\r\n");
     let units = |text: &str| text.encode_utf16().collect::<Vec<u16>>();
     vec![
@@ -18,23 +19,23 @@ fn forms(text: &str) -> Vec<(&'static str, Vec<u8>)> {
 
 #[test]
 fn text_is_read_in_the_encodings_in_which_it_is_saved() {
-    for (name, operations) in forms("create /a größe\nset /a 'two words' # as in a shell\ncreate /a/b\n") {
+    for (name, operations) in encodings("create /a größe\nset /a 'two words' # as in a shell\ncreate /a/b\n") {
         let (server, zk) = in_memory();
-        zk.ok(&format!("multi {}", file("encoded-multi", &operations)));
+        zk.ok(&format!("multi {}", temp_file("encoded-multi", &operations)));
         assert_eq!(server.get("/a").unwrap().0.unwrap(), "two words", "{name}");
-        zk.run_with("multi", operations).fails(4, &["standard input, line 1: /a: node exists"]);
+        zk.run_with_stdin("multi", operations).fails(exit::CONFLICT, &["standard input, line 1: /a: node exists"]);
     }
-    for (name, nodes) in forms("[\n{\"path\":\"/\",\"data\":\"größe\"},\n{\"path\":\"/b\"}\n]\n") {
+    for (name, nodes) in encodings("[\n{\"path\":\"/\",\"data\":\"größe\"},\n{\"path\":\"/b\"}\n]\n") {
         let (server, zk) = in_memory();
-        zk.ok(&format!("import /a {}", file("encoded-import", &nodes)));
-        zk.run_with("import /b", nodes).ok();
+        zk.ok(&format!("import /a {}", temp_file("encoded-import", &nodes)));
+        zk.run_with_stdin("import /b", nodes).ok();
         assert_eq!(server.get("/a").unwrap().0.unwrap(), "größe", "{name}");
         assert!(server.get("/b/b").is_some(), "{name}");
     }
-    for (name, credentials) in forms("# whose\n\n  digest:bob:hunter2\n") {
+    for (name, credentials) in encodings("# whose\n\n  digest:bob:hunter2\n") {
         let (_server, zk) = in_memory();
         zk.ok("--auth digest:bob:hunter2 create /a secret --acl auth::cdrwa");
-        let credentials = file("encoded-auth", &credentials);
+        let credentials = temp_file("encoded-auth", &credentials);
         assert_eq!(zk.ok(&format!("get /a --auth-file {credentials}")), "secret", "{name}");
     }
 }
@@ -42,25 +43,26 @@ fn text_is_read_in_the_encodings_in_which_it_is_saved() {
 #[test]
 fn credentials_that_may_be_misread_are_refused_with_their_line() {
     let (_server, zk) = in_memory();
-    for (contents, said) in [
+    for (contents, message) in [
         ("digest:a:b\ndigest:bob:hunter2 \n", "line 2"),
         ("digest:bob:hunter2\t\n", "line 1"),
         ("\ndigest bob:hunter2", "line 2"),
     ] {
-        let credentials = file("bad-credentials", contents.as_bytes());
+        let credentials = temp_file("bad-credentials", contents.as_bytes());
         let outcome = zk.run(&format!("--auth-file {credentials} ls"));
         assert!(!outcome.stderr.contains("hunter2"), "{outcome}");
-        outcome.fails(2, &["zk: --auth-file: ", &credentials, said]);
+        outcome.fails(exit::USAGE, &["zk: --auth-file: ", &credentials, message]);
     }
 }
 
 #[test]
 fn text_in_another_encoding_is_refused_with_its_line() {
     let (server, zk) = in_memory();
-    let operations = file("latin", b"create /a\ncreate /b gr\xf6\xdfe\n");
-    zk.run(&format!("multi {operations}")).fails(2, &["latin, line 2: ", "save the file as UTF-8"]);
+    let operations = temp_file("latin", b"create /a\ncreate /b gr\xf6\xdfe\n");
+    zk.run(&format!("multi {operations}")).fails(exit::USAGE, &["latin, line 2: ", "save the file as UTF-8"]);
     let utf32: Vec<u8> = "\u{feff}[]".chars().flat_map(|character| u32::from(character).to_le_bytes()).collect();
-    zk.run(&format!("import /a {}", file("utf-32", &utf32))).fails(1, &["utf-32: ", "save the file as UTF-8"]);
+    zk.run(&format!("import /a {}", temp_file("utf-32", &utf32)))
+        .fails(exit::ERROR, &["utf-32: ", "save the file as UTF-8"]);
     assert!(server.get("/a").is_none());
 }
 
@@ -68,14 +70,14 @@ fn text_in_another_encoding_is_refused_with_its_line() {
 fn a_field_that_import_does_not_know_is_refused_before_anything_is_written() {
     let (server, zk) = in_memory();
     zk.ok("create /t keep");
-    let nodes = file("fields", b"[{\"path\":\"/a\"},\n{\"path\":\"/\",\"value\":\"new\"}]");
+    let nodes = temp_file("fields", b"[{\"path\":\"/a\"},\n{\"path\":\"/\",\"value\":\"new\"}]");
 
-    zk.run(&format!("import --overwrite /t {nodes}")).fails(1, &["fields: unknown field `value`", "line 2"]);
+    zk.run(&format!("import --overwrite /t {nodes}")).fails(exit::ERROR, &["fields: unknown field `value`", "line 2"]);
 
     assert_eq!(zk.ok("get /t"), "keep");
     assert!(server.get("/t/a").is_none());
     let twice = "[{\"path\":\"/\",\"data\":\"a\",\"data\":\"b\"}]";
-    zk.run_with("import --overwrite /t", twice).fails(1, &["duplicate field \"data\""]);
+    zk.run_with_stdin("import --overwrite /t", twice).fails(exit::ERROR, &["duplicate field \"data\""]);
 }
 
 #[test]
@@ -84,23 +86,23 @@ fn a_node_is_not_emptied_by_a_command_that_has_failed() {
     zk.ok("create /a keep");
 
     for line in ["false | zk set /a -", "false | zk set /a -f /dev/stdin", "zk set /a -f <(false)"] {
-        zk.in_shell(line).fails(1, &[": it was empty, so the node was not changed"]);
+        zk.in_shell(line).fails(exit::ERROR, &[": it was empty, so the node was not changed"]);
     }
 
     assert_eq!(zk.ok("get /a"), "keep");
-    zk.run_with("set --allow-empty /a -", "").ok();
+    zk.run_with_stdin("set --allow-empty /a -", "").ok();
     assert_eq!(zk.ok("get /a"), "");
 }
 
 #[test]
-fn recursive_commands_take_both_letters() {
+fn the_recursive_flag_may_be_lower_or_upper_case() {
     let (_server, zk) = in_memory();
     zk.ok("create -p /a/b");
     for letter in ["-r", "-R"] {
         zk.ok(&format!("cp {letter} /a /c"));
         assert_eq!(zk.ok(&format!("ls {letter} /c")), "/c\n/c/b\n");
         assert_eq!(zk.json(&format!("acl set {letter} /c world:anyone:cdra"))[0]["set"], 2);
-        zk.run_with("shell", format!("setAcl {letter} /c world:anyone:dra\nrm {letter} /c")).ok();
+        zk.run_with_stdin("shell", format!("setAcl {letter} /c world:anyone:dra\nrm {letter} /c")).ok();
         for command in ["watch", "log"] {
             assert!(zk.ok(&format!("{command} {letter} --help")).contains("--recursive"));
         }
@@ -108,14 +110,14 @@ fn recursive_commands_take_both_letters() {
 }
 
 #[test]
-fn servers_are_taken_as_zkcli_takes_them_or_the_error_says_how() {
+fn zkclis_server_flag_works_and_a_bare_host_gets_a_hint() {
     let (server, zk) = in_memory();
 
     Zk::without_server().ok(&format!("-server {} create /a -- -server", server.connect_string()));
 
     assert_eq!(zk.ok("get /a"), "-server");
     for host in [zk.servers(), "localhost", "zk1"] {
-        zk.run(&format!("{host} ls /")).fails(2, &[&format!("zk -s {host} ")]);
+        zk.run(&format!("{host} ls /")).fails(exit::USAGE, &[&format!("zk -s {host} ")]);
     }
-    zk.run("acls get /").fails(2, &["'acl'"]);
+    zk.run("acls get /").fails(exit::USAGE, &["'acl'"]);
 }

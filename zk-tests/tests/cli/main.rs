@@ -1,11 +1,12 @@
 //! Runs `zk` as a process, and checks its output, its messages on standard error, and its exit
 //! codes.
 
-// They send signals and run shells.
+// The tests send signals and run shells.
 #![cfg(unix)]
 
 mod commands;
 mod errors;
+mod exit;
 mod incomplete_files;
 mod input;
 mod interactive;

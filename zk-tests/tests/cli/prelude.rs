@@ -23,4 +23,4 @@ pub(crate) use zk_testing::{
     size::sized,
 };
 
-pub(crate) use crate::support::*;
+pub(crate) use crate::{exit, support::*};

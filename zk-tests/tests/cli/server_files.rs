@@ -11,9 +11,9 @@ const NEW: &str = "3.9.3";
 #[test]
 fn a_log_names_the_session_that_deleted_a_node_and_its_data() {
     for release in [OLD, NEW] {
-        let folder = files(release);
+        let folder = stored_files(release);
 
-        let changes = values(&offline(&["--json", "log", "--path", "/config/db", &folder]).ok());
+        let changes = json_lines(&offline(&["--json", "log", "--path", "/config/db", &folder]).ok());
 
         let operations: Vec<_> = changes.iter().map(|change| change["operation"].as_str().unwrap()).collect();
         assert_eq!(operations, ["create", "setData", "delete"], "{release}");
@@ -26,27 +26,27 @@ fn a_log_names_the_session_that_deleted_a_node_and_its_data() {
 }
 
 #[test]
-fn a_line_has_it_all_and_the_servers_log_adds_the_address() {
-    let folder = files(OLD);
+fn a_line_describes_the_change_and_server_log_adds_the_client_address() {
+    let folder = stored_files(OLD);
     let deleted = "0x21 0x100001af96c000a delete /config/db, was \"host=db2\"\n";
     let outcome = offline(&["log", "--path", "/config/db", &folder]);
     assert!(outcome.text().ends_with(deleted), "{outcome}");
     assert!(outcome.stderr.contains("--server-log"), "{outcome}");
 
     let line = "Established session 0x100001af96c000a with negotiated timeout 30000 for client /10.0.0.7:40370";
-    let log = file("server.log", line.as_bytes());
+    let log = temp_file("server.log", line.as_bytes());
     let outcome = offline(&["log", "--path", "/config/db", "--server-log", &log, &folder]).ok();
 
     assert!(outcome.contains(" 0x100001af96c000a@10.0.0.7:40370 delete /config/db"), "{outcome}");
-    let changes = values(&offline(&["--json", "log", "--path", "/config/db", "--server-log", &log, &folder]).ok());
+    let changes = json_lines(&offline(&["--json", "log", "--path", "/config/db", "--server-log", &log, &folder]).ok());
     assert_eq!(changes[2]["addresses"], json!(["10.0.0.7:40370"]));
     assert_eq!(changes[0]["addresses"], json!([]));
 }
 
 #[test]
-fn nodes_of_a_session_go_with_it_and_refused_requests_are_shown_if_wanted() {
+fn log_shows_deleted_ephemerals_and_optionally_refused_requests() {
     for release in [OLD, NEW] {
-        let folder = files(release);
+        let folder = stored_files(release);
         let changes = offline(&["log", &folder]).ok();
         assert!(changes.contains(" delete /member (closeSession), was \"me\"\n"), "{changes}");
         assert!(changes.contains(" create /config/m (multi) \"m\"\n"), "{changes}");
@@ -58,20 +58,21 @@ fn nodes_of_a_session_go_with_it_and_refused_requests_are_shown_if_wanted() {
 
 #[test]
 fn the_history_can_be_filtered() {
-    let folder = files(NEW);
+    let folder = stored_files(NEW);
     let lines = |options: &[&str]| offline(&[&["log", &folder], options].concat()).ok().lines().count();
 
     assert_eq!(lines(&["--since", "0x1e"]), 3);
     assert_eq!(lines(&["--until", "0x2"]), 2);
     assert_eq!(lines(&["--since", "2100-01-01"]), 0);
     assert_eq!(lines(&["--session", "0x100001b38f1000a"]), 3);
-    offline(&["log", "--path", "/config/nothing", &folder]).fails(3, &["/config/nothing", "no transaction"]);
-    offline(&["log", "--since", "yesterday", &folder]).fails(2, &["2026-11-22T10:00:00Z"]);
+    offline(&["log", "--path", "/config/nothing", &folder])
+        .fails(exit::NO_NODE, &["/config/nothing", "no transaction"]);
+    offline(&["log", "--since", "yesterday", &folder]).fails(exit::USAGE, &["2026-11-22T10:00:00Z"]);
 }
 
 #[test]
 fn times_may_be_relative_or_in_a_zone() {
-    let folder = files(NEW);
+    let folder = stored_files(NEW);
     let log = |options: &[&str]| offline(&[&["log", &folder], options].concat()).ok();
     let time = |line: &str| line.split(' ').next().unwrap().to_string();
     let in_utc = log(&["--since", "0x1e"]);
@@ -87,12 +88,12 @@ fn times_may_be_relative_or_in_a_zone() {
     assert_eq!(with_zone_of_system, log(&["--since", &time(&in_utc), "--tz", "+05:30"]));
     assert_eq!(log(&["--since", "500y"]), log(&[]));
     assert_eq!(log(&["--until", "500y"]), "");
-    offline(&["log", &folder, "--tz", "Mars/Olympus"]).fails(2, &["unknown time zone"]);
+    offline(&["log", &folder, "--tz", "Mars/Olympus"]).fails(exit::USAGE, &["unknown time zone"]);
 }
 
 #[test]
 fn names_that_are_not_ascii_match_in_the_default_charset_of_any_server() {
-    assert!(offline(&["snapshot", &files("3.8.0")]).ok().contains("digest matches\n"));
+    assert!(offline(&["snapshot", &stored_files("3.8.0")]).ok().contains("digest matches\n"));
     if skip::without_server() {
         return;
     }
@@ -107,7 +108,7 @@ fn names_that_are_not_ascii_match_in_the_default_charset_of_any_server() {
 
 #[test]
 fn a_failed_multi_in_the_log_of_a_follower_has_its_own_error() {
-    let log = offline(&["log", "--refused", &files("3.8.0")]).ok();
+    let log = offline(&["log", "--refused", &stored_files("3.8.0")]).ok();
 
     let refused: Vec<_> = log.lines().filter_map(|line| Some(line.split_once(" refused, ")?.1)).collect();
     assert_eq!(refused, ["error no such node"]);
@@ -115,9 +116,9 @@ fn a_failed_multi_in_the_log_of_a_follower_has_its_own_error() {
 
 #[test]
 fn missing_and_damaged_pieces_are_named() {
-    let folder = folder("gap");
+    let folder = empty_folder("gap");
     for name in ["log.1", "snapshot.14", "log.16"] {
-        fs::copy(Path::new(&files(OLD)).join(name), folder.join(name)).unwrap();
+        fs::copy(Path::new(&stored_files(OLD)).join(name), folder.join(name)).unwrap();
     }
     let path = folder.to_str().unwrap();
     offline(&["log", path]).ok();
@@ -128,7 +129,7 @@ fn missing_and_damaged_pieces_are_named() {
     log[end - 2] ^= 1;
     fs::write(folder.join("log.1"), &log).unwrap();
     let outcome = offline(&["log", path]);
-    assert_eq!(outcome.code, Some(1), "{outcome}");
+    assert_eq!(outcome.code, Some(exit::ERROR), "{outcome}");
     assert!(outcome.stderr.contains("log.1: the checksum does not match, at byte"), "{outcome}");
     assert!(outcome.stderr.contains("0x14 to 0x16: the logs lack the transactions between"), "{outcome}");
     // The missing record may have changed the node.
@@ -145,23 +146,23 @@ fn missing_and_damaged_pieces_are_named() {
 
 #[test]
 fn a_log_without_earlier_state_reports_it_as_unknown() {
-    let log = Path::new(&files(OLD)).join("log.16");
+    let log = Path::new(&stored_files(OLD)).join("log.16");
 
     let outcome = offline(&["log", "--path", "/config/db", log.to_str().unwrap()]);
 
     assert!(outcome.text().ends_with("delete /config/db, the state before is not in these files\n"), "{outcome}");
     // The snapshot contains the node, although it does not end right before that log.
-    let folder = folder("snapshot");
+    let folder = empty_folder("snapshot");
     fs::copy(log, folder.join("log.16")).unwrap();
-    fs::copy(Path::new(&files(OLD)).join("snapshot.14"), folder.join("snapshot.15")).unwrap();
+    fs::copy(Path::new(&stored_files(OLD)).join("snapshot.14"), folder.join("snapshot.15")).unwrap();
     let outcome = offline(&["log", "--path", "/config/db", folder.to_str().unwrap()]);
     assert!(outcome.text().ends_with("delete /config/db, was \"host=db2\"\n"), "{outcome}");
 }
 
 #[test]
-fn a_folder_is_the_tree_after_its_last_transaction_or_any_other() {
+fn snapshot_rebuilds_the_tree_at_any_transaction() {
     for release in [OLD, NEW] {
-        let folder = files(release);
+        let folder = stored_files(release);
         let export = |options: &[&str]| {
             let outcome = offline(&[&["snapshot", &folder, "--export", "--counters"], options].concat());
             let is_silent = outcome.stderr.lines().all(|line| line.contains("does not restore the data version"));
@@ -174,19 +175,20 @@ fn a_folder_is_the_tree_after_its_last_transaction_or_any_other() {
         assert_eq!(export(&["--at", "0x8"]), ["/", "/config", "/config/db"], "{release}");
         assert_eq!(export(&["--below", "/config"]), ["/", "/größe", "/m"], "{release}");
         assert_eq!(offline(&["snapshot", &folder, "--get", "/config/größe"]).stdout, b"\xff\x00");
-        offline(&["snapshot", &folder, "--get", "/config/db"]).fails(3, &["/config/db", "the node did not exist"]);
+        offline(&["snapshot", &folder, "--get", "/config/db"])
+            .fails(exit::NO_NODE, &["/config/db", "the node did not exist"]);
     }
-    let summary = offline(&["snapshot", &files(NEW)]).ok();
+    let summary = offline(&["snapshot", &stored_files(NEW)]).ok();
     assert!(summary.contains("digest matches\n"), "{summary}");
 }
 
 #[test]
 fn an_exported_snapshot_is_imported_with_its_access_control_lists() {
     let (server, zk) = in_memory();
-    let tree = offline(&["snapshot", &files(NEW), "--export", "--counters"]).ok_without_versions();
-    assert!(offline(&["snapshot", &files(NEW), "--export"]).stderr.starts_with("zk: 2 counters are lost"));
+    let tree = offline(&["snapshot", &stored_files(NEW), "--export", "--counters"]).ok_with_version_note();
+    assert!(offline(&["snapshot", &stored_files(NEW), "--export"]).stderr.starts_with("zk: 2 counters are lost"));
 
-    let outcome = zk.run_with("import --acl --overwrite /", tree);
+    let outcome = zk.run_with_stdin("import --acl --overwrite /", tree);
 
     assert_eq!(outcome.code, Some(0), "{outcome}");
     assert_eq!(server.get("/config/m").unwrap().0.as_deref(), Some(&b"n"[..]));
@@ -199,7 +201,7 @@ fn an_exported_snapshot_names_the_quotas_that_it_lacks() {
         return;
     }
     let real = Builder::new().start().unwrap();
-    Zk::on(real.connect_string()).run_with("shell", "create -p /a/b\ncreate /c\nquota /a/b --nodes 5").ok();
+    Zk::on(real.connect_string()).run_with_stdin("shell", "create -p /a/b\ncreate /c\nquota /a/b --nodes 5").ok();
     real.stop().unwrap();
     let folder = real.data_directory().display().to_string();
     let export = |below| offline(&["snapshot", &folder, "--export", "--counters", "--below", below]);
@@ -210,20 +212,20 @@ fn an_exported_snapshot_names_the_quotas_that_it_lacks() {
 
 #[test]
 fn differences_are_printed_node_by_node() {
-    let old = folder("old");
-    let new = folder("new");
-    fs::copy(Path::new(&files(NEW)).join("log.1"), old.join("log.1")).unwrap();
-    fs::copy(Path::new(&files(NEW)).join("snapshot.20"), new.join("snapshot.20")).unwrap();
+    let old = empty_folder("old");
+    let new = empty_folder("new");
+    fs::copy(Path::new(&stored_files(NEW)).join("log.1"), old.join("log.1")).unwrap();
+    fs::copy(Path::new(&stored_files(NEW)).join("snapshot.20"), new.join("snapshot.20")).unwrap();
     let old = old.to_str().unwrap();
     let new = new.to_str().unwrap();
     assert_eq!(offline(&["snapshot", "--diff", old, &format!("{new}/snapshot.20")]).ok(), "");
 
-    let differences = offline(&["snapshot", "--diff", "--at", "0x8", old, &files(OLD)]).ok();
+    let differences = offline(&["snapshot", "--diff", "--at", "0x8", old, &stored_files(OLD)]).ok();
     assert_eq!(differences, "");
-    let before = Path::new(&files(OLD)).join("snapshot.14");
-    let differences = offline(&["snapshot", "--diff", before.to_str().unwrap(), &files(OLD)]).ok();
+    let before = Path::new(&stored_files(OLD)).join("snapshot.14");
+    let differences = offline(&["snapshot", "--diff", before.to_str().unwrap(), &stored_files(OLD)]).ok();
     assert_eq!(differences, "- /config/db \"host=db2\"\n+ /config/m \"n\"\n");
-    offline(&["snapshot", "--diff", old]).fails(2, &["takes two"]);
+    offline(&["snapshot", "--diff", old]).fails(exit::USAGE, &["takes two"]);
 }
 
 #[test]
@@ -234,7 +236,7 @@ fn snapshots_that_a_server_has_compressed_are_read_and_start_a_server_in_memory(
         let zk = Zk::on(real.connect_string());
         zk.ok("create /config host=db1");
         let creates: Vec<_> = (0..100).map(|number| format!("create /config/{number} {}", "x".repeat(1000))).collect();
-        zk.run_with("multi -", creates.join("\n")).ok();
+        zk.run_with_stdin("multi -", creates.join("\n")).ok();
         // At its start, a server writes a snapshot of the data that it has read.
         real.stop().unwrap();
         real.start_again().unwrap();
@@ -245,8 +247,10 @@ fn snapshots_that_a_server_has_compressed_are_read_and_start_a_server_in_memory(
         let exported = offline(&["snapshot", snapshot.to_str().unwrap(), "--export"]).ok();
         assert_eq!(sorted(&exported), sorted(&expected), "{method}");
 
-        let plain =
-            file(&format!("plain-{method}"), &offline(&["snapshot", snapshot.to_str().unwrap(), "--unpack"]).stdout);
+        let plain = temp_file(
+            &format!("plain-{method}"),
+            &offline(&["snapshot", snapshot.to_str().unwrap(), "--unpack"]).stdout,
+        );
         let memory = TestServer::builder().snapshot(plain).start().unwrap();
         let zk = Zk::on(memory.connect_string());
         assert_eq!(sorted(&zk.ok("export --acl /")), sorted(&expected), "{method}");
@@ -258,11 +262,12 @@ fn snapshots_that_a_server_has_compressed_are_read_and_start_a_server_in_memory(
 
 #[test]
 fn other_files_are_refused() {
-    let text = file("text", b"hello");
-    offline(&["log", &text]).fails(2, &[&text, "neither a transaction log nor a snapshot"]);
-    offline(&["snapshot", &text]).fails(2, &[&text, "neither a transaction log nor a snapshot"]);
-    offline(&["log", "/nowhere"]).fails(1, &["/nowhere"]);
-    offline(&["log", folder("empty").to_str().unwrap()]).fails(2, &["no transaction log and no snapshot"]);
+    let text = temp_file("text", b"hello");
+    offline(&["log", &text]).fails(exit::USAGE, &[&text, "neither a transaction log nor a snapshot"]);
+    offline(&["snapshot", &text]).fails(exit::USAGE, &[&text, "neither a transaction log nor a snapshot"]);
+    offline(&["log", "/nowhere"]).fails(exit::ERROR, &["/nowhere"]);
+    offline(&["log", empty_folder("empty").to_str().unwrap()])
+        .fails(exit::USAGE, &["no transaction log and no snapshot"]);
 }
 
 /// Runs the program, which must not need a server.
@@ -270,12 +275,13 @@ pub(crate) fn offline(words: &[&str]) -> Outcome {
     Zk::without_server().run_words(words)
 }
 
-pub(crate) fn files(release: &str) -> String {
+/// Returns the folder with the logs and snapshots that a server of this release has written.
+pub(crate) fn stored_files(release: &str) -> String {
     format!("{}/../zk-proto/tests/data/storage/{release}", env!("CARGO_MANIFEST_DIR"))
 }
 
 /// Makes an empty folder.
-pub(crate) fn folder(name: &str) -> PathBuf {
+pub(crate) fn empty_folder(name: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("past-{}-{name}", std::process::id()));
     _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder).unwrap();

@@ -1,5 +1,5 @@
-//! Real servers survive what clients and `zk` combine. The servers end when they run out of memory,
-//! as `zkServer.sh` makes them do.
+//! Concurrent and batched requests do not make real servers run out of memory. As under
+//! `zkServer.sh`, the servers exit if they do.
 
 use std::sync::Barrier;
 
@@ -113,25 +113,25 @@ fn many_reads_of_one_large_node() {
     });
 }
 
-/// Returns orders of sizes in which the last nodes say nothing about the next.
-fn bad_orders() -> Vec<(&'static str, Vec<usize>)> {
-    const MANY: usize = 40;
+/// Returns sequences of node sizes in which earlier sizes do not predict later ones.
+fn unpredictable_sizes() -> Vec<(&'static str, Vec<usize>)> {
+    const LARGE_NODES: usize = 40;
     let mut at_random = vec![100; 3_000];
     let mut rng = Rng::new(1);
-    (0..MANY).for_each(|_| at_random.insert(rng.below(at_random.len()), LARGE));
+    (0..LARGE_NODES).for_each(|_| at_random.insert(rng.below(at_random.len()), LARGE));
     vec![
-        ("large first", [vec![LARGE; MANY], vec![100; 300]].concat()),
-        ("after some small ones", [vec![100; 300], vec![LARGE; MANY]].concat()),
-        ("after many small ones", [vec![100; 10_000], vec![LARGE; MANY], vec![100; 1_000]].concat()),
-        ("two runs", [vec![100; 2_000], vec![LARGE; MANY / 2]].concat().repeat(2)),
+        ("large first", [vec![LARGE; LARGE_NODES], vec![100; 300]].concat()),
+        ("after some small ones", [vec![100; 300], vec![LARGE; LARGE_NODES]].concat()),
+        ("after many small ones", [vec![100; 10_000], vec![LARGE; LARGE_NODES], vec![100; 1_000]].concat()),
+        ("two runs", [vec![100; 2_000], vec![LARGE; LARGE_NODES / 2]].concat().repeat(2)),
         ("at random", at_random),
     ]
 }
 
 #[test]
 #[ignore = "takes minutes; the nightly run has it"]
-fn ten_clients_read_walk_cache_and_export_in_bad_orders() {
-    for (name, sizes) in bad_orders() {
+fn ten_clients_read_walk_cache_and_export_nodes_of_unpredictable_sizes() {
+    for (name, sizes) in unpredictable_sizes() {
         let server = with_heap(256).start().unwrap();
         let paths = create(&connect(&server.connect_string()), &sizes);
         let work = |kind: usize, client: &Client, address: &str| match kind % 4 {

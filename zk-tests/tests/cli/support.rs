@@ -1,4 +1,4 @@
-//! Runs the program, with the servers that it uses.
+//! Helpers that run `zk` as a child process against test servers, and check its results.
 
 use std::{
     env,
@@ -20,7 +20,11 @@ use zk_testing::{
     ensemble::{shared, skip},
 };
 
-/// The program, with the servers that it connects to.
+pub(crate) const SIGHUP: i32 = 1;
+pub(crate) const SIGINT: i32 = 2;
+pub(crate) const SIGTERM: i32 = 15;
+
+/// Runs `zk` with one connect string.
 pub(crate) struct Zk {
     servers: String,
     _closed: Option<ClosedPort>,
@@ -45,6 +49,8 @@ impl Zk {
     pub(crate) fn command<S: AsRef<OsStr>>(&self, arguments: &[S]) -> Command {
         let mut command = self.shell(crate::program());
         command.args(arguments);
+        // A failing test shows this, and so names the row of its table.
+        println!("zk {:?}", command.get_args().collect::<Vec<_>>());
         command
     }
 
@@ -58,7 +64,7 @@ impl Zk {
     }
 
     /// Runs a command line with standard input.
-    pub(crate) fn run_with(&self, line: &str, input: impl Into<Vec<u8>>) -> Outcome {
+    pub(crate) fn run_with_stdin(&self, line: &str, input: impl Into<Vec<u8>>) -> Outcome {
         let mut command = self.command(&line.split_whitespace().collect::<Vec<_>>());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut stdin = child.stdin.take().unwrap();
@@ -75,7 +81,7 @@ impl Zk {
         Outcome::of(self.shell("bash").args(["-c", script]).output().unwrap())
     }
 
-    /// Returns another program, which finds `zk` and its servers.
+    /// Returns a command for another program, with `zk` in its `PATH` and `ZK_SERVERS` set.
     pub(crate) fn shell(&self, program: &str) -> Command {
         let programs = Path::new(crate::program()).parent().unwrap();
         let mut command = isolated(program);
@@ -96,16 +102,16 @@ impl Zk {
         self.run(line).ok()
     }
 
-    /// Sets a list that the command itself cannot undo, and checks that it says so.
+    /// Sets an ACL that the caller lacks the permission to undo, and checks that `zk` warns of it.
     #[track_caller]
-    pub(crate) fn lock_out(&self, path: &str, list: &str) {
-        self.run(&format!("acl set {path} {list}")).warns(&["need to undo it"]);
+    pub(crate) fn lock_out(&self, path: &str, acl: &str) {
+        self.run(&format!("acl set {path} {acl}")).warns(&["need to undo it"]);
     }
 
     /// Runs a command line with `--json`, and returns the values that it prints.
     #[track_caller]
     pub(crate) fn json(&self, line: &str) -> Vec<Value> {
-        values(&self.ok(&format!("--json {line}")))
+        json_lines(&self.ok(&format!("--json {line}")))
     }
 
     /// Starts a command line that runs for a while.
@@ -155,7 +161,8 @@ impl ClosedPort {
     }
 }
 
-pub(crate) fn values(lines: &str) -> Vec<Value> {
+/// Parses one JSON value from each line.
+pub(crate) fn json_lines(lines: &str) -> Vec<Value> {
     lines.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))).collect()
 }
 
@@ -181,36 +188,38 @@ impl Outcome {
 
     #[track_caller]
     pub(crate) fn ok(self) -> String {
-        assert_eq!((self.code, self.stderr.as_str()), (Some(0), ""), "{self}");
+        assert_eq!(self.code, Some(0), "{self}");
+        assert_eq!(self.stderr, "", "{self}");
         String::from_utf8(self.stdout).unwrap()
     }
 
-    /// As [`ok`](Self::ok), for an export that must name only its data versions as lost.
+    /// As [`ok`](Self::ok), but expects one note: that an import does not restore data versions.
     #[track_caller]
-    pub(crate) fn ok_without_versions(self) -> String {
+    pub(crate) fn ok_with_version_note(self) -> String {
         let is_named = self.stderr.contains("does not restore the data version") && self.stderr.lines().count() == 1;
         assert!(self.code == Some(0) && is_named, "{self}");
         String::from_utf8(self.stdout).unwrap()
     }
 
-    /// Checks that it has succeeded, printed nothing, and reported all of these texts.
+    /// Asserts success, an empty stdout, and that stderr contains all `messages`.
     #[track_caller]
-    pub(crate) fn warns(self, said: &[&str]) {
-        self.fails(0, said);
+    pub(crate) fn warns(self, messages: &[&str]) {
+        self.fails_with_output(0, "", messages);
     }
 
-    /// Checks that it has failed with this code, printed nothing, and reported all of these texts.
+    /// Asserts the exit code, an empty stdout, and that stderr contains all `messages`.
     #[track_caller]
-    pub(crate) fn fails(self, code: i32, said: &[&str]) {
-        self.fails_with_output(code, "", said);
+    pub(crate) fn fails(self, code: i32, messages: &[&str]) {
+        self.fails_with_output(code, "", messages);
     }
 
     /// As [`fails`](Self::fails), with the output before the failure.
     #[track_caller]
-    pub(crate) fn fails_with_output(self, code: i32, printed: &str, said: &[&str]) {
-        assert_eq!((self.code, self.text()), (Some(code), printed), "{self}");
-        for said in said {
-            assert!(self.stderr.contains(said), "{said:?} is missing: {self}");
+    pub(crate) fn fails_with_output(self, code: i32, printed: &str, messages: &[&str]) {
+        assert_eq!(self.code, Some(code), "expected {messages:?}: {self}");
+        assert_eq!(self.text(), printed, "{self}");
+        for message in messages {
+            assert!(self.stderr.contains(message), "{message:?} is missing: {self}");
         }
     }
 }
@@ -221,7 +230,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// A command that runs for a while.
+/// A child process that is still running, with its pipes.
 pub(crate) struct Running {
     pub(crate) child: Child,
     pub(crate) stdin: Option<ChildStdin>,
@@ -241,12 +250,12 @@ impl Running {
     }
 
     /// Waits for the next line of standard output.
-    pub(crate) fn line(&mut self) -> String {
+    pub(crate) fn stdout_line(&mut self) -> String {
         next_line(self.stdout.as_mut().unwrap())
     }
 
     /// Waits for the next line of standard error.
-    pub(crate) fn note(&mut self) -> String {
+    pub(crate) fn stderr_line(&mut self) -> String {
         next_line(self.stderr.as_mut().unwrap())
     }
 
@@ -284,7 +293,7 @@ fn next_line(from: &mut impl BufRead) -> String {
 /// Returns the command that runs a command line on a terminal, for a minute at most.
 ///
 /// The line's program takes the place of the shell that `script` starts: some shells would stay
-/// between the two, and end at Ctrl-C although the program goes on.
+/// between the two, and end at Ctrl-C although the program continues.
 pub(crate) fn terminal(line: &str) -> Command {
     let mut command = isolated("timeout");
     command.args(["--foreground", "60", "script", "-qec", &format!("exec {line}"), "/dev/null"]);
@@ -293,7 +302,7 @@ pub(crate) fn terminal(line: &str) -> Command {
 }
 
 /// Runs a command on a terminal, types into it, and returns the text that the terminal has shown.
-pub(crate) fn typed(command: &Command, input: &str) -> String {
+pub(crate) fn type_into(command: &Command, input: &str) -> String {
     let quote = |word: &OsStr| format!("'{}'", word.to_str().unwrap());
     let line: Vec<_> = [command.get_program()].into_iter().chain(command.get_args()).map(quote).collect();
     let mut terminal = terminal(&line.join(" "));
@@ -304,11 +313,11 @@ pub(crate) fn typed(command: &Command, input: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Runs a test on a server in memory, and on a real one with a chroot for the test.
+/// Runs a test on an in-memory server, and on a real one with a chroot for the test.
 #[track_caller]
 pub(crate) fn on_each_server(name: &str, test: impl Fn(&Zk)) {
     let server = TestServer::start().unwrap();
-    println!("on a server in memory");
+    println!("on an in-memory server");
     let root = format!("/{name}");
     Zk::on(server.connect_string()).ok(&format!("create {root}"));
     test(&Zk::on(format!("{}{root}", server.connect_string())));
@@ -319,7 +328,7 @@ pub(crate) fn on_each_server(name: &str, test: impl Fn(&Zk)) {
     test(&Zk::on(format!("{}{}", shared().connect_string(), shared().chroot(name).unwrap())));
 }
 
-/// Returns a server in memory, and the program that uses it.
+/// Returns an in-memory server, and the program that uses it.
 pub(crate) fn in_memory() -> (TestServer, Zk) {
     let server = TestServer::start().unwrap();
     let zk = Zk::on(server.connect_string());
@@ -328,16 +337,16 @@ pub(crate) fn in_memory() -> (TestServer, Zk) {
 
 /// Waits until a condition holds that only the server shows.
 #[track_caller]
-pub(crate) fn wait_until(is_so: impl Fn() -> bool) {
+pub(crate) fn wait_until(condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
-    while !is_so() {
+    while !condition() {
         assert!(Instant::now() < deadline, "the condition does not hold in time");
         thread::sleep(Duration::from_millis(2));
     }
 }
 
 /// Writes a file with a unique name, and returns its path.
-pub(crate) fn file(name: &str, contents: &[u8]) -> String {
+pub(crate) fn temp_file(name: &str, contents: &[u8]) -> String {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{}-{name}", std::process::id()));
     fs::write(&path, contents).unwrap();
     path.to_str().unwrap().to_string()

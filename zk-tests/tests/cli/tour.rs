@@ -1,9 +1,9 @@
-//! Runs the script of everyday jobs.
+//! Runs `tour.sh`, a script of everyday tasks with `zk` that checks its own results.
 
 use crate::prelude::*;
 
 #[test]
-fn everyday_jobs_are_done_as_the_script_says() {
+fn the_tour_script_succeeds() {
     on_each_server("tour", |zk| {
         let other = TestServer::start().unwrap();
         let mut script = zk.shell(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/tour.sh"));
@@ -12,6 +12,7 @@ fn everyday_jobs_are_done_as_the_script_says() {
 
         let outcome = Outcome::of(script.output().unwrap());
 
-        assert_eq!((outcome.code, outcome.text()), (Some(0), "all of it works\n"), "{outcome}");
+        assert_eq!(outcome.code, Some(0), "{outcome}");
+        assert_eq!(outcome.text(), "all of it works\n", "{outcome}");
     });
 }

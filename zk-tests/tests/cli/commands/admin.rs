@@ -4,7 +4,7 @@ use zk_testing::ensemble::shared;
 
 use crate::prelude::*;
 
-/// Runs a test with words that a real server answers in the same way each time.
+/// Runs a test on the in-memory server and on a real one, without a chroot.
 fn on_both(test: impl Fn(&Zk)) {
     let (_server, zk) = in_memory();
     test(&zk);
@@ -15,22 +15,22 @@ fn on_both(test: impl Fn(&Zk)) {
 }
 
 #[test]
-fn words_stand_for_themselves_or_behind_admin() {
+fn four_letter_words_work_with_and_without_admin() {
     on_both(|zk| {
         assert_eq!(zk.ok("ruok"), "imok\n");
         assert_eq!(zk.ok("admin ruok"), "imok\n");
         assert_eq!(zk.ok("isro"), "rw\n");
         assert!(zk.ok("mntr").starts_with("zk_version\t"));
-        zk.run("admin nope").fails(2, &["invalid value 'nope'", "srvr"]);
+        zk.run("admin nope").fails(exit::USAGE, &["invalid value 'nope'", "srvr"]);
     });
 }
 
 #[test]
-fn a_word_and_a_command_of_one_name_do_not_meet() {
+fn admin_stat_and_stat_are_different_commands() {
     on_both(|zk| {
         assert!(zk.ok("admin stat").contains("Clients:\n"));
         assert!(zk.ok("stat /zookeeper").starts_with("czxid: "));
-        zk.run("stat").fails(2, &["<PATH>"]);
+        zk.run("stat").fails(exit::USAGE, &["<PATH>"]);
         assert!(zk.run("stat --help").text().contains("zk admin stat"));
     });
 }
@@ -41,7 +41,8 @@ fn answers_in_json_have_types() {
         let answer = |word: &str| zk.json(&format!("admin {word}")).remove(0)["answer"].take();
 
         let status = answer("srvr");
-        assert_eq!((status["mode"].as_str(), status["readOnly"].as_bool()), (Some("standalone"), Some(false)));
+        assert_eq!(status["mode"].as_str(), Some("standalone"));
+        assert_eq!(status["readOnly"].as_bool(), Some(false));
         assert!(status["nodeCount"].as_i64().is_some_and(|count| count >= 5), "{status}");
         assert!(status["latency"]["avg"].is_number(), "{status}");
         assert!(status["zxid"].as_str().unwrap().starts_with("0x"));
@@ -62,7 +63,7 @@ fn answers_in_json_have_types() {
 fn connections_and_ephemeral_nodes_are_listed_by_session() {
     on_both(|zk| {
         let mut holder = zk.start("create -e -p /cli-dump-test");
-        assert_eq!(holder.line(), "/cli-dump-test");
+        assert_eq!(holder.stdout_line(), "/cli-dump-test");
         let owner = zk.json("stat /cli-dump-test")[0]["stat"]["ephemeralOwner"].as_str().unwrap().to_string();
 
         let dump = zk.json("dump").remove(0);
@@ -92,10 +93,12 @@ fn every_server_of_the_list_is_asked_and_named() {
     let second = closed.address.to_string();
     let zk = Zk::on(format!("{first},{second}"));
     let outcome = zk.run("ruok");
-    assert_eq!((outcome.code, outcome.text()), (Some(6), format!("{first}\timok\n").as_str()));
+    assert_eq!(outcome.code, Some(exit::CONNECTION));
+    assert_eq!(outcome.text(), format!("{first}\timok\n").as_str());
     assert!(outcome.stderr.contains(&second), "{outcome}");
     let outcome = zk.run("--json ruok");
-    assert_eq!((outcome.code, values(&outcome.stderr)[0]["server"].as_str()), (Some(6), Some(second.as_str())));
+    assert_eq!(outcome.code, Some(exit::CONNECTION));
+    assert_eq!(json_lines(&outcome.stderr)[0]["server"].as_str(), Some(second.as_str()));
 }
 
 #[test]
@@ -105,8 +108,10 @@ fn a_refused_four_letter_word_names_the_setting_to_change() {
     let zk = Zk::on(server.connect_string());
 
     assert!(zk.ok("srvr").contains("Mode: standalone\n"));
-    zk.run("mntr")
-        .fails(1, &["mntr: the server's 4lw.commands.whitelist does not allow the word", &server.connect_string()]);
+    zk.run("mntr").fails(
+        exit::ERROR,
+        &["mntr: the server's 4lw.commands.whitelist does not allow the word", &server.connect_string()],
+    );
 }
 
 #[test]

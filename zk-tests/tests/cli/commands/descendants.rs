@@ -1,18 +1,18 @@
-//! The processes that a command of `lock` or `elect` has started.
+//! How `zk lock` and `zk elect` stop *workers*: processes that their child command has started.
 
 #![cfg(target_os = "linux")]
 
 use crate::prelude::*;
 
-/// A script that ends at SIGTERM. It starts a worker in the given way, which ignores that signal,
-/// and prints its process id and the node.
+/// Writes a script that exits on SIGTERM, and returns its path. `start` is the shell code that
+/// starts `WORKER`. The worker ignores SIGTERM, and prints its process id and the lock's node.
 fn job(name: &str, start: &str) -> String {
     let worker = r#"sh -c 'trap "" TERM INT; echo $$ $ZK_NODE; exec sleep 60'"#;
-    file(name, format!("{}\nread line\n", start.replace("WORKER", worker)).as_bytes())
+    temp_file(name, format!("{}\nread line\n", start.replace("WORKER", worker)).as_bytes())
 }
 
 fn worker_and_node(running: &mut Running) -> (String, String) {
-    let line = std::iter::repeat_with(|| running.line()).find(|line| !line.starts_with("zk: ")).unwrap();
+    let line = std::iter::repeat_with(|| running.stdout_line()).find(|line| !line.starts_with("zk: ")).unwrap();
     let (worker, node) = line.trim_end().split_once(' ').unwrap();
     (worker.to_string(), node.to_string())
 }
@@ -40,7 +40,7 @@ fn workers_have_ended_when_zk_reports_the_loss() {
 
             zk.ok(&format!("rm {node}"));
 
-            assert_eq!(running.child.wait().unwrap().code(), Some(121), "{line}");
+            assert_eq!(running.child.wait().unwrap().code(), Some(exit::LOCK_LOST), "{line}");
             assert!(!is_running(&worker), "{start} of {command}, terminal: {has_terminal}");
         }
     }
@@ -52,13 +52,13 @@ fn a_worker_may_use_the_grace_period_after_its_parent_has_ended() {
     let worker =
         r#"sh -c 'trap "sleep 0.3; echo saved; exit" TERM; echo $$ $ZK_NODE; while sleep 0.1; do :; done'; true"#;
     let mut running =
-        zk.start(&format!("--session-timeout 20s lock /a --grace 4s -- sh {}", file("polite", worker.as_bytes())));
+        zk.start(&format!("--session-timeout 20s lock /a --grace 4s -- sh {}", temp_file("polite", worker.as_bytes())));
     let (_, node) = worker_and_node(&mut running);
 
     zk.ok(&format!("rm {node}"));
 
-    assert_eq!(running.line(), "saved");
-    assert_eq!(running.end().0.code(), Some(121));
+    assert_eq!(running.stdout_line(), "saved");
+    assert_eq!(running.end().0.code(), Some(exit::LOCK_LOST));
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn workers_have_ended_when_a_signal_releases_the_lock() {
 
         running.signal("TERM");
 
-        assert_eq!(running.child.wait().unwrap().code(), Some(143));
+        assert_eq!(running.child.wait().unwrap().code(), Some(128 + SIGTERM));
         assert!(!is_running(&worker), "{wrapper}");
     }
 }
@@ -90,8 +90,8 @@ fn workers_that_outlive_a_command_are_reported_and_ended_orphans_are_reaped() {
     assert_eq!(running.child.wait().unwrap().code(), Some(0));
     assert!(is_running(&second));
     kill(&second).unwrap();
-    let (_, said) = running.end();
-    assert!(said.contains("processes that it started run on"), "{said}");
+    let (_, stderr) = running.end();
+    assert!(stderr.contains("processes that it started run on"), "{stderr}");
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn a_grace_period_that_outlasts_the_session_gets_a_warning() {
     let (_server, zk) = in_memory();
     for command in ["lock", "elect"] {
         let outcome = zk.run(&format!("--session-timeout 8s {command} /a --grace 3s -- true"));
-        outcome.fails(0, &["--grace 3s is too long for the session timeout of 8s", "less than 2s"]);
+        outcome.warns(&["--grace 3s is too long for the session timeout of 8s", "less than 2s"]);
     }
     zk.ok("--session-timeout 8s lock /a --grace 1s -- true");
     zk.ok("--session-timeout 8s lock /a --grace 3s --on-loss warn -- true");
@@ -111,7 +111,7 @@ fn workers_have_ended_after_a_kill_of_the_command_and_after_a_second_signal() {
     let line = format!("lock /a --grace 500ms -- sh {}", job("job-killed", "echo $$; WORKER &"));
     for is_killed in [true, false] {
         let mut running = zk.start(&line);
-        let command = running.line();
+        let command = running.stdout_line();
         let (worker, _) = worker_and_node(&mut running);
 
         if is_killed {
@@ -135,7 +135,7 @@ fn at_a_terminal_a_command_with_other_input_stays_in_the_foreground() {
     }
     let (_server, zk) = in_memory();
     let groups = "cut -d' ' -f5 /proc/$$/stat /proc/$PPID/stat | uniq | wc -l";
-    let script = file("prompt", format!("read answer </dev/tty; echo $answer in $({groups}) group").as_bytes());
+    let script = temp_file("prompt", format!("read answer </dev/tty; echo $answer in $({groups}) group").as_bytes());
     let mut running = on_terminal(&zk, &format!("lock /a -- sh {script} </dev/null"));
 
     running.stdin.as_mut().unwrap().write_all(b"yes\n").unwrap();

@@ -5,7 +5,7 @@ use std::{
     os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink},
 };
 
-use crate::{prelude::*, server_files::folder};
+use crate::{prelude::*, server_files::empty_folder};
 
 const FILES: [(&str, &[u8]); 5] = [
     ("empty", b""),
@@ -16,7 +16,7 @@ const FILES: [(&str, &[u8]); 5] = [
 ];
 
 fn with_files(name: &str, files: &[(&str, &[u8])]) -> PathBuf {
-    let folder = folder(name);
+    let folder = empty_folder(name);
     for (name, contents) in files {
         fs::create_dir_all(folder.join(name).parent().unwrap()).unwrap();
         fs::write(folder.join(name), contents).unwrap();
@@ -30,15 +30,15 @@ fn count_files(folder: &Path) -> usize {
 }
 
 #[test]
-fn a_directory_becomes_a_tree_and_the_same_directory_again() {
+fn upload_and_download_round_trip() {
     on_each_server("directories", |zk| {
         let source = with_files("conf", &[&FILES[..], &[(".git/config", b"secret")]].concat());
-        let target = folder("conf-again").join("new");
+        let target = empty_folder("conf-again").join("new");
 
-        zk.run(&format!("upload -p {} /configs/a", source.display())).fails(0, &["1 hidden names were left out"]);
+        zk.run(&format!("upload -p {} /configs/a", source.display())).warns(&["1 hidden names were left out"]);
         let mut member = zk.start("create -e /configs/a/member");
-        member.line();
-        zk.run(&format!("download /configs/a {}", target.display())).fails(0, &["1 ephemeral nodes were left out"]);
+        member.stdout_line();
+        zk.run(&format!("download /configs/a {}", target.display())).warns(&["1 ephemeral nodes were left out"]);
 
         assert_eq!(zk.ok("ls /configs/a"), "empty\nlang\nmember\nsolrconfig.xml\n");
         assert_eq!(zk.ok("get /configs/a/lang"), "of lang");
@@ -50,7 +50,7 @@ fn a_directory_becomes_a_tree_and_the_same_directory_again() {
 }
 
 #[test]
-fn nothing_is_replaced_unless_that_is_wanted() {
+fn nothing_is_replaced_without_overwrite() {
     let (_server, zk) = in_memory();
     let old = with_files("old-conf", &FILES);
     let new = with_files("new-conf", &[("solrconfig.xml", b"new")]);
@@ -64,9 +64,9 @@ fn nothing_is_replaced_unless_that_is_wanted() {
     let new = new.display();
     zk.ok(&format!("upload {old} /a --acl world:anyone:crwa"));
 
-    zk.run(&format!("upload {new} /a")).fails(4, &["/a: node exists"]);
+    zk.run(&format!("upload {new} /a")).fails(exit::CONFLICT, &["/a: node exists"]);
     zk.ok(&format!("upload --overwrite {new} /a"));
-    zk.run(&format!("download /a {old}")).fails(4, &["not empty"]);
+    zk.run(&format!("download /a {old}")).fails(exit::CONFLICT, &["not empty"]);
     zk.ok(&format!("download --overwrite /a {old}"));
 
     assert_eq!(zk.ok("get /a"), "{\"trusted\":true}");
@@ -84,18 +84,20 @@ fn a_download_stays_in_its_directory_and_reports_nodes_that_cannot_be_files() {
         zk.ok(&format!("create -p /t/{path} new"));
     }
     let outside = with_files("outside", &[("file", b"old")]);
-    let target = folder("links");
+    let target = empty_folder("links");
     symlink(&outside, target.join("dir")).unwrap();
     symlink(outside.join("file"), target.join("file")).unwrap();
 
     let outcome = zk.run(&format!("download --overwrite /t {}", target.display()));
 
-    outcome.fails(4, &["links/dir: a link", "links/file: a link", "/t/zknode.data: no file can have", &long]);
-    assert_eq!((fs::read(outside.join("file")).unwrap(), count_files(&outside)), (b"old".to_vec(), 1));
+    outcome
+        .fails(exit::CONFLICT, &["links/dir: a link", "links/file: a link", "/t/zknode.data: no file can have", &long]);
+    assert_eq!(fs::read(outside.join("file")).unwrap(), b"old".to_vec());
+    assert_eq!(count_files(&outside), 1);
     for name in ["..\\..\\up", "~", "z"] {
         assert_eq!(fs::read(target.join(name)).unwrap(), b"new", "{name}");
     }
-    zk.run(&format!("download /none {}/none", target.display())).fails(3, &["/none"]);
+    zk.run(&format!("download /none {}/none", target.display())).fails(exit::NO_NODE, &["/none"]);
     assert!(!target.join("none").exists());
 }
 
@@ -112,45 +114,45 @@ fn an_upload_checks_all_files_before_it_writes() {
         (&|folder| fs::write(folder.join("z\u{1}"), "").unwrap(), "invalid path"),
         (&|folder| fs::write(folder.join("z"), vec![0; 2 << 20]).unwrap(), "--max-size"),
     ];
-    for (add_problem, said) in problems {
+    for (add_problem, message) in problems {
         let source = with_files("refused", &[("a", b"1")]);
         add_problem(&source);
 
-        zk.run(&format!("upload {} /t", source.display())).fails(1, &[said, "nothing was written"]);
+        zk.run(&format!("upload {} /t", source.display())).fails(exit::ERROR, &[message, "nothing was written"]);
 
-        assert!(server.get("/t").is_none(), "{said}");
+        assert!(server.get("/t").is_none(), "{message}");
     }
 
     // Kubernetes mounts the files of a ConfigMap as such links.
     let source = with_files("mounted", &[("..data/a", b"1")]);
     symlink("..data/a", source.join("a")).unwrap();
-    zk.run(&format!("upload {} /t", source.display())).fails(0, &["hidden"]);
+    zk.run(&format!("upload {} /t", source.display())).warns(&["hidden"]);
     symlink(&outside, source.join("key")).unwrap();
     zk.ok(&format!("upload -L --hidden {} /u", source.display()));
     assert_eq!([zk.ok("get /t/a"), zk.ok("get /u/..data/a"), zk.ok("get /u/key")], ["1", "1", "secret"]);
 }
 
 #[test]
-fn a_protected_tree_stays_protected_on_its_way_through_files() {
+fn a_protected_tree_stays_protected_after_download_and_upload() {
     on_each_server("protected-files", |zk| {
         let bob = "--auth digest:bob:pw";
-        let target = folder("protected").join("conf");
+        let target = empty_folder("protected").join("conf");
         zk.ok(&format!("{bob} create /conf --acl auth::cdrwa"));
         zk.ok(&format!("{bob} create /conf/password secret --acl auth::cdrwa"));
 
-        zk.run(&format!("{bob} download /conf {}", target.display())).fails(0, &["2 nodes are protected"]);
+        zk.run(&format!("{bob} download /conf {}", target.display())).warns(&["2 nodes are protected"]);
         fs::create_dir(target.join("keys")).unwrap();
         fs::write(target.join("keys/new"), "secret").unwrap();
         zk.ok(&format!("{bob} upload --overwrite {} /conf", target.display()));
 
         assert_eq!([&target, &target.join("password")].map(|file| fs::metadata(file).unwrap().mode() & 0o77), [0, 0]);
         assert_eq!(zk.ok(&format!("{bob} acl get /conf/keys/new")), zk.ok(&format!("{bob} acl get /conf")));
-        zk.run(&format!("{bob} upload {} /conf/other", target.display())).fails(0, &["/conf is protected"]);
+        zk.run(&format!("{bob} upload {} /conf/other", target.display())).warns(&["/conf is protected"]);
     });
 }
 
 #[test]
-fn an_upload_advances_no_counter_and_reads_directories_together() {
+fn an_upload_advances_no_counter_and_batches_its_reads() {
     let (server, zk) = in_memory();
     let source = with_files("many", &[("order-0000020000", b"x")]);
     (0..300).for_each(|number| fs::create_dir(source.join(number.to_string())).unwrap());

@@ -22,9 +22,10 @@ const BUSY_MACHINE: [&str; 9] = [
     "long-pause",
 ];
 
+/// The result of `zk --json doctor`.
 struct Report {
     code: Option<i32>,
-    all: Value,
+    json: Value,
 }
 
 impl Report {
@@ -33,13 +34,13 @@ impl Report {
     fn run(zk: &Zk, options: &str) -> Self {
         let outcome = zk.run(&format!("--json doctor {options}"));
         assert_eq!(outcome.stderr, "", "{outcome}");
-        let report = Self { code: outcome.code, all: values(outcome.text()).remove(0) };
+        let report = Self { code: outcome.code, json: json_lines(outcome.text()).remove(0) };
         let has_problem =
-            report.all["findings"].as_array().unwrap().iter().any(|finding| finding["severity"] != "note");
-        let has_session = report.all["servers"].as_array().unwrap().iter().any(|server| server["noSession"].is_null());
+            report.json["findings"].as_array().unwrap().iter().any(|finding| finding["severity"] != "note");
+        let has_session = report.json["servers"].as_array().unwrap().iter().any(|server| server["noSession"].is_null());
         let expected = match (has_problem, has_session) {
-            (_, false) => 6,
-            (true, true) => 7,
+            (_, false) => exit::CONNECTION,
+            (true, true) => exit::PROBLEMS_FOUND,
             (false, true) => 0,
         };
         assert_eq!(report.code, Some(expected), "{outcome}");
@@ -47,7 +48,7 @@ impl Report {
     }
 
     fn findings(&self) -> impl Iterator<Item = &Value> {
-        self.all["findings"].as_array().unwrap().iter()
+        self.json["findings"].as_array().unwrap().iter()
     }
 
     /// Returns the names of all findings, without those that a busy machine can cause.
@@ -62,19 +63,19 @@ impl Report {
     #[track_caller]
     fn about(&self, name: &str, server: &str) -> &Value {
         let found = self.findings().find(|finding| finding["name"] == name && finding["server"] == server);
-        found.unwrap_or_else(|| panic!("no {name} of {server}: {:#}", self.all))
+        found.unwrap_or_else(|| panic!("no {name} of {server}: {:#}", self.json))
     }
 }
 
 #[test]
-fn a_closed_root_is_no_problem() {
+fn an_unreadable_root_is_no_problem() {
     let (server, zk) = in_memory();
     zk.ok("create /app");
     zk.lock_out("/", "digest:admin:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
 
     let report = Report::run(&Zk::on(format!("{}/app", server.connect_string())), "");
 
-    assert!(report.findings().all(|finding| finding["severity"] != "problem"), "{:#}", report.all);
+    assert!(report.findings().all(|finding| finding["severity"] != "problem"), "{:#}", report.json);
 }
 
 #[test]
@@ -83,7 +84,7 @@ fn a_healthy_server_is_measured_and_keeps_no_node() {
         let report = Report::run(zk, "");
 
         assert_eq!(report.names(), ["single-server"]);
-        let server = &report.all["servers"][0];
+        let server = &report.json["servers"][0];
         for figure in ["lookupMs", "connectMs", "sessionMs"] {
             assert!(server[figure].as_f64().is_some_and(|ms| ms > 0.0), "{figure}: {server}");
         }
@@ -109,7 +110,7 @@ fn no_write_and_read_only_create_no_node() {
     let (server, zk) = in_memory();
     for options in ["--no-write", "--read-only"] {
         let report = Report::run(&zk, options);
-        assert_eq!(report.all["servers"][0]["writeMs"], Value::Null, "{options}");
+        assert_eq!(report.json["servers"][0]["writeMs"], Value::Null, "{options}");
     }
     let requests = server.requests();
     assert!(!requests.keys().any(|op| format!("{op:?}").starts_with("Create")), "{requests:?}");
@@ -127,7 +128,8 @@ fn a_server_that_is_down_is_reported_with_the_reason() {
     assert!(finding["text"].as_str().unwrap().contains("refused"), "{finding}");
 
     let report = Report::run(&Zk::on(format!("{down},{}", ClosedPort::new().address)), "");
-    assert_eq!((report.code, report.names()[0]), (Some(6), "no-server"));
+    assert_eq!(report.code, Some(exit::CONNECTION));
+    assert_eq!(report.names()[0], "no-server");
 }
 
 #[test]
@@ -143,7 +145,8 @@ fn unrelated_servers_are_a_problem_but_two_names_of_one_server_are_not() {
             let report = Report::run(&Zk::on(format!("{},{second}", one.connect_string())), options);
 
             let finding = report.findings().next().unwrap();
-            assert_eq!((&finding["name"], &finding["severity"]), (&"separate-ensembles".into(), &"problem".into()));
+            assert_eq!(finding["name"], "separate-ensembles");
+            assert_eq!(finding["severity"], "problem");
             assert!(finding["text"].as_str().unwrap().contains(&second), "{finding}");
         }
     }
@@ -167,7 +170,7 @@ fn a_terminal_shows_empty_lines_between_the_parts_of_the_report() {
 }
 
 /// Starts a server that only answers these four-letter words, and returns its address.
-fn answering(answers: &'static [(&str, &str)]) -> String {
+fn fake_server(answers: &'static [(&str, &str)]) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     thread::spawn(move || {
@@ -185,18 +188,20 @@ fn answering(answers: &'static [(&str, &str)]) -> String {
 fn the_status_of_clickhouse_keeper_is_understood() {
     const STATUS: &str = "ClickHouse Keeper version: v24.8.4.13-stable-5319\nLatency min/avg/max: 0/1/25\n\
                           Received: 41\nSent: 40\nConnections: 1\nOutstanding: 0\nZxid: 0x2a\nMode: leader\nNode count: 5\n";
-    let zk = Zk::on(answering(&[("srvr", STATUS)]));
+    let zk = Zk::on(fake_server(&[("srvr", STATUS)]));
 
     let answer = &zk.json("srvr")[0]["answer"];
 
-    assert_eq!((&answer["mode"], &answer["zxid"], &answer["sent"]), (&"leader".into(), &"0x2a".into(), &40.into()));
+    assert_eq!(answer["mode"], "leader");
+    assert_eq!(answer["zxid"], "0x2a");
+    assert_eq!(answer["sent"], 40);
     let report = zk.run("--timeout 2s doctor");
     assert!(report.text().contains(" leader v24.8.4.13 "), "{report}");
 }
 
 #[test]
-fn a_long_election_is_not_said_to_expire_sessions() {
-    let server = answering(&[("mntr", "zk_max_leader_unavailable_time\t12000\n")]);
+fn a_long_election_is_reported_as_harmless_to_sessions() {
+    let server = fake_server(&[("mntr", "zk_max_leader_unavailable_time\t12000\n")]);
 
     let report = Report::run(&Zk::on(&server), "--timeout 2s --session-timeout 4s");
 
@@ -206,7 +211,7 @@ fn a_long_election_is_not_said_to_expire_sessions() {
 
 #[test]
 fn a_sync_limit_beyond_the_wait_for_late_writes_is_reported() {
-    let zk = Zk::on(answering(&[("conf", "tickTime=2000\nsyncLimit=10\n")]));
+    let zk = Zk::on(fake_server(&[("conf", "tickTime=2000\nsyncLimit=10\n")]));
     let finding = |options| Report::run(&zk, options).findings().find(|one| one["name"] == "long-sync-limit").cloned();
 
     let text = finding("--timeout 1s").unwrap()["text"].to_string();
@@ -225,8 +230,8 @@ fn only_the_slow_server_is_reported_as_slow() {
     let report = Report::run(&zk, "--no-write");
 
     assert_eq!(report.about("slow-server", &slow.connect_string())["severity"], "risk");
-    let median = |index: usize| report.all["servers"][index]["readMs"]["median"].as_f64().unwrap();
-    assert!(median(0) < median(1) && median(1) >= 150.0, "{:#}", report.all);
+    let median = |index: usize| report.json["servers"][index]["readMs"]["median"].as_f64().unwrap();
+    assert!(median(0) < median(1) && median(1) >= 150.0, "{:#}", report.json);
 }
 
 #[test]
@@ -250,7 +255,7 @@ fn words_that_the_server_does_not_allow_are_listed() {
     let report = Report::run(&zk, "");
 
     assert_eq!(report.names(), ["single-server"]);
-    let unanswered = report.all["servers"][0]["unanswered"].as_array().unwrap();
+    let unanswered = report.json["servers"][0]["unanswered"].as_array().unwrap();
     assert_eq!(
         unanswered.iter().map(|one| one["word"].as_str().unwrap()).collect::<Vec<_>>(),
         ["cons", "conf", "mntr"]
@@ -265,7 +270,7 @@ fn words_that_the_server_does_not_allow_are_listed() {
 fn certificates_that_expire_soon_are_reported() {
     const DAY: Duration = Duration::from_secs(86_400);
     let authority = Authority::new("an authority");
-    let ca = file("doctor-ca.pem", authority.pem().as_bytes());
+    let ca = temp_file("doctor-ca.pem", authority.pem().as_bytes());
     for (days, severity) in [(5, Some("problem")), (20, Some("risk")), (100, None)] {
         let identity = authority.issue_for(["127.0.0.1"], DAY * days + DAY / 2);
         let server = TestServer::builder().tls(&identity).start().unwrap();
@@ -274,12 +279,12 @@ fn certificates_that_expire_soon_are_reported() {
         let report = Report::run(&zk, &format!("--tls-ca {ca}"));
 
         let found = report.findings().find(|finding| finding["name"] == "certificate-ends");
-        assert_eq!(found.map(|finding| finding["severity"].as_str().unwrap()), severity, "{:#}", report.all);
+        assert_eq!(found.map(|finding| finding["severity"].as_str().unwrap()), severity, "{:#}", report.json);
         if let Some(found) = found {
             assert!(found["text"].as_str().unwrap().contains(&format!("expires in {days} days")), "{found}");
         }
-        assert!(report.all["servers"][0]["tlsMs"].is_number());
-        assert_eq!(report.all["servers"][0]["mode"], "standalone", "four-letter words use TLS too");
+        assert!(report.json["servers"][0]["tlsMs"].is_number());
+        assert_eq!(report.json["servers"][0]["mode"], "standalone", "four-letter words use TLS too");
     }
 }
 
@@ -303,12 +308,12 @@ fn a_follower_that_lags_or_is_down_is_reported() {
     let ensemble = Builder::new().proxied_peers().property("server.4", member).start_ensemble(3).unwrap();
     let zk = Zk::on(ensemble.connect_string());
     let healthy = Report::run(&zk, "");
-    assert_eq!(healthy.names(), [""; 0], "{:#}", healthy.all);
-    let modes = healthy.all["servers"].as_array().unwrap().iter().map(|server| server["mode"].as_str().unwrap());
+    assert_eq!(healthy.names(), [""; 0], "{:#}", healthy.json);
+    let modes = healthy.json["servers"].as_array().unwrap().iter().map(|server| server["mode"].as_str().unwrap());
     assert_eq!(modes.filter(|mode| *mode == "follower").count(), 2);
 
     let report = Report::run(&Zk::on(format!("{},{observer}", zk.servers())), "");
-    assert_eq!(report.names(), ["server-down"], "{:#}", report.all);
+    assert_eq!(report.names(), ["server-down"], "{:#}", report.json);
     let text = report.about("server-down", &observer)["text"].as_str().unwrap();
     assert!(text.ends_with("; it is an observer, which does not vote"), "{text}");
 
@@ -349,7 +354,7 @@ fn an_observer_is_recognized_by_either_of_its_client_addresses() {
     let observer = closed.address.to_string();
     for addresses in [format!("{observer};0.0.0.0:2281"), format!("2181;{observer}"), format!(";{observer}")] {
         let config = format!("server.1=zk1:1:2:participant;{voter}\nserver.2=zk2:1:2:observer;{addresses}");
-        Zk::on(&voter).run_with("--auth digest:super:pw set /zookeeper/config -", config).ok();
+        Zk::on(&voter).run_with_stdin("--auth digest:super:pw set /zookeeper/config -", config).ok();
 
         let report = Report::run(&Zk::on(format!("{voter},{observer}")), "");
 

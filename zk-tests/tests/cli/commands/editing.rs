@@ -31,20 +31,21 @@ fn nothing_is_written_if_the_editor_fails_or_changes_nothing() {
     let (server, zk) = in_memory();
     zk.ok("create /a x");
 
-    edit(&zk, "/a", "sh -c 'echo new > $0; exit 3'").fails(1, &["the editor failed", "nothing was written"]);
+    edit(&zk, "/a", "sh -c 'echo new > $0; exit 3'").fails(exit::ERROR, &["the editor failed", "nothing was written"]);
     let outcome = edit(&zk, "/a", "true");
-    assert_eq!((outcome.code, outcome.stderr.as_str()), (Some(0), "zk: /a: not changed\n"));
-    edit(&zk, "/a", "/none/such").fails(127, &["/none/such"]);
-    edit(&zk, "/a", "sh -c 'ln -sf /dev/zero $0'").fails(1, &["not a regular file"]);
-    edit(&zk, "/none", "true").fails(3, &["/none"]);
-    zk.run_with("create /binary -", &b"\xff"[..]).ok();
-    edit(&zk, "/binary", "true").fails(1, &["the data is not text"]);
+    assert_eq!(outcome.code, Some(0));
+    assert_eq!(outcome.stderr, "zk: /a: not changed\n");
+    edit(&zk, "/a", "/none/such").fails(exit::NOT_FOUND, &["/none/such"]);
+    edit(&zk, "/a", "sh -c 'ln -sf /dev/zero $0'").fails(exit::ERROR, &["not a regular file"]);
+    edit(&zk, "/none", "true").fails(exit::NO_NODE, &["/none"]);
+    zk.run_with_stdin("create /binary -", &b"\xff"[..]).ok();
+    edit(&zk, "/binary", "true").fails(exit::ERROR, &["the data is not text"]);
 
     assert_eq!(server.get("/a").unwrap().1.version, 0);
 }
 
 #[test]
-fn a_text_that_came_too_late_is_kept_in_a_file() {
+fn an_edit_that_conflicts_is_saved_in_a_file() {
     let (_server, zk) = in_memory();
     zk.ok("create /a x");
 
@@ -55,7 +56,7 @@ fn a_text_that_came_too_late_is_kept_in_a_file() {
     let file = outcome.stderr.split_once("your text is in ").unwrap().1.split(' ').next().unwrap().trim();
     assert_eq!(fs::read(file).unwrap(), b"mine\n");
     fs::remove_file(file).unwrap();
-    outcome.fails(4, &[]);
+    outcome.fails(exit::CONFLICT, &[]);
 }
 
 #[test]
@@ -66,7 +67,7 @@ fn compressed_data_is_read_edited_and_written() {
         GzDecoder::new(&server.get("/a").unwrap().0.unwrap()[..]).read_to_string(&mut text).unwrap();
         text
     };
-    zk.run_with("create /a -", gzip(b"host=db1")).ok();
+    zk.run_with_stdin("create /a -", gzip(b"host=db1")).ok();
     assert_eq!(zk.ok("get --gzip /a"), "host=db1");
     assert_eq!(zk.json("get --gzip /a")[0]["data"], "host=db1");
 
@@ -74,7 +75,7 @@ fn compressed_data_is_read_edited_and_written() {
     assert_eq!(stored(), "host=db2");
 
     let large = "x".repeat(1 << 20);
-    zk.run_with("set --gzip /a -", large.clone()).ok();
+    zk.run_with_stdin("set --gzip /a -", large.clone()).ok();
     assert!(stored() == large);
 }
 
@@ -83,10 +84,11 @@ fn data_that_cannot_be_unpacked_is_an_error() {
     let (_server, zk) = in_memory();
     zk.ok("create /a");
     let too_much = gzip(&vec![0; 1 << 20]).repeat(65);
-    for (data, said) in [(&b"plain"[..], "not gzip"), (&too_much[..20], "cannot unpack"), (&too_much, "67108864 bytes")]
+    for (data, message) in
+        [(&b"plain"[..], "not gzip"), (&too_much[..20], "cannot unpack"), (&too_much, "67108864 bytes")]
     {
-        zk.run_with("set /a -", data).ok();
+        zk.run_with_stdin("set /a -", data).ok();
 
-        zk.run("get --gzip /a").fails(1, &["zk: /a: ", said]);
+        zk.run("get --gzip /a").fails(exit::ERROR, &["zk: /a: ", message]);
     }
 }

@@ -3,20 +3,20 @@
 use crate::prelude::*;
 
 #[test]
-fn events_are_lines_until_interrupted() {
+fn watch_prints_one_line_per_event_until_interrupted() {
     on_each_server("watch", |zk| {
         let mut watch = zk.start("watch /a");
-        assert_eq!(watch.note(), "zk: watching /a");
+        assert_eq!(watch.stderr_line(), "zk: watching /a");
 
         for line in ["create /a", "set /a x", "create /a/b", "set /a/b x", "rm -r /a"] {
             zk.ok(line);
         }
 
         for event in ["NodeCreated", "NodeDataChanged", "NodeChildrenChanged", "NodeChildrenChanged", "NodeDeleted"] {
-            assert_eq!(watch.line(), format!("{event} /a"));
+            assert_eq!(watch.stdout_line(), format!("{event} /a"));
         }
         watch.signal("INT");
-        assert_eq!(watch.end().0.signal(), Some(2));
+        assert_eq!(watch.end().0.signal(), Some(SIGINT));
     });
 }
 
@@ -24,14 +24,14 @@ fn events_are_lines_until_interrupted() {
 fn a_recursive_watch_reports_every_change_below() {
     on_each_server("watch-all", |zk| {
         let mut watch = zk.start("watch -R -n 4 /");
-        watch.note();
+        watch.stderr_line();
 
         for line in ["create /a", "create /a/b", "set /a/b x", "rm /a/b"] {
             zk.ok(line);
         }
 
         for event in ["NodeCreated /a", "NodeCreated /a/b", "NodeDataChanged /a/b", "NodeDeleted /a/b"] {
-            assert_eq!(watch.line(), event);
+            assert_eq!(watch.stdout_line(), event);
         }
         assert_eq!(watch.end().0.code(), Some(0));
     });
@@ -41,47 +41,48 @@ fn a_recursive_watch_reports_every_change_below() {
 fn events_in_json_name_their_transaction() {
     let (server, zk) = in_memory();
     let mut watch = zk.start("--json watch -n 1 /a");
-    watch.note();
+    watch.stderr_line();
 
     zk.ok("create /a");
 
-    let event = values(&watch.line()).remove(0);
+    let event = json_lines(&watch.stdout_line()).remove(0);
     let created = server.get("/a").unwrap().1.czxid.to_string();
     assert_eq!(event, json!({ "event": "NodeCreated", "path": "/a", "zxid": created }));
 }
 
 #[test]
-fn a_watch_reports_a_lost_link_and_an_expired_session_and_goes_on() {
+fn watch_reports_a_disconnect_and_an_expiry_and_continues() {
     let (server, zk) = in_memory();
     let mut watch = zk.start("watch /a");
-    watch.note();
+    watch.stderr_line();
 
     server.cut_connections();
-    assert_eq!(watch.line(), "Resync /a");
+    assert_eq!(watch.stdout_line(), "Resync /a");
     zk.ok("create /a");
-    assert_eq!(watch.line(), "NodeCreated /a");
+    assert_eq!(watch.stdout_line(), "NodeCreated /a");
 
     server.expire_sessions();
-    assert_eq!(watch.note(), "zk: watching /a");
+    assert_eq!(watch.stderr_line(), "zk: watching /a");
     zk.ok("rm /a");
-    assert_eq!([watch.line(), watch.line()], ["SessionExpired /a", "NodeDeleted /a"]);
+    assert_eq!([watch.stdout_line(), watch.stdout_line()], ["SessionExpired /a", "NodeDeleted /a"]);
 }
 
 #[test]
 fn a_watch_ends_quietly_when_its_output_is_closed() {
     let (_server, zk) = in_memory();
     let mut watch = zk.start("watch /a");
-    watch.note();
+    watch.stderr_line();
     drop(watch.stdout.take());
 
     zk.ok("create /a");
 
     let (status, rest) = watch.end();
-    assert_eq!((status.code(), rest.as_str()), (Some(0), ""));
+    assert_eq!(status.code(), Some(0));
+    assert_eq!(rest, "");
 }
 
 #[test]
-fn waiting_ends_when_a_node_comes_changes_or_goes() {
+fn wait_ends_when_a_node_is_created_changed_or_deleted() {
     on_each_server("wait", |zk| {
         let there = zk.start("wait /a");
         let done = zk.start("--json wait /a --data done");
@@ -89,8 +90,9 @@ fn waiting_ends_when_a_node_comes_changes_or_goes() {
         assert!(there.end().0.success());
         zk.ok("set /a done");
         let mut done = done;
-        let value: Value = serde_json::from_str(&done.line()).unwrap();
-        assert_eq!((&value["path"], &value["stat"]["version"]), (&"/a".into(), &1.into()));
+        let value: Value = serde_json::from_str(&done.stdout_line()).unwrap();
+        assert_eq!(value["path"], "/a");
+        assert_eq!(value["stat"]["version"], 1);
         assert!(done.end().0.success());
 
         let gone = zk.start("wait /a --gone");
@@ -101,17 +103,17 @@ fn waiting_ends_when_a_node_comes_changes_or_goes() {
 }
 
 #[test]
-fn waiting_for_too_long_is_124() {
+fn a_wait_that_times_out_exits_with_124() {
     let (_server, zk) = in_memory();
     zk.ok("create /a x");
 
-    zk.run("wait /b --timeout 200ms").fails(124, &["zk: /b: the node does not exist after 200ms"]);
-    zk.run("wait /a --gone --timeout 200ms").fails(124, &["the node still exists"]);
-    zk.run("wait /a --data y --timeout 200ms").fails(124, &["the node does not have this data"]);
+    zk.run("wait /b --timeout 200ms").fails(exit::TIMED_OUT, &["zk: /b: the node does not exist after 200ms"]);
+    zk.run("wait /a --gone --timeout 200ms").fails(exit::TIMED_OUT, &["the node still exists"]);
+    zk.run("wait /a --data y --timeout 200ms").fails(exit::TIMED_OUT, &["the node does not have this data"]);
 }
 
 #[test]
-fn waiting_goes_on_in_the_next_session() {
+fn wait_continues_after_a_session_expiry() {
     let (server, zk) = in_memory();
     let waiting = zk.start("wait /a");
     wait_until(|| !server.watches().is_empty());
@@ -129,13 +131,13 @@ fn a_command_is_run_for_each_event() {
         zk.ok("create /a");
         let script = "echo $ZK_EVENT $ZK_PATH; test $ZK_EVENT = NodeDeleted";
         let mut watching = zk.start_words(&["watch", "/a", "-n", "2", "--", "sh", "-c", script]);
-        assert_eq!(watching.note(), "zk: watching /a");
+        assert_eq!(watching.stderr_line(), "zk: watching /a");
 
         zk.ok("set /a x");
-        assert_eq!(watching.line(), "NodeDataChanged /a");
-        assert_eq!(watching.note(), "zk: /a: the command failed with exit code 1");
+        assert_eq!(watching.stdout_line(), "NodeDataChanged /a");
+        assert_eq!(watching.stderr_line(), "zk: /a: the command failed with exit code 1");
         zk.ok("rm /a");
-        assert_eq!(watching.line(), "NodeDeleted /a");
+        assert_eq!(watching.stdout_line(), "NodeDeleted /a");
         assert!(watching.end().0.success());
     });
 }
@@ -144,14 +146,14 @@ fn a_command_is_run_for_each_event() {
 fn a_command_that_is_interrupted_ends_the_watch() {
     let (_server, zk) = in_memory();
     let mut watching = zk.start_words(&["watch", "/a", "--", "sh", "-c", "echo begun; exec sleep 60"]);
-    watching.note();
+    watching.stderr_line();
     zk.ok("create /a");
-    assert_eq!(watching.line(), "begun");
+    assert_eq!(watching.stdout_line(), "begun");
 
     watching.signal("INT");
 
     let (status, _) = watching.end();
-    assert!(status.code() == Some(130) || status.signal() == Some(2), "{status}");
+    assert!(status.code() == Some(128 + SIGINT) || status.signal() == Some(SIGINT), "{status}");
 }
 
 #[test]
@@ -161,15 +163,15 @@ fn after_an_expiry_the_watch_is_set_before_the_command_runs() {
     // The command itself makes the change that follows its read.
     let script = "echo $ZK_EVENT; test $ZK_EVENT != SessionExpired || zk set /a x";
     let mut watching = zk.start_words(&["watch", "/a", "--", "sh", "-c", script]);
-    watching.note();
+    watching.stderr_line();
 
     server.expire_sessions();
-    assert_eq!(watching.line(), "SessionExpired");
+    assert_eq!(watching.stdout_line(), "SessionExpired");
     wait_until(|| server.get("/a").unwrap().1.version == 1 && !server.watches().is_empty());
     zk.ok("rm /a");
 
-    assert_eq!(watching.line(), "NodeDataChanged");
-    assert_eq!(watching.line(), "NodeDeleted");
+    assert_eq!(watching.stdout_line(), "NodeDataChanged");
+    assert_eq!(watching.stdout_line(), "NodeDeleted");
 }
 
 const UNREADABLE: &str = "lack the permission to read this node";
@@ -183,14 +185,14 @@ fn a_watch_of_an_unreadable_node_warns() {
             [("/t/secret", "/t/secret"), ("-R /t", "/t/secret"), ("/administered", "/administered")]
         {
             let mut watch = zk.start(&format!("watch {arguments}"));
-            watch.note();
+            watch.stderr_line();
 
-            let warning = watch.note();
+            let warning = watch.stderr_line();
 
             assert!(warning.starts_with(&format!("zk: warning: {node}: ")) && warning.contains(UNREADABLE));
         }
-        zk.run_with("shell", "addWatch /t").warns(&["/t/secret: ", UNREADABLE]);
-        zk.run_with("--auth digest:bob:pw shell", "addWatch /t\naddWatch -m PERSISTENT /t/secret").ok();
+        zk.run_with_stdin("shell", "addWatch /t").warns(&["/t/secret: ", UNREADABLE]);
+        zk.run_with_stdin("--auth digest:bob:pw shell", "addWatch /t\naddWatch -m PERSISTENT /t/secret").ok();
     });
 }
 
@@ -199,20 +201,20 @@ fn a_node_that_is_unreadable_for_a_time_causes_a_warning_and_then_a_resync() {
     let (_server, zk) = in_memory();
     zk.ok("create /a");
     let mut commands = [zk.start("watch /a"), zk.start("mirror /a /b --follow")];
-    commands.iter_mut().for_each(|command| _ = command.note());
+    commands.iter_mut().for_each(|command| _ = command.stderr_line());
     // After this event, the first check is over.
     zk.ok("set /a x");
-    commands[0].line();
+    commands[0].stdout_line();
     zk.ok("wait /b --data x");
 
     zk.ok("--auth digest:bob:pw acl set /a auth::cdrwa");
 
     for command in &mut commands {
-        assert!(command.note().contains(UNREADABLE));
+        assert!(command.stderr_line().contains(UNREADABLE));
     }
     zk.ok("--auth digest:bob:pw set /a withheld");
     zk.run("--auth digest:bob:pw acl set /a world:anyone:cdrwa").warns(&["/a is protected"]);
-    assert_eq!(commands[0].line(), "Resync /a");
+    assert_eq!(commands[0].stdout_line(), "Resync /a");
     zk.ok("wait /b --data withheld");
 }
 
@@ -220,12 +222,12 @@ fn a_node_that_is_unreadable_for_a_time_causes_a_warning_and_then_a_resync() {
 fn a_recursive_watch_lists_no_large_tree() {
     let (server, zk) = in_memory();
     let creates = String::from_iter((0..1_001).map(|number| format!("create /t/{number}\n")));
-    zk.run_with("shell", format!("create /t\n{creates}")).ok();
+    zk.run_with_stdin("shell", format!("create /t\n{creates}")).ok();
     let mut watch = zk.start("watch -R /t");
-    watch.note();
+    watch.stderr_line();
 
     zk.ok("set /t/0 x");
 
-    assert_eq!(watch.line(), "NodeDataChanged /t/0");
+    assert_eq!(watch.stdout_line(), "NodeDataChanged /t/0");
     assert!(server.peaks().reply_bytes < 1_000, "{:?}", server.peaks());
 }

@@ -2,7 +2,7 @@
 
 use flate2::{Compression, write::GzEncoder};
 
-use crate::{prelude::*, server_files::files};
+use crate::{prelude::*, server_files::stored_files};
 
 pub(crate) fn gzip(text: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
@@ -42,13 +42,13 @@ fn check(zk: &Zk, parent: &str) {
 #[test]
 fn exports_of_other_programs_are_imported_below_the_path() {
     on_each_server("foreign", |zk| {
-        zk.run_with("import /one", ZK_SHELL).ok();
+        zk.run_with_stdin("import /one", ZK_SHELL).ok();
         check(zk, "/one/prod");
 
-        zk.ok(&format!("import /two {}", file("znode-export.gz", &gzip(zoonavigator().as_bytes()))));
+        zk.ok(&format!("import /two {}", temp_file("znode-export.gz", &gzip(zoonavigator().as_bytes()))));
         check(zk, "/two");
 
-        zk.run_with("import /three", gzip(zk.ok("export --acl /two").as_bytes())).ok();
+        zk.run_with_stdin("import /three", gzip(zk.ok("export --acl /two").as_bytes())).ok();
         check(zk, "/three");
     });
 }
@@ -58,9 +58,9 @@ fn parents_that_a_file_does_not_have_keep_their_data() {
     let (_server, zk) = in_memory();
     zk.ok("create /prod kept");
 
-    zk.run_with("import /", ZK_SHELL).ok();
-    zk.run_with("import /prod", zoonavigator()).fails(4, &["/prod/app: node exists"]);
-    zk.run_with("import --overwrite /prod", zoonavigator()).ok();
+    zk.run_with_stdin("import /", ZK_SHELL).ok();
+    zk.run_with_stdin("import /prod", zoonavigator()).fails(exit::CONFLICT, &["/prod/app: node exists"]);
+    zk.run_with_stdin("import --overwrite /prod", zoonavigator()).ok();
 
     check(&zk, "/prod");
     assert_eq!(zk.ok("get /prod"), "kept");
@@ -69,10 +69,10 @@ fn parents_that_a_file_does_not_have_keep_their_data() {
 #[test]
 fn other_formats_and_invalid_files_are_named_and_write_nothing() {
     let (server, zk) = in_memory();
-    let snapshot = fs::read(format!("{}/snapshot.20", files("3.9.3"))).unwrap();
+    let snapshot = fs::read(format!("{}/snapshot.20", stored_files("3.9.3"))).unwrap();
     let compressed = gzip(ZK_SHELL.as_bytes());
     let changed = |old: &str, new: &str| ZK_SHELL.replace(old, new).into_bytes();
-    for (contents, said) in [
+    for (contents, message) in [
         (b"<?xml version=\"1.0\"?><root/>".to_vec(), "unknown format (XML)"),
         (b"/a=key=value\n".to_vec(), "unknown format; expected"),
         (br#"{"name": "a", "children": []}"#.to_vec(), "unknown format of JSON"),
@@ -87,9 +87,9 @@ fn other_formats_and_invalid_files_are_named_and_write_nothing() {
         (changed("/prod/app-2", "/../app-2"), "invalid path"),
         (zoonavigator().replace("/app-2", "/app").into_bytes(), "/app: the file contains this node twice"),
     ] {
-        zk.run_with("import /t", contents).fails(1, &[said]);
+        zk.run_with_stdin("import /t", contents).fails(exit::ERROR, &[message]);
 
-        assert!(server.get("/t").is_none(), "{said}");
+        assert!(server.get("/t").is_none(), "{message}");
     }
-    zk.run(&format!("import /t {}", files("3.9.3"))).fails(2, &["zk upload"]);
+    zk.run(&format!("import /t {}", stored_files("3.9.3"))).fails(exit::USAGE, &["zk upload"]);
 }

@@ -3,25 +3,25 @@
 use crate::prelude::*;
 
 const NODES: usize = 9_000;
-const LISTS: [&str; 3] = ["world:anyone:r", "world:anyone:ra", "world:anyone:rwa"];
+const ACLS: [&str; 3] = ["world:anyone:r", "world:anyone:ra", "world:anyone:rwa"];
 
-/// Creates `/t`. The data of each node is its list; `shift` chooses which node gets which.
+/// Creates `/t`. The data of each node is its ACL; `shift` chooses which node gets which.
 fn create_tree(zk: &Zk, shift: usize) {
     let node = |path: String, acl: &str| json!({ "path": path, "data": acl, "acl": [acl] });
     let mut nodes = vec![node("/".into(), "world:anyone:cdrwa")];
-    nodes.extend((1..NODES).map(|number| node(format!("/{number}"), LISTS[(number + shift) % LISTS.len()])));
-    zk.run_with("import /t", Value::from(nodes).to_string()).ok();
+    nodes.extend((1..NODES).map(|number| node(format!("/{number}"), ACLS[(number + shift) % ACLS.len()])));
+    zk.run_with_stdin("import /t", Value::from(nodes).to_string()).ok();
 }
 
 #[track_caller]
-fn assert_each_has_its_list(exported: &str) {
+fn assert_each_acl_matches_data(exported: &str) {
     let nodes: Vec<Value> = serde_json::from_str(exported).unwrap();
     assert_eq!(nodes.len(), NODES);
     assert_eq!(nodes.iter().find(|node| node["acl"] != json!([node["data"]])), None);
 }
 
 /// Returns how many sessions an export has closed.
-fn sessions_of(server: &TestServer, zk: &Zk, line: &str) -> u64 {
+fn count_sessions(server: &TestServer, zk: &Zk, line: &str) -> u64 {
     let closed = |requests: BTreeMap<OpCode, u64>| requests[&OpCode::CloseSession];
     let before = closed(server.requests());
     zk.ok(line);
@@ -30,50 +30,50 @@ fn sessions_of(server: &TestServer, zk: &Zk, line: &str) -> u64 {
 
 #[test]
 #[ignore = "nightly"]
-fn each_node_of_a_large_copy_has_its_own_list() {
+fn each_node_of_a_large_copy_keeps_its_acl() {
     on_each_server("many-acls", |zk| {
         create_tree(zk, 0);
 
         zk.ok("cp -r /t /u");
 
-        assert_each_has_its_list(&zk.ok("export --acl --connections 1 /u"));
+        assert_each_acl_matches_data(&zk.ok("export --acl --connections 1 /u"));
     });
 }
 
 #[test]
-fn more_sessions_are_opened_only_for_the_lists_of_a_large_tree() {
+fn more_sessions_are_opened_only_for_the_acls_of_a_large_tree() {
     let (server, zk) = in_memory();
     create_tree(&zk, 0);
 
     let lines = ["export --acl /t", "export --acl --connections 2 /t", "export --no-acl /t", "export --acl /t/1"];
 
-    assert_eq!(lines.map(|line| sessions_of(&server, &zk, line)), [8, 2, 1, 1]);
+    assert_eq!(lines.map(|line| count_sessions(&server, &zk, line)), [8, 2, 1, 1]);
     assert_eq!(server.sessions(), []);
 }
 
 #[test]
-fn a_list_that_times_out_ends_the_command_without_a_second_wait() {
+fn an_acl_read_that_times_out_is_not_retried() {
     let (server, zk) = in_memory();
     zk.ok("create /t");
     server.swallow_reply(OpCode::GetAcl);
 
-    zk.run("--timeout 300ms cp /t /u").fails(6, &["zk: /t", "no reply in time"]);
+    zk.run("--timeout 300ms cp /t /u").fails(exit::CONNECTION, &["zk: /t", "no reply in time"]);
 
     assert_eq!(server.requests()[&OpCode::GetAcl], 1);
 }
 
 #[test]
-fn a_walk_that_times_out_ends_the_command_before_lists_are_requested() {
+fn a_walk_that_times_out_ends_the_command_before_it_reads_acls() {
     let (server, zk) = in_memory();
     zk.ok("create /t");
     let client = zk_blocking::connect(&server.connect_string()).unwrap();
     for child in 0..200 {
         Wait::wait(client.create(&format!("/t/{child}"), b"")).unwrap();
     }
-    // The data of so many children travels together, after the walk has returned their parent.
+    // The data of so many children is read in one batch, after the walk has returned their parent.
     server.swallow_reply(OpCode::MultiRead);
 
-    zk.run("--timeout 300ms --small-nodes 1K cp -r /t /u").fails(6, &["zk: /t", "no reply in time"]);
+    zk.run("--timeout 300ms --small-nodes 1K cp -r /t /u").fails(exit::CONNECTION, &["zk: /t", "no reply in time"]);
 
     assert_eq!(server.requests().get(&OpCode::GetAcl), None);
 }
@@ -85,7 +85,7 @@ fn a_server_that_refuses_more_connections_gives_the_same_result() {
     let zk = Zk::on(server.connect_string());
     create_tree(&zk, 0);
 
-    assert_each_has_its_list(&zk.ok("export --acl /t"));
+    assert_each_acl_matches_data(&zk.ok("export --acl /t"));
 }
 
 #[test]
@@ -98,18 +98,18 @@ fn a_process_with_few_file_descriptors_gives_the_same_result() {
 
     let output = shell.env("ZK_SERVERS", zk.servers()).output().unwrap();
 
-    assert_each_has_its_list(&Outcome::of(output).ok());
+    assert_each_acl_matches_data(&Outcome::of(output).ok());
 }
 
 #[test]
-fn lists_from_a_server_with_another_state_are_read_again() {
+fn acls_from_a_server_with_another_state_are_read_again() {
     let [(first, on_first), (second, on_second)] = [in_memory(), in_memory()];
     second.begin_epoch();
     create_tree(&on_first, 0);
     create_tree(&on_second, 1);
     let zk = Zk::on(format!("{},{}", first.connect_string(), second.connect_string()));
 
-    assert_each_has_its_list(&zk.ok("export --acl --connections 32 /t"));
+    assert_each_acl_matches_data(&zk.ok("export --acl --connections 32 /t"));
 
     assert!([first, second].iter().all(|server| server.requests().contains_key(&OpCode::GetAcl)));
 }

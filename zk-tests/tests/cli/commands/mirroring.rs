@@ -7,7 +7,7 @@ use zk_testing::ensemble::shared;
 
 use crate::prelude::*;
 
-/// Runs `mirror`, which must succeed. Returns its result, and its notes.
+/// Runs `mirror`, which must succeed. Returns its JSON result and stderr.
 #[track_caller]
 fn mirror(zk: &Zk, arguments: &str) -> (Value, String) {
     let outcome = zk.run(&format!("--json mirror {arguments}"));
@@ -42,7 +42,9 @@ fn differences_are_printed_and_then_removed() {
                        + /new \"\"\n+ /new/below \"3\"\n- /old \"\"\n- /old/below \"y\"\n~ /other \"x\" -> \"2\"\n";
 
         let outcome = zk.run("diff /b /a");
-        assert_eq!((outcome.code, outcome.text(), outcome.stderr.as_str()), (Some(4), changes, ""));
+        assert_eq!(outcome.code, Some(exit::CONFLICT));
+        assert_eq!(outcome.text(), changes);
+        assert_eq!(outcome.stderr, "");
         assert_eq!(zk.ok("mirror /a /b --dry-run"), changes);
         assert_eq!(zk.ok("get /b/other"), "x");
 
@@ -65,9 +67,9 @@ fn a_tree_is_not_mirrored_into_itself() {
     let (_server, zk) = in_memory();
     zk.ok("create /a");
     for line in ["mirror /a /a", "mirror /a /a/b", "mirror /a/b /a", "mirror / /a"] {
-        zk.run(line).fails(2, &["overlap"]);
+        zk.run(line).fails(exit::USAGE, &["overlap"]);
     }
-    zk.run("mirror /none /b").fails(3, &["/none"]);
+    zk.run("mirror /none /b").fails(exit::NO_NODE, &["/none"]);
     assert_eq!(zk.ok("ls"), "a\nzookeeper\n");
 }
 
@@ -79,8 +81,8 @@ fn ephemeral_nodes_are_neither_copied_nor_deleted() {
         }
         let mut one = zk.start("create -e /a/members/1");
         let mut two = zk.start("create -e /b/members/2");
-        one.line();
-        two.line();
+        one.stdout_line();
+        two.stdout_line();
 
         assert_eq!(zk.ok("diff /a /b"), "");
         assert!(mirror(zk, "/a /b").1.starts_with("zk: 1 ephemeral nodes were left out\n"));
@@ -89,11 +91,11 @@ fn ephemeral_nodes_are_neither_copied_nor_deleted() {
     });
 }
 
-/// Writes until it is told to stop. Returns the values that were certainly written.
-fn write(client: &Client, is_over: &AtomicBool) -> BTreeMap<String, Option<String>> {
+/// Writes until `stop` is set. Returns the values that were certainly written.
+fn write(client: &Client, stop: &AtomicBool) -> BTreeMap<String, Option<String>> {
     let mut written = BTreeMap::new();
     for round in 0_u32.. {
-        if is_over.load(Ordering::Acquire) {
+        if stop.load(Ordering::Acquire) {
             break;
         }
         let path = format!("/app/{}", round * 7 % 40);
@@ -114,7 +116,7 @@ fn write(client: &Client, is_over: &AtomicBool) -> BTreeMap<String, Option<Strin
 }
 
 #[test]
-fn a_server_that_does_not_tell_of_changes_is_followed_by_comparing() {
+fn follow_polls_a_server_without_persistent_watches() {
     for version in [Version::V3_4, Version::V3_5] {
         let old = TestServer::builder().version(version).start().unwrap();
         let new = TestServer::start().unwrap();
@@ -123,7 +125,7 @@ fn a_server_that_does_not_tell_of_changes_is_followed_by_comparing() {
         zk.ok("create /app 1");
 
         let mut following = zk.start(&format!("mirror / / --other {} --follow", new.connect_string()));
-        let first = following.note();
+        let first = following.stderr_line();
         assert!(first.contains("1 nodes written, 0 deleted; following / by comparing"), "{first}");
         zk.ok("set /app 2");
 
@@ -145,12 +147,12 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
     let target = Zk::on(&new);
     zk.ok("create /app");
     let client = zk_blocking::connect(&old.connect_string()).unwrap();
-    let is_over = AtomicBool::new(false);
+    let stop = AtomicBool::new(false);
 
     let written = thread::scope(|scope| {
-        let writing = scope.spawn(|| write(&client, &is_over));
+        let writing = scope.spawn(|| write(&client, &stop));
         let mut following = zk.start(&format!("mirror / / --other {new} --follow"));
-        let first = following.note();
+        let first = following.stderr_line();
         assert!(first.starts_with("zk: ") && first.ends_with("; following /"), "{first}");
         // Later changes are copied too.
         zk.ok("create /mark x");
@@ -161,7 +163,7 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
         others.for_each(|session| _ = old.cut_session(session.id));
         zk.ok("set /mark y");
         target.ok("wait /mark --data y --timeout 30s");
-        is_over.store(true, Ordering::Release);
+        stop.store(true, Ordering::Release);
         following.signal("INT");
         following.end();
         writing.join().unwrap()
@@ -174,7 +176,7 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
     for (path, data) in written {
         match data {
             Some(data) => assert_eq!(target.ok(&format!("get {path}")), data, "{path}"),
-            None => target.run(&format!("get {path}")).fails(3, &[]),
+            None => target.run(&format!("get {path}")).fails(exit::NO_NODE, &[]),
         }
     }
 }

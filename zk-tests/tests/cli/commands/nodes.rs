@@ -1,4 +1,4 @@
-//! One node at a time.
+//! Commands for a single node: `create`, `get`, `set`, `stat`, `rm` and `sync`.
 
 use crate::prelude::*;
 
@@ -11,19 +11,22 @@ fn a_node_is_created_read_replaced_and_deleted() {
         assert_eq!(zk.ok("set --version 1 /a -- -1"), "");
         assert_eq!(zk.ok("get /a"), "-1");
         assert_eq!(zk.ok("rm --version 2 /a"), "");
-        zk.run("get /a").fails(3, &["zk: /a: no such node (server 127.0.0.1:"]);
+        zk.run("get /a").fails(exit::NO_NODE, &["zk: /a: no such node (server 127.0.0.1:"]);
     });
 }
 
 #[test]
-fn results_in_json_tell_more() {
+fn json_results_include_the_stat() {
     on_each_server("json", |zk| {
         let created = &zk.json("create /a hello")[0];
-        assert_eq!((created["path"].as_str(), created["stat"]["dataLength"].as_i64()), (Some("/a"), Some(5)));
+        assert_eq!(created["path"].as_str(), Some("/a"));
+        assert_eq!(created["stat"]["dataLength"].as_i64(), Some(5));
         let set = &zk.json("set /a hi")[0];
-        assert_eq!((set["stat"]["version"].as_i64(), set["stat"]["dataLength"].as_i64()), (Some(1), Some(2)));
+        assert_eq!(set["stat"]["version"].as_i64(), Some(1));
+        assert_eq!(set["stat"]["dataLength"].as_i64(), Some(2));
         let got = &zk.json("get /a")[0];
-        assert_eq!((got["path"].as_str(), got["data"].as_str()), (Some("/a"), Some("hi")));
+        assert_eq!(got["path"].as_str(), Some("/a"));
+        assert_eq!(got["data"].as_str(), Some("hi"));
         assert_eq!(got["stat"], set["stat"]);
         assert_eq!(zk.json("stat /a")[0]["stat"], set["stat"]);
         assert_eq!(zk.json("rm /a"), [] as [Value; 0]);
@@ -46,13 +49,13 @@ fn the_fields_of_a_stat_are_printed_by_their_names() {
 }
 
 #[test]
-fn any_bytes_come_back_as_they_were() {
+fn binary_data_round_trips() {
     let all: Vec<u8> = (0..=255).collect();
     on_each_server("bytes", |zk| {
-        let path = file("all-bytes", &all);
+        let path = temp_file("all-bytes", &all);
         zk.ok(&format!("create /file -f {path}"));
-        assert_eq!(zk.run_with("create /input -", all.clone()).ok(), "/input\n");
-        assert_eq!(zk.run_with("create /input-too -f -", all.clone()).ok(), "/input-too\n");
+        assert_eq!(zk.run_with_stdin("create /input -", all.clone()).ok(), "/input\n");
+        assert_eq!(zk.run_with_stdin("create /input-too -f -", all.clone()).ok(), "/input-too\n");
         for node in ["/file", "/input", "/input-too"] {
             assert_eq!(zk.run(&format!("get {node}")).stdout, all);
         }
@@ -79,7 +82,7 @@ fn a_terminal_gets_no_binary_data() {
         return;
     }
     let (_server, zk) = in_memory();
-    zk.run_with("create /a -", &b"\x1b[31m\xffred"[..]).ok();
+    zk.run_with_stdin("create /a -", &b"\x1b[31m\xffred"[..]).ok();
     zk.ok("create /line text");
 
     assert_eq!(zk.on_terminal("get /a").ok(), "\\u{1b}[31m\\xffred\r\n");
@@ -94,25 +97,25 @@ fn nodes_of_every_kind_are_created() {
         assert_eq!(zk.ok("create -c /container"), "/container\n");
         assert_eq!(zk.ok("create --ttl 3600000 /ttl"), "/ttl\n");
         assert_eq!(zk.ok("create -s --ttl 3600000 /ttl-"), "/ttl-0000000004\n");
-        zk.run("create -s -c /x").fails(2, &["cannot be used with"]);
-        zk.run("create -e --ttl 5 /x").fails(2, &["cannot be used with"]);
-        zk.run("create --ttl 0 /x").fails(2, &["ttl"]);
+        zk.run("create -s -c /x").fails(exit::USAGE, &["cannot be used with"]);
+        zk.run("create -e --ttl 5 /x").fails(exit::USAGE, &["cannot be used with"]);
+        zk.run("create --ttl 0 /x").fails(exit::USAGE, &["ttl"]);
     });
 }
 
 #[test]
 fn parents_are_created_when_asked_for() {
     on_each_server("parents", |zk| {
-        zk.run("create /a/b/c x").fails(3, &["/a/b/c", "the parent does not exist (-p creates it)"]);
+        zk.run("create /a/b/c x").fails(exit::NO_NODE, &["/a/b/c", "the parent does not exist (-p creates it)"]);
         assert_eq!(zk.ok("create -p /a/b/c x"), "/a/b/c\n");
         assert_eq!(zk.ok("create -p /a/b/d/e y"), "/a/b/d/e\n");
         assert_eq!(zk.ok("ls -R /a"), "/a\n/a/b\n/a/b/c\n/a/b/d\n/a/b/d/e\n");
-        zk.run("create -p /a/b/c x").fails(4, &["node exists"]);
+        zk.run("create -p /a/b/c x").fails(exit::CONFLICT, &["node exists"]);
     });
 }
 
 #[test]
-fn a_chroot_that_is_missing_is_a_parent_too() {
+fn create_with_parents_creates_a_missing_chroot() {
     let server = TestServer::start().unwrap();
     let zk = Zk::on(format!("{}/not/yet", server.connect_string()));
 
@@ -122,16 +125,16 @@ fn a_chroot_that_is_missing_is_a_parent_too() {
 }
 
 #[test]
-fn an_access_control_list_comes_with_the_node() {
+fn create_sets_the_given_acl() {
     on_each_server("create-acl", |zk| {
         zk.ok("create --acl world:anyone:r --acl ip:127.0.0.1:cdrwa /a x");
         assert_eq!(zk.ok("acl get /a"), "world:anyone:r\nip:127.0.0.1:cdrwa\n");
-        zk.run("create --acl nonsense /b").fails(2, &["SCHEME:ID:PERMISSIONS"]);
+        zk.run("create --acl nonsense /b").fails(exit::USAGE, &["SCHEME:ID:PERMISSIONS"]);
     });
 }
 
 #[test]
-fn catching_up_is_quiet() {
+fn sync_prints_nothing() {
     on_each_server("sync", |zk| {
         assert_eq!(zk.ok("sync"), "");
         assert_eq!(zk.json("sync /")[0]["path"], "/");
@@ -139,11 +142,11 @@ fn catching_up_is_quiet() {
 }
 
 #[test]
-fn without_a_path_commands_of_the_shell_look_at_where_it_is() {
+fn shell_commands_default_to_the_current_node() {
     let (_server, zk) = in_memory();
     zk.ok("create -p /a/b/c");
 
-    let shown = zk.run_with("shell", "cd a\nls\nls -R\nfind --name c\ndu -d 0\ncd\nls\n").ok();
+    let shown = zk.run_with_stdin("shell", "cd a\nls\nls -R\nfind --name c\ndu -d 0\ncd\nls\n").ok();
 
     assert_eq!(shown, "b\n/a\n/a/b\n/a/b/c\n/a/b/c\n         0       3 /a\na\nzookeeper\n");
     assert_eq!(zk.ok("ls"), "a\nzookeeper\n");
@@ -156,9 +159,9 @@ fn set_with_create_creates_or_replaces_a_node() {
             assert_eq!(zk.json(&format!("set --create /a {data}"))[0]["stat"]["version"], version);
             assert_eq!(zk.ok("get /a"), data);
         }
-        zk.run("set --create /none/a x").fails(3, &["the parent does not exist"]);
-        zk.run("set --create --version 0 /a x").fails(2, &[]);
-        zk.run_with("set --create /b -", "").fails(1, &["--allow-empty"]);
+        zk.run("set --create /none/a x").fails(exit::NO_NODE, &["the parent does not exist"]);
+        zk.run("set --create --version 0 /a x").fails(exit::USAGE, &[]);
+        zk.run_with_stdin("set --create /b -", "").fails(exit::ERROR, &["--allow-empty"]);
 
         let mut with_default = zk.command(&["set", "--create", "/b", "x"]);
         Outcome::of(with_default.env("ZK_DEFAULT_ACL", "world:anyone:ra").output().unwrap()).ok();
@@ -176,9 +179,9 @@ fn set_with_create_protects_a_new_node_from_the_start() {
 
         assert_eq!(created["stat"]["aversion"], 0);
         assert_eq!(as_bob("get /secret")["data"], "second");
-        zk.run("get /secret").fails(5, &[]);
-        zk.run("set --acl world:anyone:r /secret x").fails(2, &["--create"]);
-        zk.run("set --acl world:anyone:r --version 1 /secret x").fails(2, &[]);
-        zk.run("set --create --acl nonsense /other x").fails(2, &[]);
+        zk.run("get /secret").fails(exit::NO_AUTH, &[]);
+        zk.run("set --acl world:anyone:r /secret x").fails(exit::USAGE, &["--create"]);
+        zk.run("set --acl world:anyone:r --version 1 /secret x").fails(exit::USAGE, &[]);
+        zk.run("set --create --acl nonsense /other x").fails(exit::USAGE, &[]);
     });
 }

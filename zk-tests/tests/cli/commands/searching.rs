@@ -16,7 +16,7 @@ fn nodes_are_found_by_name_size_and_kind() {
         ] {
             zk.ok(line);
         }
-        zk.run_with("create /t/binary -", &b"a\xca\xfe\x00"[..]).ok();
+        zk.run_with_stdin("create /t/binary -", &b"a\xca\xfe\x00"[..]).ok();
 
         for (line, found) in [
             ("--name *.conf", "/t/a.conf\n/t/b.conf\n/t/sub/c.conf\n"),
@@ -38,8 +38,8 @@ fn nodes_are_found_by_name_size_and_kind() {
             assert_eq!(zk.ok(&format!("find /t {line}")), found, "{line}");
         }
         assert!(zk.ok("find /t --name big -l").ends_with("- /t/big\n"));
-        zk.run("find / --bytes xyz").fails(2, &["hexadecimal"]);
-        zk.run("find / --name [").fails(2, &["invalid value"]);
+        zk.run("find / --bytes xyz").fails(exit::USAGE, &["hexadecimal"]);
+        zk.run("find / --name [").fails(exit::USAGE, &["invalid value"]);
     });
 }
 
@@ -59,8 +59,8 @@ fn sizes_are_added_up() {
 fn a_quota_is_set_changed_and_removed() {
     on_each_server("quota", |zk| {
         zk.ok("create /t 12");
-        zk.run("quota /t").fails(3, &["/t: there is no quota"]);
-        zk.run("quota /none --nodes 1").fails(3, &["/none"]);
+        zk.run("quota /t").fails(exit::NO_NODE, &["/t: there is no quota"]);
+        zk.run("quota /none --nodes 1").fails(exit::NO_NODE, &["/none"]);
 
         zk.ok("quota /t --nodes 3 --bytes 1k");
         zk.ok("create /t/a 345");
@@ -68,11 +68,11 @@ fn a_quota_is_set_changed_and_removed() {
 
         assert_eq!(zk.ok("quota /t"), "nodes 2, limit 3, hard limit 5\nbytes 5, limit 1024, hard limit none\n");
         assert_eq!(zk.json("quota /t")[0]["bytes"], json!({ "now": 5, "limit": 1024, "hardLimit": null }));
-        zk.run("quota /t/a --nodes 1").fails(4, &["/t: this node already has a quota"]);
+        zk.run("quota /t/a --nodes 1").fails(exit::CONFLICT, &["/t: this node already has a quota"]);
         zk.ok("quota /t --delete");
-        zk.run("quota /t").fails(3, &["there is no quota"]);
+        zk.run("quota /t").fails(exit::NO_NODE, &["there is no quota"]);
         zk.ok("quota /t/a --nodes 1");
-        zk.run("quota /t --nodes 1").fails(4, &["/t/a: this node already has a quota"]);
+        zk.run("quota /t --nodes 1").fails(exit::CONFLICT, &["/t/a: this node already has a quota"]);
         zk.ok("quota /t/a --delete");
     });
 }

@@ -1,41 +1,42 @@
-//! `multi`.
+//! `zk multi`, which reads one operation a line, and applies all in one transaction.
 
 use crate::prelude::*;
 
 #[test]
-fn all_operations_are_carried_out_as_one() {
+fn all_operations_are_applied_in_one_transaction() {
     on_each_server("multi", |zk| {
         zk.ok("create /a");
         zk.ok("create /old");
         let operations = "# a comment\ncheck --version 0 /a\n\nset --version 0 /a \"two words\\n\\xff\"\n\
                           create /a/b data\ncreate -s /a/job- \ndelete /old\n";
 
-        assert_eq!(zk.run_with("multi", operations).ok(), "/a/b\n/a/job-0000000001\n");
+        assert_eq!(zk.run_with_stdin("multi", operations).ok(), "/a/b\n/a/job-0000000001\n");
 
         assert_eq!(zk.run("get /a").stdout, b"two words\n\xff");
         assert_eq!(zk.ok("ls -R /"), "/\n/a\n/a/b\n/a/job-0000000001\n");
-        let sizes = zk.json("get /a");
-        assert_eq!(sizes[0]["stat"]["version"], 1);
+        let nodes = zk.json("get /a");
+        assert_eq!(nodes[0]["stat"]["version"], 1);
     });
 }
 
 #[test]
-fn the_error_names_the_line_and_nothing_is_carried_out() {
+fn the_error_names_the_line_and_nothing_is_applied() {
     on_each_server("multi-fails", |zk| {
-        let operations = file("multi-fails", b"create /a\n# the next is there already\ncreate /a\nset /none x\n");
+        let operations = temp_file("multi-fails", b"create /a\n# the next is there already\ncreate /a\nset /none x\n");
 
         zk.run(&format!("multi {operations}"))
-            .fails(4, &["multi-fails, line 3: /a: node exists; no operation was applied"]);
-        zk.run_with("multi -", "check /none\n").fails(3, &["standard input, line 1: /none: no such node"]);
+            .fails(exit::CONFLICT, &["multi-fails, line 3: /a: node exists; no operation was applied"]);
+        zk.run_with_stdin("multi -", "check /none\n")
+            .fails(exit::NO_NODE, &["standard input, line 1: /none: no such node"]);
 
         assert_eq!(zk.ok("ls /"), "");
     });
 }
 
 #[test]
-fn a_line_that_cannot_be_read_is_2_before_anything_is_sent() {
+fn an_invalid_line_is_refused_before_anything_is_sent() {
     let (server, zk) = in_memory();
-    for (line, said) in [
+    for (line, message) in [
         ("frobnicate /a", "unrecognized subcommand 'frobnicate'"),
         ("set /a", "<DATA>"),
         ("create \"/a", "a quote is not closed"),
@@ -45,7 +46,8 @@ fn a_line_that_cannot_be_read_is_2_before_anything_is_sent() {
         ("create -e /a", "unexpected argument '-e'"),
         ("create relative", "invalid path"),
     ] {
-        zk.run_with("multi", format!("create /before\n{line}\n")).fails(2, &["standard input, line 2: ", said]);
+        zk.run_with_stdin("multi", format!("create /before\n{line}\n"))
+            .fails(exit::USAGE, &["standard input, line 2: ", message]);
     }
     assert!(server.get("/before").is_none());
 }
@@ -55,9 +57,9 @@ fn results_in_json_name_their_lines() {
     let (server, zk) = in_memory();
     zk.ok("create /a");
 
-    let outcome = zk.run_with("--json multi", "check /a\n\nset /a x\ncreate /b\ndelete /b\n").ok();
+    let outcome = zk.run_with_stdin("--json multi", "check /a\n\nset /a x\ncreate /b\ndelete /b\n").ok();
 
-    let mut results = values(&outcome);
+    let mut results = json_lines(&outcome);
     assert!(results[1]["stat"]["mzxid"].as_str().is_some_and(|zxid| zxid == server.zxid().to_string() || zxid > "0x0"));
     results.iter_mut().for_each(|result| _ = result.as_object_mut().unwrap().remove("stat"));
     assert_eq!(
@@ -76,7 +78,7 @@ fn results_in_json_name_their_lines() {
 fn blank_lines_take_no_memory_of_their_own() {
     let (server, zk) = in_memory();
     for (command, line, exists) in [("multi", "create /a", true), ("rm -", "/a", false)] {
-        let input = file("blank-lines", ("\n".repeat(sized(100_000, 3_000_000)) + line).as_bytes());
+        let input = temp_file("blank-lines", ("\n".repeat(sized(100_000, 3_000_000)) + line).as_bytes());
 
         zk.in_shell(&format!("ulimit -d 60000; zk {command} < {input}")).ok();
 
@@ -88,6 +90,6 @@ fn blank_lines_take_no_memory_of_their_own() {
 fn too_many_operations_or_words_are_refused_before_the_rest_is_parsed() {
     let zk = Zk::without_server();
 
-    zk.run_with("--max-size 1k multi", "check /a\n".repeat(100) + "nonsense").fails(1, &["--max-size"]);
-    zk.run_with("multi", "a ".repeat(1_000_001)).fails(2, &["1000000 words"]);
+    zk.run_with_stdin("--max-size 1k multi", "check /a\n".repeat(100) + "nonsense").fails(exit::ERROR, &["--max-size"]);
+    zk.run_with_stdin("multi", "a ".repeat(1_000_001)).fails(exit::USAGE, &["1000000 words"]);
 }

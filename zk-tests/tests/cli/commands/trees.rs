@@ -53,7 +53,7 @@ fn a_tree_is_drawn() {
 fn a_tree_is_deleted_with_all_below() {
     on_each_server("rm", |zk| {
         create_nodes(zk);
-        zk.run("rm /t").fails(4, &["/t: node has children"]);
+        zk.run("rm /t").fails(exit::CONFLICT, &["/t: node has children"]);
         assert_eq!(zk.ok("rm -r /t/b"), "");
         assert_eq!(zk.json("rm -r /t")[0], json!({ "path": "/t", "deleted": 4 }));
         assert_eq!(zk.ok("ls"), "");
@@ -61,13 +61,13 @@ fn a_tree_is_deleted_with_all_below() {
 }
 
 #[test]
-fn the_root_is_deleted_only_if_that_is_said_and_never_the_servers_own_node() {
+fn rm_of_the_root_needs_a_flag_and_keeps_the_zookeeper_node() {
     let (server, zk) = in_memory();
     create_nodes(&zk);
-    zk.run("rm /").fails(2, &["this is the root"]);
-    zk.run("rm -r /").fails(2, &["--no-preserve-root"]);
-    zk.run("rm --no-preserve-root /").fails(2, &["this is the root"]);
-    zk.run("rm -r /zookeeper").fails(2, &["the servers' own nodes cannot be deleted"]);
+    zk.run("rm /").fails(exit::USAGE, &["this is the root"]);
+    zk.run("rm -r /").fails(exit::USAGE, &["--no-preserve-root"]);
+    zk.run("rm --no-preserve-root /").fails(exit::USAGE, &["this is the root"]);
+    zk.run("rm -r /zookeeper").fails(exit::USAGE, &["the servers' own nodes cannot be deleted"]);
     assert!(server.get("/t/a").is_some());
 
     assert_eq!(zk.json("rm -r --no-preserve-root /")[0]["deleted"], 6);
@@ -77,7 +77,7 @@ fn the_root_is_deleted_only_if_that_is_said_and_never_the_servers_own_node() {
 }
 
 #[test]
-fn below_a_chroot_the_root_stays_and_a_node_of_that_name_is_like_any_other() {
+fn rm_of_a_chroot_keeps_its_root_but_deletes_a_child_named_zookeeper() {
     let (server, zk) = in_memory();
     create_nodes(&zk);
     zk.ok("create /t/zookeeper");
@@ -96,10 +96,10 @@ fn a_node_that_is_created_while_its_tree_is_deleted_is_deleted_too() {
     server.delay_replies(Duration::from_millis(500));
     let mut removing = zk.start("--json rm -r /t");
     wait_until(|| server.requests().contains_key(&OpCode::GetChildren2));
-    // The list of the root was already sent, and does not contain the new node.
+    // The root's child list was already sent, and does not contain the new node.
     other.multi().create("/t/late", b"").create("/t/late/child", b"").wait().unwrap();
 
-    let deleted = values(&removing.line()).remove(0);
+    let deleted = json_lines(&removing.stdout_line()).remove(0);
 
     assert_eq!(deleted["deleted"], 8);
     assert_eq!(removing.end().0.code(), Some(0));
@@ -107,7 +107,7 @@ fn a_node_that_is_created_while_its_tree_is_deleted_is_deleted_too() {
 }
 
 #[test]
-fn a_link_that_breaks_while_a_tree_is_deleted_costs_another_round() {
+fn recursive_rm_retries_after_a_disconnect() {
     let (server, zk) = in_memory();
     create_nodes(&zk);
     server.swallow_reply(OpCode::Multi);
@@ -117,18 +117,20 @@ fn a_link_that_breaks_while_a_tree_is_deleted_costs_another_round() {
 
     server.cut_connections();
 
-    let (status, said) = removing.end();
-    assert_eq!((status.code(), said.as_str()), (Some(0), ""));
+    let (status, stderr) = removing.end();
+    assert_eq!(status.code(), Some(0));
+    assert_eq!(stderr, "");
     assert!(server.get("/t").is_none());
 }
 
 #[test]
-fn nodes_are_copied_one_or_all() {
+fn cp_copies_a_node_or_a_tree() {
     on_each_server("cp", |zk| {
         create_nodes(zk);
         zk.ok("acl set /t/a world:anyone:cdrwa ip:127.0.0.1:r");
         zk.ok("cp /t /one");
-        assert_eq!((zk.ok("get /one"), zk.ok("ls -R /one")), ("top".into(), "/one\n".into()));
+        assert_eq!(zk.ok("get /one"), "top");
+        assert_eq!(zk.ok("ls -R /one"), "/one\n");
 
         assert_eq!(zk.json("cp -r /t /all")[0]["written"], 6);
 
@@ -146,71 +148,74 @@ fn a_copy_overwrites_only_with_the_flag() {
     on_each_server("cp-over", |zk| {
         create_nodes(zk);
         zk.ok("create /u keep");
-        zk.run("cp -r /t /u").fails(4, &["zk: /u: node exists (--overwrite replaces it)"]);
-        assert_eq!((zk.ok("get /u"), zk.ok("ls /u")), ("keep".into(), String::new()));
+        zk.run("cp -r /t /u").fails(exit::CONFLICT, &["zk: /u: node exists (--overwrite replaces it)"]);
+        assert_eq!(zk.ok("get /u"), "keep");
+        assert_eq!(zk.ok("ls /u"), String::new());
 
         zk.ok("cp -r --overwrite /t /u");
 
-        assert_eq!((zk.ok("get /u"), zk.ok("ls /u")), ("top".into(), "a\nb\n".into()));
-        zk.run_with("import /u", zk.ok("export /t")).fails(4, &["zk: /u: node exists"]);
-        zk.run("cp -r /t /none/here").fails(3, &["/none/here: the parent does not exist"]);
+        assert_eq!(zk.ok("get /u"), "top");
+        assert_eq!(zk.ok("ls /u"), "a\nb\n");
+        zk.run_with_stdin("import /u", zk.ok("export /t")).fails(exit::CONFLICT, &["zk: /u: node exists"]);
+        zk.run("cp -r /t /none/here").fails(exit::NO_NODE, &["/none/here: the parent does not exist"]);
         for line in ["cp -r /t /t", "cp -r /t /t/a/copy", "cp -r / /t/copy", "cp /t /t"] {
-            zk.run(line).fails(2, &["cannot copy a node into itself"]);
+            zk.run(line).fails(exit::USAGE, &["cannot copy a node into itself"]);
         }
     });
 }
 
 #[test]
-fn nodes_are_copied_below_one_that_was_closed_until_its_list_was_replaced() {
+fn cp_replaces_a_restrictive_acl_before_it_creates_children() {
     on_each_server("cp-closed", |zk| {
         create_nodes(zk);
         zk.ok("create /t/a/x/deep");
         zk.ok("create /u");
         zk.ok("create /u/a --acl world:anyone:ra");
-        zk.run("create /u/a/x").fails(5, &["permission missing"]);
+        zk.run("create /u/a/x").fails(exit::NO_AUTH, &["permission missing"]);
 
         let outcome = zk.run("--json cp -r --overwrite /t /u");
 
         assert!(outcome.code == Some(0) && outcome.stderr.contains("/u/a is protected"), "{outcome}");
-        assert_eq!(values(outcome.text())[0]["written"], 7);
+        assert_eq!(json_lines(outcome.text())[0]["written"], 7);
         assert_eq!(zk.ok("ls -R /u"), "/u\n/u/a\n/u/a/x\n/u/a/x/deep\n/u/a/y\n/u/b\n/u/b/z\n");
         assert_eq!(zk.ok("acl get /u/a"), "world:anyone:cdrwa\n");
     });
 }
 
 #[test]
-fn reads_share_requests_only_with_the_promise_of_small_nodes() {
+fn reads_are_batched_only_with_small_nodes() {
     let (server, zk) = in_memory();
     let node = |path: String, data: &str| json!({ "path": path, "data": data });
     let export = |data| {
         let below = (0..3_000).map(|number| node(format!("/{number}"), data));
         serde_json::to_string(&[node("/".into(), data)].into_iter().chain(below).collect::<Vec<_>>()).unwrap()
     };
-    zk.run_with("import /t", export("old")).ok();
+    zk.run_with_stdin("import /t", export("old")).ok();
     zk.ok("rm /t/7");
-    let bundles = || server.requests().get(&OpCode::MultiRead).copied().unwrap_or_default();
+    let batches = || server.requests().get(&OpCode::MultiRead).copied().unwrap_or_default();
     let exported = zk.ok("export --no-acl --no-counters /t");
-    assert_eq!(bundles(), 0);
+    assert_eq!(batches(), 0);
 
     assert_eq!(zk.ok("export --no-acl --no-counters --small-nodes 3 /t"), exported);
-    let by_export = bundles();
-    zk.run_with("import --small-nodes 1K --overwrite /t", export("new")).ok();
+    let by_export = batches();
+    zk.run_with_stdin("import --small-nodes 1K --overwrite /t", export("new")).ok();
 
-    // How many reads share one depends on how many the driver's thread finds waiting.
-    assert!(0 < by_export && by_export < bundles());
+    // The size of a batch depends on how many reads the driver's thread finds waiting.
+    assert!(0 < by_export && by_export < batches());
     assert_eq!(server.dump("/t").len(), 3_001);
     assert!(server.dump("/t").iter().all(|node| node.data.as_deref() == Some(b"new")));
 }
 
 #[test]
-fn a_broken_promise_is_a_warning() {
+fn a_node_above_the_small_nodes_limit_causes_a_warning() {
     let (_server, zk) = in_memory();
     zk.ok("create /t four");
 
-    let broken = zk.run("get --small-nodes 3 /t");
+    let outcome = zk.run("get --small-nodes 3 /t");
 
-    assert_eq!((broken.code, &broken.stdout[..]), (Some(0), &b"four"[..]));
-    assert!(broken.stderr.starts_with("zk: warning: a node has 4 bytes"), "{}", broken.stderr);
+    assert_eq!(outcome.code, Some(0));
+    assert_eq!(&outcome.stdout[..], &b"four"[..]);
+    assert!(outcome.stderr.starts_with("zk: warning: a node has 4 bytes"), "{}", outcome.stderr);
 }
 
 #[test]
@@ -219,15 +224,17 @@ fn a_long_walk_mentions_small_nodes_at_a_terminal() {
     let (_server, zk) = in_memory();
     let below = (0..10_000).map(|number| json!({ "path": format!("/{number}"), "data": "four" }));
     let nodes: Vec<_> = [json!({ "path": "/" })].into_iter().chain(below).collect();
-    zk.run_with("import /t", serde_json::to_string(&nodes).unwrap()).ok();
+    zk.run_with_stdin("import /t", serde_json::to_string(&nodes).unwrap()).ok();
     let mentions = |line| String::from_utf8(zk.on_terminal(line).stdout).unwrap().matches("--small-nodes").count();
 
-    assert_eq!((mentions("diff /t /t"), mentions("du --small-nodes 4 /t"), mentions("du /t/0")), (1, 0, 0));
+    assert_eq!(mentions("diff /t /t"), 1);
+    assert_eq!(mentions("du --small-nodes 4 /t"), 0);
+    assert_eq!(mentions("du /t/0"), 0);
     zk.ok("du /t");
 }
 
 #[test]
-fn of_thousands_of_nodes_only_those_that_cannot_be_deleted_stay() {
+fn recursive_rm_leaves_only_the_nodes_that_it_may_not_delete() {
     let (server, zk) = in_memory();
     let nodes: Vec<Value> = ["/", "/open", "/closed", "/closed/stays"]
         .into_iter()
@@ -235,13 +242,15 @@ fn of_thousands_of_nodes_only_those_that_cannot_be_deleted_stay() {
         .chain((0..3_000).map(|number| format!("/open/{number}")))
         .map(|path| json!({ "path": path }))
         .collect();
-    zk.run_with("import /t", serde_json::to_string(&nodes).unwrap()).ok();
+    zk.run_with_stdin("import /t", serde_json::to_string(&nodes).unwrap()).ok();
     zk.ok("acl set /t/closed world:anyone:ra");
 
     let removed = zk.run("rm -r /t");
 
-    removed
-        .fails(5, &["/t/closed/stays: permission missing", "3 nodes could not be deleted", "3001 nodes were deleted"]);
+    removed.fails(
+        exit::NO_AUTH,
+        &["/t/closed/stays: permission missing", "3 nodes could not be deleted", "3001 nodes were deleted"],
+    );
     assert_eq!(
         server.dump("/t").into_iter().map(|node| node.path).collect::<Vec<_>>(),
         ["/t", "/t/closed", "/t/closed/stays"]
@@ -253,12 +262,13 @@ fn ephemeral_nodes_are_not_copied() {
     let (_server, zk) = in_memory();
     create_nodes(&zk);
     let mut holder = zk.start("create -e /t/e");
-    holder.line();
+    holder.stdout_line();
 
     let copied = zk.run("cp -r /t /u");
     let exported = zk.run("export --no-counters /t");
 
-    assert_eq!((copied.code, copied.stderr.as_str()), (Some(0), "zk: 1 ephemeral nodes were left out\n"));
+    assert_eq!(copied.code, Some(0));
+    assert_eq!(copied.stderr, "zk: 1 ephemeral nodes were left out\n");
     assert_eq!(exported.stderr, "zk: 1 ephemeral nodes were left out\n");
     assert!(!exported.text().contains("/e\""));
     assert_eq!(zk.ok("ls /u"), "a\nb\n");
@@ -268,17 +278,17 @@ fn ephemeral_nodes_are_not_copied() {
 fn a_tree_is_exported_and_imported_elsewhere() {
     on_each_server("export", |zk| {
         create_nodes(zk);
-        zk.run_with("set /t/b -", &b"\xff\x00"[..]).ok();
+        zk.run_with_stdin("set /t/b -", &b"\xff\x00"[..]).ok();
 
         let exported = zk.ok("export /t");
 
         let nodes: Vec<Value> = serde_json::from_str(&exported).unwrap();
         assert_eq!(nodes[0], json!({ "path": "/", "data": "top" }));
         assert_eq!(nodes[4], json!({ "path": "/b", "base64": "/wA=" }));
-        assert_eq!(zk.run_with("import /u", exported.clone()).ok(), "");
+        assert_eq!(zk.run_with_stdin("import /u", exported.clone()).ok(), "");
         assert_eq!(zk.ok("export /u"), exported);
-        let path = file("export", exported.as_bytes());
-        zk.run(&format!("import /u {path}")).fails(4, &["zk: /u: node exists (--overwrite replaces it)"]);
+        let path = temp_file("export", exported.as_bytes());
+        zk.run(&format!("import /u {path}")).fails(exit::CONFLICT, &["zk: /u: node exists (--overwrite replaces it)"]);
         zk.ok("set /u/a changed");
         assert_eq!(zk.json(&format!("import --overwrite /u {path}"))[0]["written"], 6);
         assert_eq!(zk.ok("export /u"), exported);
@@ -292,9 +302,9 @@ fn access_control_lists_are_exported_when_asked_for() {
         zk.ok("create /t/a --acl world:anyone:ra");
 
         let exported = zk.ok("export --acl /t");
-        zk.run_with("import /u", exported.clone()).ok();
-        zk.run_with("import --acl /w", exported.clone()).ok();
-        zk.run_with("import --no-acl /v", exported.clone()).ok();
+        zk.run_with_stdin("import /u", exported.clone()).ok();
+        zk.run_with_stdin("import --acl /w", exported.clone()).ok();
+        zk.run_with_stdin("import --no-acl /v", exported.clone()).ok();
 
         assert!(exported.contains(r#"{"acl":["world:anyone:ra"],"data":"","path":"/a"}"#), "{exported}");
         assert_eq!(zk.ok("acl get /u/a"), "world:anyone:ra\n");
@@ -308,7 +318,7 @@ fn null_and_empty_are_not_the_same() {
     let (server, zk) = in_memory();
     let exported = "[{\"path\":\"/\",\"data\":null},{\"path\":\"/a\",\"data\":\"\"}]";
 
-    zk.run_with("import /t", exported).ok();
+    zk.run_with_stdin("import /t", exported).ok();
     zk.ok("cp -r /t /u");
 
     assert_eq!(server.get("/u").unwrap().0, None);
@@ -317,7 +327,7 @@ fn null_and_empty_are_not_the_same() {
 }
 
 #[test]
-fn the_root_is_imported_below_and_keeps_its_data() {
+fn an_export_of_the_root_imports_into_another_root() {
     let (server, zk) = in_memory();
     create_nodes(&zk);
     let exported = zk.ok("export /");
@@ -325,8 +335,8 @@ fn the_root_is_imported_below_and_keeps_its_data() {
     let other = TestServer::start().unwrap();
     let there = Zk::on(other.connect_string());
 
-    there.run_with("import /", exported.clone()).ok();
-    there.run_with("import /", exported).fails(4, &["zk: /t: node exists"]);
+    there.run_with_stdin("import /", exported.clone()).ok();
+    there.run_with_stdin("import /", exported).fails(exit::CONFLICT, &["zk: /t: node exists"]);
 
     assert_eq!(data(&other, "/t"), data(&server, "/t"));
 }
@@ -334,7 +344,7 @@ fn the_root_is_imported_below_and_keeps_its_data() {
 #[test]
 fn a_file_that_is_no_export_is_refused() {
     let (server, zk) = in_memory();
-    for (contents, said) in [
+    for (contents, message) in [
         ("", "EOF"),
         ("{}", "expected an array of nodes"),
         ("[1]", "unknown format"),
@@ -345,7 +355,7 @@ fn a_file_that_is_no_export_is_refused() {
         ("[{\"path\":\"/\",\"base64\":\"?\"}]", "bad base64"),
         ("[{\"path\":\"/\",\"acl\":[\"x\"]}]", "SCHEME:ID:PERMISSIONS"),
     ] {
-        zk.run_with("import /t", contents).fails(1, &[said]);
+        zk.run_with_stdin("import /t", contents).fails(exit::ERROR, &[message]);
         assert!(server.get("/t").is_none(), "{contents}");
     }
 }
@@ -361,11 +371,11 @@ fn ten_thousand_nodes_make_the_round_trip() {
                 (0..99).map(|leaf| json!({ "path": format!("/branch-{branch:03}/leaf-{leaf}"), "base64": "/wA=" }));
             nodes.extend(leaves);
         }
-        let file = file("large", serde_json::to_string(&nodes).unwrap().as_bytes());
+        let file = temp_file("large", serde_json::to_string(&nodes).unwrap().as_bytes());
 
         assert_eq!(zk.json(&format!("import /t {file}"))[0]["written"], 10_001);
         let exported = zk.ok("export --no-acl /t");
-        zk.run_with("import /u", exported.clone()).ok();
+        zk.run_with_stdin("import /u", exported.clone()).ok();
 
         assert_eq!(exported.lines().count(), 10_003);
         zk.run("export /u").fails_with_output(0, &exported, &["no access control lists were read"]);
@@ -387,17 +397,17 @@ fn a_deep_tree_is_walked_like_a_broad_one() {
 }
 
 #[test]
-fn nodes_that_vanish_on_the_way_are_left_out() {
+fn nodes_deleted_during_a_walk_are_omitted() {
     let (server, zk) = in_memory();
     create_nodes(&zk);
     server.delay_replies(Duration::from_millis(500));
     let mut listing = zk.start("ls -R /t");
     wait_until(|| server.requests().contains_key(&OpCode::GetChildren2));
-    // The list of the root was already sent, and contains the node.
+    // The root's child list was already sent, and contains the node.
     zk.ok("rm /t/b/z");
     zk.ok("rm /t/b");
 
-    let lines: Vec<String> = (0..4).map(|_| listing.line()).collect();
+    let lines: Vec<String> = (0..4).map(|_| listing.stdout_line()).collect();
 
     assert_eq!(lines, ["/t", "/t/a", "/t/a/x", "/t/a/y"]);
     assert_eq!(listing.end().0.code(), Some(0));

@@ -36,15 +36,15 @@ fn bash_and_zsh_complete_nodes_options_and_commands() {
         let mut command = shell(&zk, words[0]);
         command.args(&words[1..]);
         for (line, data) in [
-            // A node with children stays open for more, and one without is complete.
+            // Completion appends a slash to a node with children, and ends the word after a leaf.
             ("zk get /ap\tconfig\t", "wanted"),
             ("zk ge\t/app/tw\t", "quoted"),
             ("zk get '/app/config\t", "wanted"),
             ("zk --serv\t$ZK_SERVERS/app get /config\t", "wanted"),
         ] {
-            let file = file("completed", b"");
+            let file = temp_file("completed", b"");
 
-            let shown = typed(&command, &format!("{setup}\n{line}>| {file}\nexit\n"));
+            let shown = type_into(&command, &format!("{setup}\n{line}>| {file}\nexit\n"));
 
             assert_eq!(fs::read_to_string(&file).unwrap(), data, "{program}: {line:?}\n{shown}");
         }
@@ -95,42 +95,52 @@ fn the_shell_of_zk_completes_and_keeps_its_history() {
         "rm --recu\tconfirm",
         "exit",
     ];
-    let shown = typed(&command, &format!("{}\n", lines.join("\n")));
+    let shown = type_into(&command, &format!("{}\n", lines.join("\n")));
 
     assert!(shown.contains("wanted") && shown.contains("/app> "), "{shown}");
     assert_eq!(zk.ok("get /app/config"), "one", "{shown}");
     assert_eq!(zk.run_words(&["get", "/app/two words"]).ok(), "two", "{shown}");
-    zk.run("get /app/other").fails(5, &[]);
-    zk.run("get /app/confirm").fails(3, &[]);
+    zk.run("get /app/other").fails(exit::NO_AUTH, &[]);
+    zk.run("get /app/confirm").fails(exit::NO_NODE, &[]);
     let history = fs::read_to_string(home.join("zk/history")).unwrap();
     assert!(history.contains("set 'two words' two\n") && !history.contains("secret"), "{history}");
     fs::remove_dir_all(home).unwrap();
 }
 
 #[test]
-fn there_are_scripts_for_these_shells_alone() {
-    Zk::without_server().run("completion tcsh").fails(2, &["bash", "zsh", "fish"]);
+fn an_unsupported_shell_is_refused() {
+    Zk::without_server().run("completion tcsh").fails(exit::USAGE, &["bash", "zsh", "fish"]);
 }
 
 #[test]
 fn each_shell_inserts_any_name_as_text() {
+    struct Shell {
+        program: &'static str,
+        options: &'static str,
+        setup: &'static str,
+    }
     if skip::without_program("script") {
         return;
     }
     let (_server, zk) = in_memory();
     let names = ["$(echo x)", "`echo x`", "\";echo x;\"", "';echo x;'", "!!;x", "a\\b *", "h:1=ü@x"];
+    // Each entry is the text before the Tab, and the number of the node that it must complete to.
     let mut lines = Vec::new();
     for (number, name) in names.iter().enumerate() {
         zk.run_words(&["create", "-p", &format!("/{number}/{name}"), &number.to_string()]).ok();
         lines.extend(["/#/", "\"/#/", "'/#/"].map(|word| (word.replace('#', &number.to_string()), number)));
     }
-    let begun =
+    let partly_typed =
         [("/6/h:", 6), ("/6/h:1", 6), ("/6/h:1=ü@", 6), ("'/6/h:", 6), ("/0/\\$\\(echo\\ ", 0), ("\"/5/a\\\\b ", 5)];
-    lines.extend(begun.map(|(word, number)| (word.to_owned(), number)));
-    for (program, options, setup) in [
-        ("bash", "--norc", "source <(zk completion bash)"),
-        ("zsh", "-f", "autoload -U compinit; compinit -u -D; source <(zk completion zsh)"),
-        ("fish", "--no-config", "zk completion fish | source"),
+    lines.extend(partly_typed.map(|(word, number)| (word.to_owned(), number)));
+    for Shell { program, options, setup } in [
+        Shell { program: "bash", options: "--norc", setup: "source <(zk completion bash)" },
+        Shell {
+            program: "zsh",
+            options: "-f",
+            setup: "autoload -U compinit; compinit -u -D; source <(zk completion zsh)",
+        },
+        Shell { program: "fish", options: "--no-config", setup: "zk completion fish | source" },
     ] {
         if skip::without_program(program) {
             continue;
@@ -139,12 +149,12 @@ fn each_shell_inserts_any_name_as_text() {
         if program == "bash" {
             lines.extend([("/3/'".into(), 3), ("/4/\"".into(), 4)]);
         }
-        let file = file("any-name", b"");
+        let file = temp_file("any-name", b"");
         let input: String = lines.iter().map(|(word, _)| format!("zk get {word}\t >> {file}\n")).collect();
         let mut command = shell(&zk, program);
         command.args([options, "-i"]).env("HISTFILE", "/dev/null");
 
-        let shown = typed(&command, &format!("{setup}\n{input}exit\n"));
+        let shown = type_into(&command, &format!("{setup}\n{input}exit\n"));
 
         let expected: String = lines.iter().map(|(_, number)| number.to_string()).collect();
         assert_eq!(fs::read_to_string(&file).unwrap(), expected, "{program}: {shown}");
@@ -152,9 +162,9 @@ fn each_shell_inserts_any_name_as_text() {
 }
 
 #[test]
-fn a_script_of_an_earlier_release_gets_no_name_that_it_would_run() {
+fn an_old_completion_script_gets_no_name_that_it_would_execute() {
     let (_server, zk) = in_memory();
-    zk.run_with("multi", "create /a$(x)\ncreate '/a b'").ok();
+    zk.run_with_stdin("multi", "create /a$(x)\ncreate '/a b'").ok();
 
     assert_eq!(zk.run_words(&["complete", "--", "zk get \"/a"]).ok(), "/a b\n");
 }

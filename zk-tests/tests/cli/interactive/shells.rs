@@ -1,4 +1,4 @@
-//! Pipes, help and completion.
+//! Closed pipes, the help texts, and the progress display.
 
 use crate::prelude::*;
 
@@ -6,14 +6,15 @@ use crate::prelude::*;
 fn output_to_a_closed_pipe_ends_quietly() {
     let (_server, zk) = in_memory();
     let nodes: Vec<String> = (0..5_000).map(|n| format!("{{\"path\":\"/node-{n:04}\"}}")).collect();
-    zk.run_with("import /t -", format!("[{{\"path\":\"/\"}},{}]", nodes.join(","))).ok();
+    zk.run_with_stdin("import /t -", format!("[{{\"path\":\"/\"}},{}]", nodes.join(","))).ok();
     for line in ["ls -R /", "ls /t", "ls -l /t", "tree /", "export /", "--json ls -R /"] {
         let mut running = zk.start(line);
-        assert!(!running.line().is_empty());
+        assert!(!running.stdout_line().is_empty());
         drop(running.stdout.take());
 
-        let (status, said) = running.end();
-        assert_eq!((status.code(), said.as_str()), (Some(0), ""), "{line}");
+        let (status, stderr) = running.end();
+        assert_eq!(status.code(), Some(0), "{line}");
+        assert_eq!(stderr, "", "{line}");
     }
     let mut help = isolated(crate::program()).arg("--help").stdout(Stdio::piped()).spawn().unwrap();
     drop(help.stdout.take());
@@ -27,7 +28,7 @@ fn a_disk_that_is_full_is_an_error() {
 
     let output = zk.command(&["ls", "/"]).stdout(full).output().unwrap();
 
-    assert_eq!(output.status.code(), Some(1));
+    assert_eq!(output.status.code(), Some(exit::ERROR));
     assert!(String::from_utf8(output.stderr).unwrap().contains("No space left"));
 }
 
@@ -48,9 +49,14 @@ fn help_is_the_documentation() {
         assert!(help.contains(topic), "{topic}");
     }
     for command in commands(&help) {
-        let own = zk.ok(&format!("{command} --help"));
-        assert!(own.contains("Usage: zk "), "{own}");
-        assert!(own.contains("Example") && own.contains("\"zk --help\"") && !own.contains("--tls-crl"), "{own}");
+        let command_help = zk.ok(&format!("{command} --help"));
+        assert!(command_help.contains("Usage: zk "), "{command_help}");
+        assert!(
+            command_help.contains("Example")
+                && command_help.contains("\"zk --help\"")
+                && !command_help.contains("--tls-crl"),
+            "{command_help}"
+        );
     }
     assert!(zk.ok("multi --help").contains("create [-s] [-c] [--ttl MS] PATH [DATA]"));
     assert!(zk.ok("get --help").lines().count() <= 24);
@@ -64,9 +70,9 @@ fn the_command_help_prints_what_the_option_prints() {
     for command in ["", "import", "acl", "acl set", "mntr"] {
         assert_eq!(zk.ok(&format!("help {command}")), zk.ok(&format!("{command} --help")), "{command}");
     }
-    assert_eq!(zk.run_with("shell", "help acl set").ok(), zk.ok("acl set --help"));
-    zk.run("help frobnicate").fails(2, &["unrecognized subcommand"]);
-    zk.run("help deleteall").fails(2, &["zk rm -r"]);
+    assert_eq!(zk.run_with_stdin("shell", "help acl set").ok(), zk.ok("acl set --help"));
+    zk.run("help frobnicate").fails(exit::USAGE, &["unrecognized subcommand"]);
+    zk.run("help deleteall").fails(exit::USAGE, &["zk rm -r"]);
 }
 
 fn docs() -> String {
@@ -104,7 +110,10 @@ fn the_tour_in_the_docs_consists_of_command_lines() {
         // There is no server, and the files do not exist, but each command line must be valid.
         let output = zk.command(&["--timeout", "1ms"]).args(words).current_dir(&root).output().unwrap();
         let outcome = Outcome::of(output);
-        assert!(matches!(outcome.code, Some(0 | 1 | 6 | 125)), "{line}: {outcome}");
+        assert!(
+            matches!(outcome.code, Some(0 | exit::ERROR | exit::CONNECTION | exit::ZK_FAILED)),
+            "{line}: {outcome}"
+        );
     }
     assert!(lines.len() > 15, "the tour is found");
 }
@@ -116,7 +125,7 @@ fn a_long_walk_shows_its_progress_on_a_terminal_alone() {
     }
     let (server, zk) = in_memory();
     let nodes: Vec<String> = (0..300).map(|n| format!("{{\"path\":\"/{n}\"}}")).collect();
-    zk.run_with("import /t -", format!("[{{\"path\":\"/\"}},{}]", nodes.join(","))).ok();
+    zk.run_with_stdin("import /t -", format!("[{{\"path\":\"/\"}},{}]", nodes.join(","))).ok();
     zk.ok("cp -r /t /u");
     // Longer than the time after which the progress is shown, and each reply takes as long.
     server.delay_replies(Duration::from_millis(500));
@@ -128,8 +137,9 @@ fn a_long_walk_shows_its_progress_on_a_terminal_alone() {
     let piped = zk.run("rm -r /u");
 
     assert!(shown.contains("deleting [") && shown.contains(" of 301"), "{shown:?}");
-    assert!(shown.ends_with("\r\u{1b}[K"), "the line is taken away: {shown:?}");
-    assert_eq!((piped.code, piped.stderr.as_str()), (Some(0), ""));
+    assert!(shown.ends_with("\r\u{1b}[K"), "the line is erased: {shown:?}");
+    assert_eq!(piped.code, Some(0));
+    assert_eq!(piped.stderr, "");
     assert!(server.get("/t").is_none() && server.get("/u").is_none());
 }
 
@@ -138,7 +148,7 @@ fn a_closed_output_hides_no_error_and_ends_no_work() {
     let (server, zk) = in_memory();
     // Their results do not fit into the buffer of the output.
     let trees: Vec<_> = (0..20).map(|number| format!("/{number:01000}")).collect();
-    zk.run_with("multi", trees.iter().map(|tree| format!("create {tree}\n")).collect::<Vec<_>>().concat()).ok();
+    zk.run_with_stdin("multi", trees.iter().map(|tree| format!("create {tree}\n")).collect::<Vec<_>>().concat()).ok();
     let without_reader = |line: &str| {
         let (output, _) = std::os::unix::net::UnixStream::pair().unwrap();
         let mut command = zk.command(&line.split(' ').collect::<Vec<_>>());
@@ -146,11 +156,12 @@ fn a_closed_output_hides_no_error_and_ends_no_work() {
     };
 
     let removed = without_reader(&format!("--json rm -r /none {}", trees.join(" "))).wait().unwrap();
-    assert_eq!((removed.code(), server.children("/").unwrap().len()), (Some(3), 1));
+    assert_eq!(removed.code(), Some(exit::NO_NODE));
+    assert_eq!(server.children("/").unwrap().len(), 1);
 
     let mut holder = without_reader("create -e /me");
-    let said = std::io::BufRead::lines(std::io::BufReader::new(holder.stderr.take().unwrap()));
-    let holds = said.map_while(Result::ok).any(|line| line == "zk: /me is there until Ctrl-C");
+    let stderr = std::io::BufRead::lines(std::io::BufReader::new(holder.stderr.take().unwrap()));
+    let holds = stderr.map_while(Result::ok).any(|line| line == "zk: /me is there until Ctrl-C");
     holder.kill().unwrap();
     holder.wait().unwrap();
     assert!(holds);

@@ -8,15 +8,15 @@ const HARMFUL: &str = "\u{1b}[2J\u{9b}2J\u{202e}\u{2028}x";
 const SHOWN: &str = "\\u{1b}[2J\\u{9b}2J\\u{202e}\\u{2028}x";
 
 #[test]
-fn no_text_of_others_reaches_a_terminal_raw() {
+fn control_characters_are_escaped_on_a_terminal() {
     if skip::without_program("script") {
         return;
     }
     let (_server, zk) = in_memory();
     let acl = format!("ip:{HARMFUL}:r");
     zk.run_words(&["create", "/a", HARMFUL]).ok();
-    let credentials = file("harmful-auth", format!("digest:{HARMFUL}:x").as_bytes());
-    let nodes = file("harmful.json", json!([{ "path": HARMFUL }]).to_string().as_bytes());
+    let credentials = temp_file("harmful-auth", format!("digest:{HARMFUL}:x").as_bytes());
+    let nodes = temp_file("harmful.json", json!([{ "path": HARMFUL }]).to_string().as_bytes());
     zk.run_words(&["acl", "set", "/a", &acl, "world:anyone:cdrwa"]);
 
     for line in [
@@ -47,13 +47,13 @@ fn on_a_terminal_a_missing_argument_is_named_instead_of_read() {
         return;
     }
     let (_server, zk) = in_memory();
-    for (line, said) in [
+    for (line, message) in [
         ("import config.json", "zk import /PATH FILE"),
         ("import /config.json", "zk import /PATH FILE"),
         ("multi", "zk multi -"),
     ] {
         let outcome = zk.on_terminal(line);
-        assert_eq!(outcome.code, Some(2), "{outcome}");
-        assert!(outcome.text().contains(said), "{outcome}");
+        assert_eq!(outcome.code, Some(exit::USAGE), "{outcome}");
+        assert!(outcome.text().contains(message), "{outcome}");
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::prelude::*;
 
-/// A shell on a terminal, with a test that types.
+/// An interactive shell on a pseudo-terminal, into which a test types.
 pub(super) struct Typist(pub(super) Running);
 
 impl Typist {
@@ -14,7 +14,7 @@ impl Typist {
     /// Starts an interactive bash, and waits for its prompt.
     pub(super) fn in_bash(zk: &Zk) -> Self {
         let mut typist = Self::start(zk, "env PS1=ready: HISTFILE= bash --norc -i");
-        typist.see("ready:");
+        typist.wait_for("ready:");
         typist
     }
 
@@ -26,7 +26,7 @@ impl Typist {
     }
 
     /// Waits until the terminal shows a text.
-    pub(super) fn see(&mut self, expected: &str) {
+    pub(super) fn wait_for(&mut self, expected: &str) {
         let mut seen = Vec::new();
         while !seen.ends_with(expected.as_bytes()) {
             let mut byte = [0];

@@ -2,7 +2,7 @@
 
 use zk_testing::ensemble::{Builder, Ensemble, Server};
 
-use crate::{prelude::*, server_files::folder};
+use crate::{prelude::*, server_files::empty_folder};
 
 const PAGE: &str = include_str!("../../../../docs/backups.md");
 const TIME_LIMIT: Duration = Duration::from_secs(120);
@@ -28,7 +28,7 @@ impl Step {
         shell.args(["-euc", blocks[self as usize]]);
         shell.env("SERVER", server.connect_string());
         shell.env("DATA_DIR", server.data_directory()).env("LOG_DIR", log_dir(server));
-        shell.env("OLD", folder(&format!("old-{}", server.port())).join("old files"));
+        shell.env("OLD", empty_folder(&format!("old-{}", server.port())).join("old files"));
         let outcome = Outcome::of(shell.envs(variables.iter().copied()).output().unwrap());
         assert_eq!(outcome.code, Some(0), "{outcome}");
         outcome.text().to_string()
@@ -97,10 +97,10 @@ fn a_restore_brings_back_the_data_and_fencing_tokens_keep_growing() {
         }
     };
     for lost in 0..=3 {
-        let backup = format!("{}/the backup", folder("runbook").display());
+        let backup = format!("{}/the backup", empty_folder("runbook").display());
         let summary = Step::BackUp.run(ensemble.server(0), &[("BACKUP", &backup)]);
         let zxid = summary.lines().find_map(|line| line.strip_prefix("zxid ")).unwrap();
-        // The backup does not know the next epoch.
+        // Start an epoch that is later than that of the backup.
         stop(&ensemble);
         start(&ensemble, &[0, 1, 2]);
         zk.ok("set /config bad");
@@ -112,6 +112,7 @@ fn a_restore_brings_back_the_data_and_fencing_tokens_keep_growing() {
 
         let after = fencing_token(&zk);
         println!("{lost} lost disks: fencing token {before:#x}, then {after:#x}");
+        // A token is a zxid, whose upper half is the epoch.
         assert!(after >> 32 > before >> 32);
         assert_restored();
     }

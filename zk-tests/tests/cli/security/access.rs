@@ -9,12 +9,12 @@ fn credentials_come_from_an_option_or_from_the_environment() {
     on_each_server("auth", |zk| {
         zk.ok(&format!("{BOB} create /a secret --acl auth::cdrwa"));
 
-        zk.run("get /a").fails(5, &["permission missing"]);
+        zk.run("get /a").fails(exit::NO_AUTH, &["permission missing"]);
         assert_eq!(zk.ok(&format!("{BOB} get /a")), "secret");
         assert_eq!(zk.ok(&format!("get /a --auth digest:alice:x {BOB}")), "secret");
         let from_environment = zk.command(&["get", "/a"]).env("ZK_AUTH", "digest:bob:hunter2").output().unwrap();
         assert_eq!(from_environment.stdout, b"secret");
-        let lines = file("auth", b"digest:alice:x\r\n\ndigest:bob:hunter2\n");
+        let lines = temp_file("auth", b"digest:alice:x\r\n\ndigest:bob:hunter2\n");
         assert_eq!(zk.ok(&format!("get /a --auth-file {lines}")), "secret");
     });
 }
@@ -33,27 +33,27 @@ fn secrets_are_never_shown() {
         &["--help"],
     ] {
         let output = zk.command(arguments).env("ZK_AUTH", "digest:alice:hunter2hunter2").output().unwrap();
-        let said = [output.stdout, output.stderr].concat();
-        assert!(!String::from_utf8(said).unwrap().contains("hunter2"), "{arguments:?}");
+        let printed = [output.stdout, output.stderr].concat();
+        assert!(!String::from_utf8(printed).unwrap().contains("hunter2"), "{arguments:?}");
     }
     // Some build systems set this variable to the key itself instead of the name of its file.
     for arguments in [&["--help"][..], &["ls"], &["--tls-name", "x", "ls"]] {
         let key = "-----BEGIN PRIVATE KEY-----\\nhunter2hunter2\\n-----END PRIVATE KEY-----";
         let output = zk.command(arguments).env("ZK_TLS_KEY", key).env("ZK_TLS_CERT", key).output().unwrap();
-        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(!said.is_empty() && !said.contains("hunter2"), "{arguments:?}: {said}");
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(!printed.is_empty() && !printed.contains("hunter2"), "{arguments:?}: {printed}");
     }
-    zk.run("--auth hunter2 ls").fails(2, &["zk: --auth: expected SCHEME:SECRET"]);
-    let lines = file("bad-auth", b"hunter2");
-    zk.run(&format!("--auth-file {lines} ls")).fails(2, &["zk: --auth-file: expected SCHEME:SECRET"]);
-    zk.run("--auth-file /no/such/file ls").fails(1, &["zk: /no/such/file"]);
+    zk.run("--auth hunter2 ls").fails(exit::USAGE, &["zk: --auth: expected SCHEME:SECRET"]);
+    let lines = temp_file("bad-auth", b"hunter2");
+    zk.run(&format!("--auth-file {lines} ls")).fails(exit::USAGE, &["zk: --auth-file: expected SCHEME:SECRET"]);
+    zk.run("--auth-file /no/such/file ls").fails(exit::ERROR, &["zk: /no/such/file"]);
 }
 
 #[test]
-fn credentials_that_a_server_refuses_are_5() {
+fn rejected_credentials_exit_with_5() {
     let (_server, zk) = in_memory();
 
-    zk.run("--auth nonsense:x get /").fails(5, &["authentication failed"]);
+    zk.run("--auth nonsense:x get /").fails(exit::NO_AUTH, &["authentication failed"]);
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn whoami_prints_the_identities_of_the_connection() {
 }
 
 #[test]
-fn lists_are_read_and_replaced() {
+fn acls_are_read_and_replaced() {
     on_each_server("acl", |zk| {
         zk.ok("create /a");
         assert_eq!(zk.ok("acl get /a"), "world:anyone:cdrwa\n");
@@ -80,13 +80,13 @@ fn lists_are_read_and_replaced() {
         let json = &zk.json("acl get /a")[0];
         assert_eq!(json["acl"], json!(["world:anyone:ra", "digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa"]));
         assert_eq!(json["aversion"], 1);
-        zk.run("acl set /a world:anyone").fails(2, &["SCHEME:ID:PERMISSIONS"]);
-        zk.run("acl set /a").fails(2, &[]);
+        zk.run("acl set /a world:anyone").fails(exit::USAGE, &["SCHEME:ID:PERMISSIONS"]);
+        zk.run("acl set /a").fails(exit::USAGE, &[]);
     });
 }
 
 #[test]
-fn a_list_is_set_for_a_whole_tree_even_if_it_forbids_to_look() {
+fn recursive_acl_set_works_when_new_acl_denies_read() {
     on_each_server("acl-tree", |zk| {
         zk.ok("create -p /a/b/c");
         zk.ok("create -p /a/d");
@@ -94,7 +94,7 @@ fn a_list_is_set_for_a_whole_tree_even_if_it_forbids_to_look() {
         let set = &zk.json("acl set -R /a world:anyone:a")[0];
 
         assert_eq!(set["set"], 4);
-        zk.run("ls /a").fails(5, &["/a"]);
+        zk.run("ls /a").fails(exit::NO_AUTH, &["/a"]);
         assert_eq!(zk.ok("acl get /a/b/c"), "world:anyone:a\n");
     });
 }
@@ -106,7 +106,7 @@ fn an_entry_in_the_wrong_place_or_without_an_id_is_named() {
     let without_path = zk.run("acl set auth:bob:hunter2:cdrwa world:anyone:r");
 
     assert!(!without_path.stderr.contains("hunter2"));
-    without_path.fails(2, &["the path is missing"]);
-    zk.run("create /a --acl sasl::cdrwa").fails(2, &["is empty"]);
+    without_path.fails(exit::USAGE, &["the path is missing"]);
+    zk.run("create /a --acl sasl::cdrwa").fails(exit::USAGE, &["is empty"]);
     assert!(zk.run("create /a --acl world:anyone:r ip:10.0.0.1:w").stderr.contains("looks like an entry"));
 }

@@ -37,7 +37,7 @@ fn the_id_of_a_certificate_is_that_of_java_and_is_stored_unchanged() {
     zk.ok("create /a");
     for (subject, id) in SUBJECTS {
         for format in ["PEM", "DER"] {
-            assert_eq!(zk.run_with("x509 -", certificate(subject, format)).ok(), format!("{id}\n"));
+            assert_eq!(zk.run_with_stdin("x509 -", certificate(subject, format)).ok(), format!("{id}\n"));
         }
         zk.run_words(&["acl", "set", "/a", &format!("x509:{id}:r"), "world:anyone:a"]).warns(&[]);
         assert_eq!(server.node("/a").unwrap().acl[0].id.id.as_deref(), Some(id));
@@ -49,11 +49,13 @@ fn a_file_gives_the_id_of_its_first_certificate_or_says_what_it_contains() {
     let zk = Zk::without_server();
     let authority = Authority::new("root");
     let store = authority.issue_by_common_name("app").key_store();
-    let chain = file("chain.pem", (store + &authority.pem()).as_bytes());
+    let chain = temp_file("chain.pem", (store + &authority.pem()).as_bytes());
 
     assert_eq!(zk.json(&format!("x509 {chain}")), [json!({ "id": "CN=app" })]);
-    zk.run_with("x509 -", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----").fails(1, &["a private key"]);
-    zk.run_with("x509 -", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----").fails(1, &["damaged"]);
+    zk.run_with_stdin("x509 -", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----")
+        .fails(exit::ERROR, &["a private key"]);
+    zk.run_with_stdin("x509 -", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----")
+        .fails(exit::ERROR, &["damaged"]);
 }
 
 #[test]

@@ -3,14 +3,14 @@
 use crate::prelude::*;
 
 #[test]
-fn tls_is_spoken_with_the_files_that_are_named() {
+fn tls_uses_the_given_files() {
     let authority = Authority::new("an authority");
     let identity = authority.issue(["127.0.0.1"]);
     let own = authority.issue(["a client"]);
     let server = TestServer::builder().mutual_tls(&identity, &authority.pem()).start().unwrap();
-    let ca = file("ca.pem", authority.pem().as_bytes());
-    let cert = file("own.pem", own.certificates.as_bytes());
-    let key = file("own.key", own.key.as_bytes());
+    let ca = temp_file("ca.pem", authority.pem().as_bytes());
+    let cert = temp_file("own.pem", own.certificates.as_bytes());
+    let key = temp_file("own.key", own.key.as_bytes());
     let zk = Zk::on(server.connect_string());
     let secure = format!("--tls-ca {ca} --tls-cert {cert} --tls-key {key}");
 
@@ -23,8 +23,8 @@ fn tls_is_spoken_with_the_files_that_are_named() {
 
     let by_scheme = Zk::on(format!("tls://{}", server.connect_string()));
     assert_eq!(by_scheme.ok(&format!("{secure} get /a")), "secret");
-    by_scheme.run("--timeout 300ms get /a").fails(6, &["not configured for it"]);
-    by_scheme.run("ruok").fails(2, &["plain-text port", "tls://127.0.0.1"]);
+    by_scheme.run("--timeout 300ms get /a").fails(exit::CONNECTION, &["not configured for it"]);
+    by_scheme.run("ruok").fails(exit::USAGE, &["plain-text port", "tls://127.0.0.1"]);
 }
 
 #[test]
@@ -32,20 +32,20 @@ fn an_untrusted_server_gets_no_request() {
     let authority = Authority::new("an authority");
     let server = TestServer::builder().tls(&authority.issue(["elsewhere"])).start().unwrap();
     let zk = Zk::on(server.connect_string());
-    let trusted = file("trusted.pem", authority.pem().as_bytes());
-    let other = file("other.pem", Authority::new("another").pem().as_bytes());
-    let revoked = file("none.crl", b"");
+    let trusted = temp_file("trusted.pem", authority.pem().as_bytes());
+    let other = temp_file("other.pem", Authority::new("another").pem().as_bytes());
+    let revoked = temp_file("none.crl", b"");
 
-    zk.run(&format!("--timeout 300ms --tls-ca {trusted} ls")).fails(6, &["not valid for name"]);
-    zk.run(&format!("--timeout 300ms --tls-ca {other} ls")).fails(6, &["UnknownIssuer"]);
+    zk.run(&format!("--timeout 300ms --tls-ca {trusted} ls")).fails(exit::CONNECTION, &["not valid for name"]);
+    zk.run(&format!("--timeout 300ms --tls-ca {other} ls")).fails(exit::CONNECTION, &["UnknownIssuer"]);
     assert_eq!(zk.ok(&format!("--tls-ca {trusted} --tls-name elsewhere ls /")), "zookeeper\n");
-    zk.run("--tls-ca /no/such/file ls").fails(2, &["zk: TLS: cannot read /no/such/file"]);
-    zk.run(&format!("--tls-ca {trusted} --tls-crl {revoked} ls")).fails(2, &["zk: TLS: ", "none.crl"]);
-    zk.run(&format!("--tls-cert {trusted} ls")).fails(2, &["--tls-key"]);
+    zk.run("--tls-ca /no/such/file ls").fails(exit::USAGE, &["zk: TLS: cannot read /no/such/file"]);
+    zk.run(&format!("--tls-ca {trusted} --tls-crl {revoked} ls")).fails(exit::USAGE, &["zk: TLS: ", "none.crl"]);
+    zk.run(&format!("--tls-cert {trusted} ls")).fails(exit::USAGE, &["--tls-key"]);
 }
 
 #[test]
-fn one_authenticates_by_sasl() {
+fn sasl_authenticates_and_its_errors_hide_the_password() {
     let server = TestServer::builder().sasl_user("bob", "hunter2").start().unwrap();
     let zk = Zk::on(server.connect_string());
 
@@ -55,24 +55,24 @@ fn one_authenticates_by_sasl() {
 
     let refused = zk.run("--sasl digest-md5:bob:hunter3 whoami");
     assert!(!refused.stderr.contains("hunter3"), "{refused}");
-    refused.fails(5, &["authentication"]);
+    refused.fails(exit::NO_AUTH, &["authentication"]);
     for wrong in ["hunter2", "digest-md5:hunter2", "digest-md5::hunter2", "plain:bob:hunter2"] {
         let refused = zk.run(&format!("--sasl {wrong} whoami"));
         assert!(!refused.stderr.contains("hunter2"), "{refused}");
-        refused.fails(2, &["zk: --sasl: expected digest-md5:USER:PASSWORD or kerberos"]);
+        refused.fails(exit::USAGE, &["zk: --sasl: expected digest-md5:USER:PASSWORD or kerberos"]);
     }
 }
 
 #[test]
-fn an_id_is_that_of_the_password() {
+fn digest_prints_the_id_for_a_password() {
     let zk = Zk::without_server();
     let id = zk_blocking::acl::digest_id("bob", "hunter2") + "\n";
 
     assert_eq!(zk.ok("digest bob:hunter2"), id);
-    assert_eq!(zk.run_with("digest -", "bob:hunter2\n").ok(), id);
-    zk.run(&format!("create /b --acl digest:bob:{}:r", "0a".repeat(32))).fails(2, &["not a password"]);
-    zk.run("digest bob").fails(2, &["expected USER:PASSWORD"]);
-    zk.run("digest bob:").fails(2, &["expected USER:PASSWORD"]);
+    assert_eq!(zk.run_with_stdin("digest -", "bob:hunter2\n").ok(), id);
+    zk.run(&format!("create /b --acl digest:bob:{}:r", "0a".repeat(32))).fails(exit::USAGE, &["not a password"]);
+    zk.run("digest bob").fails(exit::USAGE, &["expected USER:PASSWORD"]);
+    zk.run("digest bob:").fails(exit::USAGE, &["expected USER:PASSWORD"]);
 }
 
 #[test]
@@ -80,9 +80,9 @@ fn large_nodes_take_a_larger_limit() {
     let server = TestServer::builder().jute_max_buffer(8 << 20).start().unwrap();
     let zk = Zk::on(server.connect_string());
     let large = vec![b'x'; 5 << 20];
-    let file = file("five-megabytes", &large);
+    let file = temp_file("five-megabytes", &large);
 
-    zk.run(&format!("create /a -f {file}")).fails(1, &["the limit is"]);
+    zk.run(&format!("create /a -f {file}")).fails(exit::ERROR, &["the limit is"]);
     zk.ok(&format!("--max-size 6M create /a -f {file}"));
 
     assert!(zk.run("--max-size 6M get /a").stdout == large);
@@ -91,9 +91,9 @@ fn large_nodes_take_a_larger_limit() {
 #[test]
 fn reconfig_reports_wrong_flags_and_missing_rights() {
     let (_server, zk) = in_memory();
-    zk.run("reconfig").fails(2, &["--join"]);
-    zk.run("reconfig --leave 1 --members x").fails(2, &["cannot be used with"]);
+    zk.run("reconfig").fails(exit::USAGE, &["--join"]);
+    zk.run("reconfig --leave 1 --members x").fails(exit::USAGE, &["cannot be used with"]);
     let outcome = zk.run("reconfig --leave 1");
-    assert!(!outcome.code.is_some_and(|code| code == 0 || code == 2), "{outcome}");
+    assert!(!outcome.code.is_some_and(|code| code == 0 || code == exit::USAGE), "{outcome}");
     assert!(outcome.stderr.contains("/zookeeper/config"), "{outcome}");
 }

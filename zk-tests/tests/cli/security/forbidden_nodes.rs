@@ -2,7 +2,7 @@
 
 use crate::prelude::*;
 
-/// Creates `/t`, in which `/t/b` is closed.
+/// Creates `/t`, in which `/t/b` grants access only to bob.
 fn create_nodes(zk: &Zk) {
     for line in ["create /t top", "create /t/a 1", "create /t/b 2", "create /t/b/x", "create /t/c 3", "create /t/c/y"] {
         zk.ok(line);
@@ -11,7 +11,7 @@ fn create_nodes(zk: &Zk) {
 }
 
 #[test]
-fn a_walk_goes_on_behind_a_node_that_cannot_be_read() {
+fn a_walk_continues_after_an_unreadable_node() {
     on_each_server("closed", |zk| {
         create_nodes(zk);
         for (line, printed) in [
@@ -21,14 +21,15 @@ fn a_walk_goes_on_behind_a_node_that_cannot_be_read() {
         ] {
             let outcome = zk.run(line);
 
-            assert_eq!((outcome.code, outcome.text()), (Some(5), printed), "{line}: {outcome}");
+            assert_eq!(outcome.code, Some(exit::NO_AUTH), "{line}: {outcome}");
+            assert_eq!(outcome.text(), printed, "{line}: {outcome}");
             assert!(outcome.stderr.starts_with("zk: /t/b: permission missing (server"), "{outcome}");
             assert_eq!(outcome.stderr.lines().count(), 1, "{outcome}");
         }
 
         let exported = zk.run("export /t");
 
-        assert_eq!(exported.code, Some(5), "{exported}");
+        assert_eq!(exported.code, Some(exit::NO_AUTH), "{exported}");
         let nodes: Vec<Value> = serde_json::from_str(exported.text()).unwrap();
         let paths: Vec<&str> = nodes.iter().map(|node| node["path"].as_str().unwrap()).collect();
         assert_eq!(paths, ["/", "/a", "/c", "/c/y"]);
@@ -36,7 +37,7 @@ fn a_walk_goes_on_behind_a_node_that_cannot_be_read() {
 }
 
 #[test]
-fn a_closed_leaf_is_deleted_with_the_right_to_delete() {
+fn an_unreadable_leaf_can_be_deleted() {
     on_each_server("closed-leaf", |zk| {
         create_nodes(zk);
         zk.ok("create /t/c/leaf --acl digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
@@ -51,8 +52,10 @@ fn a_partial_deletion_reports_the_deleted_nodes() {
     on_each_server("closed-rm", |zk| {
         create_nodes(zk);
 
-        zk.run("rm -r /t")
-            .fails(5, &["zk: /t/b: permission missing", "/t: 2 nodes could not be deleted; 3 nodes were deleted"]);
+        zk.run("rm -r /t").fails(
+            exit::NO_AUTH,
+            &["zk: /t/b: permission missing", "/t: 2 nodes could not be deleted; 3 nodes were deleted"],
+        );
 
         assert_eq!(zk.ok("ls /t"), "b\n");
     });
@@ -64,15 +67,15 @@ fn protected_nodes_stay_protected_in_a_copy() {
         zk.ok("create /t");
         zk.ok("create /t/inner secret");
         zk.ok("create /t/inner/leaf secret");
-        // The copied list forbids to create nodes there, but the copy must still be complete.
+        // The copied ACL forbids to create nodes there, but the copy must still be complete.
         for path in ["/t/inner/leaf", "/t/inner"] {
             zk.ok(&format!("acl set {path} world:anyone:ra"));
         }
 
         assert_eq!(zk.json("cp -r /t /u")[0]["written"], 3);
         let exported = zk.ok("export --acl /t");
-        zk.run_with("import /v", exported.clone()).ok();
-        zk.run_with("import --overwrite /v", exported).ok();
+        zk.run_with_stdin("import /v", exported.clone()).ok();
+        zk.run_with_stdin("import --overwrite /v", exported).ok();
 
         for copy in ["/u", "/v"] {
             for node in ["/inner", "/inner/leaf"] {
@@ -84,13 +87,13 @@ fn protected_nodes_stay_protected_in_a_copy() {
 }
 
 #[test]
-fn parents_are_created_below_a_node_that_is_closed() {
+fn parents_are_created_below_a_read_only_ancestor() {
     on_each_server("closed-parents", |zk| {
         zk.ok("create /t");
         zk.ok("create /t/mine");
         zk.ok("acl set /t world:anyone:ra");
 
         assert_eq!(zk.ok("create -p /t/mine/a/b x"), "/t/mine/a/b\n");
-        zk.run("create -p /t/new/a").fails(5, &["/t/new: permission missing"]);
+        zk.run("create -p /t/new/a").fails(exit::NO_AUTH, &["/t/new: permission missing"]);
     });
 }

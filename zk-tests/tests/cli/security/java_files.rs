@@ -4,54 +4,57 @@ use crate::prelude::*;
 
 pub(super) const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 
-pub(super) fn run(zk: &Zk, line: &str, variables: &[(&str, &str)]) -> Outcome {
+pub(super) fn run_with_env(zk: &Zk, line: &str, variables: &[(&str, &str)]) -> Outcome {
     let words: Vec<_> = line.split_whitespace().collect();
     Outcome::of(zk.command(&words).envs(variables.iter().copied()).output().unwrap())
 }
 
 /// Converts a file by `openssl`, with the password `hunter2`.
 fn encrypted(name: &str, pem: &str, command: &str) -> String {
-    let input = file(&format!("{name}.plain"), pem.as_bytes());
+    let input = temp_file(&format!("{name}.plain"), pem.as_bytes());
     let mut openssl = Command::new("openssl");
     let output = openssl.args(command.split(' ')).args(["-in", &input, "-passout", "pass:hunter2"]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    file(name, &output.stdout)
+    temp_file(name, &output.stdout)
 }
 
 #[test]
 fn options_replace_variables_and_these_replace_properties() {
     let server = TestServer::builder().sasl_user("bob", "hunter2").sasl_user("ann", "hunter3").start().unwrap();
-    let jaas = file("bob.jaas", format!("Other {{ {DIGEST} username=bob password=hunter2; }};").as_bytes());
+    let jaas = temp_file("bob.jaas", format!("Other {{ {DIGEST} username=bob password=hunter2; }};").as_bytes());
     let properties = format!(
         "zookeeper.connect={}\nzookeeper.sasl.clientconfig=Other\njute.maxbuffer=200\nzookeeper.set.acl=true",
         server.connect_string()
     );
-    let config = file("kafka.properties", properties.as_bytes());
+    let config = temp_file("kafka.properties", properties.as_bytes());
     let zk = Zk::on("");
     let both = format!("--client-config {config} --jaas {jaas}");
     let ann = [("ZK_SASL", "digest-md5:ann:hunter3"), ("ZK_CLIENT_CONFIG", &config)];
     let create = format!("create /a {}", "x".repeat(300));
 
-    assert!(run(&zk, &format!("{both} whoami"), &ann).ok().contains("sasl: bob\n"));
-    assert!(run(&zk, "whoami", &ann).ok().contains("sasl: ann\n"));
-    assert!(run(&zk, "whoami", &[("ZK_JAAS", &jaas), ("ZK_CLIENT_CONFIG", &config)]).ok().contains("sasl: bob\n"));
-    assert!(run(&zk, &format!("{both} whoami"), &[("ZK_SASL", "invalid")]).ok().contains("sasl: bob\n"));
-    assert!(zk.run_with(&format!("{both} shell"), "whoami\n").ok().contains("sasl: bob\n"));
-    zk.run(&format!("{both} {create}")).fails(1, &["the limit is"]);
+    assert!(run_with_env(&zk, &format!("{both} whoami"), &ann).ok().contains("sasl: bob\n"));
+    assert!(run_with_env(&zk, "whoami", &ann).ok().contains("sasl: ann\n"));
+    assert!(
+        run_with_env(&zk, "whoami", &[("ZK_JAAS", &jaas), ("ZK_CLIENT_CONFIG", &config)]).ok().contains("sasl: bob\n")
+    );
+    assert!(run_with_env(&zk, &format!("{both} whoami"), &[("ZK_SASL", "invalid")]).ok().contains("sasl: bob\n"));
+    assert!(zk.run_with_stdin(&format!("{both} shell"), "whoami\n").ok().contains("sasl: bob\n"));
+    zk.run(&format!("{both} {create}")).fails(exit::ERROR, &["the limit is"]);
     zk.ok(&format!("{both} --max-size 1k {create}"));
     assert_eq!(zk.ok(&format!("{both} acl get /a")), "sasl:bob:cdrwa\nworld:anyone:r\n");
-    Zk::without_server().run(&format!("{both} --timeout 100ms ls")).fails(6, &[]);
+    Zk::without_server().run(&format!("{both} --timeout 100ms ls")).fails(exit::CONNECTION, &[]);
 }
 
 #[test]
 fn an_unsupported_setting_is_named_before_any_connection() {
     let zk = Zk::without_server();
-    let config = file("ocsp.properties", b"zookeeper.client.secure=true\r\nzookeeper.ssl.ocsp=true\r\n");
-    let jaas = file("ldap.jaas", b"Client { a.LdapModule required password=hunter2; };");
+    let config = temp_file("ocsp.properties", b"zookeeper.client.secure=true\r\nzookeeper.ssl.ocsp=true\r\n");
+    let jaas = temp_file("ldap.jaas", b"Client { a.LdapModule required password=hunter2; };");
 
-    zk.run(&format!("--client-config {config} ls")).fails(2, &["ocsp.properties, line 2: zookeeper.ssl.ocsp: "]);
-    zk.run(&format!("--jaas {jaas} ls")).fails(2, &["ldap.jaas, line 1: a.LdapModule: "]);
-    zk.run("--client-config /no/such/file ruok").fails(2, &["/no/such/file: cannot read it"]);
+    zk.run(&format!("--client-config {config} ls"))
+        .fails(exit::USAGE, &["ocsp.properties, line 2: zookeeper.ssl.ocsp: "]);
+    zk.run(&format!("--jaas {jaas} ls")).fails(exit::USAGE, &["ldap.jaas, line 1: a.LdapModule: "]);
+    zk.run("--client-config /no/such/file ruok").fails(exit::USAGE, &["/no/such/file: cannot read it"]);
 }
 
 #[test]
@@ -63,25 +66,25 @@ fn passwords_of_stores_and_keys_come_from_variables_and_files() {
     let own = authority.issue(["a client"]);
     let server = TestServer::builder().mutual_tls(&authority.issue(["127.0.0.1"]), &authority.pem()).start().unwrap();
     let zk = Zk::on(server.connect_string());
-    let ca = file("stores-ca.pem", authority.pem().as_bytes());
-    let cert = file("stores.pem", own.certificates.as_bytes());
+    let ca = temp_file("stores-ca.pem", authority.pem().as_bytes());
+    let cert = temp_file("stores.pem", own.certificates.as_bytes());
     let store = encrypted("own.p12", &own.key_store(), "pkcs12 -export -iter 10");
     let key = encrypted("own-encrypted.key", &own.key, "pkcs8 -topk8 -iter 10");
-    let password = file("password.txt", b"hunter2\r\n");
+    let password = temp_file("password.txt", b"hunter2\r\n");
     let by_store = format!("--tls-trust-store {ca} --tls-key-store {store} ls /");
     let by_key = format!("--tls-ca {ca} --tls-cert {cert} --tls-key {key} ls /");
 
     for (line, name) in [(&by_store, "ZK_TLS_KEY_STORE_PASSWORD"), (&by_key, "ZK_TLS_KEY_PASSWORD")] {
-        assert_eq!(run(&zk, line, &[(name, "hunter2")]).ok(), "zookeeper\n");
-        assert_eq!(run(&zk, line, &[(&format!("{name}_FILE"), &password)]).ok(), "zookeeper\n");
+        assert_eq!(run_with_env(&zk, line, &[(name, "hunter2")]).ok(), "zookeeper\n");
+        assert_eq!(run_with_env(&zk, line, &[(&format!("{name}_FILE"), &password)]).ok(), "zookeeper\n");
         for name in [name, &format!("{name}_FILE")] {
-            let refused = run(&zk, line, &[(name, "hunter3")]);
+            let refused = run_with_env(&zk, line, &[(name, "hunter3")]);
             assert!(!refused.stderr.contains("hunter3"), "{refused}");
-            refused.fails(2, &["zk: TLS: ", "password"]);
+            refused.fails(exit::USAGE, &["zk: TLS: ", "password"]);
         }
     }
     let replaced = [("ZK_TLS_CERT", "a"), ("ZK_TLS_KEY", "b"), ("ZK_TLS_KEY_STORE_PASSWORD", "hunter2")];
-    assert_eq!(run(&zk, &by_store, &replaced).ok(), "zookeeper\n");
+    assert_eq!(run_with_env(&zk, &by_store, &replaced).ok(), "zookeeper\n");
 }
 
 #[test]
@@ -99,15 +102,18 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
         Command::new("kinit").args(["-c", &cache, "-k", "-t"]).arg(&keytab).arg("ann").envs(kdc.environment()).status();
     assert!(kinit.unwrap().success());
     let jaas = |name, options: String| {
-        file(name, format!("Client {{ com.sun.security.auth.module.Krb5LoginModule required {options}; }};").as_bytes())
+        temp_file(
+            name,
+            format!("Client {{ com.sun.security.auth.module.Krb5LoginModule required {options}; }};").as_bytes(),
+        )
     };
     let by_keytab = jaas("keytab.jaas", format!("useKeyTab=true keyTab={keytab:?} principal=\"bob@EXAMPLE.COM\""));
     let by_cache = jaas("cache.jaas", format!("useTicketCache=true ticketCache={cache:?}"));
     let zk = Zk::on(format!("localhost:{}", server.port()));
     let realm = kdc.configuration().display().to_string();
     let as_user = |jaas: &str, properties: &str, cache: &str, command: &str| {
-        let config = file("kerberos.properties", properties.as_bytes());
-        run(
+        let config = temp_file("kerberos.properties", properties.as_bytes());
+        run_with_env(
             &zk,
             &format!("--jaas {jaas} --client-config {config} {command}"),
             &[("KRB5_CONFIG", &realm), ("KRB5CCNAME", cache)],
@@ -121,6 +127,6 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
         assert!(as_user(&by_keytab, properties, &cache, "whoami").ok().contains("bob@EXAMPLE.COM"));
         assert!(as_user(&by_cache, properties, "MEMORY:empty", "whoami").ok().contains("ann@EXAMPLE.COM"));
     }
-    as_user(&by_keytab, "zookeeper.sasl.client=true", &cache, "whoami").fails(5, &["zookeeper@localhost"]);
+    as_user(&by_keytab, "zookeeper.sasl.client=true", &cache, "whoami").fails(exit::NO_AUTH, &["zookeeper@localhost"]);
     assert_eq!(as_user(&by_keytab, service, &cache, "lock /a -- printenv KRB5CCNAME").ok().trim(), cache);
 }

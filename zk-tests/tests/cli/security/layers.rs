@@ -1,14 +1,31 @@
-//! Every security setting in each pair of layers: lines of the shell, options, variables and Java's
-//! properties.
+//! The precedence of security settings. From highest to lowest, the layers are: options on a line
+//! of `zk shell`, options of the process, environment variables, and Java properties.
 
-use super::java_files::{DIGEST, run};
+use super::java_files::{DIGEST, run_with_env};
 use crate::prelude::*;
 
 /// A setting as options, as variables and as properties; empty where a layer does not have it.
-type Setting = [String; 3];
+#[derive(Debug)]
+struct Setting {
+    options: String,
+    variables: String,
+    properties: String,
+}
 
+impl Setting {
+    /// Returns the text for each layer, highest first. A line of the shell takes options too.
+    fn by_layer(&self) -> [&str; 4] {
+        [&self.options, &self.options, &self.variables, &self.properties]
+    }
+}
+
+/// Makes a setting from three templates, in which `value` replaces `@`.
 fn setting(option: &str, variable: &str, property: &str, value: &str) -> Setting {
-    [option, variable, property].map(|text| text.replace('@', value))
+    Setting {
+        options: option.replace('@', value),
+        variables: variable.replace('@', value),
+        properties: property.replace('@', value),
+    }
 }
 
 /// Runs `whoami` with `higher` over `lower` in each pair of layers that has them.
@@ -16,15 +33,16 @@ fn in_each_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Setting) -> Vec<O
     let mut outcomes = Vec::new();
     for (high, low) in [(0, 1), (0, 2), (0, 3), (1, 2), (1, 3), (2, 3)] {
         let mut layers = [""; 4];
-        layers[high] = &higher[high.saturating_sub(1)];
-        layers[low] = &lower[low.saturating_sub(1)];
+        layers[high] = higher.by_layer()[high];
+        layers[low] = lower.by_layer()[low];
         if layers[high].is_empty() || layers[low].is_empty() {
             continue;
         }
         let [line, options, variables, properties] = layers;
         let variables: Vec<_> = variables.split(' ').filter_map(|pair| pair.split_once('=')).collect();
-        let config = file(&format!("{name}.properties"), format!("zookeeper.sync.time.ms=1\n{properties}").as_bytes());
-        let script = file(&format!("{name}.script"), format!("whoami {line}").as_bytes());
+        let config =
+            temp_file(&format!("{name}.properties"), format!("zookeeper.sync.time.ms=1\n{properties}").as_bytes());
+        let script = temp_file(&format!("{name}.script"), format!("whoami {line}").as_bytes());
         let words = format!("{options} --client-config {config} {}", if high == 0 { "shell" } else { "whoami" });
         let mut command = zk.command(&words.split_whitespace().collect::<Vec<_>>());
         let output = command.envs(variables).stdin(fs::File::open(script).unwrap()).output().unwrap();
@@ -39,11 +57,11 @@ fn only_the_identity_of_the_higher_layer_reaches_the_server() {
     let server = TestServer::builder().sasl_user("high", "p").sasl_user("low", "p").start().unwrap();
     let zk = Zk::on(server.connect_string());
     let auth = |user: &str| setting("--auth digest:@:p", "ZK_AUTH=digest:@:p", "", user);
-    let auth_file = |user| setting("--auth-file @", "", "", &file(user, format!("digest:{user}:p").as_bytes()));
+    let auth_file = |user| setting("--auth-file @", "", "", &temp_file(user, format!("digest:{user}:p").as_bytes()));
     let sasl = |user| setting("--sasl digest-md5:@:p", "ZK_SASL=digest-md5:@:p", "", user);
     let jaas = |user| {
         let text = format!("Client {{ {DIGEST} username={user} password=p; }};");
-        let path = file(&format!("{user}.jaas"), text.as_bytes());
+        let path = temp_file(&format!("{user}.jaas"), text.as_bytes());
         setting("--jaas @", "ZK_JAAS=@", "java.security.auth.login.config=@", &path)
     };
 
@@ -70,16 +88,16 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
     let server = TestServer::builder().tls(&authority.issue(["127.0.0.1"])).start().unwrap();
     let secure = Zk::on(server.connect_string());
     let (_plain_server, plain) = in_memory();
-    let ca = file("layers-ca.pem", authority.pem().as_bytes());
-    let own = file("layers-own.pem", authority.issue(["a client"]).key_store().as_bytes());
-    let list = file("layers.crl", authority.revoke([]).as_bytes());
+    let ca = temp_file("layers-ca.pem", authority.pem().as_bytes());
+    let own = temp_file("layers-own.pem", authority.issue(["a client"]).key_store().as_bytes());
+    let crl = temp_file("layers.crl", authority.revoke([]).as_bytes());
     let trusting = "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=@";
-    let working = [
-        format!("--tls-ca {ca} --tls-crl {list} --tls-key-store {own} --tls-name 127.0.0.1"),
-        format!("ZK_TLS_CA={ca} ZK_TLS_CRL={list} ZK_TLS_CERT={own} ZK_TLS_KEY={own} ZK_TLS_NAME=127.0.0.1"),
-        format!("{}\nzookeeper.ssl.keyStore.location={own}", trusting.replace('@', &ca)),
-    ];
-    // No option turns TLS off, so there it is only missing.
+    let working = Setting {
+        options: format!("--tls-ca {ca} --tls-crl {crl} --tls-key-store {own} --tls-name 127.0.0.1"),
+        variables: format!("ZK_TLS_CA={ca} ZK_TLS_CRL={crl} ZK_TLS_CERT={own} ZK_TLS_KEY={own} ZK_TLS_NAME=127.0.0.1"),
+        properties: format!("{}\nzookeeper.ssl.keyStore.location={own}", trusting.replace('@', &ca)),
+    };
+    // No option turns TLS off, so that layer has an unrelated option.
     let off = setting("--read-only", "ZK_TLS=false", "zookeeper.client.secure=false", "");
 
     // Each names a missing file, or an invalid name, which is an error only if it is in effect.
@@ -93,33 +111,34 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
     ] {
         let higher = setting(option, variable, "", "/no/such");
         for outcome in in_each_pair(&secure, "tls", &higher, &working) {
-            outcome.fails(2, &["TLS: ", "/no/such"]);
+            outcome.fails(exit::USAGE, &["TLS: ", "/no/such"]);
         }
         for outcome in in_each_pair(&plain, "tls", &higher, &off) {
-            outcome.fails(2, &["TLS: "]);
+            outcome.fails(exit::USAGE, &["TLS: "]);
         }
     }
-    let marked = format!("tcp://{}", plain.servers());
-    run(&plain, &format!("--tls-ca {ca} whoami"), &[("ZK_SERVERS", &marked)]).fails(2, &["to no server"]);
-    run(&plain, &format!("--tls-ca {ca} -s {marked} whoami"), &[]).ok();
+    let with_tcp_scheme = format!("tcp://{}", plain.servers());
+    run_with_env(&plain, &format!("--tls-ca {ca} whoami"), &[("ZK_SERVERS", &with_tcp_scheme)])
+        .fails(exit::USAGE, &["to no server"]);
+    run_with_env(&plain, &format!("--tls-ca {ca} -s {with_tcp_scheme} whoami"), &[]).ok();
     let script = format!("whoami --tls-ca {ca}\n");
-    assert!(plain.run_with(&format!("-s {marked} shell"), script).to_string().contains("to no server"));
-    let config = file("secure.properties", trusting.replace('@', "/no/such").as_bytes());
-    let script = file("secure.script", format!("whoami --client-config {config}").as_bytes());
+    assert!(plain.run_with_stdin(&format!("-s {with_tcp_scheme} shell"), script).to_string().contains("to no server"));
+    let config = temp_file("secure.properties", trusting.replace('@', "/no/such").as_bytes());
+    let script = temp_file("secure.script", format!("whoami --client-config {config}").as_bytes());
     let mut shell = plain.command(&["shell"]);
     let output = shell.env("ZK_TLS", "false").stdin(fs::File::open(script).unwrap()).output().unwrap();
-    Outcome::of(output).fails(2, &["TLS: ", "/no/such"]);
+    Outcome::of(output).fails(exit::USAGE, &["TLS: ", "/no/such"]);
     let same = [("ZK_TLS", "false"), ("ZK_TLS_CA", "/no/such")];
-    run(&plain, "--tls-ca /no/such whoami", &same).fails(2, &["/no/such"]);
-    let shell = secure.run_with(&format!("{} shell", working[0]), "whoami --tls-name 127.0.0.1\n");
+    run_with_env(&plain, "--tls-ca /no/such whoami", &same).fails(exit::USAGE, &["/no/such"]);
+    let shell = secure.run_with_stdin(&format!("{} shell", working.options), "whoami --tls-name 127.0.0.1\n");
     assert!(shell.ok().contains("ip: "), "the line keeps the authority of the shell");
 
     let any_name = format!("{}\nzookeeper.ssl.hostnameVerification=false", trusting.replace('@', &ca));
-    let config = file("any-name.properties", any_name.as_bytes());
+    let config = temp_file("any-name.properties", any_name.as_bytes());
     for (option, variable) in [("--tls-name other", ""), ("", "other")] {
         let line = format!("--client-config {config} {option} doctor");
-        let outcome = run(&secure, &line, &[("ZK_TLS_NAME", variable)]);
-        assert!(outcome.code == Some(6) && outcome.text().contains("not valid for name"), "{outcome}");
+        let outcome = run_with_env(&secure, &line, &[("ZK_TLS_NAME", variable)]);
+        assert!(outcome.code == Some(exit::CONNECTION) && outcome.text().contains("not valid for name"), "{outcome}");
     }
 }
 
@@ -127,29 +146,32 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
 fn properties_on_a_line_of_the_shell_replace_its_options() {
     let (_server, zk) = in_memory();
     zk.ok("create -p /staging/app");
-    let staging = file("staging.properties", format!("zookeeper.connect={}/staging", zk.servers()).as_bytes());
-    let secure = file("line-secure.properties", b"zookeeper.client.secure=true");
+    let staging = temp_file("staging.properties", format!("zookeeper.connect={}/staging", zk.servers()).as_bytes());
+    let secure = temp_file("line-secure.properties", b"zookeeper.client.secure=true");
 
-    assert_eq!(zk.run_with("shell", format!("ls / --client-config {staging}\n")).ok(), "app\n");
-    let marked = zk.run_with(&format!("-s tcp://{} shell", zk.servers()), format!("whoami --client-config {secure}\n"));
-    marked.fails(2, &["to no server"]);
+    assert_eq!(zk.run_with_stdin("shell", format!("ls / --client-config {staging}\n")).ok(), "app\n");
+    let with_tcp_scheme =
+        zk.run_with_stdin(&format!("-s tcp://{} shell", zk.servers()), format!("whoami --client-config {secure}\n"));
+    with_tcp_scheme.fails(exit::USAGE, &["to no server"]);
 }
 
 #[test]
 fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
     let zk = Zk::without_server();
-    let config = file("sasl-on.properties", b"zookeeper.sasl.client=true");
+    let config = temp_file("sasl-on.properties", b"zookeeper.sasl.client=true");
 
     for name in ["ZK_TLS_TRUSTSTORE", "ZK_SSL", "ZK_AUTH_FILE", "ZK_SASL_PASSWORD"] {
-        run(&zk, "ls", &[(name, "a")]).fails(2, &[&format!("zk: {name}: unknown variable")]);
+        run_with_env(&zk, "ls", &[(name, "a")]).fails(exit::USAGE, &[&format!("zk: {name}: unknown variable")]);
     }
-    run(&zk, "ls", &[("ZK_TLS_DISABLED", "false")]).fails(2, &["ZK_TLS_DISABLED: unknown variable"]);
+    run_with_env(&zk, "ls", &[("ZK_TLS_DISABLED", "false")]).fails(exit::USAGE, &["ZK_TLS_DISABLED: unknown variable"]);
     let misplaced = zk.command(&["--auth-file", "digest:a:b\ndigest:c:d", "ls"]).output().unwrap();
-    Outcome::of(misplaced).fails(2, &["--auth-file: expected the name of a file"]);
-    zk.run(&format!("--client-config {} ls", file("blank", b""))).fails(2, &["it has no settings"]);
-    run(&zk, "--auth a:b ls", &[("ZK_AUTH_FILE", "a"), ("ZK_TLSCA", "a")]).fails(2, &["ZK_TLSCA"]);
-    zk.run(&format!("--client-config {config} ls")).fails(2, &["zookeeper.sasl.client is set, but no jaas.conf"]);
-    zk.run(&format!("--auth-file {} ls", file("no-auth", b"# none\n"))).fails(2, &["no credentials in "]);
+    Outcome::of(misplaced).fails(exit::USAGE, &["--auth-file: expected the name of a file"]);
+    zk.run(&format!("--client-config {} ls", temp_file("blank", b""))).fails(exit::USAGE, &["it has no settings"]);
+    run_with_env(&zk, "--auth a:b ls", &[("ZK_AUTH_FILE", "a"), ("ZK_TLSCA", "a")]).fails(exit::USAGE, &["ZK_TLSCA"]);
+    zk.run(&format!("--client-config {config} ls"))
+        .fails(exit::USAGE, &["zookeeper.sasl.client is set, but no jaas.conf"]);
+    zk.run(&format!("--auth-file {} ls", temp_file("no-auth", b"# none\n")))
+        .fails(exit::USAGE, &["no credentials in "]);
 }
 
 #[test]
@@ -158,25 +180,31 @@ fn variables_of_kubernetes_and_of_scripts_change_nothing() {
     let variables =
         [("ZK_AUTH", "digest:bob:hunter2\n"), ("ZK_DEFAULT_ACL", "auth::cdrwa"), ("ZK_TLS_PORT", "tcp://a")];
 
-    run(&zk, "create /a secret", &variables).ok();
+    run_with_env(&zk, "create /a secret", &variables).ok();
 
-    zk.run("get /a").fails(5, &[]);
-    assert_eq!(run(&zk, "--auth digest:bob:hunter2 get /a", &[("ZK_AUTH_FILE", "a")]).ok(), "secret");
+    zk.run("get /a").fails(exit::NO_AUTH, &[]);
+    assert_eq!(run_with_env(&zk, "--auth digest:bob:hunter2 get /a", &[("ZK_AUTH_FILE", "a")]).ok(), "secret");
 }
 
 #[test]
-fn a_setting_that_loses_no_protection_causes_one_warning() {
-    let (_server, zk) = in_memory();
-    for (options, name, value) in [
-        ("", "ZK_ACL", "a"),
-        ("", "ZK_AUTHORIZER", "a"),
-        ("--auth digest:a:b", "ZK_ENABLE_AUTH", "yes"),
-        ("", "ZK_CLIENT_CONFIG", "/dev/null"),
-    ] {
-        let outcome = run(&zk, &format!("{options} lock /a -- true"), &[(name, value)]);
-
-        assert_eq!((outcome.code, outcome.stderr.matches("zk: warning: ").count()), (Some(0), 1), "{name}: {outcome}");
+fn an_ignored_but_harmless_setting_causes_one_warning() {
+    struct Case {
+        options: &'static str,
+        name: &'static str,
+        value: &'static str,
     }
-    run(&zk, "ls", &[("ZK_USE_TLS", "0")]).ok();
-    run(&zk, "ls", &[("ZK_ENABLE_AUTH", "yes")]).fails(2, &["unknown variable"]);
+    let (_server, zk) = in_memory();
+    for Case { options, name, value } in [
+        Case { options: "", name: "ZK_ACL", value: "a" },
+        Case { options: "", name: "ZK_AUTHORIZER", value: "a" },
+        Case { options: "--auth digest:a:b", name: "ZK_ENABLE_AUTH", value: "yes" },
+        Case { options: "", name: "ZK_CLIENT_CONFIG", value: "/dev/null" },
+    ] {
+        let outcome = run_with_env(&zk, &format!("{options} lock /a -- true"), &[(name, value)]);
+
+        assert_eq!(outcome.code, Some(0), "{name}: {outcome}");
+        assert_eq!(outcome.stderr.matches("zk: warning: ").count(), 1, "{name}: {outcome}");
+    }
+    run_with_env(&zk, "ls", &[("ZK_USE_TLS", "0")]).ok();
+    run_with_env(&zk, "ls", &[("ZK_ENABLE_AUTH", "yes")]).fails(exit::USAGE, &["unknown variable"]);
 }

@@ -1,21 +1,28 @@
 //! Files of settings and secrets that are too large, or pipes.
 
-use super::java_files::run;
+use super::java_files::run_with_env;
 use crate::{commands::foreign_exports::gzip, prelude::*};
 
 fn pipe(name: &str) -> String {
-    let path = file(name, b"");
+    let path = temp_file(name, b"");
     fs::remove_file(&path).unwrap();
     assert!(Command::new("mkfifo").arg(&path).status().unwrap().success());
     path
 }
 
 #[test]
-fn no_file_is_endless_or_outlasts_the_timeout() {
+fn every_file_has_a_size_limit_and_a_timeout() {
+    struct Case<'a> {
+        path: &'a str,
+        timeout: &'a str,
+        message: &'a str,
+    }
     let zk = Zk::without_server();
     let silent = pipe("silent-pipe");
-    let some = file("some-file", b"");
+    let other_file = temp_file("some-file", b"");
 
+    // `@` is the file under test, and `&` any other file. `variable` also names the file under
+    // test.
     for (options, variable) in [
         ("--auth-file @", ""),
         ("--jaas @", ""),
@@ -30,20 +37,22 @@ fn no_file_is_endless_or_outlasts_the_timeout() {
         ("--tls-key-store &", "ZK_TLS_KEY_STORE_PASSWORD_FILE"),
         ("--tls-trust-store &", "ZK_TLS_TRUST_STORE_PASSWORD_FILE"),
     ] {
-        for (path, timeout, said) in
-            [(&*silent, "50ms", "did not end within 50ms"), ("/dev/zero", "60s", "the limit of")]
-        {
-            let line = format!("--timeout {timeout} {} ls", options.replace('@', path).replace('&', &some));
-            run(&zk, &line, &[(variable, path)][..usize::from(!variable.is_empty())]).fails(2, &[said]);
+        for Case { path, timeout, message } in [
+            Case { path: &silent, timeout: "50ms", message: "did not end within 50ms" },
+            Case { path: "/dev/zero", timeout: "60s", message: "the limit of" },
+        ] {
+            let line = format!("--timeout {timeout} {} ls", options.replace('@', path).replace('&', &other_file));
+            let variables = if variable.is_empty() { vec![] } else { vec![(variable, path)] };
+            run_with_env(&zk, &line, &variables).fails(exit::USAGE, &[message]);
         }
     }
 }
 
 #[test]
 fn the_limit_of_credentials_applies_after_unpacking() {
-    let path = file("packed-auth", &gzip(&vec![b'#'; (1 << 20) + 1]));
+    let path = temp_file("packed-auth", &gzip(&vec![b'#'; (1 << 20) + 1]));
 
-    Zk::without_server().run(&format!("--auth-file {path} ls")).fails(2, &["limit of 1048576 bytes"]);
+    Zk::without_server().run(&format!("--auth-file {path} ls")).fails(exit::USAGE, &["limit of 1048576 bytes"]);
 }
 
 #[test]
@@ -53,7 +62,7 @@ fn credentials_from_a_pipe_serve_every_session_of_a_command() {
     let writer = path.clone();
     thread::spawn(move || fs::write(writer, "digest:bob:hunter2\n"));
 
-    let ids = zk.run_with(&format!("--auth-file {path} shell"), format!("whoami -s {}\n", zk.servers()));
+    let ids = zk.run_with_stdin(&format!("--auth-file {path} shell"), format!("whoami -s {}\n", zk.servers()));
 
     assert!(ids.ok().contains("digest: bob\n"));
 }

@@ -1,7 +1,7 @@
-//! A command that fails a check has changed nothing, wherever in the tree the fault is.
+//! Commands validate the whole tree before they write, so a failed check changes nothing.
 
-use super::{BOB, Reply, notes, owned_by, relay, strict_server};
-use crate::{prelude::*, server_files::folder};
+use super::{BOB, Reply, owned_by, relay, stderr_of_success, strict_server};
+use crate::{prelude::*, server_files::empty_folder};
 
 /// Returns an export that changes the root and fills more than a batch before its last node.
 fn ending_with(last: Value) -> String {
@@ -10,33 +10,68 @@ fn ending_with(last: Value) -> String {
 }
 
 #[test]
-fn a_fault_in_the_last_node_of_an_import_changes_nothing() {
+fn an_error_in_the_last_node_of_an_import_changes_nothing() {
+    struct Case {
+        last: Value,
+        code: i32,
+        message: &'static str,
+    }
     on_each_server("checked", |zk| {
         zk.ok("create /t old");
         zk.ok("create /t/fixed old --acl world:anyone:r");
         zk.ok("create /t/mine old");
         let mut holder = zk.start("create -e /t/member");
-        holder.line();
+        holder.stdout_line();
         let before = [zk.ok("--json stat /t"), zk.ok("ls -l -R /t")];
-        let with_list = |path: &str, acl: &[&str]| json!({ "path": path, "data": "new", "acl": acl });
+        let with_acl = |path: &str, acl: &[&str]| json!({ "path": path, "data": "new", "acl": acl });
 
-        for (last, code, said) in [
-            (json!({ "path": "/member" }), 4, "/t/member: the node is ephemeral"),
-            (json!({ "path": "/member/child" }), 4, "/t/member/child: "),
-            (json!({ "path": "/none/child" }), 3, "/t/none/child: the parent does not exist"),
-            (json!({ "path": "/fixed", "data": "new" }), 5, "/t/fixed: permission missing"),
-            (json!({ "path": "/fixed/child" }), 5, "/t/fixed: permission missing"),
-            (with_list("/fixed", &["world:anyone:cdrwa"]), 5, "/t/fixed: permission missing"),
-            (with_list("/mine", &["auth::cdrwa"]), 1, "no credentials"),
-            (with_list("/z", &["auth::cdrwa", "world:anyone:r"]), 1, "no credentials"),
-            (with_list("/z", &["digest:no-hash:r"]), 1, "scheme digest"),
-            (with_list("/z", &["digest:bob:x:r"]), 5, "hides hashes"),
-            (with_list("/mine", &[&owned_by("bob")]), 5, "any credentials"),
-            (json!({ "path": "/z", "data": "x".repeat((1 << 20) - 40) }), 1, "--max-size"),
+        for Case { last, code, message } in [
+            Case {
+                last: json!({ "path": "/member" }),
+                code: exit::CONFLICT,
+                message: "/t/member: the node is ephemeral",
+            },
+            Case { last: json!({ "path": "/member/child" }), code: exit::CONFLICT, message: "/t/member/child: " },
+            Case {
+                last: json!({ "path": "/none/child" }),
+                code: exit::NO_NODE,
+                message: "/t/none/child: the parent does not exist",
+            },
+            Case {
+                last: json!({ "path": "/fixed", "data": "new" }),
+                code: exit::NO_AUTH,
+                message: "/t/fixed: permission missing",
+            },
+            Case {
+                last: json!({ "path": "/fixed/child" }),
+                code: exit::NO_AUTH,
+                message: "/t/fixed: permission missing",
+            },
+            Case {
+                last: with_acl("/fixed", &["world:anyone:cdrwa"]),
+                code: exit::NO_AUTH,
+                message: "/t/fixed: permission missing",
+            },
+            Case { last: with_acl("/mine", &["auth::cdrwa"]), code: exit::ERROR, message: "no credentials" },
+            Case {
+                last: with_acl("/z", &["auth::cdrwa", "world:anyone:r"]),
+                code: exit::ERROR,
+                message: "no credentials",
+            },
+            Case { last: with_acl("/z", &["digest:no-hash:r"]), code: exit::ERROR, message: "scheme digest" },
+            Case { last: with_acl("/z", &["digest:bob:x:r"]), code: exit::NO_AUTH, message: "hides hashes" },
+            Case { last: with_acl("/mine", &[&owned_by("bob")]), code: exit::NO_AUTH, message: "any credentials" },
+            Case {
+                last: json!({ "path": "/z", "data": "x".repeat((1 << 20) - 40) }),
+                code: exit::ERROR,
+                message: "--max-size",
+            },
         ] {
-            zk.run_with("import --overwrite /t", ending_with(last)).fails(code, &[said, "nothing was changed"]);
+            zk.run_with_stdin("import --overwrite /t", ending_with(last))
+                .fails(code, &[message, "nothing was changed"]);
         }
-        zk.run_with("import /u", ending_with(json!({ "path": "/7" }))).fails(4, &["/u/7: node exists"]);
+        zk.run_with_stdin("import /u", ending_with(json!({ "path": "/7" })))
+            .fails(exit::CONFLICT, &["/u/7: node exists"]);
 
         assert_eq!([zk.ok("--json stat /t"), zk.ok("ls -l -R /t")], before);
         assert_eq!(zk.ok("ls /"), "t\n");
@@ -44,16 +79,21 @@ fn a_fault_in_the_last_node_of_an_import_changes_nothing() {
 }
 
 #[test]
-fn a_list_that_keeper_would_store_in_another_form_is_refused() {
-    for (version, acl, said) in [
-        (Version::Keeper26, ["world:anyone:r", "ip:10.0.0.1:cdrwa"], "scheme ip"),
-        (Version::Keeper26, ["world:anyone:r", "auth::cdrwa"], "no credentials"),
-        (Version::Keeper, ["world:anyone:r", "world:anyone:a"], "would drop it"),
+fn an_acl_that_keeper_would_alter_is_refused() {
+    struct Case {
+        version: Version,
+        acl: [&'static str; 2],
+        message: &'static str,
+    }
+    for Case { version, acl, message } in [
+        Case { version: Version::Keeper26, acl: ["world:anyone:r", "ip:10.0.0.1:cdrwa"], message: "scheme ip" },
+        Case { version: Version::Keeper26, acl: ["world:anyone:r", "auth::cdrwa"], message: "no credentials" },
+        Case { version: Version::Keeper, acl: ["world:anyone:r", "world:anyone:a"], message: "would drop it" },
     ] {
         let keeper = TestServer::builder().version(version).start().unwrap();
         let export = json!([{ "path": "/" }, { "path": "/a", "acl": acl }]).to_string();
 
-        Zk::on(keeper.connect_string()).run_with("import /t", export).fails(1, &["/t/a: ", said]);
+        Zk::on(keeper.connect_string()).run_with_stdin("import /t", export).fails(exit::ERROR, &["/t/a: ", message]);
 
         assert!(keeper.get("/t").is_none());
     }
@@ -62,8 +102,8 @@ fn a_list_that_keeper_would_store_in_another_form_is_refused() {
 #[test]
 fn a_node_is_refused_exactly_if_its_request_is_too_large() {
     let (server, zk) = in_memory();
-    let source = folder("at-the-limit");
-    // What a create and a change of /p/t/z take besides the data.
+    let source = empty_folder("at-the-limit");
+    // `overhead` is the size of the request that creates or sets /p/t/z, without its data.
     for (options, overhead) in [("-p", 71), ("--overwrite", 44)] {
         let upload = |more: &str, size| {
             fs::write(source.join("z"), vec![1; size]).unwrap();
@@ -71,8 +111,8 @@ fn a_node_is_refused_exactly_if_its_request_is_too_large() {
         };
         let before = server.dump("/");
 
-        upload("", (1 << 20) - overhead).fails(1, &["/p/t/z: ", "1048576 bytes"]);
-        upload("--max-size 2M", (1 << 20) - overhead).fails(1, &["/p/t/z: ", "jute.maxbuffer"]);
+        upload("", (1 << 20) - overhead).fails(exit::ERROR, &["/p/t/z: ", "1048576 bytes"]);
+        upload("--max-size 2M", (1 << 20) - overhead).fails(exit::ERROR, &["/p/t/z: ", "jute.maxbuffer"]);
         assert!(server.dump("/") == before);
 
         upload("", (1 << 20) - overhead - 1).ok();
@@ -80,16 +120,16 @@ fn a_node_is_refused_exactly_if_its_request_is_too_large() {
 }
 
 #[test]
-fn the_default_list_of_the_settings_is_checked_and_applied() {
+fn the_default_acl_is_checked_and_applied() {
     let (server, zk) = in_memory();
-    let line = format!("--client-config {} import /t", file("set-acl", b"zookeeper.set.acl=true\n"));
+    let line = format!("--client-config {} import /t", temp_file("set-acl", b"zookeeper.set.acl=true\n"));
     let export = r#"[{"path":"/","acl":["world:anyone:cdrwa"]},{"path":"/a"}]"#;
 
-    zk.run_with(&line, export).fails(1, &["/t/a: ", "no credentials"]);
+    zk.run_with_stdin(&line, export).fails(exit::ERROR, &["/t/a: ", "no credentials"]);
     assert!(server.get("/t").is_none());
 
-    zk.run_with(&format!("{BOB} {line}"), export).ok();
-    zk.run("set /t/a x").fails(5, &[]);
+    zk.run_with_stdin(&format!("{BOB} {line}"), export).ok();
+    zk.run("set /t/a x").fails(exit::NO_AUTH, &[]);
 }
 
 #[test]
@@ -99,39 +139,41 @@ fn a_password_in_the_place_of_its_hash_is_refused_and_not_shown() {
             let outcome = Zk::without_server().run(&format!("{line} digest:{id}:cdrwa"));
 
             assert!(!outcome.stderr.contains("hunter"), "{outcome}");
-            outcome.fails(2, &["zk digest USER:PASSWORD"]);
+            outcome.fails(exit::USAGE, &["zk digest USER:PASSWORD"]);
         }
     }
 }
 
 #[test]
-fn a_list_without_permissions_is_refused() {
-    Zk::without_server().run("acl set -R /a world:anyone:").fails(2, &["no permission"]);
+fn an_acl_without_permissions_is_refused() {
+    Zk::without_server().run("acl set -R /a world:anyone:").fails(exit::USAGE, &["no permission"]);
 }
 
 #[test]
 fn nodes_that_shrink_make_room_in_a_quota_for_those_that_grow() {
     for line in ["mirror /new /t", "cp -r --overwrite /new /t"] {
         let (_server, zk) = strict_server();
-        zk.run_with("multi", "create /new\ncreate /new/a 1234567890\ncreate /new/b 1\n").ok();
-        zk.run_with("multi", "create /t\ncreate /t/a 1\ncreate /t/b 1234567890\n").ok();
+        zk.run_with_stdin("multi", "create /new\ncreate /new/a 1234567890\ncreate /new/b 1\n").ok();
+        zk.run_with_stdin("multi", "create /t\ncreate /t/a 1\ncreate /t/b 1234567890\n").ok();
         zk.ok("quota /t --hard-bytes 12");
 
-        notes(zk.run(line));
+        stderr_of_success(zk.run(line));
 
         zk.ok("diff /new /t");
-        zk.run("mv /t/a /t/c").fails(1, &["hard quota is 12", "both the source and its copy count"]);
+        zk.run("mv /t/a /t/c").fails(exit::ERROR, &["hard quota is 12", "both the source and its copy count"]);
     }
 }
 
 #[test]
 fn commands_begin_with_a_sync_and_end_in_time_when_the_server_is_gone_after_it() {
     let (server, _) = in_memory();
-    for (line, code) in [("get /", 6), ("lock --try /a -- true", 125), ("lock --show /a", 125)] {
+    for (line, code) in
+        [("get /", exit::CONNECTION), ("lock --try /a -- true", exit::ZK_FAILED), ("lock --show /a", exit::ZK_FAILED)]
+    {
         let mut is_synced = false;
         let relay = relay(server.address(), move |op| {
             is_synced |= op == OpCode::Sync;
-            if is_synced { Reply::CutForGood } else { Reply::Pass }
+            if is_synced { Reply::CutPermanently } else { Reply::Pass }
         });
 
         Zk::on(relay.connect_string()).run(&format!("--timeout 1s {line}")).fails(code, &["in time"]);

@@ -1,6 +1,7 @@
-//! No command changes or deletes what was not meant.
+//! Safeguards against unintended changes and deletions: overlapping trees, `/zookeeper`, swapped
+//! arguments, and concurrent writers.
 
-use super::{Reply, SUPER, notes, owned_by, relay, strict_server};
+use super::{Reply, SUPER, owned_by, relay, stderr_of_success, strict_server};
 use crate::prelude::*;
 
 #[test]
@@ -19,11 +20,11 @@ fn a_mirror_refuses_an_overlap_behind_chroots_and_other_names() {
             format!("mirror /app /app/new/copy --other {alias}"),
             format!("mirror / / --other {alias}"),
         ] {
-            zk.run(&line).fails(2, &["overlap", "the same ensemble"]);
+            zk.run(&line).fails(exit::USAGE, &["overlap", "the same ensemble"]);
         }
 
         assert_eq!(zk.ok("ls -l -R /"), before);
-        notes(zk.run(&format!("-s {one}/app/v2 mirror / /beside --other {alias}")));
+        stderr_of_success(zk.run(&format!("-s {one}/app/v2 mirror / /beside --other {alias}")));
     });
 }
 
@@ -33,9 +34,10 @@ fn two_ensembles_with_the_same_history_do_not_overlap() {
     on_old.ok("create /a old");
     on_new.ok("create /a new");
 
-    let said = notes(on_old.run(&format!("mirror / / --other {}", new.connect_string())));
+    let stderr = stderr_of_success(on_old.run(&format!("mirror / / --other {}", new.connect_string())));
 
-    assert_eq!((said.as_str(), on_new.ok("get /a").as_str()), ("zk: 0 nodes created, 1 changed, 0 deleted\n", "old"));
+    assert_eq!(stderr, "zk: 0 nodes created, 1 changed, 0 deleted\n");
+    assert_eq!(on_new.ok("get /a").as_str(), "old");
 }
 
 #[test]
@@ -45,7 +47,7 @@ fn a_copy_into_a_node_above_the_source_never_replaces_the_source() {
     zk.ok("cp -r --overwrite /app/v2 /app");
     zk.ok("create -p /app/v2/v2/db inner");
 
-    zk.run("cp -r --overwrite /app/v2 /app").fails(2, &["/app/v2/v2", "overlap"]);
+    zk.run("cp -r --overwrite /app/v2 /app").fails(exit::USAGE, &["/app/v2/v2", "overlap"]);
 
     assert_eq!([zk.ok("get /app/db"), zk.ok("get /app/v2/db")], ["new", "new"]);
 }
@@ -55,7 +57,7 @@ fn following_leaves_the_servers_own_nodes_alone() {
     let [(_old, on_old), (new, on_new)] = [strict_server(), strict_server()];
     let before = new.dump("/zookeeper");
     let mut following = on_old.start(&format!("{SUPER} mirror / / --other {} --follow", new.connect_string()));
-    while !following.note().contains("following") {}
+    while !following.stderr_line().contains("following") {}
 
     on_old.ok(&format!("{SUPER} set /zookeeper/config server.1=old"));
     on_old.ok("create /zookeeper/quota/x");
@@ -76,12 +78,17 @@ fn no_command_for_trees_writes_the_servers_own_nodes() {
     let export = zk.ok("export /app");
 
     let owned = ["/zookeeper: not written, because the servers own"];
-    on_new.run(&format!("{SUPER} cp -r --overwrite /app /")).fails(4, &owned);
-    zk.run(&format!("{SUPER} -s {}/app mirror / / --other {}", zk.servers(), new.connect_string())).fails(4, &owned);
-    assert!(notes(on_new.run_with(&format!("{SUPER} import --overwrite /"), export.clone())).contains(owned[0]));
-    on_new.run_with(&format!("{SUPER} import --overwrite /zookeeper"), export).fails(2, &["own nodes"]);
-    zk.run(&format!("{SUPER} mirror /app /quota --other {}/zookeeper", new.connect_string())).fails(2, &["own nodes"]);
-    on_new.run("rm -r /zookeeper/quota").fails(2, &["own nodes"]);
+    on_new.run(&format!("{SUPER} cp -r --overwrite /app /")).fails(exit::CONFLICT, &owned);
+    zk.run(&format!("{SUPER} -s {}/app mirror / / --other {}", zk.servers(), new.connect_string()))
+        .fails(exit::CONFLICT, &owned);
+    assert!(
+        stderr_of_success(on_new.run_with_stdin(&format!("{SUPER} import --overwrite /"), export.clone()))
+            .contains(owned[0])
+    );
+    on_new.run_with_stdin(&format!("{SUPER} import --overwrite /zookeeper"), export).fails(exit::USAGE, &["own nodes"]);
+    zk.run(&format!("{SUPER} mirror /app /quota --other {}/zookeeper", new.connect_string()))
+        .fails(exit::USAGE, &["own nodes"]);
+    on_new.run("rm -r /zookeeper/quota").fails(exit::USAGE, &["own nodes"]);
 
     assert_eq!(new.dump("/zookeeper"), before);
 }
@@ -93,13 +100,16 @@ fn keepers_own_nodes_are_neither_copied_nor_deleted() {
     let before = keeper.dump("/keeper");
     zk.ok("create /app x");
 
-    notes(zk.run(&format!("mirror / / --other {}", keeper.connect_string())));
-    notes(Zk::on(keeper.connect_string()).run(&format!("mirror / / --other {}", zookeeper.connect_string())));
+    stderr_of_success(zk.run(&format!("mirror / / --other {}", keeper.connect_string())));
+    stderr_of_success(
+        Zk::on(keeper.connect_string()).run(&format!("mirror / / --other {}", zookeeper.connect_string())),
+    );
 
     assert_eq!(keeper.dump("/keeper"), before);
     assert_eq!(zk.ok("ls /"), "app\nzookeeper\n");
 }
 
+/// Creates `/empty` and `/prod`, for a `mirror` whose arguments were swapped by accident.
 fn with_swapped_trees() -> (TestServer, Zk) {
     let (server, zk) = in_memory();
     zk.ok("create /empty new");
@@ -112,19 +122,19 @@ fn a_mirror_says_what_it_has_deleted_and_stays_within_a_limit() {
     let (_server, zk) = with_swapped_trees();
 
     for line in ["mirror /empty /prod --max-deletes 1", "mirror /empty /prod --max-deletes 1 --follow"] {
-        zk.run(line).fails(4, &["2 of the 2 nodes", "nothing was changed", "target)"]);
+        zk.run(line).fails(exit::CONFLICT, &["2 of the 2 nodes", "nothing was changed", "target)"]);
     }
     assert_eq!([zk.ok("get /prod"), zk.ok("get /prod/kafka/brokers")], ["", "x"]);
 
-    assert_eq!(notes(zk.run("mirror /empty /prod")), "zk: 0 nodes created, 1 changed, 2 deleted\n");
+    assert_eq!(stderr_of_success(zk.run("mirror /empty /prod")), "zk: 0 nodes created, 1 changed, 2 deleted\n");
 }
 
 #[test]
 fn following_counts_all_its_deletions_against_the_limit() {
     let (server, zk) = in_memory();
-    zk.run_with("multi", "create /a\ncreate /a/1\ncreate /a/2\ncreate /a/3\n").ok();
+    zk.run_with_stdin("multi", "create /a\ncreate /a/1\ncreate /a/2\ncreate /a/3\n").ok();
     let mut following = zk.start("mirror /a /b --follow --max-deletes 2");
-    while !following.note().contains("following") {}
+    while !following.stderr_line().contains("following") {}
 
     for node in [1, 2] {
         zk.ok(&format!("rm /a/{node}"));
@@ -132,14 +142,17 @@ fn following_counts_all_its_deletions_against_the_limit() {
     }
     zk.ok("rm /a/3");
 
-    let (status, said) = following.end();
-    assert!(status.code() == Some(4) && said.contains("after 2 others, and --max-deletes is 2"), "{said}");
-    assert!(server.get("/b/3").is_some() && !said.contains("nothing was changed"), "{said}");
+    let (status, stderr) = following.end();
+    assert!(
+        status.code() == Some(exit::CONFLICT) && stderr.contains("after 2 others, and --max-deletes is 2"),
+        "{stderr}"
+    );
+    assert!(server.get("/b/3").is_some() && !stderr.contains("nothing was changed"), "{stderr}");
 }
 
 #[test]
-fn the_root_of_a_chroot_is_replaced_by_a_script_and_after_a_yes() {
-    let backup = file("root-backup", br#"[{"path":"/"},{"path":"/new"}]"#);
+fn replacing_a_root_needs_confirmation_only_on_a_terminal() {
+    let backup = temp_file("root-backup", br#"[{"path":"/"},{"path":"/new"}]"#);
     let directory = format!("{backup}.d");
     fs::create_dir_all(format!("{directory}/new")).unwrap();
     let answers = if skip::without_program("script") { &[None][..] } else { &[None, Some("y\n"), Some("n\n")] };
@@ -153,13 +166,13 @@ fn the_root_of_a_chroot_is_replaced_by_a_script_and_after_a_yes() {
     ] {
         for answer in answers {
             let (server, zk) = in_memory();
-            zk.run_with("shell", "create -p /template/app/new x\ncreate -p /all/app/new").ok();
+            zk.run_with_stdin("shell", "create -p /template/app/new x\ncreate -p /all/app/new").ok();
             let before = server.dump("/all");
             let line = line.replace('@', zk.servers());
 
             let shown = match answer {
-                None => notes(zk.run(&line)),
-                Some(answer) => typed(&zk.command(&line.split(' ').collect::<Vec<_>>()), answer),
+                None => stderr_of_success(zk.run(&line)),
+                Some(answer) => type_into(&zk.command(&line.split(' ').collect::<Vec<_>>()), answer),
             };
 
             assert_eq!(shown.contains("Go on?"), answer.is_some(), "{line}: {shown}");
@@ -169,17 +182,17 @@ fn the_root_of_a_chroot_is_replaced_by_a_script_and_after_a_yes() {
 }
 
 #[test]
-fn a_script_needs_a_limit_to_empty_an_ensemble_for_a_subtree() {
+fn mirroring_a_subtree_over_a_root_needs_max_deletes() {
     let [(_old, zk), (new, on_new)] = [in_memory(), in_memory()];
     let line = format!("mirror /app / --other {}", new.connect_string());
     zk.ok("create -p /app/x");
-    notes(zk.run(&line));
+    stderr_of_success(zk.run(&line));
     on_new.ok("create -p /other/app");
 
-    zk.run(&line).fails(2, &["empty variable", "--max-deletes"]);
+    zk.run(&line).fails(exit::USAGE, &["empty variable", "--max-deletes"]);
     assert!(new.get("/other/app").is_some());
 
-    notes(zk.run(&format!("{line} --max-deletes 2")));
+    stderr_of_success(zk.run(&format!("{line} --max-deletes 2")));
     assert_eq!(new.children("/").unwrap(), ["x", "zookeeper"]);
 }
 
@@ -192,11 +205,11 @@ fn a_node_that_cannot_be_read_stops_a_command_that_replaces_nodes() {
         ("/a/vault", "cp -r --overwrite /a /b"),
     ] {
         let (server, zk) = in_memory();
-        zk.run_with("multi", "create /a new\ncreate /a/vault\ncreate /b\ncreate /b/vault\ncreate /b/key\n").ok();
+        zk.run_with_stdin("multi", "create /a new\ncreate /a/vault\ncreate /b\ncreate /b/vault\ncreate /b/key\n").ok();
         zk.lock_out(closed, &owned_by("bob"));
         let before = server.dump("/");
 
-        zk.run(line).fails(5, &[&format!("{closed}: permission missing"), "nothing was changed"]);
+        zk.run(line).fails(exit::NO_AUTH, &[&format!("{closed}: permission missing"), "nothing was changed"]);
 
         assert_eq!(server.dump("/"), before, "{line}");
     }
@@ -204,19 +217,25 @@ fn a_node_that_cannot_be_read_stops_a_command_that_replaces_nodes() {
 
 #[test]
 fn at_a_terminal_a_mirror_asks_before_it_deletes_most_of_a_tree() {
+    struct Case {
+        options: &'static str,
+        answer: &'static str,
+        is_asked: bool,
+        is_deleted: bool,
+    }
     if skip::without_program("script") {
         return;
     }
-    for (options, answer, is_asked, is_deleted) in [
-        ("", "\n", true, false),
-        ("", "no\n", true, false),
-        ("", "Y\n", true, true),
-        ("--max-deletes 2", "", false, true),
+    for Case { options, answer, is_asked, is_deleted } in [
+        Case { options: "", answer: "\n", is_asked: true, is_deleted: false },
+        Case { options: "", answer: "no\n", is_asked: true, is_deleted: false },
+        Case { options: "", answer: "Y\n", is_asked: true, is_deleted: true },
+        Case { options: "--max-deletes 2", answer: "", is_asked: false, is_deleted: true },
     ] {
         let (server, zk) = with_swapped_trees();
         let line = format!("mirror /empty /prod {options}");
 
-        let shown = typed(&zk.command(&line.split_whitespace().collect::<Vec<_>>()), answer);
+        let shown = type_into(&zk.command(&line.split_whitespace().collect::<Vec<_>>()), answer);
 
         assert_eq!(shown.contains("2 of the 2 nodes below it would be deleted. Go on?"), is_asked, "{shown}");
         assert_eq!(server.get("/prod/kafka").is_none(), is_deleted, "{shown}");
@@ -228,12 +247,12 @@ fn at_a_terminal_a_mirror_asks_before_it_deletes_most_of_a_tree() {
 fn a_source_that_is_missing_or_ephemeral_changes_nothing() {
     let (server, zk) = with_swapped_trees();
     let mut holder = zk.start("create -e /member");
-    holder.line();
+    holder.stdout_line();
     let before = server.dump("/");
 
-    zk.run("mirror /none /new/copy").fails(3, &["/none", "source)"]);
-    zk.run("mirror /member /prod").fails(4, &["/member: the node is ephemeral"]);
-    zk.run("cp /empty /").fails(4, &["node exists"]);
+    zk.run("mirror /none /new/copy").fails(exit::NO_NODE, &["/none", "source)"]);
+    zk.run("mirror /member /prod").fails(exit::CONFLICT, &["/member: the node is ephemeral"]);
+    zk.run("cp /empty /").fails(exit::CONFLICT, &["node exists"]);
 
     assert_eq!(server.dump("/"), before);
 }
@@ -244,15 +263,17 @@ fn a_node_of_another_session_is_not_overwritten() {
         zk.ok("create -p /a/leader copy --acl world:anyone:rwa");
         zk.ok("create /b");
         let mut holder = zk.start("create -e /b/leader me");
-        holder.line();
+        holder.stdout_line();
 
-        zk.run("cp -r --overwrite /a /b").fails(4, &["/b/leader: the node is ephemeral, and belongs to session"]);
-        zk.run_with("import --overwrite /b", zk.ok("export --acl /a")).fails(4, &["/b/leader: the node is ephemeral"]);
-        zk.run("mirror /a /b").fails(4, &["/b/leader: the node is ephemeral", "target)"]);
+        zk.run("cp -r --overwrite /a /b")
+            .fails(exit::CONFLICT, &["/b/leader: the node is ephemeral, and belongs to session"]);
+        zk.run_with_stdin("import --overwrite /b", zk.ok("export --acl /a"))
+            .fails(exit::CONFLICT, &["/b/leader: the node is ephemeral"]);
+        zk.run("mirror /a /b").fails(exit::CONFLICT, &["/b/leader: the node is ephemeral", "target)"]);
         let mut following = zk.start("mirror /a /b --follow");
-        while !following.note().contains("following") {}
+        while !following.stderr_line().contains("following") {}
         zk.ok("set /a/leader again");
-        assert!(following.note().contains("/b/leader: the node is ephemeral"));
+        assert!(following.stderr_line().contains("/b/leader: the node is ephemeral"));
 
         assert_eq!([zk.ok("get /b/leader"), zk.ok("acl get /b/leader")], ["me", "world:anyone:cdrwa\n"]);
     });
@@ -266,7 +287,7 @@ fn an_edit_is_not_written_to_a_node_that_was_created_again() {
     let mut command = zk.command(&["edit", "/a"]);
     command.env("VISUAL", editor).env("PROGRAM", crate::program()).env("TMPDIR", env!("CARGO_TARGET_TMPDIR"));
 
-    Outcome::of(command.output().unwrap()).fails(4, &["the node was changed meanwhile; your text is in"]);
+    Outcome::of(command.output().unwrap()).fails(exit::CONFLICT, &["the node was changed meanwhile; your text is in"]);
 
     assert_eq!(zk.ok("get /a"), "theirs");
 }
@@ -285,7 +306,7 @@ fn a_mirror_does_not_delete_a_node_that_was_created_again_after_the_comparison()
         Reply::Pass
     });
 
-    Zk::on(relay.connect_string()).run("mirror /a /b").fails(4, &["/b/old: another client has changed"]);
+    Zk::on(relay.connect_string()).run("mirror /a /b").fails(exit::CONFLICT, &["/b/old: another client has changed"]);
 
     assert_eq!(zk.ok("get /b/old"), "theirs");
 }
@@ -305,7 +326,7 @@ fn a_node_that_changes_between_read_and_write_keeps_the_change() {
             Reply::Pass
         });
 
-        Zk::on(relay.connect_string()).run(line).fails(4, &[path]);
+        Zk::on(relay.connect_string()).run(line).fails(exit::CONFLICT, &[path]);
     }
 }
 
@@ -318,13 +339,13 @@ fn a_failure_names_its_side_and_server() {
     zk.ok("create -p /a/b");
     on_new.ok("create /a --acl world:anyone:r");
 
-    zk.run(&format!("mirror /a /a --other {new}")).fails(5, &[&format!("(server {new}, target)")]);
-    zk.run(&format!("mirror /x /a --other {new}")).fails(3, &[&format!("(server {old}, source)")]);
-    zk.run(&format!("diff /x /a --other {new}")).fails(3, &[&format!("(server {old}, first tree)")]);
-    zk.run(&format!("diff /a/b /x --other {new}")).fails(3, &[&format!("(server {new}, second tree)")]);
-    zk.run("cp /a /x/y").fails(3, &[&format!("(server {old}, target)")]);
-    zk.run("--json cp /x /y").fails(3, &[r#""side":"source""#]);
+    zk.run(&format!("mirror /a /a --other {new}")).fails(exit::NO_AUTH, &[&format!("(server {new}, target)")]);
+    zk.run(&format!("mirror /x /a --other {new}")).fails(exit::NO_NODE, &[&format!("(server {old}, source)")]);
+    zk.run(&format!("diff /x /a --other {new}")).fails(exit::NO_NODE, &[&format!("(server {old}, first tree)")]);
+    zk.run(&format!("diff /a/b /x --other {new}")).fails(exit::NO_NODE, &[&format!("(server {new}, second tree)")]);
+    zk.run("cp /a /x/y").fails(exit::NO_NODE, &[&format!("(server {old}, target)")]);
+    zk.run("--json cp /x /y").fails(exit::NO_NODE, &[r#""side":"source""#]);
     let unreachable = format!("(server {}, target)", closed.servers());
-    zk.run(&format!("--timeout 1s mirror /a /a --other {}", closed.servers())).fails(6, &[&unreachable]);
-    closed.run(&format!("--timeout 200ms mirror /a /a --other {new}")).fails(6, &["(source)"]);
+    zk.run(&format!("--timeout 1s mirror /a /a --other {}", closed.servers())).fails(exit::CONNECTION, &[&unreachable]);
+    closed.run(&format!("--timeout 200ms mirror /a /a --other {new}")).fails(exit::CONNECTION, &["(source)"]);
 }

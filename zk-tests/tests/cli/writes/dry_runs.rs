@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_dry_import_prints_each_kind_of_change() {
     on_each_server("dry-import", |zk| {
-        zk.run_with("shell", "create -p /t/same x\ncreate /t/changed old").ok();
+        zk.run_with_stdin("shell", "create -p /t/same x\ncreate /t/changed old").ok();
         let before = zk.run("export --acl --counters /").stdout;
         let nodes = json!([
             { "path": "/", "data": "" },
@@ -13,13 +13,17 @@ fn a_dry_import_prints_each_kind_of_change() {
             { "path": "/changed", "data": "new", "acl": ["world:anyone:ra"] },
             { "path": "/new", "counter": 7 },
         ]);
-        let import = |options: &str| zk.run_with(&format!("import {options}"), nodes.to_string());
+        let import = |options: &str| zk.run_with_stdin(&format!("import {options}"), nodes.to_string());
         let changes = "~ /t/changed data\n~ /t/changed acl world:anyone:cdrwa -> world:anyone:ra\n+ /t/new\n";
 
         assert_eq!(import("--dry-run --overwrite /t").ok(), format!("{changes}~ /t/new counter 0 -> 7\n"));
-        import("-n /t").fails(4, &["node exists"]);
-        import("-n --overwrite --max-counter-steps 1 /t").fails_with_output(8, changes, &["/t/new: counter skipped"]);
-        assert_eq!(values(&import("-n --json /u").ok())[0], json!({ "path": "/u", "change": "created" }));
+        import("-n /t").fails(exit::CONFLICT, &["node exists"]);
+        import("-n --overwrite --max-counter-steps 1 /t").fails_with_output(
+            exit::COUNTER_SKIPPED,
+            changes,
+            &["/t/new: counter skipped"],
+        );
+        assert_eq!(json_lines(&import("-n --json /u").ok())[0], json!({ "path": "/u", "change": "created" }));
 
         assert_eq!(zk.run("export --acl --counters /").stdout, before);
         import("--overwrite /t").ok();
@@ -28,7 +32,7 @@ fn a_dry_import_prints_each_kind_of_change() {
 }
 
 #[test]
-fn a_dry_change_of_lists_prints_changes_risks_and_skipped_nodes() {
+fn a_dry_acl_set_prints_changes_risks_and_skipped_nodes() {
     on_each_server("dry-acl", |zk| {
         zk.ok("create -p /t/same --acl world:anyone:ra");
         zk.ok("create /t/fixed --acl world:anyone:r");
@@ -39,11 +43,15 @@ fn a_dry_change_of_lists_prints_changes_risks_and_skipped_nodes() {
         let root = "~ /t acl world:anyone:cdrwa -> world:anyone:ra\n";
         let own = format!("~ /t/own acl {} -> world:anyone:ra\n", owned_by("bob"));
 
-        set("-R /t").fails_with_output(5, &format!("{root}{own}"), &["/t/fixed: permission", "is protected"]);
+        set("-R /t").fails_with_output(
+            exit::NO_AUTH,
+            &format!("{root}{own}"),
+            &["/t/fixed: permission", "is protected"],
+        );
         assert_eq!(set("/t --version 0").ok(), root);
-        set("/t --version 1").fails(4, &[]);
-        set("/t/fixed").fails(5, &[]);
-        set("/none").fails(3, &[]);
+        set("/t --version 1").fails(exit::CONFLICT, &[]);
+        set("/t/fixed").fails(exit::NO_AUTH, &[]);
+        set("/none").fails(exit::NO_NODE, &[]);
 
         assert_eq!(lists(), before);
     });
@@ -67,16 +75,16 @@ fn a_dry_run_refuses_the_arguments_that_the_real_run_refuses() {
         "mirror /t /u/",
         &format!("mirror /t / --other {}", other.connect_string()),
     ] {
-        let [dry, real] = ["--dry-run", ""].map(|option| zk.run_with(&format!("{line} {option}"), "[]"));
+        let [dry, real] = ["--dry-run", ""].map(|option| zk.run_with_stdin(&format!("{line} {option}"), "[]"));
 
-        assert_eq!([dry.code, real.code], [Some(2); 2], "{line}: {dry}\n{real}");
+        assert_eq!([dry.code, real.code], [Some(exit::USAGE); 2], "{line}: {dry}\n{real}");
         assert_eq!(dry.stderr.lines().last(), real.stderr.lines().last(), "{line}");
     }
     assert_eq!(server.dump("/"), before);
 }
 
 #[test]
-fn a_dry_run_at_a_terminal_mentions_the_question_and_goes_on() {
+fn a_dry_run_mentions_the_prompt_without_asking() {
     if skip::without_program("script") {
         return;
     }

@@ -1,6 +1,9 @@
-//! No command leaves a node more open than its source.
+//! No command gives a node a more permissive ACL than its source has.
+//!
+//! If an ACL would keep `zk` from finishing a copy, it adds a temporary entry for its own
+//! credentials, and removes that entry at the end.
 
-use super::{BOB, EVE, Reply, SUPER, connect_as, list_of, notes, owned_by, relay, strict_server};
+use super::{BOB, EVE, Reply, SUPER, acl_of, connect_as, owned_by, relay, stderr_of_success, strict_server};
 use crate::prelude::*;
 
 /// Returns a node of an export that only bob may use.
@@ -13,9 +16,9 @@ fn secrets(paths: &[&str]) -> String {
 }
 
 #[test]
-fn credentials_that_the_lists_allow_need_no_other_entry() {
+fn no_temporary_entry_is_added_if_the_acls_allow_the_copy() {
     on_each_server("no-entry", |zk| {
-        zk.run_with(&format!("{BOB} import /t"), secrets(&["/", "/a", "/a/b"])).ok();
+        zk.run_with_stdin(&format!("{BOB} import /t"), secrets(&["/", "/a", "/a/b"])).ok();
         zk.ok(&format!("{BOB} cp -r /t /u"));
 
         for path in ["/t", "/t/a", "/u", "/u/a"] {
@@ -30,7 +33,7 @@ fn nodes_that_lock_the_importer_out_are_complete_in_any_order() {
     let paths = ["/", "/a", "/b"].into_iter().chain(leaves.iter().map(String::as_str)).chain(["/a/x", "/a/x/y"]);
     let export = secrets(&paths.collect::<Vec<_>>());
     let import = |zk: &Zk| {
-        zk.run_with(&format!("{EVE} import /t"), export.clone()).ok();
+        zk.run_with_stdin(&format!("{EVE} import /t"), export.clone()).ok();
 
         let imported: Vec<Value> = serde_json::from_str(&zk.ok(&format!("{BOB} export --acl /t"))).unwrap();
         assert_eq!(imported.len(), 1105);
@@ -46,7 +49,7 @@ fn the_scheme_auth_means_only_the_credentials_of_the_command() {
     on_each_server("auth-scheme", |zk| {
         let export = json!([secret("/"), { "path": "/a", "acl": ["auth::cdrwa"] }]);
 
-        zk.run_with("--auth digest:eve:pw import /t", export.to_string()).ok();
+        zk.run_with_stdin("--auth digest:eve:pw import /t", export.to_string()).ok();
 
         assert_eq!(zk.ok("--auth digest:eve:pw acl get /t/a").trim(), owned_by("eve"));
     });
@@ -58,52 +61,49 @@ fn an_interrupted_import_is_open_to_its_own_credentials_and_no_others() {
     let server = Arc::new(server);
     let watched = server.clone();
     let relay = relay(server.address(), move |_| match watched.get("/t/a") {
-        Some(_) => Reply::CutForGood,
+        Some(_) => Reply::CutPermanently,
         None => Reply::Pass,
     });
     let export = secrets(&["/", "/a", "/a/b"]);
 
-    let outcome = Zk::on(relay.connect_string()).run_with(&format!("{EVE} --timeout 2s import /t"), export.clone());
+    let outcome =
+        Zk::on(relay.connect_string()).run_with_stdin(&format!("{EVE} --timeout 2s import /t"), export.clone());
 
-    outcome.fails(6, &["1 nodes were written before", "up to 2 nodes keep an entry"]);
-    assert_eq!(list_of(&server, "/t/a"), [owned_by("bob"), owned_by("eve")]);
+    outcome.fails(exit::CONNECTION, &["1 nodes were written before", "up to 2 nodes keep an entry"]);
+    assert_eq!(acl_of(&server, "/t/a"), [owned_by("bob"), owned_by("eve")]);
     zk.ok(&format!("{EVE} rm -r /t/a"));
-    zk.run_with(&format!("{SUPER} import --overwrite /t"), export).ok();
-    assert_eq!(["/t", "/t/a", "/t/a/b"].map(|path| list_of(&server, path).join(",")), [0; 3].map(|_| owned_by("bob")));
+    zk.run_with_stdin(&format!("{SUPER} import --overwrite /t"), export).ok();
+    assert_eq!(["/t", "/t/a", "/t/a/b"].map(|path| acl_of(&server, path).join(",")), [0; 3].map(|_| owned_by("bob")));
 }
 
 #[test]
-fn a_reader_of_the_old_and_the_new_list_can_read_throughout() {
+fn a_user_in_both_the_old_and_the_new_acl_never_loses_access() {
     let (server, zk) = strict_server();
     let export = |data, owner| json!([{ "path": "/", "data": data, "acl": [owned_by(owner), owned_by("app")] }]);
-    zk.run_with("import /t", export("old", "bob").to_string()).ok();
+    zk.run_with_stdin("import /t", export("old", "bob").to_string()).ok();
     let server = Arc::new(server);
     let app = owned_by("app");
     let watched = server.clone();
-    let relay =
-        relay(
-            server.address(),
-            move |_| {
-                if list_of(&watched, "/t").contains(&app) { Reply::Pass } else { Reply::CutForGood }
-            },
-        );
+    let relay = relay(server.address(), move |_| {
+        if acl_of(&watched, "/t").contains(&app) { Reply::Pass } else { Reply::CutPermanently }
+    });
 
     let line = format!("{BOB} import --overwrite /t");
-    Zk::on(relay.connect_string()).run_with(&line, export("new", "eve").to_string()).ok();
+    Zk::on(relay.connect_string()).run_with_stdin(&line, export("new", "eve").to_string()).ok();
 
-    assert_eq!(list_of(&server, "/t"), [owned_by("eve"), owned_by("app")]);
+    assert_eq!(acl_of(&server, "/t"), [owned_by("eve"), owned_by("app")]);
 }
 
 #[test]
-fn an_export_without_lists_warns_of_protected_nodes() {
+fn an_export_without_acls_warns_of_protected_nodes() {
     on_each_server("export-warns", |zk| {
         zk.ok("create -p /app/open");
         zk.ok("export /app");
         zk.ok(&format!("create /app/key password --acl {}", owned_by("bob")));
 
-        let said = notes(zk.run(&format!("{BOB} export /app")));
+        let stderr = stderr_of_success(zk.run(&format!("{BOB} export /app")));
 
-        assert!(said.contains("/app/key is protected") && said.contains("--acl"), "{said}");
+        assert!(stderr.contains("/app/key is protected") && stderr.contains("--acl"), "{stderr}");
         zk.ok(&format!("{BOB} export --no-acl /app"));
     });
 }
@@ -116,13 +116,13 @@ fn the_example_in_the_help_keeps_nodes_protected() {
     let example = help.lines().find_map(|line| line.trim().strip_prefix("zk export ")).unwrap();
 
     let export = zk.ok(&format!("{BOB} export {}", example.split_once('>').unwrap().0));
-    zk.run_with("import /copy", export).ok();
+    zk.run_with_stdin("import /copy", export).ok();
 
-    zk.run("get /copy").fails(5, &[]);
+    zk.run("get /copy").fails(exit::NO_AUTH, &[]);
 }
 
 #[test]
-fn a_secret_does_not_get_the_list_of_the_node_that_has_replaced_it() {
+fn a_concurrent_change_never_pairs_secret_data_with_an_open_acl() {
     for line in ["cp /a /b", "mirror /a /b"] {
         let (server, zk) = strict_server();
         zk.ok(&format!("create /a secret --acl {}", owned_by("bob")));
@@ -135,44 +135,44 @@ fn a_secret_does_not_get_the_list_of_the_node_that_has_replaced_it() {
             Reply::Pass
         });
 
-        notes(Zk::on(relay.connect_string()).run(&format!("{BOB} {line}")));
+        stderr_of_success(Zk::on(relay.connect_string()).run(&format!("{BOB} {line}")));
 
         assert_eq!(zk.ok("get /b"), "public");
     }
 }
 
 #[test]
-fn a_list_with_hidden_hashes_is_never_equal_and_never_replaces_the_hashes() {
+fn an_acl_with_masked_hashes_is_neither_compared_nor_written() {
     let (server, zk) = strict_server();
     zk.ok(&format!("create -p /old/secret s --acl {} --acl world:anyone:r", owned_by("bob")));
 
-    notes(zk.run(&format!("{SUPER} mirror /old /new")));
+    stderr_of_success(zk.run(&format!("{SUPER} mirror /old /new")));
 
     for line in ["mirror /old /new", "diff /old /new"] {
-        zk.run(line).fails(5, &["/old/secret: the server hides hashes"]);
+        zk.run(line).fails(exit::NO_AUTH, &["/old/secret: the server hides hashes"]);
     }
     zk.ok(&format!("{BOB} set /new/secret t"));
 
     let masked = String::from_utf8(zk.run("export --acl /old").stdout).unwrap();
-    zk.run_with(&format!("{SUPER} import --overwrite /new"), masked).ok();
-    assert_eq!(list_of(&server, "/new/secret"), list_of(&server, "/old/secret"));
+    zk.run_with_stdin(&format!("{SUPER} import --overwrite /new"), masked).ok();
+    assert_eq!(acl_of(&server, "/new/secret"), acl_of(&server, "/old/secret"));
 }
 
 #[test]
-fn an_import_that_ended_among_its_last_lists_can_be_run_again() {
+fn an_import_interrupted_while_setting_final_acls_can_be_rerun() {
     let (server, zk) = strict_server();
-    let list = [owned_by("eve"), "world:anyone:r".into()];
+    let acl = [owned_by("eve"), "world:anyone:r".into()];
     let paths = ["/", "/a", "/a/b"];
-    let export = paths.map(|path| json!({ "path": path, "acl": list })).into_iter().collect::<Value>().to_string();
-    let relay = relay(server.address(), |op| if op == OpCode::SetAcl { Reply::CutForGood } else { Reply::Pass });
+    let export = paths.map(|path| json!({ "path": path, "acl": acl })).into_iter().collect::<Value>().to_string();
+    let relay = relay(server.address(), |op| if op == OpCode::SetAcl { Reply::CutPermanently } else { Reply::Pass });
     let line = format!("{BOB} --timeout 2s import /t");
-    Zk::on(relay.connect_string()).run_with(&line, export.clone()).fails(6, &["keep an entry"]);
+    Zk::on(relay.connect_string()).run_with_stdin(&line, export.clone()).fails(exit::CONNECTION, &["keep an entry"]);
 
-    let said = notes(zk.run_with(&format!("{BOB} import --overwrite /t"), export));
+    let stderr = stderr_of_success(zk.run_with_stdin(&format!("{BOB} import --overwrite /t"), export));
 
-    assert!(said.contains("2 nodes keep their lists"), "{said}");
+    assert!(stderr.contains("2 nodes keep their lists"), "{stderr}");
     for path in ["/t", "/t/a", "/t/a/b"] {
-        assert_eq!(list_of(&server, path), list);
+        assert_eq!(acl_of(&server, path), acl);
     }
 }
 
@@ -183,14 +183,14 @@ fn a_command_that_opens_a_protected_node_says_so() {
         zk.ok("create /stage new");
         zk.ok(&format!("create /prod old --acl {}", owned_by("bob")));
 
-        let said = notes(zk.run_with(&format!("{BOB} {line}"), zk.ok("export --acl /stage")));
+        let stderr = stderr_of_success(zk.run_with_stdin(&format!("{BOB} {line}"), zk.ok("export --acl /stage")));
 
-        assert!(said.contains("/prod is protected, but its new list grants more to all clients"), "{said}");
+        assert!(stderr.contains("/prod is protected, but its new list grants more to all clients"), "{stderr}");
     }
 }
 
 #[test]
-fn an_import_says_that_a_node_without_an_acl_is_open_below_one_that_the_file_protects() {
+fn import_warns_of_open_nodes_below_a_protected_parent() {
     for exists in [false, true] {
         let (server, zk) = strict_server();
         if exists {
@@ -198,10 +198,10 @@ fn an_import_says_that_a_node_without_an_acl_is_open_below_one_that_the_file_pro
         }
         let export = json!([secret("/"), { "path": "/a" }, { "path": "/b" }]).to_string();
 
-        let said = notes(zk.run_with(&format!("{BOB} import --overwrite /t"), export));
+        let stderr = stderr_of_success(zk.run_with_stdin(&format!("{BOB} import --overwrite /t"), export));
 
-        assert_eq!(list_of(&server, "/t/a"), ["world:anyone:cdrwa"]);
-        assert_eq!(said.matches("/t is protected, but new nodes without a list are open").count(), 1, "{said}");
+        assert_eq!(acl_of(&server, "/t/a"), ["world:anyone:cdrwa"]);
+        assert_eq!(stderr.matches("/t is protected, but new nodes without a list are open").count(), 1, "{stderr}");
     }
 }
 
@@ -211,8 +211,8 @@ fn an_import_whose_new_nodes_are_as_protected_as_their_parents_does_not_warn() {
     for export in [secrets(&["/", "/a"]), json!([open, { "path": "/a" }]).to_string()] {
         let (_server, zk) = strict_server();
 
-        let said = notes(zk.run_with(&format!("{BOB} import /t"), export));
+        let stderr = stderr_of_success(zk.run_with_stdin(&format!("{BOB} import /t"), export));
 
-        assert!(!said.contains("is protected"), "{said}");
+        assert!(!stderr.contains("is protected"), "{stderr}");
     }
 }

@@ -1,4 +1,5 @@
-//! Exports that were saved together with standard error, as under `ssh -t` or `2>&1`.
+//! Imports of *joined* exports, which have the notes from stderr mixed into their JSON, as under
+//! `ssh -t` or `2>&1`.
 
 use super::*;
 
@@ -19,7 +20,7 @@ fn the_joined_exports_of_each_release_are_imported() {
             assert_eq!(zk.ok("get /t"), "größe", "{file}");
             assert_eq!(zk.ok("get /t/large"), "x".repeat(9000), "{file}");
             assert_eq!(zk.ok("get /t/protected"), "text", "{file}");
-            assert_eq!(list_of(&server, "/t/protected"), [acl], "{file}");
+            assert_eq!(acl_of(&server, "/t/protected"), [acl], "{file}");
         }
     }
 }
@@ -27,10 +28,10 @@ fn the_joined_exports_of_each_release_are_imported() {
 #[test]
 fn joined_outputs_omit_the_advice_on_versions() {
     let (_server, zk) = in_memory();
-    zk.run_with("shell", "create /t\nset /t new").ok();
-    let snapshot = format!("snapshot --export --counters '{}'", crate::server_files::files("3.9.3"));
+    zk.run_with_stdin("shell", "create /t\nset /t new").ok();
+    let snapshot = format!("snapshot --export --counters '{}'", crate::server_files::stored_files("3.9.3"));
     for line in ["export --acl /t", &snapshot] {
-        let separate = zk.in_shell(&format!("zk {line}")).ok_without_versions();
+        let separate = zk.in_shell(&format!("zk {line}")).ok_with_version_note();
 
         let joined = zk.in_shell(&format!("zk {line} 2>&1")).ok();
 
@@ -41,7 +42,7 @@ fn joined_outputs_omit_the_advice_on_versions() {
 #[test]
 fn an_import_repeats_the_warnings_of_a_joined_export() {
     let (_server, zk) = in_memory();
-    zk.run_with("shell", "create -p /t/a x --acl world:anyone:ra\ncreate -p -s /t/q/\nrm /t/q/0000000000").ok();
+    zk.run_with_stdin("shell", "create -p /t/a x --acl world:anyone:ra\ncreate -p -s /t/q/\nrm /t/q/0000000000").ok();
 
     zk.in_shell("zk export /t 2>&1 | zk import /u").warns(&["/t/a is protected", "counter is lost"]);
 
@@ -51,14 +52,14 @@ fn an_import_repeats_the_warnings_of_a_joined_export() {
 #[test]
 fn an_export_that_skipped_a_snapshot_is_imported_only_if_it_is_complete() {
     let (server, zk) = in_memory();
-    let stored = crate::server_files::files("3.8.0");
-    let copy = crate::server_files::folder("joined");
+    let stored = crate::server_files::stored_files("3.8.0");
+    let copy = crate::server_files::empty_folder("joined");
     let run = |script: &str| zk.in_shell(&format!("cd '{}' && {script}", copy.display()));
     run(&format!("cp '{stored}'/* . && truncate -s 200 snapshot.200000003")).ok();
     let import = "zk snapshot --export . 2>&1 | zk import --no-acl";
 
     run(&format!("{import} /complete")).warns(&["this snapshot is left out"]);
-    run(&format!("rm log.[23]* && {import} /partial")).fails(1, &["an error message"]);
+    run(&format!("rm log.[23]* && {import} /partial")).fails(exit::ERROR, &["an error message"]);
 
     assert!(server.get("/complete").is_some());
     assert!(server.get("/partial").is_none());
@@ -71,7 +72,7 @@ fn a_note_is_removed_at_any_byte() {
     for at in 0..=export.len() {
         let joined = [&export[..at], NOTE.as_bytes(), &export[at..]].concat();
 
-        zk.run_with(&format!("import /{at}"), joined).warns(&["left out"]);
+        zk.run_with_stdin(&format!("import /{at}"), joined).warns(&["left out"]);
 
         assert_eq!(zk.ok(&format!("get /{at}")), "é");
     }
@@ -81,7 +82,7 @@ fn a_note_is_removed_at_any_byte() {
 fn data_that_looks_like_a_note_is_kept() {
     let (_server, zk) = in_memory();
     for data in [NOTE, NOTE.trim_end(), "zk: warning: x", &NOTE.repeat(5000)] {
-        zk.run_with("import --overwrite /t", format!("{:#}", json!([{ "path": "/", "data": data }]))).ok();
+        zk.run_with_stdin("import --overwrite /t", format!("{:#}", json!([{ "path": "/", "data": data }]))).ok();
 
         assert_eq!(zk.ok("get /t"), data);
     }
@@ -92,9 +93,9 @@ fn a_failed_truncated_or_ambiguous_export_is_refused() {
     let (server, zk) = in_memory();
     zk.ok("create -p /t/unreadable --acl world:anyone:a");
 
-    zk.in_shell("zk export /t 2>&1 | zk import /u").fails(1, &["an error message"]);
-    zk.run_with("import /u", format!("[\n{{\"path\":\"/\"}}\n{NOTE}")).fails(1, &["EOF"]);
-    zk.run_with("import /u", format!(r#"[{{"path":"/","data":"zk: 10.{NOTE}0"}}]"#)).fails(1, &[]);
+    zk.in_shell("zk export /t 2>&1 | zk import /u").fails(exit::ERROR, &["an error message"]);
+    zk.run_with_stdin("import /u", format!("[\n{{\"path\":\"/\"}}\n{NOTE}")).fails(exit::ERROR, &["EOF"]);
+    zk.run_with_stdin("import /u", format!(r#"[{{"path":"/","data":"zk: 10.{NOTE}0"}}]"#)).fails(exit::ERROR, &[]);
 
     assert!(server.get("/u").is_none());
 }

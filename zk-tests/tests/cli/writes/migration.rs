@@ -1,4 +1,5 @@
-//! Programs work on a copy as they did on the source.
+//! Migration with `mirror`, `cp` and `import`. A copy keeps the sequence counters, ACLs and quotas
+//! that applications depend on.
 
 use zk_blocking::{
     Error, ErrorCode,
@@ -8,7 +9,7 @@ use zk_blocking::{
 };
 use zk_testing::ensemble::Builder;
 
-use super::{BOB, SUPER, connect_as, list_of, notes, owned_by, strict_server};
+use super::{BOB, SUPER, acl_of, connect_as, owned_by, stderr_of_success, strict_server};
 use crate::prelude::*;
 
 /// Creates a log that keeps the last three of six entries, and a counter of ids without children.
@@ -18,17 +19,17 @@ fn create_sequences(zk: &Zk) {
         lines += &format!("create -s /old/log/e-\ncreate -s /old/ids/id-\ndelete /old/ids/id-{number:010}\n");
     }
     lines.extend((0..3).map(|number| format!("delete /old/log/e-{number:010}\n")));
-    zk.run_with("multi", lines).ok();
+    zk.run_with_stdin("multi", lines).ok();
 }
 
 #[test]
-fn sequential_nodes_go_on_with_their_numbers_in_a_copy() {
+fn sequence_numbers_continue_in_a_copy() {
     on_each_server("counters", |zk| {
         create_sequences(zk);
 
-        notes(zk.run("mirror /old /mirrored"));
+        stderr_of_success(zk.run("mirror /old /mirrored"));
         zk.ok("cp -r /old /copied");
-        zk.run_with("import /imported", zk.ok("export --no-counters /old")).ok();
+        zk.run_with_stdin("import /imported", zk.ok("export --no-counters /old")).ok();
 
         for copy in ["/mirrored", "/copied", "/imported"] {
             assert_eq!(zk.ok(&format!("diff /old {copy}")), "");
@@ -44,14 +45,14 @@ fn sequential_nodes_go_on_with_their_numbers_in_a_copy() {
 fn counters_that_are_behind_are_differences() {
     let (server, zk) = in_memory();
     create_sequences(&zk);
-    notes(zk.run("mirror /old /new --no-counters"));
+    stderr_of_success(zk.run("mirror /old /new --no-counters"));
     let between_ensembles = format!("diff /old /new --other {}", server.connect_string());
 
-    zk.run("diff /old /new").fails_with_output(4, "~ /log counter 6 -> 3\n", &[]);
-    zk.run(&between_ensembles).fails_with_output(4, "~ /ids counter 6 -> 0\n~ /log counter 6 -> 3\n", &[]);
+    zk.run("diff /old /new").fails_with_output(exit::CONFLICT, "~ /log counter 6 -> 3\n", &[]);
+    zk.run(&between_ensembles).fails_with_output(exit::CONFLICT, "~ /ids counter 6 -> 0\n~ /log counter 6 -> 3\n", &[]);
     assert_eq!(zk.ok("mirror /old /new --dry-run"), "~ /ids counter 0 -> 6\n~ /log counter 3 -> 6\n");
 
-    notes(zk.run("mirror /old /new"));
+    stderr_of_success(zk.run("mirror /old /new"));
     assert_eq!(zk.ok(&between_ensembles), "");
 }
 
@@ -62,13 +63,14 @@ fn a_counter_that_would_take_too_long_is_refused() {
     server.set_sequence("/old/ids", i32::MAX - 1);
 
     for (line, copy) in [("mirror /old /a", "/a"), ("cp -r /old /b", "/b")] {
-        zk.run(line).fails(1, &[&format!("zk: {copy}/ids: "), "0 instead of 2147483646", "--max-counter-steps"]);
+        zk.run(line)
+            .fails(exit::ERROR, &[&format!("zk: {copy}/ids: "), "0 instead of 2147483646", "--max-counter-steps"]);
         assert!(server.get(copy).is_none());
     }
 
     server.set_sequence("/old/ids", 2000);
-    zk.run("mirror /old /a --max-counter-steps 2002").fails(1, &["/a/ids"]);
-    notes(zk.run("mirror /old /a --max-counter-steps 2003"));
+    zk.run("mirror /old /a --max-counter-steps 2002").fails(exit::ERROR, &["/a/ids"]);
+    stderr_of_success(zk.run("mirror /old /a --max-counter-steps 2003"));
     assert_eq!(zk.ok("create -s /a/ids/id-"), "/a/ids/id-0000002000\n");
 }
 
@@ -76,32 +78,33 @@ fn a_counter_that_would_take_too_long_is_refused() {
 fn a_name_that_ends_with_a_time_does_not_fail_an_import() {
     let (_server, zk) = in_memory();
 
-    let said = notes(zk.run_with("import /t", r#"[{"path":"/"},{"path":"/backup-1700000000"}]"#));
+    let stderr = stderr_of_success(zk.run_with_stdin("import /t", r#"[{"path":"/"},{"path":"/backup-1700000000"}]"#));
 
-    assert!(said.starts_with("zk: /t: names with numbers from"), "{said}");
+    assert!(stderr.starts_with("zk: /t: names with numbers from"), "{stderr}");
 }
 
 #[test]
-fn trees_move_between_keeper_and_zookeeper_with_their_lists_and_counters() {
+fn trees_move_between_keeper_and_zookeeper_with_acls_and_counters() {
     for version in [Version::Keeper, Version::Keeper26] {
         let keeper = TestServer::builder().version(version).start().unwrap();
         let (zookeeper, zk) = in_memory();
         let on_keeper = Zk::on(keeper.connect_string());
         create_sequences(&on_keeper);
-        on_keeper.run_with("multi", "set /old/log/e-0000000005 x\n".repeat(10)).ok();
+        on_keeper.run_with_stdin("multi", "set /old/log/e-0000000005 x\n".repeat(10)).ok();
 
-        notes(on_keeper.run(&format!("mirror /old /new --other {}", zookeeper.connect_string())));
-        zk.run_with("import /imported", on_keeper.run("export --acl --no-counters /old").ok_without_versions()).ok();
-        zk.run_with("import /released", r#"[{"path":"/","acl":[]}]"#).ok();
+        stderr_of_success(on_keeper.run(&format!("mirror /old /new --other {}", zookeeper.connect_string())));
+        zk.run_with_stdin("import /imported", on_keeper.run("export --acl --no-counters /old").ok_with_version_note())
+            .ok();
+        zk.run_with_stdin("import /released", r#"[{"path":"/","acl":[]}]"#).ok();
         on_keeper.ok("cp -r /old /copy");
 
         for path in ["/new/log", "/imported/log", "/released"] {
-            assert_eq!(list_of(&zookeeper, path), ["world:anyone:cdrwa"]);
+            assert_eq!(acl_of(&zookeeper, path), ["world:anyone:cdrwa"]);
         }
         assert_eq!(on_keeper.ok("acl get /copy"), "world:anyone:cdrwa\n");
         assert_eq!(zk.ok("create -s /new/log/e-"), "/new/log/e-0000000006\n");
         zk.ok("rm /new/log/e-0000000006");
-        notes(zk.run(&format!("mirror /new /old --other {}", keeper.connect_string())));
+        stderr_of_success(zk.run(&format!("mirror /new /old --other {}", keeper.connect_string())));
         assert_eq!(on_keeper.ok("create -s /old/log/e-"), "/old/log/e-0000000007\n");
     }
 }
@@ -113,24 +116,24 @@ fn quotas_are_compared_and_copied_with_their_protection() {
     zk.ok("quota /app/jobs --hard-nodes 2");
     zk.lock_out("/zookeeper/quota/app/jobs/zookeeper_limits", "world:anyone:r");
     let trees = format!("/app /moved --other {}", new.connect_string());
-    notes(zk.run(&format!("mirror {trees} --no-quotas")));
+    stderr_of_success(zk.run(&format!("mirror {trees} --no-quotas")));
     let line = "~ /jobs quota \"count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=2\" -> null\n";
-    zk.run(&format!("diff {trees}")).fails_with_output(4, line, &[]);
+    zk.run(&format!("diff {trees}")).fails_with_output(exit::CONFLICT, line, &[]);
 
-    notes(zk.run(&format!("mirror {trees}")));
+    stderr_of_success(zk.run(&format!("mirror {trees}")));
 
     assert_eq!(zk.ok(&format!("diff {trees}")), "");
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
-    assert_eq!(list_of(&new, "/zookeeper/quota/moved/jobs/zookeeper_limits"), ["world:anyone:r"]);
+    assert_eq!(acl_of(&new, "/zookeeper/quota/moved/jobs/zookeeper_limits"), ["world:anyone:r"]);
     // A tree that has grown with its quota.
     zk.ok(&format!("{SUPER} quota /app/jobs --hard-nodes 3"));
     zk.ok("create /app/jobs/y");
-    notes(zk.run(&format!("{SUPER} mirror {trees}")));
+    stderr_of_success(zk.run(&format!("{SUPER} mirror {trees}")));
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
-    // The root can have none.
+    // The root cannot have a quota.
     let (empty, _) = in_memory();
     zk.run(&format!("-s {}/app/jobs mirror / / --other {}", zk.servers(), empty.connect_string()))
-        .fails(2, &["--no-quotas"]);
+        .fails(exit::USAGE, &["--no-quotas"]);
     assert!(empty.get("/x").is_none());
 }
 
@@ -138,26 +141,26 @@ fn quotas_are_compared_and_copied_with_their_protection() {
 fn commands_for_trees_check_hard_quotas_before_they_write() {
     on_each_server("hard-quota", |zk| {
         let nodes: String = (0..20).map(|number| format!("create /big/{number} 12345\n")).collect();
-        zk.run_with("multi", format!("create /big\ncreate /q\n{nodes}")).ok();
+        zk.run_with_stdin("multi", format!("create /big\ncreate /q\n{nodes}")).ok();
         let export = zk.ok("export /big");
 
-        for (limits, said) in [
+        for (limits, message) in [
             ("--hard-nodes 21", "/q: the tree would have 22 nodes, and its hard quota is 21"),
             ("--hard-nodes 22 --hard-bytes 99", "/q: the tree would have 100 bytes, and its hard quota is 99"),
         ] {
             zk.ok(&format!("quota /q {limits}"));
-            zk.run("cp -r /big /q/copy").fails(1, &[said]);
-            zk.run("mirror /big /q/copy").fails(1, &[said]);
-            zk.run_with("import /q/copy", export.clone()).fails(1, &[said]);
+            zk.run("cp -r /big /q/copy").fails(exit::ERROR, &[message]);
+            zk.run("mirror /big /q/copy").fails(exit::ERROR, &[message]);
+            zk.run_with_stdin("import /q/copy", export.clone()).fails(exit::ERROR, &[message]);
             assert_eq!(zk.ok("ls /q"), "");
         }
 
-        // What replaces or is deleted does not count twice.
+        // Nodes that are replaced or deleted do not count twice.
         zk.ok("quota /q --hard-bytes 100");
         zk.ok("cp -r /big /q/copy");
-        zk.run_with("import --overwrite /q/copy", export).ok();
-        zk.run_with("multi", "delete /big/0\ncreate /big/new 12345\n").ok();
-        notes(zk.run("mirror /big /q/copy"));
+        zk.run_with_stdin("import --overwrite /q/copy", export).ok();
+        zk.run_with_stdin("multi", "delete /big/0\ncreate /big/new 12345\n").ok();
+        stderr_of_success(zk.run("mirror /big /q/copy"));
     });
 }
 
@@ -173,8 +176,8 @@ fn a_tree_too_large_to_keep_in_memory_is_checked_and_copied() {
     }
     zk.ok("quota /q --hard-nodes 142");
 
-    assert_eq!(notes(zk.run("mirror /big /q/mirrored")), "zk: 70 nodes created, 0 changed, 1 deleted\n");
-    zk.run("cp -r /big /q/copied").fails(1, &["143 nodes, and its hard quota is 142"]);
+    assert_eq!(stderr_of_success(zk.run("mirror /big /q/mirrored")), "zk: 70 nodes created, 0 changed, 1 deleted\n");
+    zk.run("cp -r /big /q/copied").fails(exit::ERROR, &["143 nodes, and its hard quota is 142"]);
 
     assert_eq!(server.get("/q/mirrored/69").unwrap().0, server.get("/big/69").unwrap().0);
     assert!(server.get("/q/copied").is_none());
@@ -186,7 +189,7 @@ fn following_says_when_a_side_is_unreachable_and_when_it_is_back() {
     let [(old, zk), (new, on_new)] = [in_memory(), in_memory()];
     let mut following = zk.start(&format!("mirror / / --other {} --follow", new.connect_string()));
     let mut wait_for = |text: &str| loop {
-        let note = following.note();
+        let note = following.stderr_line();
         assert!(!note.is_empty(), "ended without saying {text:?}");
         if note.contains(text) {
             break;
@@ -207,7 +210,7 @@ fn following_says_when_a_side_is_unreachable_and_when_it_is_back() {
 }
 
 #[test]
-fn the_last_step_shows_its_progress_although_nothing_differs() {
+fn mirror_shows_progress_although_nothing_differs() {
     if skip::without_program("script") {
         return;
     }
@@ -230,7 +233,8 @@ struct Application {
 }
 
 impl Application {
-    /// Under the lock: takes an id, queues two jobs and does one, and stores the id in secret.
+    /// Under the lock: takes an id, queues two jobs and does one, and stores the id in a protected
+    /// node.
     fn work(&mut self, client: &Client) {
         let guard = Lock::new(client, "/app/lock").unwrap().acquire().wait().unwrap();
         let (node, _) = client.create("/app/ids/id-", b"").sequential().wait().unwrap();
@@ -271,7 +275,7 @@ fn a_running_application_moves_between_two_real_ensembles() {
     zk.ok("create -p /app/limited/one");
     zk.ok("quota /app/limited --hard-nodes 3");
     zk.ok("create /app/limited/two");
-    zk.run("create /app/limited/three").fails(1, &["quota"]);
+    zk.run("create /app/limited/three").fails(exit::ERROR, &["quota"]);
     let mut application = Application::default();
     let client = connect_as(&old.connect_string(), "bob:pw");
     (0..10).for_each(|_| application.work(&client));
@@ -279,7 +283,7 @@ fn a_running_application_moves_between_two_real_ensembles() {
 
     let mut following = zk.start(&format!("{mirror} --follow"));
     (0..10).for_each(|_| application.work(&client));
-    while !following.note().contains("following") {}
+    while !following.stderr_line().contains("following") {}
     (0..10).for_each(|_| application.work(&client));
     on_new.ok(&format!("{BOB} wait /app/private/last --data 29 --timeout 30s"));
     // Only the last step copies these.
@@ -287,7 +291,7 @@ fn a_running_application_moves_between_two_real_ensembles() {
     following.end();
     (0..5).for_each(|_| application.work(&client));
     client.close().wait();
-    notes(zk.run(&mirror));
+    stderr_of_success(zk.run(&mirror));
 
     assert_eq!(zk.ok(&format!("{SUPER} diff / / --other {}", new.connect_string())), "");
     old.stop().unwrap();
@@ -301,8 +305,8 @@ fn a_running_application_moves_between_two_real_ensembles() {
     assert_eq!(done, ids.iter().flat_map(|id| [format!("{id}a"), format!("{id}b")]).collect::<Vec<_>>());
     let lock = Lock::new(&client, "/app/lock").unwrap();
     let _guard = lock.acquire().wait().unwrap();
-    on_new.run("lock --try /app/lock -- true").fails(124, &[]);
-    on_new.run("get /app/private/last").fails(5, &[]);
+    on_new.run("lock --try /app/lock -- true").fails(exit::TIMED_OUT, &[]);
+    on_new.run("get /app/private/last").fails(exit::NO_AUTH, &[]);
     assert_eq!(on_new.ok(&format!("{BOB} acl get /app/private")).trim(), owned_by("bob"));
     let refused = client.create("/app/limited/three", b"").wait();
     assert!(matches!(refused, Err(Error::Server(ErrorCode::QuotaExceeded))), "{refused:?}");

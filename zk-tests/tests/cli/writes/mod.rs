@@ -1,5 +1,7 @@
-//! Commands that write destroy nothing, expose nothing, and leave a target on which programs work.
+//! Safety of the commands that write: they lose no data, weaken no ACL, and make copies that
+//! applications can use.
 
+mod acl_set;
 mod backups;
 mod checking;
 mod destroying;
@@ -8,7 +10,6 @@ mod exposing;
 mod joined_exports;
 mod migration;
 mod moving;
-mod new_lists;
 mod random;
 mod relay;
 mod unfinished;
@@ -22,7 +23,7 @@ const SUPER: &str = "--auth digest:super:test";
 const EVE: &str = "--auth digest:eve:pw";
 const BOB: &str = "--auth digest:bob:pw";
 
-/// Returns a server in memory that has a super user and enforces quotas, and the program.
+/// Returns an in-memory server that has a super user and enforces quotas, and the program.
 fn strict_server() -> (TestServer, Zk) {
     let builder = TestServer::builder().super_digest(&digest_id("super", "test"));
     let server = builder.options(|options| options.enforce_quota = true).start().unwrap();
@@ -35,7 +36,7 @@ fn connect_as(servers: &str, credentials: &str) -> Client {
     builder.connect().wait().unwrap()
 }
 
-/// Returns the entry that grants everything to the user with the password "pw".
+/// Returns the ACL entry that grants everything to the user with the password "pw".
 fn owned_by(user: &str) -> String {
     format!("digest:{}:cdrwa", digest_id(user, "pw"))
 }
@@ -44,13 +45,13 @@ fn entry_text(entry: &Acl) -> String {
     format!("{}:{}:{}", entry.id.scheme.as_deref().unwrap(), entry.id.id.as_deref().unwrap(), entry.perms)
 }
 
-fn list_of(server: &TestServer, path: &str) -> Vec<String> {
+fn acl_of(server: &TestServer, path: &str) -> Vec<String> {
     server.node(path).unwrap().acl.iter().map(entry_text).collect()
 }
 
 /// Checks that a command has succeeded, and returns its standard error.
 #[track_caller]
-fn notes(outcome: Outcome) -> String {
+fn stderr_of_success(outcome: Outcome) -> String {
     assert_eq!(outcome.code, Some(0), "{outcome}");
     outcome.stderr
 }

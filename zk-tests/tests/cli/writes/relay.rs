@@ -11,13 +11,13 @@ pub(super) enum Reply {
     /// Closes the connection instead.
     Cut,
     /// Also closes all later connections at once.
-    CutForGood,
+    CutPermanently,
 }
 
 /// Calls `after` when the server has answered a request, before the client has the reply. The
 /// server must send no events.
 pub(super) fn relay(server: SocketAddr, after: impl FnMut(OpCode) -> Reply + Send + 'static) -> Proxy {
-    // The function is gone after `CutForGood`.
+    // The function is gone after `CutPermanently`.
     let after = Mutex::new(Some(after));
     Proxy::start_with(server, move |mut client, mut server| {
         for number in 0.. {
@@ -26,12 +26,13 @@ pub(super) fn relay(server: SocketAddr, after: impl FnMut(OpCode) -> Reply + Sen
             let Some(after) = guard.as_mut() else { break };
             server.write_all(&request)?;
             let reply = read_frame(server)?;
+            // The opcode follows the length and the xid.
             let op = OpCode::from(i32::from_be_bytes(request[8..12].try_into().unwrap()));
             // The first frame is the handshake.
             match if number == 0 || op == OpCode::Ping { Reply::Pass } else { after(op) } {
                 Reply::Pass => client.write_all(&reply)?,
                 Reply::Cut => break,
-                Reply::CutForGood => {
+                Reply::CutPermanently => {
                     *guard = None;
                     break;
                 }

@@ -1,4 +1,4 @@
-//! What a command says, and its exit code, when it ends early.
+//! The messages and exit codes of commands that end early.
 
 use std::{
     os::{fd::OwnedFd, unix::net::UnixStream},
@@ -9,25 +9,25 @@ use super::*;
 
 fn create_tree(zk: &Zk, children: usize) {
     let lines = (0..children).map(|number| format!("create /a/{number:03} x\n"));
-    zk.run_with("multi", "create /a\n".to_owned() + &lines.collect::<String>()).ok();
+    zk.run_with_stdin("multi", "create /a\n".to_owned() + &lines.collect::<String>()).ok();
 }
 
 #[test]
-fn a_node_of_another_owner_does_not_end_a_change_of_lists() {
+fn recursive_acl_set_skips_a_node_that_it_may_not_change() {
     let (_server, zk) = in_memory();
     create_tree(&zk, 400);
     zk.lock_out("/a/001", "world:anyone:r");
 
     let outcome = zk.run(&format!("{BOB} acl set -R /a auth::cdrwa"));
 
-    outcome.fails(5, &["/a/001: permission missing", "400 nodes have the new list; 1 were skipped"]);
+    outcome.fails(exit::NO_AUTH, &["/a/001: permission missing", "400 nodes have the new list; 1 were skipped"]);
     assert_eq!(zk.ok(&format!("{BOB} find /a --acl world:anyone:w")), "");
 }
 
 #[test]
 fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
-    let backup = file("unfinished.json", br#"[{"path":"/"},{"path":"/child"}]"#);
-    for (line, said) in [
+    let backup = temp_file("unfinished.json", br#"[{"path":"/"},{"path":"/child"}]"#);
+    for (line, message) in [
         (&*format!("import /b {backup}"), "a second run with --overwrite finishes"),
         ("--max-size 1k mv /a /b", "the move is unfinished"),
         ("cp -r /a /b", "0 nodes were written before, and up to 31 were not"),
@@ -35,7 +35,7 @@ fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
         ("rm /a/000 /a/001", "up to 2 were not"),
         ("acl set -R /a world:anyone:ra", "may still have their old ones"),
     ] {
-        for signal in [Some(("HUP", 1)), Some(("TERM", 15)), None] {
+        for signal in [Some(("HUP", SIGHUP)), Some(("TERM", SIGTERM)), None] {
             let (server, zk) = in_memory();
             create_tree(&zk, 30);
             let before = server.dump("/");
@@ -48,7 +48,7 @@ fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
                 let (release, released) = mpsc::channel::<()>();
                 cut.send(release).unwrap();
                 _ = released.recv();
-                Reply::CutForGood
+                Reply::CutPermanently
             });
             let mut command = Zk::on(relay.connect_string()).shell("env");
             // The tests themselves may run under nohup.
@@ -60,14 +60,19 @@ fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
             let mut stderr = String::new();
             if let Some((name, _)) = signal {
                 running.signal(name);
-                stderr.extend(std::iter::repeat_with(|| running.note()).find(|note| !note.contains("no session yet")));
+                stderr.extend(
+                    std::iter::repeat_with(|| running.stderr_line()).find(|note| !note.contains("no session yet")),
+                );
             }
             drop(release);
 
             let (status, rest) = running.end();
             stderr += &rest;
-            assert!(stderr.contains(said), "{line}, {signal:?}: {stderr}");
-            assert_eq!(status.signal().ok_or(status.code()), signal.map(|(_, number)| number).ok_or(Some(6)), "{line}");
+            assert!(stderr.contains(message), "{line}, {signal:?}: {stderr}");
+            match signal {
+                Some((_, number)) => assert_eq!(status.signal(), Some(number), "{line}"),
+                None => assert_eq!(status.code(), Some(exit::CONNECTION), "{line}"),
+            }
         }
     }
 }
@@ -78,12 +83,12 @@ fn a_command_under_nohup_outlasts_its_terminal() {
     let mut command = zk.shell("nohup");
     command.args(["zk", "create", "-e", "/a"]);
     let mut running = Running::of(command);
-    assert_eq!(running.line(), "/a");
+    assert_eq!(running.stdout_line(), "/a");
 
     running.signal("HUP");
     running.signal("TERM");
 
-    assert_eq!(running.end().0.signal(), Some(15));
+    assert_eq!(running.end().0.signal(), Some(SIGTERM));
 }
 
 #[test]
@@ -92,9 +97,11 @@ fn a_closed_output_hides_no_finding() {
     create_tree(&zk, 1);
     let closed = ClosedPort::new();
     let with_one_down = format!("-s {},{} --timeout 2s", zk.servers(), closed.address);
-    for (line, code) in
-        [("diff /a /a/000", 4), (&format!("{with_one_down} doctor"), 7), (&format!("{with_one_down} srvr"), 6)]
-    {
+    for (line, code) in [
+        ("diff /a /a/000", exit::CONFLICT),
+        (&format!("{with_one_down} doctor"), exit::PROBLEMS_FOUND),
+        (&format!("{with_one_down} srvr"), exit::CONNECTION),
+    ] {
         let (output, _) = UnixStream::pair().unwrap();
 
         let ended = zk.command(&line.split(' ').collect::<Vec<_>>()).stdout(OwnedFd::from(output)).output().unwrap();
@@ -107,18 +114,19 @@ fn a_closed_output_hides_no_finding() {
 fn an_interrupted_export_prints_no_more_nodes_than_it_says() {
     let (server, zk) = in_memory();
     let lines = (0..300).map(|number| format!("create /a/{number} {}\n", "x".repeat(2000)));
-    zk.run_with("multi", "create /a\n".to_owned() + &lines.collect::<String>()).ok();
+    zk.run_with_stdin("multi", "create /a\n".to_owned() + &lines.collect::<String>()).ok();
     let mut running = zk.start("export /a");
     // The full pipe keeps the export from finishing.
-    let before = std::iter::repeat_with(|| running.line()).take(200).collect::<String>();
+    let before = std::iter::repeat_with(|| running.stdout_line()).take(200).collect::<String>();
     // After its message, the process then waits a while for its session to close.
     server.pause();
 
     running.signal("TERM");
 
-    let said = std::iter::repeat_with(|| running.note()).find(|note| !note.contains("no session yet")).unwrap();
+    let message =
+        std::iter::repeat_with(|| running.stderr_line()).find(|note| !note.contains("no session yet")).unwrap();
     let printed = before + &std::io::read_to_string(running.stdout.take().unwrap()).unwrap();
-    let most: usize = said.split(' ').find_map(|word| word.parse().ok()).unwrap();
+    let reported_max: usize = message.split(' ').find_map(|word| word.parse().ok()).unwrap();
     let nodes = printed.matches("\"path\"").count();
-    assert!(nodes <= most, "{nodes} nodes: {said}");
+    assert!(nodes <= reported_max, "{nodes} nodes: {message}");
 }

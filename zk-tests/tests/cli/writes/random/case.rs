@@ -1,4 +1,4 @@
-//! Makes trees and a command from a seed.
+//! Generates a test case from a seed: random trees on one or two servers, and a `zk` command.
 
 use std::{fmt, net::SocketAddr};
 
@@ -11,12 +11,12 @@ use zk_testing::sim::Rng;
 
 use crate::{
     prelude::*,
-    server_files::folder,
+    server_files::empty_folder,
     writes::{BOB, EVE, SUPER, connect_as, entry_text, strict_server},
 };
 
 /// The limit of requests. The largest nodes are a few bytes above or below it, by their paths and
-/// lists.
+/// ACLs.
 const MAX_SIZE: u64 = 2048;
 
 /// Draws the parts of a case.
@@ -31,7 +31,7 @@ impl Random {
         &from[self.below(from.len() as u64) as usize]
     }
 
-    fn list(&mut self) -> Vec<Acl> {
+    fn acl(&mut self) -> Vec<Acl> {
         let user = |name, perms| Acl::digest(perms, &digest_id(name, "pw"));
         match self.below(12) {
             0 | 1 => vec![user("bob", Perms::ALL)],
@@ -43,13 +43,13 @@ impl Random {
         }
     }
 
-    /// Returns a list as an operator gives it, which the server may refuse.
-    fn given_list(&mut self) -> Vec<Acl> {
+    /// Returns an ACL as an operator gives it, which the server may refuse.
+    fn operator_acl(&mut self) -> Vec<Acl> {
         match self.below(8) {
             0 | 1 => Acl::creator_all(),
             2 => Acl::creator_all_others_read(),
             3 => vec![Acl::anyone(Perms::READ), Acl::new(Perms::ALL, "digest", "no-hash")],
-            _ => self.list(),
+            _ => self.acl(),
         }
     }
 
@@ -69,7 +69,7 @@ pub(super) fn nodes_of(server: &TestServer) -> Nodes {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Command {
-    /// With `--other`, each side has a chroot of so many names of its path.
+    /// With `chroots`, it uses `--other`, and that many components of each path become a chroot.
     Mirror {
         chroots: Option<[usize; 2]>,
     },
@@ -77,34 +77,35 @@ pub(super) enum Command {
         is_recursive: bool,
         overwrites: bool,
     },
-    /// Of a file that has the source tree, with another list for one node.
+    /// Imports a file that has the source tree, with another ACL for one node.
     Import {
         file: String,
         overwrites: bool,
         given: (String, Vec<Acl>),
     },
-    /// Of a directory that has the source tree.
+    /// Uploads a directory that has the source tree.
     Upload {
         directory: PathBuf,
         overwrites: bool,
         acl: Vec<Acl>,
     },
-    /// Of the source tree, into a directory with an older file.
+    /// Downloads the source tree into a directory with an older file.
     Download(PathBuf),
     Move,
     Remove,
-    SetLists(Vec<Acl>),
+    SetAcls(Vec<Acl>),
     Set,
     Create(Vec<Acl>),
 }
 
+/// A command, its servers, and their nodes before it runs.
 pub(super) struct Case {
-    /// Both may be the same.
+    /// The source and the target may be the same server.
     pub(super) source_server: Arc<TestServer>,
     pub(super) target_server: Arc<TestServer>,
     pub(super) source_before: Nodes,
     pub(super) target_before: Nodes,
-    /// The servers' paths.
+    /// Absolute paths, without a chroot.
     pub(super) source: String,
     pub(super) target: String,
     pub(super) command: Command,
@@ -120,10 +121,11 @@ impl Case {
         let mut start = |random: &mut Random| {
             let server = Arc::new(strict_server().0);
             let client = connect_as(&server.connect_string(), "super:test");
-            grow(&client, random, "/", 3);
+            create_random_tree(&client, random, "/", 3);
             clients.push(client);
             server
         };
+        // Selects the command below. The first three values mirror between two servers.
         let kind = random.below(25);
         let source_server = start(random);
         let target_server = if kind < 3 { start(random) } else { source_server.clone() };
@@ -141,29 +143,29 @@ impl Case {
             7..10 => Command::Copy { is_recursive: random.below(5) > 0, overwrites },
             10..13 => {
                 let paths: Vec<_> = source_before.keys().filter(|path| is_within(path, &source)).collect();
-                let given = ((*random.pick(&paths)).clone(), random.given_list());
+                let given = ((*random.pick(&paths)).clone(), random.operator_acl());
                 Command::Import { file: export(&source_before, &source, &given), overwrites, given }
             }
             16..19 => {
                 // Few trees near the root have no ephemeral node.
-                source = random.pick(&Vec::from_iter(copied(&source_before, "/"))).1.path.clone();
+                source = random.pick(&Vec::from_iter(copyable_nodes(&source_before, "/"))).1.path.clone();
                 if overwrites {
                     target = "/new".into();
                 }
                 Command::Move
             }
             19..23 => {
-                let acl = if random.below(3) == 0 { Vec::new() } else { random.given_list() };
+                let acl = if random.below(3) == 0 { Vec::new() } else { random.operator_acl() };
                 Command::Upload { directory: directory(&source_before, &source), overwrites, acl }
             }
             23.. => {
-                let directory = folder("random-download");
+                let directory = empty_folder("random-download");
                 fs::write(directory.join("older"), "kept").unwrap();
                 Command::Download(directory)
             }
             13 => Command::Remove,
-            14 => Command::SetLists(random.list()),
-            _ if overwrites => Command::Create(random.list()),
+            14 => Command::SetAcls(random.acl()),
+            _ if overwrites => Command::Create(random.acl()),
             _ => Command::Set,
         };
         let credentials = *random.pick(&["", BOB, BOB, EVE, SUPER, SUPER]);
@@ -182,7 +184,7 @@ impl Case {
 
     /// Returns whether the super user can run the command again to complete it.
     pub(super) fn is_repeatable(&self) -> bool {
-        // With other credentials, `auth` would mean another list.
+        // With other credentials, `auth` would mean another ACL.
         let is_fixed = |acl: &[Acl]| !acl.iter().any(|entry| entry_text(entry).starts_with("auth:"));
         match &self.command {
             Command::Import { overwrites, given: (_, acl), .. } | Command::Upload { overwrites, acl, .. } => {
@@ -193,11 +195,10 @@ impl Case {
     }
 
     /// Returns the command line, for these addresses of the two servers.
-    pub(super) fn line(&self, [first, second]: [SocketAddr; 2], as_super_user: bool) -> String {
+    pub(super) fn line(&self, [first, second]: [SocketAddr; 2], credentials: &str) -> String {
         let Self { source, target, .. } = self;
         let flag = |is_set: &bool, flag| if *is_set { flag } else { "" };
         let entries = |acl: &[Acl], between| acl.iter().map(entry_text).collect::<Vec<_>>().join(between);
-        let credentials = if as_super_user { SUPER } else { self.credentials };
         let credentials = format!("--max-size {MAX_SIZE} {credentials}");
         let command = match &self.command {
             Command::Mirror { chroots: Some([one, other]) } => {
@@ -218,7 +219,7 @@ impl Case {
             Command::Download(directory) => format!("download --overwrite {source} {}", directory.display()),
             Command::Move => format!("mv {source} {target}"),
             Command::Remove => format!("rm -r {target}"),
-            Command::SetLists(acl) => format!("acl set -R {target} {}", entries(acl, " ")),
+            Command::SetAcls(acl) => format!("acl set -R {target} {}", entries(acl, " ")),
             Command::Set => format!("set {target} given"),
             Command::Create(acl) => format!("create -p {target} given --acl {}", entries(acl, " --acl ")),
         };
@@ -242,9 +243,11 @@ impl fmt::Display for Case {
 }
 
 /// Creates random nodes. Names repeat on each level, so that trees overlap in their copies too.
-fn grow(client: &Client, random: &mut Random, parent: &str, levels: u32) {
+fn create_random_tree(client: &Client, random: &mut Random, parent: &str, levels: u32) {
     for (name, one_in) in [("a", 1), ("b", 1), ("zookeeper", 8), ("n-", 4), ("n-", 4)] {
-        if random.below(one_in) > 0 || parent != "/" && random.below(4) == 0 || (parent, name) == ("/", "zookeeper") {
+        let is_skipped = random.below(one_in) > 0 || (parent != "/" && random.below(4) == 0);
+        let is_reserved = parent == "/" && name == "zookeeper";
+        if is_skipped || is_reserved {
             continue;
         }
         let mode = match name {
@@ -254,12 +257,12 @@ fn grow(client: &Client, random: &mut Random, parent: &str, levels: u32) {
         };
         let path = path::join(parent, name);
         let data = random.data();
-        let acl = random.list();
+        let acl = random.acl();
         let (path, _) = client.create(&path, data.as_bytes()).mode(mode).acl(&acl).wait().unwrap();
         if name == "n-" && random.below(2) == 0 {
             client.delete(&path).wait().unwrap();
         } else if levels > 1 && mode == CreateMode::Persistent {
-            grow(client, random, &path, levels - 1);
+            create_random_tree(client, random, &path, levels - 1);
         }
     }
 }
@@ -281,19 +284,19 @@ pub(super) fn relative<'a>(path: &'a str, root: &str) -> Option<&'a str> {
 }
 
 /// Returns the persistent nodes of a tree, by their relative paths.
-pub(super) fn copied<'a>(nodes: &'a Nodes, root: &'a str) -> impl Iterator<Item = (&'a str, &'a NodeInfo)> {
+pub(super) fn copyable_nodes<'a>(nodes: &'a Nodes, root: &'a str) -> impl Iterator<Item = (&'a str, &'a NodeInfo)> {
     let is_copied = |node: &&NodeInfo| node.stat.ephemeral_owner.0 == 0 && !is_within(&node.path, "/zookeeper");
     nodes.values().filter(is_copied).filter_map(move |node| Some((relative(&node.path, root)?, node)))
 }
 
 /// Returns whether a node has children that are copied.
 fn is_directory(nodes: &Nodes, path: &str) -> bool {
-    copied(nodes, path).count() > 1
+    copyable_nodes(nodes, path).count() > 1
 }
 
 fn directory(nodes: &Nodes, root: &str) -> PathBuf {
-    let directory = folder("random-upload");
-    for (below, node) in copied(nodes, root) {
+    let directory = empty_folder("random-upload");
+    for (below, node) in copyable_nodes(nodes, root) {
         let mut file = directory.join(below.trim_start_matches('/'));
         if below.is_empty() || is_directory(nodes, &node.path) {
             fs::create_dir_all(&file).unwrap();
@@ -310,7 +313,7 @@ fn export(nodes: &Nodes, root: &str, (given_path, given): &(String, Vec<Acl>)) -
         let acl: Vec<_> = if node.path == *given_path { given } else { &node.acl }.iter().map(entry_text).collect();
         json!({ "path": if below.is_empty() { "/" } else { below }, "data": data, "acl": acl })
     };
-    file("random", copied(nodes, root).map(entry).collect::<Value>().to_string().as_bytes())
+    temp_file("random", copyable_nodes(nodes, root).map(entry).collect::<Value>().to_string().as_bytes())
 }
 
 /// Splits a path into a chroot of at most so many names, and the rest.

@@ -1,4 +1,4 @@
-//! What must hold during and after a command.
+//! The invariants of a random [`Case`], checked during and after its command.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -8,17 +8,17 @@ use zk_blocking::{
     path,
 };
 
-use super::case::{Case, Command, Nodes, copied, is_within, nodes_of, relative};
+use super::case::{Case, Command, Nodes, copyable_nodes, is_within, nodes_of, relative};
 use crate::{
     prelude::*,
     writes::{SUPER, entry_text},
 };
 
 /// A node as the command was asked to leave it.
-struct Wanted {
+struct ExpectedNode {
     data: Option<Bytes>,
     acl: Vec<Acl>,
-    least_counter: i32,
+    min_counter: i32,
 }
 
 fn ensure(holds: bool, path: &str, violation: &str) -> Result<(), String> {
@@ -26,30 +26,31 @@ fn ensure(holds: bool, path: &str, violation: &str) -> Result<(), String> {
 }
 
 impl Case {
+    /// Checks that only the expected nodes have changed, and that no ACL exposes data.
     pub(super) fn check_at_any_time(&self) -> Result<(), String> {
         self.check_source()?;
         let now = nodes_of(&self.target_server);
-        let wanted = self.wanted();
+        let expected = self.expected();
         for (path, old) in self.target_before.iter().filter(|(_, old)| !self.may_change(old)) {
             ensure(now.get(path).is_some_and(|node| is_untouched(node, old)), path, "was touched")?;
         }
         for (path, node) in &now {
             let old = self.target_before.get(path);
             let grants_no_more = |acl: &[Acl], other: &[Acl], perms| self.grants_no_more(acl, other, perms);
-            let Some(wanted) = wanted.get(path) else {
+            let Some(expected) = expected.get(path) else {
                 let is_parent = old.is_none() && is_within(&self.target, path);
                 ensure(is_parent || old.is_some_and(|old| node.data == old.data), path, "was written unasked")?;
-                ensure(is_parent || old.is_some_and(|old| node.acl == old.acl), path, "has another list")?;
+                ensure(is_parent || old.is_some_and(|old| node.acl == old.acl), path, "has another ACL")?;
                 continue;
             };
-            let is_settled = node.acl == wanted.acl || old.is_some_and(|old| old.acl == node.acl);
+            let is_settled = node.acl == expected.acl || old.is_some_and(|old| old.acl == node.acl);
             ensure(is_settled || self.is_granted(&node.acl, Perms::ADMIN), path, "has locked the command out")?;
             let is_as_before = |perms| old.is_some_and(|old| grants_no_more(&node.acl, &old.acl, perms));
-            let is_as_wanted = |perms| grants_no_more(&node.acl, &wanted.acl, perms);
-            ensure(is_as_wanted(Perms::ALL) || is_as_before(Perms::ALL), path, "is more open than either list")?;
+            let is_as_expected = |perms| grants_no_more(&node.acl, &expected.acl, perms);
+            ensure(is_as_expected(Perms::ALL) || is_as_before(Perms::ALL), path, "is more open than either ACL")?;
             if old.is_none_or(|old| old.data != node.data) {
-                ensure(is_as_wanted(Perms::READ), path, "shows the new data to others")?;
-            } else if node.data != wanted.data {
+                ensure(is_as_expected(Perms::READ), path, "shows the new data to others")?;
+            } else if node.data != expected.data {
                 ensure(is_as_before(Perms::READ), path, "shows the old data to others")?;
             }
         }
@@ -58,13 +59,13 @@ impl Case {
 
     /// Checks a run that nothing has interrupted: it has done all that it could, or nothing.
     pub(super) fn check_undisturbed(&self, outcome: &Outcome) -> Result<(), String> {
-        // These go on node by node, and a plain copy only leaves out what it cannot read.
-        let goes_on = matches!(self.command, Command::Remove | Command::SetLists(_) | Command::Create(_));
+        // These proceed node by node, and a plain copy only leaves out what it cannot read.
+        let is_node_by_node = matches!(self.command, Command::Remove | Command::SetAcls(_) | Command::Create(_));
         let is_skip = |line: &str| line.contains("permission missing (") || line.contains("these users (server");
         let mut failures = outcome.stderr.lines().filter(|line| line.contains("(server "));
         let may_skip = matches!(self.command, Command::Copy { overwrites: false, .. });
-        let has_skipped = may_skip && outcome.code == Some(5) && failures.all(is_skip);
-        if outcome.code == Some(0) || goes_on || has_skipped {
+        let has_skipped = may_skip && outcome.code == Some(exit::NO_AUTH) && failures.all(is_skip);
+        if outcome.code == Some(0) || is_node_by_node || has_skipped {
             return Ok(());
         }
         ensure(nodes_of(&self.target_server) == self.target_before, &self.target, "was changed by a refused command")
@@ -80,13 +81,13 @@ impl Case {
         if outcome.code != Some(0) {
             return Ok(());
         }
-        let wanted = self.wanted();
-        for (path, wanted) in &wanted {
+        let expected = self.expected();
+        for (path, expected) in &expected {
             let node = now.get(path).ok_or_else(|| format!("{path} is missing"))?;
-            ensure(node.data == wanted.data && node.acl == wanted.acl, path, "is not what was asked for")?;
-            ensure(counter(node) >= wanted.least_counter, path, "would repeat numbers")?;
+            ensure(node.data == expected.data && node.acl == expected.acl, path, "is not what was asked for")?;
+            ensure(counter(node) >= expected.min_counter, path, "would repeat numbers")?;
         }
-        let mut rest = now.values().filter(|node| self.may_change(node) && !wanted.contains_key(&node.path));
+        let mut rest = now.values().filter(|node| self.may_change(node) && !expected.contains_key(&node.path));
         match (&self.command, rest.next()) {
             (Command::Mirror { .. } | Command::Remove | Command::Move, Some(node)) => {
                 Err(format!("{} was not deleted", node.path))
@@ -97,7 +98,7 @@ impl Case {
 
     fn check_files(&self, directory: &Path, is_complete: bool) -> Result<(), String> {
         ensure(fs::read(directory.join("older")).unwrap() == b"kept", "the older file", "has changed")?;
-        for (below, node) in copied(&self.source_before, &self.source) {
+        for (below, node) in copyable_nodes(&self.source_before, &self.source) {
             let mut file = directory.join(below.trim_start_matches('/'));
             if file.is_dir() {
                 file.push("zknode.data");
@@ -132,13 +133,13 @@ impl Case {
         acl.iter().filter(|entry| !is_own(entry)).all(|entry| {
             let covers = |other: &&Acl| other.id == entry.id || other.id.scheme.as_deref() == Some("world");
             let granted = other.iter().filter(covers).fold(Perms::NONE, |granted, other| granted | other.perms);
-            // A client that may change the list could grant itself the permissions to write.
+            // A client that may change the ACL could grant itself the permissions to write.
             let implied = if granted.contains(Perms::ADMIN) { Perms(!Perms::READ.0) } else { Perms::NONE };
             (granted | implied).contains(Perms(entry.perms.0 & perms.0))
         })
     }
 
-    /// Returns a list as the server stores it.
+    /// Returns an ACL as the server stores it.
     fn stored(&self, acl: &[Acl]) -> Vec<Acl> {
         let is_auth = |entry: &Acl| entry.id.scheme.as_deref() == Some("auth");
         acl.iter()
@@ -146,7 +147,7 @@ impl Case {
             .collect()
     }
 
-    /// Returns the list of an uploaded node that is given none.
+    /// Returns the ACL of an uploaded node that is given none.
     fn inherited(&self, before: &Nodes, path: &str) -> Vec<Acl> {
         let nearest =
             path::ancestors(path).take_while(|path| is_within(path, &self.target)).find_map(|path| before.get(path));
@@ -155,19 +156,19 @@ impl Case {
 
     fn check_source(&self) -> Result<(), String> {
         let now = nodes_of(&self.source_server);
-        let is_apart = !Arc::ptr_eq(&self.source_server, &self.target_server);
-        let is_source = |node: &&NodeInfo| is_apart || is_within(&node.path, &self.source);
+        let are_separate_servers = !Arc::ptr_eq(&self.source_server, &self.target_server);
+        let is_source = |node: &&NodeInfo| are_separate_servers || is_within(&node.path, &self.source);
         match self.command {
             Command::Mirror { .. } | Command::Copy { is_recursive: true, .. } => {
                 let is_same = now.values().filter(is_source).eq(self.source_before.values().filter(is_source));
                 ensure(is_same, &self.source, "is the source, and has changed")
             }
             Command::Move => {
-                let is_whole = |node: &NodeInfo| {
+                let is_preserved = |node: &NodeInfo| {
                     let copy = format!("{}{}", self.target, relative(&node.path, &self.source).unwrap());
                     [&node.path, &copy].into_iter().any(|path| now.get(path).is_some_and(|now| now.data == node.data))
                 };
-                let lost = self.source_before.values().filter(is_source).find(|node| !is_whole(node));
+                let lost = self.source_before.values().filter(is_source).find(|node| !is_preserved(node));
                 lost.map_or(Ok(()), |node| Err(format!("{} is in neither place", node.path)))
             }
             Command::Copy { .. } => {
@@ -177,58 +178,60 @@ impl Case {
         }
     }
 
+    /// Returns whether the command is allowed to change or delete this node.
     fn may_change(&self, node: &NodeInfo) -> bool {
         if self.command == Command::Move {
             return is_within(&node.path, &self.source) && node.stat.ephemeral_owner.0 == 0;
         }
-        let is_copy = !matches!(self.command, Command::Remove | Command::SetLists(_) | Command::Set);
+        let is_copy = !matches!(self.command, Command::Remove | Command::SetAcls(_) | Command::Set);
         let is_foreign = is_copy && node.stat.ephemeral_owner.0 != 0;
         let replaces = !self.keeps_nodes() && !matches!(self.command, Command::Create(_) | Command::Download(_));
         replaces && !is_foreign && is_within(&node.path, &self.target) && !is_within(&node.path, "/zookeeper")
     }
 
+    /// Returns whether the command copies without `--overwrite`.
     fn keeps_nodes(&self) -> bool {
         use Command::{Copy, Import, Upload};
         matches!(self.command, Copy { overwrites, .. } | Import { overwrites, .. } | Upload { overwrites, .. } if !overwrites)
     }
 
     /// Returns the nodes that the command was asked to write.
-    fn wanted(&self) -> BTreeMap<String, Wanted> {
+    fn expected(&self) -> BTreeMap<String, ExpectedNode> {
         let below = |below: &str| match format!("{}{below}", self.target.trim_end_matches('/')) {
             path if path.is_empty() => "/".to_owned(),
             path => path,
         };
-        let node = |data: &Option<Bytes>, acl: &[Acl], least_counter| Wanted {
+        let node = |data: &Option<Bytes>, acl: &[Acl], min_counter| ExpectedNode {
             data: data.clone(),
             acl: self.stored(acl),
-            least_counter,
+            min_counter,
         };
         let given = Some(Bytes::from("given"));
-        let source = copied(&self.source_before, &self.source);
-        let mut wanted: BTreeMap<_, _> = match &self.command {
+        let source = copyable_nodes(&self.source_before, &self.source);
+        let mut expected: BTreeMap<_, _> = match &self.command {
             Command::Move if self.target_before.contains_key(&self.target) => BTreeMap::new(),
             Command::Mirror { .. } | Command::Copy { is_recursive: true, .. } | Command::Move => {
                 source.map(|(path, old)| (below(path), node(&old.data, &old.acl, counter(old)))).collect()
             }
             Command::Upload { acl, .. } => {
-                let list =
+                let acl_for =
                     |path: &str| if acl.is_empty() { self.inherited(&self.target_before, path) } else { acl.clone() };
-                source.map(|(path, old)| (below(path), node(&old.data, &list(&below(path)), 0))).collect()
+                source.map(|(path, old)| (below(path), node(&old.data, &acl_for(&below(path)), 0))).collect()
             }
             Command::Import { given: (given_path, given), .. } => {
-                let least_counter = |parent: &NodeInfo| {
+                let min_counter = |parent: &NodeInfo| {
                     let children = self.source_before.keys().filter(|child| path::parent(child) == Some(&parent.path));
                     children.filter_map(|child| path::sequence(child)).max().map_or(0, |last| last as i32 + 1)
                 };
-                let list = |old: &NodeInfo| if old.path == *given_path { given.clone() } else { old.acl.clone() };
-                source.map(|(path, old)| (below(path), node(&old.data, &list(old), least_counter(old)))).collect()
+                let acl_for = |old: &NodeInfo| if old.path == *given_path { given.clone() } else { old.acl.clone() };
+                source.map(|(path, old)| (below(path), node(&old.data, &acl_for(old), min_counter(old)))).collect()
             }
             Command::Copy { .. } => {
                 let old = &self.source_before[&self.source];
                 [(below(""), node(&old.data, &old.acl, 0))].into()
             }
             Command::Remove | Command::Download(_) => BTreeMap::new(),
-            Command::SetLists(acl) => {
+            Command::SetAcls(acl) => {
                 let tree = self.target_before.values().filter(|old| relative(&old.path, &self.target).is_some());
                 tree.map(|old| (old.path.clone(), node(&old.data, acl, 0))).collect()
             }
@@ -239,11 +242,11 @@ impl Case {
             Command::Create(acl) => [(below(""), node(&given, acl, 0))].into(),
         };
         // The two exceptions that commands state: the servers' own nodes, and the root.
-        wanted.retain(|path, _| !is_within(path, "/zookeeper"));
+        expected.retain(|path, _| !is_within(path, "/zookeeper"));
         if self.keeps_nodes() {
-            wanted.remove("/");
+            expected.remove("/");
         }
-        wanted
+        expected
     }
 }
 
@@ -253,6 +256,7 @@ fn is_untouched(node: &NodeInfo, old: &NodeInfo) -> bool {
     own(node) == own(old)
 }
 
+/// Returns how many children were ever created. `cversion` counts creates and deletes.
 fn counter(node: &NodeInfo) -> i32 {
     (node.stat.cversion + node.stat.num_children) / 2
 }

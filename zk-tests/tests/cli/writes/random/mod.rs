@@ -1,8 +1,8 @@
 //! Random commands that write, on random trees, interrupted at any request.
 //!
-//! A [`relay()`] checks the nodes after each request, which is all that a kill at this moment would
-//! leave. Then the case runs again with signals and lost connections. `SEED=0..500` chooses the
-//! cases, and interrupts each of them at every request.
+//! A [`relay()`] checks the nodes after each request, because a kill at that moment would leave
+//! them in that state. Then the case runs again with signals and lost connections. `SEED=0..500`
+//! chooses the cases, and interrupts each of them at every request.
 
 mod case;
 mod checks;
@@ -16,7 +16,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 
 use self::case::{Case, Random};
-use super::{Reply, relay};
+use super::{Reply, SUPER, relay};
 use crate::prelude::*;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -30,24 +30,38 @@ enum Interruption {
 
 /// What the relays of a run share.
 #[derive(Default)]
-struct Seen {
+struct RelayState {
     requests: u64,
     violation: Option<String>,
 }
 
-/// Runs a case and checks it. Returns the number of requests, the exit code, and the command line.
-fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32>, String) {
+/// The result of one run of a case.
+#[derive(Debug)]
+struct Run {
+    requests: u64,
+    code: Option<i32>,
+    line: String,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum InterruptAt {
+    OneRequest,
+    EachRequest,
+}
+
+/// Runs a case and checks it. `interruption` has the number of the request that triggers it.
+fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> Run {
     let case = Arc::new(Case::new(seed));
-    let seen = Arc::new(Mutex::new(Seen::default()));
+    let state = Arc::new(Mutex::new(RelayState::default()));
     let process = Arc::new(OnceLock::<Pid>::new());
     let relays = [&case.source_server, &case.target_server].map(|server| {
         let case = case.clone();
-        let seen = seen.clone();
+        let state = state.clone();
         let process = process.clone();
         relay(server.address(), move |_| {
-            let mut seen = seen.lock().unwrap();
-            seen.requests += 1;
-            seen.violation = seen.violation.take().or_else(|| case.check_at_any_time().err());
+            let mut state = state.lock().unwrap();
+            state.requests += 1;
+            state.violation = state.violation.take().or_else(|| case.check_at_any_time().err());
             let signal = |signal| {
                 while process.get().is_none() {
                     thread::yield_now();
@@ -55,18 +69,19 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32
                 _ = kill_process(*process.get().unwrap(), signal);
                 Reply::Pass
             };
-            match interruption.filter(|(at, _)| *at == seen.requests) {
+            match interruption.filter(|(at, _)| *at == state.requests) {
                 None => Reply::Pass,
                 Some((_, Interruption::Terminate)) => signal(Signal::TERM),
                 Some((_, Interruption::Kill)) => signal(Signal::KILL),
                 Some((_, Interruption::Cut)) => Reply::Cut,
-                Some((_, Interruption::Outage)) => Reply::CutForGood,
+                Some((_, Interruption::Outage)) => Reply::CutPermanently,
             }
         })
     });
     let kind = interruption.map(|(_, kind)| kind);
     let timeout = if kind == Some(Interruption::Outage) { "500ms" } else { "30s" };
-    let line = format!("--timeout {timeout} {}", case.line(relays.each_ref().map(|relay| relay.address()), false));
+    let line =
+        format!("--timeout {timeout} {}", case.line(relays.each_ref().map(|relay| relay.address()), case.credentials));
     let mut command = Zk::on("").command(&line.split_whitespace().collect::<Vec<_>>());
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     process.set(Pid::from_child(&child)).unwrap();
@@ -77,7 +92,7 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32
             panic!("SEED={seed}..{} {interruption:?}: {violation}\nzk {line}\n{outcome}\n{case}", seed + 1);
         }
     };
-    let Seen { requests, violation } = std::mem::take(&mut *seen.lock().unwrap());
+    let RelayState { requests, violation } = std::mem::take(&mut *state.lock().unwrap());
     expect(violation.map_or(Ok(()), Err), &outcome);
     expect(case.check_at_end(&outcome), &outcome);
     if interruption.is_none() {
@@ -85,23 +100,23 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> (u64, Option<i32
     }
     if interruption.is_some() && case.is_repeatable() {
         let addresses = [&case.source_server, &case.target_server].map(|server| server.address());
-        let repaired = Zk::on("").run(&case.line(addresses, true));
+        let repaired = Zk::on("").run(&case.line(addresses, SUPER));
         expect(case.check_at_end(&repaired), &repaired);
     }
-    (requests, outcome.code, line)
+    Run { requests, code: outcome.code, line }
 }
 
-/// Runs each case undisturbed, and then interrupted at one request or at each. Returns the exit
-/// codes and the command lines of the undisturbed runs.
-fn run_cases(seeds: Range<u64>, at_each_request: bool) -> Vec<(Option<i32>, String)> {
+/// Runs each case undisturbed, and then interrupted. Returns the undisturbed runs.
+fn run_cases(seeds: Range<u64>, interrupt_at: InterruptAt) -> Vec<Run> {
     const KINDS: [Interruption; 3] = [Interruption::Terminate, Interruption::Kill, Interruption::Cut];
     let mut results = Vec::new();
     for seed in seeds {
-        let (requests, code, line) = run(seed, None);
-        results.push((code, line));
+        let undisturbed = run(seed, None);
+        let requests = undisturbed.requests;
+        results.push(undisturbed);
         let mut random = Random(zk_testing::sim::Rng::new(seed));
         let sample = 1 + random.below(requests.max(1));
-        for at in (1..=requests).filter(|at| at_each_request || *at == sample) {
+        for at in (1..=requests).filter(|at| interrupt_at == InterruptAt::EachRequest || *at == sample) {
             let kind = if random.below(40) == 0 { Interruption::Outage } else { *random.pick(&KINDS) };
             run(seed, Some((at, kind)));
         }
@@ -113,21 +128,23 @@ fn run_cases(seeds: Range<u64>, at_each_request: bool) -> Vec<(Option<i32>, Stri
 fn random_commands_write_only_what_was_asked_for() {
     if let Ok(seeds) = env::var("SEED") {
         let (first, end) = seeds.split_once("..").expect("SEED=FIRST..END");
-        run_cases(first.parse().unwrap()..end.parse().unwrap(), true);
+        run_cases(first.parse().unwrap()..end.parse().unwrap(), InterruptAt::EachRequest);
     } else {
-        assert!(run_cases(0..sized(10, 40), false).iter().any(|(code, _)| *code == Some(0)), "no command succeeds");
+        let results = run_cases(0..sized(10, 40), InterruptAt::OneRequest);
+        assert!(results.iter().any(|run| run.code == Some(0)), "no command succeeds");
     }
 }
 
 #[test]
 #[ignore = "nightly"]
 fn random_cases_have_each_command_and_each_outcome() {
-    let results = run_cases(0..130, false);
+    let results = run_cases(0..130, InterruptAt::OneRequest);
 
-    let count = |code: i32| results.iter().filter(|(other, _)| *other == Some(code)).count();
-    assert!(count(0) >= 30 && [2, 4, 5].map(count).iter().all(|count| *count >= 3), "too uniform: {results:?}");
+    let count = |code: i32| results.iter().filter(|run| run.code == Some(code)).count();
+    let failures = [exit::USAGE, exit::CONFLICT, exit::NO_AUTH].map(count);
+    assert!(count(0) >= 30 && failures.iter().all(|count| *count >= 3), "too uniform: {results:?}");
     for command in [" mirror ", " cp ", " mv ", " import ", " upload ", " download "] {
-        let succeeded = results.iter().filter(|(code, line)| *code == Some(0) && line.contains(command));
+        let succeeded = results.iter().filter(|run| run.code == Some(0) && run.line.contains(command));
         assert!(succeeded.count() >= 3, "{command} hardly succeeds");
     }
 }

@@ -1,4 +1,4 @@
-//! Ephemeral nodes, which exist as long as the command runs.
+//! `zk create -e`, which keeps running so that its ephemeral node stays.
 
 use crate::prelude::*;
 
@@ -6,49 +6,50 @@ use crate::prelude::*;
 fn an_ephemeral_node_lives_until_standard_input_ends() {
     on_each_server("ephemeral", |zk| {
         let mut holder = zk.start("create -e /a data");
-        assert_eq!(holder.line(), "/a");
-        assert_eq!(holder.note(), "zk: /a is there until standard input ends, or Ctrl-C");
+        assert_eq!(holder.stdout_line(), "/a");
+        assert_eq!(holder.stderr_line(), "zk: /a is there until standard input ends, or Ctrl-C");
         assert_eq!(zk.ok("get /a"), "data");
         let owner = zk.json("stat /a")[0]["stat"]["ephemeralOwner"].as_str().unwrap().to_string();
         assert_ne!(owner, "0x0");
         assert_eq!(zk.ok("ephemerals"), format!("{owner} /a\n"));
         assert_eq!(zk.ok(&format!("ephemerals --session {owner}")), format!("{owner} /a\n"));
         assert_eq!(zk.ok("ephemerals --session 0x1"), "");
-        zk.run("ephemerals --session me").fails(2, &["a session id"]);
+        zk.run("ephemerals --session me").fails(exit::USAGE, &["a session id"]);
 
         drop(holder.stdin.take());
 
         assert_eq!(holder.end().0.code(), Some(0));
-        zk.run("get /a").fails(3, &[]);
+        zk.run("get /a").fails(exit::NO_NODE, &[]);
     });
 }
 
 #[test]
-fn an_interrupt_takes_the_node_away_at_once() {
-    for (name, number) in [("INT", 2), ("TERM", 15)] {
+fn a_signal_deletes_the_node_at_once() {
+    for (name, number) in [("INT", SIGINT), ("TERM", SIGTERM)] {
         on_each_server("interrupt", |zk| {
             let mut holder = zk.start("create -e -s /a-");
-            assert_eq!(holder.line(), "/a-0000000000");
-            holder.note();
+            assert_eq!(holder.stdout_line(), "/a-0000000000");
+            holder.stderr_line();
 
             holder.signal(name);
 
             let (status, rest) = holder.end();
-            assert_eq!((status.signal(), rest.as_str()), (Some(number), ""));
-            zk.run("get /a-0000000000").fails(3, &[]);
+            assert_eq!(status.signal(), Some(number));
+            assert_eq!(rest, "");
+            zk.run("get /a-0000000000").fails(exit::NO_NODE, &[]);
         });
     }
 }
 
 #[test]
-fn data_from_standard_input_leaves_only_the_interrupt() {
+fn with_data_from_stdin_the_node_stays_until_a_signal() {
     let (server, zk) = in_memory();
     let mut holder = zk.start("create -e /a -");
     Write::write_all(holder.stdin.as_mut().unwrap(), b"from input").unwrap();
     drop(holder.stdin.take());
 
-    assert_eq!(holder.line(), "/a");
-    assert_eq!(holder.note(), "zk: /a is there until Ctrl-C");
+    assert_eq!(holder.stdout_line(), "/a");
+    assert_eq!(holder.stderr_line(), "zk: /a is there until Ctrl-C");
     assert_eq!(zk.ok("get /a"), "from input");
     holder.signal("INT");
     holder.end();
@@ -66,29 +67,30 @@ fn in_the_background_the_node_stays_until_the_command_is_ended() {
         let mut command = isolated("sh");
         command.args(["-c", &format!("exec {script}"), "/etc/passwd"]).env("ZK_SERVERS", server.connect_string());
         let mut holder = Running::of(command);
-        assert_eq!((holder.line(), holder.note()), ("/a".into(), "zk: /a is there until Ctrl-C".into()), "{input}");
+        assert_eq!(holder.stdout_line(), "/a", "{input}");
+        assert_eq!(holder.stderr_line(), "zk: /a is there until Ctrl-C", "{input}");
 
         // By now, a command that reads this input would have reached its end.
         zk.ok("ls /");
         assert!(server.get("/a").is_some(), "{input}");
         holder.signal("TERM");
 
-        assert_eq!(holder.end().0.signal(), Some(15), "{input}");
+        assert_eq!(holder.end().0.signal(), Some(SIGTERM), "{input}");
         assert!(server.get("/a").is_none(), "{input}");
     }
 }
 
 #[test]
-fn an_expired_session_is_6() {
+fn an_expired_session_exits_with_6() {
     let (server, zk) = in_memory();
     let mut holder = zk.start("create -e /a");
-    assert_eq!(holder.line(), "/a");
-    holder.note();
+    assert_eq!(holder.stdout_line(), "/a");
+    holder.stderr_line();
 
     server.expire_sessions();
 
     let (status, notes) = holder.end();
-    assert_eq!(status.code(), Some(6));
+    assert_eq!(status.code(), Some(exit::CONNECTION));
     assert!(notes.contains("/a: the session has ended (expired), and the node is gone (session lost: "), "{notes}");
 }
 
@@ -96,13 +98,17 @@ fn an_expired_session_is_6() {
 fn a_lost_connection_is_reported_and_the_node_stays() {
     let (server, zk) = in_memory();
     let mut holder = zk.start("create -e /a");
-    holder.line();
-    holder.note();
+    holder.stdout_line();
+    holder.stderr_line();
 
     server.cut_connections();
 
-    assert!(holder.note().starts_with("zk: cut off from the server (connection closed or refused), /a is there until"));
-    let again = holder.note();
+    assert!(
+        holder
+            .stderr_line()
+            .starts_with("zk: cut off from the server (connection closed or refused), /a is there until")
+    );
+    let again = holder.stderr_line();
     assert!(again.starts_with("zk: connected again, /a is there (connection lost: the server "), "{again}");
     assert!(server.get("/a").is_some());
 }
@@ -111,7 +117,7 @@ fn a_lost_connection_is_reported_and_the_node_stays() {
 fn every_command_closes_its_session() {
     let (server, zk) = in_memory();
     zk.ok("create /a");
-    zk.run("get /none").fails(3, &[]);
+    zk.run("get /none").fails(exit::NO_NODE, &[]);
     zk.ok("ls -R /");
 
     assert!(server.sessions().is_empty());

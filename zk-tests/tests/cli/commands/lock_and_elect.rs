@@ -3,11 +3,15 @@
 use crate::prelude::*;
 
 /// A command that prints its node, and runs until its standard input ends.
-const PATIENT: &str = "echo $ZK_NODE; read line; exit 7";
+const WAITS_FOR_STDIN: &str = "echo $ZK_NODE; read line; exit 7";
 /// A command that ends when it gets a signal, and reports that.
-const OBEDIENT: &str = "trap 'echo asked; exit 9' TERM INT; echo $ZK_NODE; read line; exit 7";
+const EXITS_ON_SIGNAL: &str = "trap 'echo asked; exit 9' TERM INT; echo $ZK_NODE; read line; exit 7";
 /// A command that ignores the signal.
-const STUBBORN: &str = "trap '' TERM; echo $ZK_NODE; read line; exit 7";
+const IGNORES_SIGTERM: &str = "trap '' TERM; echo $ZK_NODE; read line; exit 7";
+
+// The exit codes of these scripts.
+const STDIN_ENDED: i32 = 7;
+const SIGNAL_HANDLED: i32 = 9;
 
 fn start(zk: &Zk, line: &str, script: &str) -> Running {
     let mut words: Vec<&str> = line.split_whitespace().collect();
@@ -15,13 +19,20 @@ fn start(zk: &Zk, line: &str, script: &str) -> Running {
     zk.start_words(&words)
 }
 
-/// Waits for the end. Returns the exit code, and the rest of standard output and standard error.
-fn end(mut running: Running) -> (Option<i32>, String, String) {
-    let mut printed = String::new();
+/// The exit code of a process, and the output that the test had not read yet.
+#[derive(Debug, PartialEq)]
+struct Ended {
+    code: Option<i32>,
+    stdout: String,
+    stderr: String,
+}
+
+fn wait_for_exit(mut running: Running) -> Ended {
+    let mut stdout = String::new();
     // Standard output ends only when the command's own children have ended too.
-    running.stdout.take().unwrap().read_to_string(&mut printed).unwrap();
-    let (status, said) = running.end();
-    (status.code(), printed, said)
+    running.stdout.take().unwrap().read_to_string(&mut stdout).unwrap();
+    let (status, stderr) = running.end();
+    Ended { code: status.code(), stdout, stderr }
 }
 
 #[test]
@@ -29,7 +40,7 @@ fn a_command_runs_under_the_lock_and_its_exit_code_is_passed_on() {
     on_each_server("lock", |zk| {
         let mut running =
             start(zk, "lock /locks/a --id me", "echo $ZK_PATH $ZK_FENCING_TOKEN $ZK_NODE; read line; exit 7");
-        let line = running.line();
+        let line = running.stdout_line();
         let [path, token, node] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
         assert_eq!(path, "/locks/a");
         assert!(node.starts_with("/locks/a/_c_") && node.contains("-lock-"), "{node}");
@@ -39,7 +50,10 @@ fn a_command_runs_under_the_lock_and_its_exit_code_is_passed_on() {
 
         drop(running.stdin.take());
 
-        assert_eq!(end(running), (Some(7), String::new(), String::new()));
+        assert_eq!(
+            wait_for_exit(running),
+            Ended { code: Some(STDIN_ENDED), stdout: String::new(), stderr: String::new() }
+        );
         // The lock's parent is a container, which the server may have deleted by now.
         assert_eq!(zk.run("ls /locks/a").text(), "");
     });
@@ -53,7 +67,8 @@ fn the_command_can_ask_the_same_servers_and_check_that_it_holds_the_lock() {
 
     let outcome = zk.run_words(&["lock", "/locks/a", "--", "sh", "-c", &script]);
 
-    assert_eq!((outcome.code, outcome.stderr.as_str()), (Some(0), ""), "{outcome}");
+    assert_eq!(outcome.code, Some(0), "{outcome}");
+    assert_eq!(outcome.stderr, "", "{outcome}");
     assert_eq!(zk.ok("get /guarded"), "new");
     assert!(server.sessions().is_empty());
 }
@@ -61,37 +76,40 @@ fn the_command_can_ask_the_same_servers_and_check_that_it_holds_the_lock() {
 #[test]
 fn without_the_lock_the_command_is_not_run_and_zk_exits_with_124() {
     let (_server, zk) = in_memory();
-    let mut holder = start(&zk, "lock /locks/a", PATIENT);
-    holder.line();
+    let mut holder = start(&zk, "lock /locks/a", WAITS_FOR_STDIN);
+    holder.stdout_line();
 
-    for (how, said) in [("--try", "another client holds the lock"), ("--wait 50ms", "not acquired in time")] {
+    for (option, message) in [("--try", "another client holds the lock"), ("--wait 50ms", "not acquired in time")] {
         let mut words = vec!["lock", "/locks/a"];
-        words.extend(how.split(' '));
+        words.extend(option.split(' '));
         words.extend(["--", "echo", "run"]);
-        zk.run_words(&words).fails(124, &["/locks/a", said]);
+        zk.run_words(&words).fails(exit::TIMED_OUT, &["/locks/a", message]);
     }
     assert_eq!(zk.ok("ls /locks/a").lines().count(), 1);
 
     drop(holder.stdin.take());
-    assert_eq!(end(holder).0, Some(7));
+    assert_eq!(wait_for_exit(holder).code, Some(STDIN_ENDED));
     assert_eq!(zk.ok("lock /locks/a --try --layout kazoo -- echo run"), "run\n");
 }
 
 #[test]
 fn a_command_is_ended_when_its_node_is_deleted() {
     on_each_server("lock-lost", |zk| {
-        let by_int = &*OBEDIENT.replace("TERM ", "");
-        for (line, script) in [("lock /a", OBEDIENT), ("lock /b --signal int", by_int), ("elect /c", OBEDIENT)] {
+        let exits_on_sigint = &*EXITS_ON_SIGNAL.replace("TERM ", "");
+        for (line, script) in
+            [("lock /a", EXITS_ON_SIGNAL), ("lock /b --signal int", exits_on_sigint), ("elect /c", EXITS_ON_SIGNAL)]
+        {
             let mut running = start(zk, line, script);
-            let node = running.line();
+            let node = running.stdout_line();
 
             zk.ok(&format!("rm {node}"));
 
-            let (code, printed, said) = end(running);
-            assert_eq!((code, printed.as_str()), (Some(121), "asked\n"), "{said}");
+            let Ended { code, stdout, stderr } = wait_for_exit(running);
+            assert_eq!(code, Some(exit::LOCK_LOST), "{stderr}");
+            assert_eq!(stdout, "asked\n", "{stderr}");
             let node = if line.starts_with("lock") { "its node" } else { "the node" };
             let expected = format!("another client has deleted {node}; telling the command to end");
-            assert!(said.contains(&expected), "{said}");
+            assert!(stderr.contains(&expected), "{stderr}");
         }
     });
 }
@@ -99,30 +117,31 @@ fn a_command_is_ended_when_its_node_is_deleted() {
 #[test]
 fn a_command_that_does_not_end_is_killed_with_its_children() {
     let (server, zk) = in_memory();
-    let script = format!("sleep 1000 & {STUBBORN}");
+    let script = format!("sleep 1000 & {IGNORES_SIGTERM}");
     let mut running = start(&zk, "lock /locks/a --grace 100ms", &script);
-    running.line();
+    running.stdout_line();
 
     server.expire_sessions();
 
-    let (code, printed, said) = end(running);
-    assert_eq!((code, printed.as_str()), (Some(121), ""), "{said}");
-    assert!(said.contains("the session has ended; telling the command to end"), "{said}");
-    assert!(said.contains("has not ended; killing it"), "{said}");
+    let Ended { code, stdout, stderr } = wait_for_exit(running);
+    assert_eq!(code, Some(exit::LOCK_LOST), "{stderr}");
+    assert_eq!(stdout, "", "{stderr}");
+    assert!(stderr.contains("the session has ended; telling the command to end"), "{stderr}");
+    assert!(stderr.contains("has not ended; killing it"), "{stderr}");
 }
 
 #[test]
 #[ignore = "nightly"]
 fn the_grace_period_ends_before_the_session_may_expire() {
     let (server, zk) = in_memory();
-    let mut holders =
-        ["lock /a", "elect /b"].map(|line| start(&zk, &format!("--session-timeout 20s {line} --grace 4s"), OBEDIENT));
-    holders.iter_mut().for_each(|running| _ = running.line());
+    let mut holders = ["lock /a", "elect /b"]
+        .map(|line| start(&zk, &format!("--session-timeout 20s {line} --grace 4s"), EXITS_ON_SIGNAL));
+    holders.iter_mut().for_each(|running| _ = running.stdout_line());
 
     server.pause();
     let paused = std::time::Instant::now();
 
-    assert_eq!(holders.each_mut().map(|running| running.line()), ["asked"; 2]);
+    assert_eq!(holders.each_mut().map(|running| running.stdout_line()), ["asked"; 2]);
     assert!(paused.elapsed() < Duration::from_secs(12), "the session is valid for 15 s");
 }
 
@@ -131,7 +150,7 @@ fn the_grace_period_ends_before_the_session_may_expire() {
 fn commands_end_when_a_changed_password_ends_the_client() {
     let login = |password| {
         let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
-        file("rotated-jaas.conf", format!("Server {{ {module} required user_app=\"{password}\"; }};").as_bytes())
+        temp_file("rotated-jaas.conf", format!("Server {{ {module} required user_app=\"{password}\"; }};").as_bytes())
     };
     let server = zk_testing::ensemble::Builder::new()
         .system_property("java.security.auth.login.config", login("first"))
@@ -140,8 +159,9 @@ fn commands_end_when_a_changed_password_ends_the_client() {
     let server = server.start().unwrap();
     let zk = Zk::on(server.connect_string());
     let holders = ["lock /lock", "elect /election --again --on-suspend expired"].map(|line| {
-        let mut running = start(&zk, &format!("--sasl digest-md5:app:first --session-timeout 600s {line}"), OBEDIENT);
-        running.line();
+        let mut running =
+            start(&zk, &format!("--sasl digest-md5:app:first --session-timeout 600s {line}"), EXITS_ON_SIGNAL);
+        running.stdout_line();
         running
     });
 
@@ -149,75 +169,77 @@ fn commands_end_when_a_changed_password_ends_the_client() {
     login("second");
     server.start_again().unwrap();
 
-    for (running, code) in holders.into_iter().zip([121, 125]) {
-        let (found, printed, said) = end(running);
-        assert_eq!((found, printed.as_str()), (Some(code), "asked\n"), "{said}");
+    for (running, code) in holders.into_iter().zip([exit::LOCK_LOST, exit::ZK_FAILED]) {
+        let Ended { code: found, stdout, stderr } = wait_for_exit(running);
+        assert_eq!(found, Some(code), "{stderr}");
+        assert_eq!(stdout, "asked\n", "{stderr}");
     }
 }
 
 #[test]
-fn a_lost_lock_may_be_reported_only() {
+fn on_loss_warn_lets_the_command_continue() {
     let (_server, zk) = in_memory();
-    let mut running = start(&zk, "lock /locks/a --on-loss warn", PATIENT);
-    let node = running.line();
+    let mut running = start(&zk, "lock /locks/a --on-loss warn", WAITS_FOR_STDIN);
+    let node = running.stdout_line();
 
     zk.ok(&format!("rm {node}"));
 
-    assert!(running.note().ends_with("another client has deleted its node; the command continues"));
+    assert!(running.stderr_line().ends_with("another client has deleted its node; the command continues"));
     drop(running.stdin.take());
-    assert_eq!(end(running).0, Some(7));
+    assert_eq!(wait_for_exit(running).code, Some(STDIN_ENDED));
 }
 
 #[test]
 fn a_command_that_runs_on_after_a_presumed_loss_keeps_its_node() {
     let (server, zk) = in_memory();
-    let mut running = start(&zk, "--session-timeout 4s lock /a --grace 900ms --on-loss warn", PATIENT);
-    let node = running.line();
+    let mut running = start(&zk, "--session-timeout 4s lock /a --grace 900ms --on-loss warn", WAITS_FOR_STDIN);
+    let node = running.stdout_line();
 
     server.refuse_connections(true);
     server.cut_connections();
-    while !running.note().ends_with("the command continues") {}
+    while !running.stderr_line().ends_with("the command continues") {}
     // A restarted server gives the session a new timeout.
     server.restart();
     server.refuse_connections(false);
 
-    assert_eq!(end(start(&zk, "lock /a --wait 4s", "true")).0, Some(124));
+    assert_eq!(wait_for_exit(start(&zk, "lock /a --wait 4s", "true")).code, Some(exit::TIMED_OUT));
     assert!(server.get(&node).is_some());
     drop(running.stdin.take());
-    assert_eq!(end(running).0, Some(7));
+    assert_eq!(wait_for_exit(running).code, Some(STDIN_ENDED));
 }
 
 #[test]
 fn a_lost_connection_is_reported_and_the_command_runs_on() {
     let (server, zk) = in_memory();
-    let mut running = start(&zk, "lock /locks/a", PATIENT);
-    running.line();
+    let mut running = start(&zk, "lock /locks/a", WAITS_FOR_STDIN);
+    running.stdout_line();
 
     server.cut_connections();
 
-    assert_eq!(running.note(), "zk: /locks/a: connection lost; the lock is held as long as the session lives");
-    let again = running.note();
+    assert_eq!(running.stderr_line(), "zk: /locks/a: connection lost; the lock is held as long as the session lives");
+    let again = running.stderr_line();
     let expected = "zk: /locks/a: connected again, the lock is still held (connection lost: the server ";
     assert!(again.starts_with(expected), "{again}");
     drop(running.stdin.take());
-    assert_eq!(end(running), (Some(7), String::new(), String::new()));
+    assert_eq!(wait_for_exit(running), Ended { code: Some(STDIN_ENDED), stdout: String::new(), stderr: String::new() });
 }
 
 #[test]
 fn signals_are_forwarded_to_the_command_and_its_children() {
     for line in ["lock /one", "elect /one"] {
-        for (name, number) in [("TERM", 15), ("INT", 2)] {
+        for (name, number) in [("TERM", SIGTERM), ("INT", SIGINT)] {
             let (server, zk) = in_memory();
-            let mut running = start(&zk, line, OBEDIENT);
-            running.line();
+            let mut running = start(&zk, line, EXITS_ON_SIGNAL);
+            running.stdout_line();
             running.signal(name);
-            let (code, printed, said) = end(running);
-            assert_eq!((code, printed.as_str()), (Some(9), "asked\n"), "{line}: {said}");
+            let Ended { code, stdout, stderr } = wait_for_exit(running);
+            assert_eq!(code, Some(SIGNAL_HANDLED), "{line}: {stderr}");
+            assert_eq!(stdout, "asked\n", "{line}: {stderr}");
 
             let mut running = start(&zk, line, "sleep 1000 & echo $ZK_NODE; exec sleep 1000");
-            running.line();
+            running.stdout_line();
             running.signal("TERM");
-            assert_eq!(end(running).0, Some(128 + 15), "{line} and {number}");
+            assert_eq!(wait_for_exit(running).code, Some(128 + SIGTERM), "{line} and {number}");
             assert!(server.sessions().is_empty());
         }
     }
@@ -226,8 +248,8 @@ fn signals_are_forwarded_to_the_command_and_its_children() {
 #[test]
 fn a_signal_while_waiting_ends_it_and_nothing_is_run() {
     let (server, zk) = in_memory();
-    let mut holder = start(&zk, "lock /locks/a", PATIENT);
-    holder.line();
+    let mut holder = start(&zk, "lock /locks/a", WAITS_FOR_STDIN);
+    holder.stdout_line();
     for line in ["lock /locks/a", "elect /locks/a --layout curator-selector"] {
         let waiting = start(&zk, line, "echo run");
         wait_until(|| server.children("/locks/a").is_some_and(|children| children.len() == 2));
@@ -235,10 +257,12 @@ fn a_signal_while_waiting_ends_it_and_nothing_is_run() {
         waiting.signal("TERM");
 
         let mut waiting = waiting;
-        let mut printed = String::new();
-        waiting.stdout.take().unwrap().read_to_string(&mut printed).unwrap();
-        let (status, said) = waiting.end();
-        assert_eq!((status.signal(), printed.as_str(), said.as_str()), (Some(15), "", ""), "{line}");
+        let mut stdout = String::new();
+        waiting.stdout.take().unwrap().read_to_string(&mut stdout).unwrap();
+        let (status, stderr) = waiting.end();
+        assert_eq!(status.signal(), Some(SIGTERM), "{line}");
+        assert_eq!(stdout, "", "{line}");
+        assert_eq!(stderr, "", "{line}");
         assert_eq!(server.children("/locks/a").unwrap().len(), 1, "{line}");
     }
 }
@@ -250,55 +274,58 @@ fn commands_that_cannot_be_run_and_failures_of_zk_have_their_own_exit_codes() {
     let nowhere = Zk::on(silent.local_addr().unwrap().to_string());
     for command in ["lock", "elect"] {
         let outcome = zk.run(&format!("{command} /a -- /none/such"));
-        assert_eq!(outcome.code, Some(127), "{outcome}");
-        assert_eq!(zk.run(&format!("{command} /a -- /")).code, Some(126));
-        nowhere.run(&format!("--timeout 200ms {command} /a -- echo run")).fails(125, &["no session within 200ms"]);
-        zk.run(&format!("{command} a -- echo run")).fails(2, &["invalid path"]);
-        zk.run(&format!("{command} /a")).fails(2, &["COMMAND"]);
+        assert_eq!(outcome.code, Some(exit::NOT_FOUND), "{outcome}");
+        assert_eq!(zk.run(&format!("{command} /a -- /")).code, Some(exit::NOT_EXECUTABLE));
+        nowhere
+            .run(&format!("--timeout 200ms {command} /a -- echo run"))
+            .fails(exit::ZK_FAILED, &["no session within 200ms"]);
+        zk.run(&format!("{command} a -- echo run")).fails(exit::USAGE, &["invalid path"]);
+        zk.run(&format!("{command} /a")).fails(exit::USAGE, &["COMMAND"]);
         zk.ok("create --acl world:anyone:r /closed");
-        zk.run(&format!("{command} /closed -- echo run")).fails(125, &["/closed", "permission missing"]);
+        zk.run(&format!("{command} /closed -- echo run")).fails(exit::ZK_FAILED, &["/closed", "permission missing"]);
         zk.ok("rm /closed");
     }
     assert!(server.sessions().is_empty());
 }
 
 #[test]
-fn the_elected_run_their_commands_one_after_the_other() {
+fn leaders_run_their_commands_one_after_the_other() {
     on_each_server("elect", |zk| {
-        let mut first = start(zk, "elect /elections/a --id one", PATIENT);
-        let node = first.line();
+        let mut first = start(zk, "elect /elections/a --id one", WAITS_FOR_STDIN);
+        let node = first.stdout_line();
         assert!(node.starts_with("/elections/a/_c_") && node.contains("-latch-"), "{node}");
         assert_eq!(zk.ok(&format!("get {node}")), "one");
-        let mut second = start(zk, "elect /elections/a --id two", PATIENT);
+        let mut second = start(zk, "elect /elections/a --id two", WAITS_FOR_STDIN);
         wait_until(|| zk.ok("ls /elections/a").lines().count() == 2);
-        zk.run("elect /elections/a --wait 50ms -- echo run").fails(124, &["/elections/a", "not elected in time"]);
+        zk.run("elect /elections/a --wait 50ms -- echo run")
+            .fails(exit::TIMED_OUT, &["/elections/a", "not elected in time"]);
 
         drop(first.stdin.take());
 
-        assert_eq!(end(first).0, Some(7));
-        assert_eq!(zk.ok(&format!("get {}", second.line())), "two");
+        assert_eq!(wait_for_exit(first).code, Some(STDIN_ENDED));
+        assert_eq!(zk.ok(&format!("get {}", second.stdout_line())), "two");
         drop(second.stdin.take());
-        assert_eq!(end(second).0, Some(7));
+        assert_eq!(wait_for_exit(second).code, Some(STDIN_ENDED));
     });
 }
 
 #[test]
 fn an_elected_command_runs_in_each_term_until_it_fails() {
     let (server, zk) = in_memory();
-    let mut running = start(&zk, "elect /elections/a --again", OBEDIENT);
-    let first = running.line();
+    let mut running = start(&zk, "elect /elections/a --again", EXITS_ON_SIGNAL);
+    let first = running.stdout_line();
     zk.ok(&format!("rm {first}"));
-    assert_eq!(running.line(), "asked");
-    let second = running.line();
+    assert_eq!(running.stdout_line(), "asked");
+    let second = running.stdout_line();
     server.expire_sessions();
-    assert_eq!(running.line(), "asked");
-    let third = running.line();
+    assert_eq!(running.stdout_line(), "asked");
+    let third = running.stdout_line();
     let numbers = [first, second, third].map(|node| node.rsplit('-').next().unwrap().to_owned());
     assert_eq!(numbers, ["0000000000", "0000000001", "0000000002"]);
 
     drop(running.stdin.take());
 
-    assert_eq!(end(running).0, Some(7), "a command that fails is not run again");
+    assert_eq!(wait_for_exit(running).code, Some(STDIN_ENDED), "a command that fails is not run again");
     assert!(server.sessions().is_empty());
 }
 
@@ -307,13 +334,14 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
     on_each_server("lock-show", |zk| {
         assert_eq!(zk.ok("lock --show /locks/a"), "");
         let mut holder = zk.start_words(&["lock", "/locks/a", "--", "sh", "-c", "echo held; read line"]);
-        assert_eq!(holder.line(), "held");
+        assert_eq!(holder.stdout_line(), "held");
         let waiter = zk.start("lock /locks/a --id me -- true");
         wait_until(|| zk.ok("lock --show /locks/a").lines().count() == 2);
 
         let shown = zk.json("lock --show /locks/a");
 
-        assert_eq!((&shown[0]["role"], &shown[1]["role"]), (&"holds".into(), &"waits".into()));
+        assert_eq!(shown[0]["role"], "holds");
+        assert_eq!(shown[1]["role"], "waits");
         let id = shown[0]["id"].as_str().unwrap();
         assert!(id.ends_with(&format!(":{}", holder.child.id())) && id.len() > 4, "{id}");
         assert_eq!(shown[1]["id"], "me");
@@ -326,35 +354,44 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
 #[test]
 fn a_full_pipe_on_standard_error_does_not_delay_the_signal() {
     let (server, zk) = in_memory();
-    let mut running = start(&zk, "lock /a", &format!("timeout 0.2 cat /dev/zero >&2; {OBEDIENT}"));
-    running.line();
+    let mut running = start(&zk, "lock /a", &format!("timeout 0.2 cat /dev/zero >&2; {EXITS_ON_SIGNAL}"));
+    running.stdout_line();
 
     server.expire_sessions();
 
-    assert_eq!(running.line(), "asked");
+    assert_eq!(running.stdout_line(), "asked");
 }
 
 #[test]
 fn a_lock_that_was_lost_while_zk_was_stopped_is_reported_although_the_command_has_ended() {
     let (server, zk) = in_memory();
-    let mut running = start(&zk, "--session-timeout 2s lock /a --grace 100ms", PATIENT);
-    running.line();
+    let mut running = start(&zk, "--session-timeout 2s lock /a --grace 100ms", WAITS_FOR_STDIN);
+    running.stdout_line();
 
     running.signal("STOP");
     drop(running.stdin.take());
     wait_until(|| server.sessions().is_empty());
     running.signal("CONT");
 
-    assert_eq!(end(running).0, Some(121));
+    assert_eq!(wait_for_exit(running).code, Some(exit::LOCK_LOST));
 }
 
 #[test]
 fn nothing_more_runs_after_a_signal_that_the_command_has_handled() {
-    let script = file("graceful", b"trap 'exit 0' TERM; echo begun; sleep 60 & wait");
-    for (line, input, code) in [
-        (format!("elect /a --again -- sh {script}"), String::new(), 0),
-        (format!("watch /w -- sh {script}"), String::new(), 143),
-        ("shell --keep-going".into(), format!("lock /a -- sh {script}\ncreate /after\n"), 143),
+    struct Case {
+        line: String,
+        input: String,
+        code: i32,
+    }
+    let script = temp_file("graceful", b"trap 'exit 0' TERM; echo begun; sleep 60 & wait");
+    for Case { line, input, code } in [
+        Case { line: format!("elect /a --again -- sh {script}"), input: String::new(), code: 0 },
+        Case { line: format!("watch /w -- sh {script}"), input: String::new(), code: 128 + SIGTERM },
+        Case {
+            line: "shell --keep-going".into(),
+            input: format!("lock /a -- sh {script}\ncreate /after\n"),
+            code: 128 + SIGTERM,
+        },
     ] {
         let (server, zk) = in_memory();
         let mut running = zk.start(&line);
@@ -363,11 +400,12 @@ fn nothing_more_runs_after_a_signal_that_the_command_has_handled() {
             wait_until(|| !server.watches().is_empty());
             zk.ok("create /w");
         }
-        assert_eq!(running.line(), "begun");
+        assert_eq!(running.stdout_line(), "begun");
 
         running.signal("TERM");
 
-        assert_eq!((running.line().as_str(), running.end().0.code()), ("", Some(code)), "{line}");
+        assert_eq!(running.stdout_line().as_str(), "", "{line}");
+        assert_eq!(running.end().0.code(), Some(code), "{line}");
     }
 }
 
@@ -379,12 +417,12 @@ fn the_exit_code_is_known_although_the_parent_ignores_sigchld() {
 }
 
 #[test]
-fn the_nodes_above_a_lock_vanish_only_on_request() {
+fn ancestors_of_a_lock_are_containers_only_on_request() {
     let (server, zk) = in_memory();
 
     zk.ok("lock /orders/1/lock -- true");
     zk.ok("lock --container-ancestors /orders/2/lock -- true");
-    zk.run_with("shell", "lock --container-ancestors /orders/3/lock -- true").ok();
+    zk.run_with_stdin("shell", "lock --container-ancestors /orders/3/lock -- true").ok();
     zk.in_shell("ZK_CONTAINER_ANCESTORS=true zk lock /orders/4/lock -- true").ok();
 
     wait_until(|| server.children("/orders").unwrap() == ["1"]);

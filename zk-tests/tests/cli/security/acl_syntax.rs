@@ -3,19 +3,19 @@
 use crate::prelude::*;
 
 #[test]
-fn every_command_reads_a_list_in_every_form() {
-    const LIST: &str = "ip:10.0.0.1:r\nworld:anyone:cdrwa\n";
-    let directory = file("listed", b"") + ".d";
+fn every_command_accepts_every_acl_syntax() {
+    const ACL: &str = "ip:10.0.0.1:r\nworld:anyone:cdrwa\n";
+    let directory = temp_file("listed", b"") + ".d";
     fs::create_dir_all(&directory).unwrap();
     on_each_server("list-forms", |zk| {
-        for list in [LIST, "ip:10.0.0.1:r, world:anyone:cdrwa", "'ip,'10.0.0.1\n: r\n'world,'anyone\n: cdrwa"] {
-            zk.run_words(&["create", "/a", "--acl", list]).ok();
-            zk.run_words(&["upload", &directory, "/b", "--acl", list]).ok();
+        for acl in [ACL, "ip:10.0.0.1:r, world:anyone:cdrwa", "'ip,'10.0.0.1\n: r\n'world,'anyone\n: cdrwa"] {
+            zk.run_words(&["create", "/a", "--acl", acl]).ok();
+            zk.run_words(&["upload", &directory, "/b", "--acl", acl]).ok();
             zk.ok("create -p /c/d");
-            zk.run_words(&["acl", "set", "-R", "/c", list]).ok();
+            zk.run_words(&["acl", "set", "-R", "/c", acl]).ok();
 
-            assert_eq!(zk.ok("acl get /c/d"), LIST);
-            assert_eq!(zk.run_words(&["find", "/", "--acl", list]).ok(), "/a\n/b\n/c\n/c/d\n");
+            assert_eq!(zk.ok("acl get /c/d"), ACL);
+            assert_eq!(zk.run_words(&["find", "/", "--acl", acl]).ok(), "/a\n/b\n/c\n/c/d\n");
             zk.ok("rm -r /a /b /c");
         }
     });
@@ -26,35 +26,35 @@ fn an_id_keeps_its_commas_in_a_command_of_zkcli() {
     let (_server, zk) = in_memory();
     let entry = format!("digest:{}:r", zk_blocking::acl::digest_id("CN=a, O=b", "pw"));
 
-    zk.run_with("shell", format!("create /a\nsetAcl /a '{entry},world:anyone:ra,'")).ok();
+    zk.run_with_stdin("shell", format!("create /a\nsetAcl /a '{entry},world:anyone:ra,'")).ok();
 
     assert_eq!(zk.ok("acl get /a"), format!("{entry}\nworld:anyone:ra\n"));
 }
 
 #[test]
-fn a_mistyped_list_is_refused_without_its_password() {
+fn the_error_for_a_mistyped_acl_hides_its_password() {
     let zk = Zk::without_server();
     for command in ["acl set /a", "create /a --acl", "create /a data", "upload . /a --acl", "find / --acl"] {
-        for list in ["digest:bob:§§", "digest:bob:§§:rx", "auth:bob:§§:cdrwa world:anyone:r", "auth:bob:§§:r,", ""]
+        for acl in ["digest:bob:§§", "digest:bob:§§:rx", "auth:bob:§§:cdrwa world:anyone:r", "auth:bob:§§:r,", ""]
         {
-            let outcome = zk.run_words(&command.split(' ').chain([list]).collect::<Vec<_>>());
+            let outcome = zk.run_words(&command.split(' ').chain([acl]).collect::<Vec<_>>());
 
-            assert!(outcome.code == Some(2) && !outcome.stderr.contains('§'), "{command} {list}: {outcome}");
+            assert!(outcome.code == Some(exit::USAGE) && !outcome.stderr.contains('§'), "{command} {acl}: {outcome}");
         }
     }
 }
 
 #[test]
-fn the_properties_of_kafka_open_no_secret_and_nothing_below_an_unreadable_node() {
-    let kafka = format!("--auth digest:kafka:pw --client-config {}", file("broker", b"zookeeper.set.acl=true"));
+fn kafkas_default_acl_keeps_secrets_and_protected_subtrees_unreadable() {
+    let kafka = format!("--auth digest:kafka:pw --client-config {}", temp_file("broker", b"zookeeper.set.acl=true"));
     on_each_server("kafka-secrets", |zk| {
         zk.ok("create -p /config/users");
         zk.ok("create /config/topics");
         zk.ok(&format!("{kafka} create /vault --acl auth::cdrwa"));
-        for (parent, code) in [("/config/users", 5), ("/vault", 5), ("/config/topics", 0)] {
+        for (parent, code) in [("/config/users", exit::NO_AUTH), ("/vault", exit::NO_AUTH), ("/config/topics", 0)] {
             zk.ok(&format!("{kafka} create -p {parent}/a/key"));
-            zk.run_with(&format!("{kafka} multi"), format!("create {parent}/b\ncreate {parent}/b/key")).ok();
-            zk.run_with(&format!("{kafka} import {parent}/c"), r#"[{"path":"/"},{"path":"/key"}]"#).ok();
+            zk.run_with_stdin(&format!("{kafka} multi"), format!("create {parent}/b\ncreate {parent}/b/key")).ok();
+            zk.run_with_stdin(&format!("{kafka} import {parent}/c"), r#"[{"path":"/"},{"path":"/key"}]"#).ok();
 
             for node in ["a", "a/key", "b/key", "c/key"] {
                 assert_eq!(zk.run(&format!("get {parent}/{node}")).code, Some(code), "{parent}/{node}");
@@ -74,13 +74,13 @@ fn a_password_may_have_a_comma() {
 }
 
 #[test]
-fn a_typed_subject_is_stored_as_servers_compare_it_and_an_imported_one_as_it_is() {
+fn an_x509_subject_is_normalized_in_arguments_but_not_in_imports() {
     let server = TestServer::builder().options(|options| options.certificates = true).start().unwrap();
     let zk = Zk::on(server.connect_string());
     let typed = "x509:CN=app, O=Lab:w";
 
     zk.run_words(&["create", "/a", "--acl", typed, "--acl", "world:anyone:r"]).ok();
-    zk.run_with("import /b", json!([{ "path": "/", "acl": [typed, "world:anyone:r"] }]).to_string()).ok();
+    zk.run_with_stdin("import /b", json!([{ "path": "/", "acl": [typed, "world:anyone:r"] }]).to_string()).ok();
 
     assert_eq!(zk.ok("acl get /a"), "x509:CN=app,O=Lab:w\nworld:anyone:r\n");
     assert_eq!(zk.ok("acl get /b"), format!("{typed}\nworld:anyone:r\n"));
@@ -94,7 +94,7 @@ fn a_stored_entry_that_looks_like_two_is_found_and_shown_as_one() {
     const MERGED: &str = "sasl:kafka:cdrwa,world:anyone:w";
     let server = TestServer::builder().sasl_user("kafka", "pw").start().unwrap();
     let zk = Zk::on(server.connect_string());
-    zk.run_with("import /a", json!([{ "path": "/", "acl": [MERGED, "world:anyone:r"] }]).to_string()).ok();
+    zk.run_with_stdin("import /a", json!([{ "path": "/", "acl": [MERGED, "world:anyone:r"] }]).to_string()).ok();
 
     let shown = zk.run("acl get /a");
     zk.run_words(&["create", "/copy", "--acl", shown.text()]).ok();
@@ -105,18 +105,21 @@ fn a_stored_entry_that_looks_like_two_is_found_and_shown_as_one() {
 }
 
 #[test]
-fn the_lists_of_a_tree_are_printed_and_unreadable_ones_named() {
+fn recursive_acl_get_prints_acls_and_reports_unreadable_nodes() {
     on_each_server("lists-of-tree", |zk| {
         zk.ok("create -p /t/a --acl ip:10.0.0.1:w,world:anyone:r");
         let readable = "/t world:anyone:cdrwa\n/t/a ip:10.0.0.1:w,world:anyone:r\n";
         assert_eq!(zk.ok("acl get -R /t"), readable);
         assert_eq!(zk.json("acl get -R /t")[1], zk.json("acl get /t/a")[0]);
-        zk.run("acl get -R /none").fails(3, &[]);
+        zk.run("acl get -R /none").fails(exit::NO_NODE, &[]);
 
-        zk.run_with("shell", "create -p /t/b/hidden\nacl set /t/b world:anyone:a\ncreate /t/c --acl world:anyone:w")
-            .ok();
+        zk.run_with_stdin(
+            "shell",
+            "create -p /t/b/hidden\nacl set /t/b world:anyone:a\ncreate /t/c --acl world:anyone:w",
+        )
+        .ok();
 
-        let said = ["/t/b: permission missing", "below it are left out", "/t/c: permission missing"];
-        zk.run("acl get -R /t").fails_with_output(5, &format!("{readable}/t/b world:anyone:a\n"), &said);
+        let message = ["/t/b: permission missing", "below it are left out", "/t/c: permission missing"];
+        zk.run("acl get -R /t").fails_with_output(exit::NO_AUTH, &format!("{readable}/t/b world:anyone:a\n"), &message);
     });
 }
