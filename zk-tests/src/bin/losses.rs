@@ -1,4 +1,4 @@
-//! Checks that clients name the right cause of a lost connection; see `zk_tests::losses`.
+//! Checks that clients report the right cause of a lost connection; see `zk_tests::losses`.
 
 #[cfg(target_os = "linux")]
 fn main() -> Result<std::process::ExitCode, Box<dyn std::error::Error>> {

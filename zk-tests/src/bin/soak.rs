@@ -1,4 +1,4 @@
-//! Checks that clients which come and go leak nothing; see `zk_tests::soak`.
+//! Checks that short-lived clients leak nothing; see `zk_tests::soak`.
 
 #[cfg(unix)]
 fn main() -> std::process::ExitCode {

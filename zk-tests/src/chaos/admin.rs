@@ -1,4 +1,5 @@
-//! A client that faults do not reach. It creates the initial nodes, and reads the final state.
+//! A client that bypasses the faulty proxies. It creates the initial nodes of a chaos run, and
+//! reads the final state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,7 +10,7 @@ use zk_proto::code::ErrorCode;
 use zk_proto::recipes::{Queue, WorkQueue};
 
 use super::history::{FinalState, NodeRevision, writer_of};
-use super::{EPHEMERALS, FIFO, LOCKS, NUMBERED, REGISTERS, TREE, WORK};
+use super::{EPHEMERALS, FIFO, LOCKS, REGISTERS, SEQUENTIALS, TREE, WORK};
 
 pub(crate) struct Admin {
     client: Client,
@@ -25,7 +26,7 @@ impl Admin {
     /// Creates the nodes that always exist.
     pub(crate) fn create_initial_nodes(&self, processes: usize, clients: u32) -> io::Result<()> {
         let mut paths: Vec<String> =
-            ["/chaos", "/chaos/reg", TREE, EPHEMERALS, NUMBERED, "/chaos/own", "/chaos/locks", "/chaos/guarded"]
+            ["/chaos", "/chaos/reg", TREE, EPHEMERALS, SEQUENTIALS, "/chaos/own", "/chaos/locks", "/chaos/guarded"]
                 .map(str::to_owned)
                 .to_vec();
         paths.extend((0..REGISTERS).map(|register| format!("/chaos/reg/{register}")));
@@ -43,15 +44,15 @@ impl Admin {
         Ok(())
     }
 
-    /// Reads the final state when all clients rest. Waits for nodes of locks and claims that are
-    /// still being deleted.
+    /// Reads the final state when all clients are idle. Waits for nodes of locks and claims that
+    /// are still being deleted.
     pub(crate) fn read_final_state(&self, timeout: Duration) -> io::Result<FinalState> {
         let mut final_state = FinalState::default();
         let deadline = Instant::now() + timeout;
         for (lock, _) in LOCKS {
-            final_state.names.insert(lock.to_owned(), self.names_left(lock, deadline)?);
+            final_state.names.insert(lock.to_owned(), self.wait_until_childless(lock, deadline)?);
         }
-        for path in [NUMBERED, EPHEMERALS] {
+        for path in [SEQUENTIALS, EPHEMERALS] {
             final_state.names.insert(path.to_owned(), self.names(path)?);
         }
         for root in ["/chaos/reg", "/chaos/own", "/chaos/guarded", TREE] {
@@ -63,7 +64,7 @@ impl Admin {
     }
 
     /// Waits until a node has no children, and returns the names of those that remain.
-    pub(crate) fn names_left(&self, path: &str, deadline: Instant) -> io::Result<BTreeSet<String>> {
+    pub(crate) fn wait_until_childless(&self, path: &str, deadline: Instant) -> io::Result<BTreeSet<String>> {
         loop {
             let names = self.names(path)?;
             if names.is_empty() || Instant::now() >= deadline {

@@ -53,10 +53,10 @@ impl Collector {
     }
 
     /// Sends a command to all client processes.
-    pub(crate) fn send_command(&self, word: &str) {
-        for control in self.processes().iter_mut().filter_map(|seat| seat.control.as_mut()) {
+    pub(crate) fn send_command(&self, command: &str) {
+        for control in self.processes().iter_mut().filter_map(|state| state.control.as_mut()) {
             // A client process that was killed gets no command.
-            _ = control.write_all(format!("{word}\n").as_bytes());
+            _ = control.write_all(format!("{command}\n").as_bytes());
         }
     }
 
@@ -71,10 +71,15 @@ impl Collector {
     }
 
     /// Waits until each client process has finished this many phases. Returns those that have not.
-    pub(crate) fn wait_phase_done(&self, times: usize, timeout: Duration) -> Vec<usize> {
-        self.wait(timeout, |processes| processes.iter().all(|seat| seat.phases_done >= times));
+    pub(crate) fn wait_phase_done(&self, phases: usize, timeout: Duration) -> Vec<usize> {
+        self.wait(timeout, |processes| processes.iter().all(|state| state.phases_done >= phases));
         let processes = self.processes();
-        processes.iter().enumerate().filter(|(_, seat)| seat.phases_done < times).map(|(process, _)| process).collect()
+        processes
+            .iter()
+            .enumerate()
+            .filter(|(_, state)| state.phases_done < phases)
+            .map(|(process, _)| process)
+            .collect()
     }
 
     fn wait(&self, timeout: Duration, is_met: impl Fn(&[ProcessState]) -> bool) -> bool {

@@ -1,6 +1,6 @@
 //! The faults, and how to cause each of them.
 //!
-//! The function that causes a fault of servers also ends it, except that servers may still be
+//! The function that causes a server fault also ends it, except that servers may still be
 //! recovering; its caller waits until there is a quorum again. So at most one such fault is active
 //! at a time, and a member's data is wiped only while all other members work.
 
@@ -75,7 +75,7 @@ impl Fault {
     }
 }
 
-/// Causes a fault of servers, holds it and ends it.
+/// Causes a server fault, calls `hold` to wait for its duration, and ends it.
 pub(super) fn cause_server_faults(
     testbed: &Testbed,
     fault: Fault,
@@ -86,16 +86,16 @@ pub(super) fn cause_server_faults(
     let count = testbed.ensemble.servers().len();
     let leader = ensemble.leader().unwrap_or(0);
     let follower = (leader + rng.between(1, count.saturating_sub(1).max(1))) % count;
-    let span = rng.millis(2_000, 8_000);
+    let duration = rng.millis(2_000, 8_000);
     let others = |of: usize| (0..count).filter(move |other| *other != of);
     let restart = |member: usize| {
         ensemble.server(member).kill()?;
-        hold(span);
+        hold(duration);
         ensemble.server(member).start_again()
     };
-    let halt = |member: usize| {
+    let pause = |member: usize| {
         ensemble.server(member).pause()?;
-        hold(span);
+        hold(duration);
         ensemble.server(member).resume()
     };
     let cut_off = |member: usize, sever: bool| {
@@ -108,19 +108,19 @@ pub(super) fn cause_server_faults(
                 peers.silence(other, member);
             }
         }
-        hold(span);
+        hold(duration);
         peers.heal()
     };
     match fault {
         Fault::LeaderKilled => restart(leader),
-        Fault::LeaderPaused => halt(leader),
+        Fault::LeaderPaused => pause(leader),
         Fault::LeaderCutOff => cut_off(leader, rng.once_in(2)),
         Fault::FollowerKilled => restart(follower),
         Fault::FollowerStopped => {
             ensemble.server(follower).stop()?;
             ensemble.server(follower).start_again()
         }
-        Fault::FollowerPaused => halt(follower),
+        Fault::FollowerPaused => pause(follower),
         Fault::FollowerWiped => {
             ensemble.server(follower).kill()?;
             ensemble.server(follower).wipe()?;
@@ -133,25 +133,25 @@ pub(super) fn cause_server_faults(
             if from != to {
                 peers.silence(from, to);
             }
-            hold(span);
+            hold(duration);
             peers.heal()
         }
         Fault::QuorumLost => {
             let dead: Vec<usize> = (0..count).map(|offset| (leader + offset) % count).take(count / 2 + 1).collect();
             dead.iter().try_for_each(|member| ensemble.server(*member).kill())?;
-            hold(span);
+            hold(duration);
             dead.iter().try_for_each(|member| ensemble.server(*member).start_again())
         }
         _ => Ok(()),
     }
 }
 
-/// Causes a fault of clients, holds it and ends it.
+/// Causes a client fault, calls `hold` to wait for its duration, and ends it.
 pub(super) fn cause_client_faults(
     testbed: &Testbed,
     fault: Fault,
     process: usize,
-    timeout: Duration,
+    session_timeout: Duration,
     rng: &mut Rng,
     hold: impl Fn(Duration),
 ) -> io::Result<()> {
@@ -159,13 +159,13 @@ pub(super) fn cause_client_faults(
     let process = &testbed.processes[index];
     // The connections to all servers, or to one.
     let one = rng.below(process.proxies.len());
-    let some = if rng.once_in(3) { &process.proxies[one..=one] } else { &process.proxies[..] };
-    let black_hole = |direction| some.iter().for_each(|proxy| proxy.black_hole(direction));
-    let cut = || some.iter().for_each(|proxy| proxy.cut());
+    let affected = if rng.once_in(3) { &process.proxies[one..=one] } else { &process.proxies[..] };
+    let black_hole = |direction| affected.iter().for_each(|proxy| proxy.black_hole(direction));
+    let cut = || affected.iter().for_each(|proxy| proxy.cut());
     match fault {
         Fault::LinksCut => cut(),
         Fault::LinksRefused => {
-            some.iter().for_each(|proxy| proxy.refuse());
+            affected.iter().for_each(|proxy| proxy.refuse());
             cut();
             hold(rng.millis(500, 3_000));
         }
@@ -182,7 +182,7 @@ pub(super) fn cause_client_faults(
         Fault::ClientsCutOff => {
             process.proxies.iter().for_each(|proxy| proxy.black_hole(Direction::Both));
             process.proxies.iter().for_each(|proxy| proxy.cut());
-            hold(timeout + rng.millis(2_000, 5_000));
+            hold(session_timeout + rng.millis(2_000, 5_000));
         }
         Fault::ClientsPaused => {
             process.pause();
@@ -190,7 +190,7 @@ pub(super) fn cause_client_faults(
         }
         Fault::ClientsPausedLong => {
             process.pause();
-            hold(timeout + rng.millis(2_000, 5_000));
+            hold(session_timeout + rng.millis(2_000, 5_000));
         }
         Fault::ClientsKilled => {
             testbed.kill(index)?;

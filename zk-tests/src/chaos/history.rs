@@ -50,7 +50,7 @@ pub(crate) enum Call {
     Set(Vec<Set>),
     Get {
         path: String,
-        /// Whether a sync went before, as part of the operation.
+        /// Whether a sync preceded the read, as part of the operation.
         sync: bool,
     },
     Create {
@@ -60,7 +60,7 @@ pub(crate) enum Call {
     Delete {
         path: String,
     },
-    /// Lists the names of a node's children, behind a sync.
+    /// Lists the names of a node's children, after a write of the same session.
     List {
         path: String,
     },
@@ -102,6 +102,7 @@ pub(crate) struct Set {
 pub(crate) enum Kind {
     Plain,
     Ephemeral,
+    /// Persistent and sequential.
     Numbered,
 }
 
@@ -145,7 +146,7 @@ pub(crate) struct NodeRevision {
     pub(crate) value: u64,
 }
 
-/// Reports beside operations.
+/// Facts that a client records in addition to its operations.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Observation {
     /// A holder was certain to hold a lock until then.
@@ -160,20 +161,22 @@ pub(crate) enum Observation {
         session: i64,
         path: String,
         recursive: bool,
+        /// The node's version at the first read, and at the second.
         from: i32,
         to: i32,
         /// The number of changes that it had reported before the second read, and after it.
         before: i32,
         events: i32,
     },
-    /// The events of a one-shot watch until a read. The numbers are the same if the node did not
-    /// change.
+    /// Whether a one-shot watch had fired by the time of a later read.
     OneShotWatch {
         client_id: u32,
         at: Time,
         session: i64,
         path: String,
+        /// The kind of watch.
         what: String,
+        /// The czxid and the mzxid or pzxid when the watch was set, and at the read.
         left: (i64, i64),
         read: (i64, i64),
         fired: bool,
@@ -198,7 +201,7 @@ pub(crate) struct History {
     pub(crate) in_doubt: Vec<(Time, Time)>,
     /// The session timeout that the clients asked for.
     pub(crate) session_timeout: Time,
-    /// The final state; nothing while the run goes on.
+    /// The final state; nothing while the run continues.
     pub(crate) final_state: Option<FinalState>,
 }
 
@@ -234,6 +237,16 @@ impl Outcome {
 }
 
 impl Op {
+    /// Returns the process, as given to [`client_id`].
+    pub(crate) fn process(&self) -> u32 {
+        self.client_id % 10_000 / 100
+    }
+
+    /// Returns how often that process had been restarted.
+    pub(crate) fn incarnation(&self) -> u32 {
+        self.client_id / 10_000
+    }
+
     pub(crate) fn returned(&self) -> Option<&Returned> {
         match &self.end {
             Some((_, Outcome::Done(returned))) => Some(returned),
@@ -306,6 +319,12 @@ impl fmt::Display for Op {
             None => Ok(()),
         }
     }
+}
+
+/// Makes a client id with the decimal digits `IPPNN`: incarnation, process and client number.
+/// Processes count from 1 here.
+pub(crate) fn client_id(incarnation: u32, process: u32, number: u32) -> u32 {
+    incarnation * 10_000 + process * 100 + number
 }
 
 /// Returns a time as seconds.

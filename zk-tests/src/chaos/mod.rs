@@ -1,16 +1,16 @@
-//! Runs clients on real servers while faults happen, and checks what ZooKeeper and the recipes
-//! promise.
+//! Runs clients against real servers under injected faults, and checks the guarantees of ZooKeeper
+//! and the recipes.
 //!
 //! ```text
 //! cargo run --release -p zk-tests --bin chaos -- --minutes 10
 //! ```
 //!
 //! It starts three real servers, and for each adapter a process with many clients. Meanwhile it
-//! kills, halts, cuts off and wipes servers, and cuts off, halts and kills clients, in an order
-//! that the seed decides. Clients record all their operations. Checkers compare this history with
-//! the promises of ZooKeeper and the recipes. At the end the program prints a summary and the
-//! violations. The exit code is 1 if a promise was broken, and 2 if nothing is known: for wrong
-//! flags, without servers, and if a checker had nothing to compare.
+//! kills, pauses, partitions and wipes servers, and partitions, pauses and kills clients, in an
+//! order that the seed decides. Clients record all their operations, and checkers examine this
+//! history. At the end the program prints a summary and the violations. The exit code is 1 after a
+//! violation, and 2 if the run is inconclusive: for wrong flags, without servers, and if a checker
+//! had nothing to compare.
 
 mod admin;
 mod check;
@@ -27,12 +27,12 @@ use std::{env, error::Error, process::ExitCode};
 
 use self::plan::{HELP, Plan};
 
-/// The number of registers.
+/// The number of registers: nodes that all clients read and write.
 const REGISTERS: usize = 6;
 /// The tree in which clients create, change and delete nodes.
 const TREE: &str = "/chaos/tree";
 const EPHEMERALS: &str = "/chaos/eph";
-const NUMBERED: &str = "/chaos/log";
+const SEQUENTIALS: &str = "/chaos/log";
 const FIFO: &str = "/chaos/fifo";
 const WORK: &str = "/chaos/work";
 /// Locks, each with the node that it guards.
@@ -42,7 +42,7 @@ const LOCKS: [(&str, &str); 3] = [
     ("/chaos/locks/2", "/chaos/guarded/2"),
 ];
 
-/// Runs the rig as the arguments of this process say, and returns the exit code.
+/// Runs with the command-line arguments, and returns the exit code.
 pub fn main() -> ExitCode {
     try_main().unwrap_or_else(|error| {
         eprintln!("chaos: {error}");

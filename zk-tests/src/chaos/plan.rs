@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::client_process::Adapter;
-use crate::between;
+use crate::parse_in_range;
 
 /// The text of `--help`.
 pub(crate) const HELP: &str = "\
@@ -63,20 +63,20 @@ impl Plan {
 
     fn set(&mut self, flag: &str, value: &str) -> Result<(), String> {
         match flag {
-            "--minutes" => self.duration = Duration::from_secs_f64(between(value, 0.1, 1_440.0)? * 60.0),
-            "--seconds" => self.duration = Duration::from_secs_f64(between(value, 5.0, 86_400.0)?),
-            "--seed" => self.seed = between(value, 0, u64::MAX)?,
-            "--servers" => self.servers = between(value, 3, 7)?,
+            "--minutes" => self.duration = Duration::from_secs_f64(parse_in_range(value, 0.1, 1_440.0)? * 60.0),
+            "--seconds" => self.duration = Duration::from_secs_f64(parse_in_range(value, 5.0, 86_400.0)?),
+            "--seed" => self.seed = parse_in_range(value, 0, u64::MAX)?,
+            "--servers" => self.servers = parse_in_range(value, 3, 7)?,
             "--adapter" if value == "all" => self.adapters = Adapter::ALL.to_vec(),
             "--adapter" => self.adapters = value.split(',').map(adapter).collect::<Result<_, _>>()?,
-            "--clients" => self.clients = between(value, 1, 90)?,
-            "--rate" => self.rate = between(value, 3, 100_000)?,
+            "--clients" => self.clients = parse_in_range(value, 1, 90)?,
+            "--rate" => self.rate = parse_in_range(value, 3, 100_000)?,
             "--trouble" if matches!(value, "servers" | "clients" | "all") => {
                 self.has_server_faults = value != "clients";
                 self.has_client_faults = value != "servers";
             }
             "--trouble" => return Err("expected servers, clients, or all".to_owned()),
-            "--timeout" => self.session_timeout = Duration::from_secs_f64(between(value, 2.0, 60.0)?),
+            "--timeout" => self.session_timeout = Duration::from_secs_f64(parse_in_range(value, 2.0, 60.0)?),
             "--out" => self.out = PathBuf::from(value),
             "--mistake" if cfg!(zk_broken) => self.mistake = Some(value.to_owned()),
             "--mistake" => return Err("the client has no injected bugs: build it by .ci/with-mistakes".to_owned()),

@@ -1,4 +1,4 @@
-//! A run from its beginning to its end.
+//! One chaos run: starts servers and clients, injects faults, and checks the history.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -25,10 +25,10 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 const QUIET_TIME: Duration = Duration::from_secs(3);
 /// How long clients may take to finish their operations after that.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(90);
-/// The most violations of one promise that are printed.
-const SHOWN: usize = 20;
+/// The most violations of one guarantee that are printed.
+const MAX_PRINTED_VIOLATIONS: usize = 20;
 
-/// Runs a plan, checks the history, and prints the result. Returns whether every promise was kept.
+/// Runs a plan, checks the history, and prints the result. Returns whether all guarantees held.
 ///
 /// # Errors
 ///
@@ -52,11 +52,11 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     violations.extend(found);
     violations.sort();
     violations.dedup();
-    for (promise, compared) in &checked {
-        println!("{compared:>9} checks that {promise}");
+    for (guarantee, compared) in &checked {
+        println!("{compared:>9} checks that {guarantee}");
     }
-    for of_promise in violations.chunk_by(|one, other| one.promise == other.promise) {
-        of_promise.iter().take(SHOWN).for_each(|violation| println!("VIOLATION {violation}"));
+    for of_guarantee in violations.chunk_by(|one, other| one.guarantee == other.guarantee) {
+        of_guarantee.iter().take(MAX_PRINTED_VIOLATIONS).for_each(|violation| println!("VIOLATION {violation}"));
     }
     let faults = schedule.periods();
     println!(
@@ -75,8 +75,8 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     }
     outcome?;
     // While one leader replaces another, there may be no time when a sync is certain to be current.
-    match checked.iter().find(|(promise, compared)| *compared == 0 && !promise.contains("sync")) {
-        Some((promise, _)) => Err(io::Error::other(format!("the run was too short to check that {promise}"))),
+    match checked.iter().find(|(guarantee, compared)| *compared == 0 && !guarantee.contains("sync")) {
+        Some((guarantee, _)) => Err(io::Error::other(format!("the run was too short to check that {guarantee}"))),
         None => Ok(true),
     }
 }
@@ -92,32 +92,33 @@ fn run_clients(
     thread::scope(|scope| {
         // Client processes die with the thread that has started them, so this one stays until the
         // end.
-        let (done, is_done) = mpsc::channel::<()>();
-        let (started, is_started) = mpsc::channel();
-        let to_clients = scope.spawn(move || {
+        let (done_sender, done) = mpsc::channel::<()>();
+        // Signals twice: when the processes have started, and when the client faults have ended.
+        let (progress_sender, progress) = mpsc::channel();
+        let client_faults = scope.spawn(move || {
             let outcome = (0..testbed.processes.len()).try_for_each(|process| testbed.start(process));
-            _ = started.send(());
+            _ = progress_sender.send(());
             let cause_faults = || schedule.cause_client_faults(testbed, plan.session_timeout, plan.seed ^ 1);
             let outcome = outcome.and_then(|()| if plan.has_client_faults { cause_faults() } else { Ok(()) });
-            let outcome = schedule.note(outcome);
-            _ = started.send(());
-            _ = is_done.recv();
+            let outcome = schedule.record_outcome(outcome);
+            _ = progress_sender.send(());
+            _ = done.recv();
             outcome
         });
-        let to_servers = scope.spawn(move || {
-            _ = is_started.recv();
+        let server_faults = scope.spawn(move || {
+            _ = progress.recv();
             let cause_faults = || schedule.cause_server_faults(testbed, plan.seed);
-            let outcome = schedule.note(if plan.has_server_faults { cause_faults() } else { Ok(()) });
+            let outcome = schedule.record_outcome(if plan.has_server_faults { cause_faults() } else { Ok(()) });
             // Waits until the other thread causes no more faults.
-            _ = is_started.recv();
+            _ = progress.recv();
             outcome
         });
         violations.extend(monitor(plan, testbed, schedule));
         schedule.end();
-        let outcome = to_servers.join().expect("it does not panic");
+        let outcome = server_faults.join().expect("it does not panic");
         let ended = outcome.and_then(|()| finish(plan, testbed, admin, violations));
-        drop(done);
-        to_clients.join().expect("it does not panic").and(ended)
+        drop(done_sender);
+        client_faults.join().expect("it does not panic").and(ended)
     })
 }
 
@@ -142,18 +143,17 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
     testbed.heal()?;
     testbed.restore_servers(RECOVERY_TIMEOUT)?;
     thread::sleep(QUIET_TIME);
-    for (word, times) in [(FINISH, 1), (COMPARE, 2)] {
-        testbed.collector.send_command(word);
-        for process in testbed.collector.wait_phase_done(times, FINISH_TIMEOUT) {
+    for (command, phases) in [(FINISH, 1), (COMPARE, 2)] {
+        testbed.collector.send_command(command);
+        for process in testbed.collector.wait_phase_done(phases, FINISH_TIMEOUT) {
             let what = format!(
-                "the clients on {} have not finished within {FINISH_TIMEOUT:?} although all is well ({word})",
+                "the clients on {} have not finished within {FINISH_TIMEOUT:?} although all is well ({command})",
                 testbed.processes[process].adapter.name()
             );
             let history = testbed.collector.history();
             let number = u32::try_from(process + 1).unwrap_or(0);
-            let latest = |op: &&Op| op.client_id / 10_000 == latest_incarnation(&history.ops, number);
-            let unfinished =
-                history.ops.values().filter(|op| op.end.is_none() && op.client_id % 10_000 / 100 == number);
+            let latest = |op: &&Op| op.incarnation() == latest_incarnation(&history.ops, number);
+            let unfinished = history.ops.values().filter(|op| op.end.is_none() && op.process() == number);
             violations.push(Violation::new("liveness", what, unfinished.filter(latest).take(20)));
         }
     }
@@ -161,18 +161,18 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
     let timeout = plan.session_timeout * 2 + Duration::from_secs(20);
     let mut final_state = admin.read_final_state(timeout)?;
     testbed.collector.send_command(EXIT);
-    for late in testbed.end() {
-        violations.push(Violation::new("liveness", format!("the process on {late} does not end"), []));
+    for adapter in testbed.end() {
+        violations.push(Violation::new("liveness", format!("the process on {adapter} does not end"), []));
     }
-    final_state.ephemerals = admin.names_left(EPHEMERALS, Instant::now() + timeout)?;
+    final_state.ephemerals = admin.wait_until_childless(EPHEMERALS, Instant::now() + timeout)?;
     testbed.collector.history().final_state = Some(final_state);
     Ok(())
 }
 
 /// Returns how often a client process was started again.
 fn latest_incarnation(ops: &BTreeMap<u64, Op>, process: u32) -> u32 {
-    let own = ops.values().filter(|op| op.client_id % 10_000 / 100 == process);
-    own.map(|op| op.client_id / 10_000).max().unwrap_or(0)
+    let own = ops.values().filter(|op| op.process() == process);
+    own.map(Op::incarnation).max().unwrap_or(0)
 }
 
 /// Writes the faults, the operations and the observations to `history.txt`, and the log of each

@@ -1,8 +1,7 @@
 //! Decides when which fault happens.
 //!
-//! Two threads cause faults, each one after another: one thread faults of servers, the other faults
-//! of clients. Each draws them from a deck of all its faults, which is shuffled by the seed, and
-//! again when it is used up.
+//! One thread injects server faults and another client faults, each one fault at a time. Each draws
+//! from a deck of all its faults, shuffled by the seed, and refills the deck when it is empty.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -54,8 +53,8 @@ impl FaultSchedule {
         self.changed.notify_all();
     }
 
-    /// Notes whether a thread that causes faults has failed, and returns its outcome.
-    pub(crate) fn note(&self, outcome: io::Result<()>) -> io::Result<()> {
+    /// Records whether a thread that causes faults has failed, and returns its outcome.
+    pub(crate) fn record_outcome(&self, outcome: io::Result<()>) -> io::Result<()> {
         self.has_failed.fetch_or(outcome.is_err(), Ordering::Relaxed);
         outcome
     }
@@ -81,7 +80,7 @@ impl FaultSchedule {
         outcome
     }
 
-    /// Causes faults of servers until the end.
+    /// Causes server faults until the end.
     pub(crate) fn cause_server_faults(&self, testbed: &Testbed, seed: u64) -> io::Result<()> {
         let mut rng = Rng::new(seed);
         let mut deck = Vec::new();
@@ -98,7 +97,7 @@ impl FaultSchedule {
         Ok(())
     }
 
-    /// Causes faults of clients until the end.
+    /// Causes client faults until the end.
     pub(crate) fn cause_client_faults(&self, testbed: &Testbed, timeout: Duration, seed: u64) -> io::Result<()> {
         let mut rng = Rng::new(seed);
         let mut deck = Vec::new();

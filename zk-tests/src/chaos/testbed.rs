@@ -96,7 +96,7 @@ impl Testbed {
         is_read.then_some(()).ok_or_else(|| io::Error::other("the records of a killed process do not end"))
     }
 
-    /// Repairs the network, and continues halted processes.
+    /// Repairs the network, and continues paused processes.
     pub(crate) fn heal(&self) -> io::Result<()> {
         self.processes.iter().try_for_each(ClientProcess::heal)?;
         self.ensemble.peers().map_or(Ok(()), |peers| peers.heal())
@@ -108,7 +108,7 @@ impl Testbed {
         loop {
             for server in self.ensemble.servers() {
                 match server.process_id() {
-                    // Does nothing if the server was not halted, and fails if it has ended by
+                    // Does nothing if the server was not paused, and fails if it has ended by
                     // itself.
                     Some(_) if server.resume().is_ok() => {}
                     Some(_) => {
@@ -130,19 +130,19 @@ impl Testbed {
     /// Waits until all processes have ended. Kills those that have not, and returns them.
     pub(crate) fn end(&self) -> Vec<&'static str> {
         let deadline = Instant::now() + PROCESS_TIMEOUT;
-        let mut late = Vec::new();
+        let mut killed = Vec::new();
         for process in &self.processes {
             let Some(mut child) = process.child().take() else { continue };
             while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(20));
             }
             if matches!(child.try_wait(), Ok(None)) {
-                late.push(process.adapter.name());
+                killed.push(process.adapter.name());
             }
             _ = child.kill();
             _ = child.wait();
         }
-        late
+        killed
     }
 }
 
@@ -158,7 +158,7 @@ impl Drop for Testbed {
 }
 
 impl ClientProcess {
-    /// Halts the process: all its clients, with their clocks and timers.
+    /// Pauses the process: all its clients, with their clocks and timers.
     pub(crate) fn pause(&self) {
         self.signal(Signal::STOP);
     }
@@ -177,7 +177,7 @@ impl ClientProcess {
     fn signal(&self, signal: Signal) {
         if let Some(child) = self.child().as_ref() {
             // If the process has ended, another check reports that. It was not waited for yet, so
-            // no other process has its number.
+            // no other process has its pid.
             _ = kill_process(Pid::from_child(child), signal);
         }
     }

@@ -1,4 +1,5 @@
-//! The clients. They run in their own process, because some faults affect whole processes.
+//! The clients whose loss reports are checked. They run in a child process, because some faults
+//! affect whole processes.
 
 use std::{
     env,
@@ -21,9 +22,9 @@ const WORKERS: usize = 2;
 /// The variable with the connect string. A process that finds it runs the clients.
 const SERVERS: &str = "ZK_LOSSES_SERVERS";
 
-/// The cause that a client names for the loss of its connection.
+/// The cause that a client reports for the loss of its connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NamedCause {
+pub(crate) struct ReportedCause {
     pub(crate) cause: String,
     pub(crate) is_certain: bool,
 }
@@ -59,16 +60,16 @@ impl Clients {
         rustix::process::Pid::from_child(&self.child)
     }
 
-    /// Waits until each client that has lost its connection has named a cause.
-    pub(crate) fn named_causes(&self, timeout: Duration) -> Vec<NamedCause> {
+    /// Waits until each client that has lost its connection has reported a cause.
+    pub(crate) fn reported_causes(&self, timeout: Duration) -> Vec<ReportedCause> {
         let deadline = Instant::now() + timeout;
-        let mut named_causes = Vec::new();
-        while named_causes.len() < CLIENTS as usize {
+        let mut reported_causes = Vec::new();
+        while reported_causes.len() < CLIENTS as usize {
             let Some(line) = self.next_line(deadline.saturating_duration_since(Instant::now())) else { break };
             let (cause, is_certain) = line.split_once(' ').unwrap_or((&line, ""));
-            named_causes.push(NamedCause { cause: cause.into(), is_certain: is_certain == "true" });
+            reported_causes.push(ReportedCause { cause: cause.into(), is_certain: is_certain == "true" });
         }
-        named_causes
+        reported_causes
     }
 
     fn next_line(&self, timeout: Duration) -> Option<String> {

@@ -6,7 +6,7 @@ use rustix::process::{Signal, kill_process};
 use zk_testing::ensemble::{Builder, Ensemble, Proxy, Server};
 
 use super::{
-    clients::{Clients, LONGEST_TIMEOUT, NamedCause},
+    clients::{Clients, LONGEST_TIMEOUT, ReportedCause},
     network::DroppedPorts,
 };
 
@@ -21,7 +21,7 @@ pub(crate) enum Fault {
     QuorumLost,
     /// No packet comes through.
     NoPackets,
-    /// Connections closed on the way.
+    /// Connections closed by the proxies.
     ConnectionsCut,
     /// The client's process stopped by SIGSTOP.
     ClientPaused,
@@ -63,7 +63,7 @@ impl Fault {
         }
     }
 
-    /// Returns the causes that a client may name for this fault.
+    /// Returns the causes that a client may report for this fault.
     pub(crate) fn causes(self) -> &'static [&'static str] {
         match self {
             Self::ServersPaused => &["server-silent"],
@@ -92,11 +92,12 @@ impl Testbed {
         Ok(Self { ensemble, proxies })
     }
 
-    /// Lets clients connect, causes the faults, and returns the causes that the clients name.
-    pub(crate) fn run_case(&self, faults: &[Fault], round: u32) -> io::Result<Vec<NamedCause>> {
+    /// Lets clients connect, causes the faults, and returns the causes that the clients report.
+    pub(crate) fn run_case(&self, faults: &[Fault], round: u32) -> io::Result<Vec<ReportedCause>> {
         let mut clients = self.start_clients()?;
         // Begins at another time between two heartbeats in each round.
         thread::sleep(LONGEST_TIMEOUT / 5 * (round % 5 + 1));
+        // 1.2 to 2.1 times the longest session timeout.
         let length = LONGEST_TIMEOUT * (12 + round % 4 * 3) / 10;
         let mut dropped = None;
         let mut last = None;
@@ -111,12 +112,12 @@ impl Testbed {
         thread::sleep(length);
         drop(dropped);
         self.recover(&clients)?;
-        Ok(clients.named_causes(Duration::from_secs(60)))
+        Ok(clients.reported_causes(Duration::from_secs(60)))
     }
 
     /// Returns whether new clients get sessions. After a pause, an ensemble has been seen to report
     /// a quorum and yet answer no handshake.
-    pub(crate) fn serves(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         self.start_clients().is_ok()
     }
 

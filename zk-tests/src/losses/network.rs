@@ -9,7 +9,7 @@ use std::{
 };
 
 /// The variable that marks the program inside of its network.
-const IS_OWN: &str = "ZK_LOSSES_OWN_NETWORK";
+const IN_NAMESPACE: &str = "ZK_LOSSES_OWN_NETWORK";
 
 /// Adds two queues to the loopback device: one that forwards packets, and one that drops them.
 const QUEUES: [&str; 5] = [
@@ -23,10 +23,10 @@ const QUEUES: [&str; 5] = [
 /// Starts this program anew in a network namespace, where it may lose packets without harm to other
 /// programs. Returns in the new one.
 pub(crate) fn enter_own_network() -> io::Result<()> {
-    if env::var_os(IS_OWN).is_none() {
+    if env::var_os(IN_NAMESPACE).is_none() {
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--net"]).arg(env::current_exe()?).args(env::args_os().skip(1));
-        return Err(command.env(IS_OWN, "yes").exec());
+        return Err(command.env(IN_NAMESPACE, "yes").exec());
     }
     let [up, queues @ ..] = QUEUES;
     run("ip", up)?;
@@ -47,7 +47,7 @@ fn run(program: &str, arguments: &str) -> io::Result<()> {
 
 /// Ports whose packets get lost, until this is dropped.
 pub(crate) struct DroppedPorts {
-    /// The number of the filters.
+    /// The `tc` priority of the filters, which identifies them for removal.
     priority: u32,
 }
 

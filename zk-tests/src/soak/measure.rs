@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-/// One measurement of the process and the server, at a quiet point.
+/// One measurement of the process and the server, between two rounds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
     /// Seconds since the start.

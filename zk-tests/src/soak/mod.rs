@@ -1,5 +1,5 @@
-//! Lets clients on all three adapters come and go for as long as asked, and checks that their
-//! resource use does not grow.
+//! Creates and drops clients on all three adapters for a given time, and checks that the resource
+//! use does not grow.
 //!
 //! ```text
 //! cargo run --release -p zk-tests --bin soak -- --minutes 30
@@ -19,7 +19,7 @@ mod trend;
 
 use std::{env, process::ExitCode, time::Duration};
 
-use crate::between;
+use crate::parse_in_range;
 
 const USAGE: &str = "usage: soak [--minutes N | --seconds N] [--round SECONDS] [--real] [--leak memory|client]";
 
@@ -46,7 +46,7 @@ impl Args {
         let mut words = env::args().skip(1).peekable();
         let mut args =
             Self { duration: Duration::from_secs(30 * 60), round: Duration::from_secs(5), real: false, leak: None };
-        let seconds = |value: &str| between(value, 1, 1_000_000).map(Duration::from_secs);
+        let seconds = |value: &str| parse_in_range(value, 1, 1_000_000).map(Duration::from_secs);
         while let Some(flag) = words.next() {
             let value = words.next_if(|word| !word.starts_with("--")).unwrap_or_default();
             match (flag.as_str(), value.as_str()) {
@@ -63,7 +63,7 @@ impl Args {
     }
 }
 
-/// Runs the rig as the arguments of this process say, and returns the exit code. `allocated`
+/// Runs with the command-line arguments, and returns the exit code. `allocated`
 /// returns how many bytes the process has allocated, which only its global allocator knows.
 pub fn main(allocated: fn() -> usize) -> ExitCode {
     let args = match Args::from_env() {

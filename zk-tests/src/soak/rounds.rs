@@ -1,4 +1,4 @@
-//! Rounds in which clients come and go, with quiet points between.
+//! Runs the soak test in rounds. After each, it waits until no client is left, and takes a sample.
 
 use std::{
     array,
@@ -88,16 +88,16 @@ pub(super) fn run(args: &Args, allocated: fn() -> usize) -> Vec<Sample> {
 }
 
 /// Waits until the server has at most this many sessions.
-fn wait_until_quiet(server: SocketAddr, left: u64) -> ServerCounters {
+fn wait_until_quiet(server: SocketAddr, max_sessions: u64) -> ServerCounters {
     let start = Instant::now();
     loop {
         match measure::server_counters(server) {
             // The connection that asks counts too.
             Ok(counters)
                 if start.elapsed() > EXPIRY_TIMEOUT
-                    || (counters.sessions <= left && counters.connections <= left + 1) =>
+                    || (counters.sessions <= max_sessions && counters.connections <= max_sessions + 1) =>
             {
-                // The last threads and descriptors take a moment to go.
+                // The last threads and descriptors take a moment to be released.
                 thread::sleep(Duration::from_millis(200));
                 return measure::server_counters(server).unwrap_or(counters);
             }

@@ -26,7 +26,7 @@ pub(crate) struct SoakContext<'a> {
     pub(crate) servers: String,
     /// A proxy to the same server that can cut its connections.
     pub(crate) proxy: &'a Proxy,
-    /// The server in memory, which can expire sessions; `None` for a real one.
+    /// The in-memory server, which can expire sessions; `None` for a real one.
     pub(crate) memory_server: Option<&'a TestServer>,
     pub(crate) until: Instant,
     /// How often each scenario was completed.
@@ -76,7 +76,7 @@ struct Task<'a, R> {
     context: &'a SoakContext<'a>,
     runtime: R,
     rng: Rng,
-    /// Begins the names of its nodes.
+    /// The prefix of its node names.
     name: String,
 }
 
@@ -116,18 +116,18 @@ impl<R: Runtime + Clone> Task<'_, R> {
     async fn watches(&mut self) -> Result<(), Error> {
         let client = self.connect().await?;
         let (node, _) = client.create(&self.path("watched-"), b"0").ephemeral().sequential().await?;
-        let mut once = Vec::new();
-        let mut stay = Vec::new();
+        let mut one_shot = Vec::new();
+        let mut persistent = Vec::new();
         for _ in 0..20 {
-            once.push(client.get_data(&node).watch().await?.2);
-            once.push(client.exists(&format!("{node}-{}", self.rng.below(10))).watch().await?.1);
+            one_shot.push(client.get_data(&node).watch().await?.2);
+            one_shot.push(client.exists(&format!("{node}-{}", self.rng.below(10))).watch().await?.1);
             let mode = [AddWatchMode::Persistent, AddWatchMode::PersistentRecursive][self.rng.below(2)];
-            stay.push(client.add_watch(&node, mode).await?);
+            persistent.push(client.add_watch(&node, mode).await?);
         }
-        once.truncate(self.rng.below(40));
-        stay.truncate(self.rng.below(20));
+        one_shot.truncate(self.rng.below(40));
+        persistent.truncate(self.rng.below(20));
         client.set_data(&node, b"1").await?;
-        if let Some(watcher) = stay.first_mut() {
+        if let Some(watcher) = persistent.first_mut() {
             watcher.next().await;
         }
         Ok(())
@@ -154,13 +154,13 @@ impl<R: Runtime + Clone> Task<'_, R> {
         let Some(server) = self.context.memory_server else { return self.drop_lazy().await };
         let client = self.connect().await?;
         let lock = Lock::new(&client, &self.path("expired"))?;
-        let held = lock.acquire().await?;
+        let guard = lock.acquire().await?;
         let _watcher = client.exists("/nothing").watch().await?;
         if let Some(session) = client.session() {
             server.expire_session(session);
         }
         if self.rng.once_in(2) {
-            held.lost().await;
+            guard.lost().await;
             client.connected().await?;
             client.sync("/").await?;
         }
@@ -188,12 +188,12 @@ impl<R: Runtime + Clone> Task<'_, R> {
         let first = Lock::new(&one, &path)?;
         let second = Lock::new(&two, &path)?;
         for _ in 0..3 {
-            let held = first.acquire().await?;
+            let guard = first.acquire().await?;
             with_timeout(self.rng.millis(0, 10), second.acquire()).await.transpose()?;
             if self.rng.once_in(2) {
-                held.release().await.ok();
+                guard.release().await.ok();
             } else {
-                drop(held);
+                drop(guard);
             }
             second.acquire().await?.release().await.ok();
         }

@@ -1,6 +1,6 @@
-//! Decides whether a quantity grows.
+//! Decides whether a resource, such as memory or threads, grows during a soak run.
 //!
-//! Uses only the quiet points after a warm-up of the first three tenths. A line is fitted to them
+//! Uses only the samples taken after a warm-up of the first three tenths. A line is fitted to them
 //! by least squares. Its rise from the first point to the last must stay below a limit that does
 //! not depend on the length of the run: a leak grows without end, while a buffer that had never
 //! been as full before does not.

@@ -1,21 +1,20 @@
-//! Caches: once nothing changes any more, they show the tree of the servers.
+//! Checks that caches match the servers' tree once the writes have stopped.
 
 use std::collections::BTreeMap;
 
 use super::Violation;
 use crate::chaos::history::{History, Observation};
 
-/// Compares each cache with the final state. A cache has the name of the node that it follows.
+/// Compares the czxid and mzxid of each cached node with the final state. `cache` is the path of
+/// the cache's root.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let Some(final_state) = &history.final_state else { return 0 };
     let mut compared = 0;
     for observation in &history.observations {
         let Observation::CacheContents { cache, nodes, .. } = observation else { continue };
         compared += 1;
-        let is_below = |path: &str| {
-            path.strip_prefix(cache.as_str())
-                .is_some_and(|final_state| final_state.is_empty() || final_state.starts_with('/'))
-        };
+        let is_below =
+            |path: &str| path.strip_prefix(cache.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         let expected: BTreeMap<&str, (i64, i64)> = final_state
             .nodes
             .iter()

@@ -1,7 +1,7 @@
-//! Ephemeral nodes: they exist while their session lives, and are deleted when it ends.
+//! Checks that ephemeral nodes exist while their session lives, and are deleted when it ends.
 //!
 //! A session certainly lives until the last write that the servers applied for it has begun. (A
-//! read proves nothing: a server that is cut off answers some.) Clients list ephemeral nodes behind
+//! read proves nothing: a server that is cut off answers some.) Clients list ephemeral nodes after
 //! a write of their own, so each list shows all nodes that were acknowledged before it began.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,14 +13,15 @@ use crate::chaos::history::{Call, History, Kind, Observation, Op, OpId, Returned
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let mut alive_until: BTreeMap<i64, Time> = BTreeMap::new();
     let mut ended_at: BTreeMap<i64, Time> = BTreeMap::new();
-    let (mut deletes, mut created): (BTreeMap<OpId, &Op>, Vec<&Op>) = (BTreeMap::new(), Vec::new());
+    let mut deletes: BTreeMap<OpId, &Op> = BTreeMap::new();
+    let mut created: Vec<&Op> = Vec::new();
     for op in history.ops.values() {
         if op.acked().is_some() && op.call.is_write() {
             let alive_until = alive_until.entry(op.session).or_default();
             *alive_until = op.start_time.max(*alive_until);
         }
         match &op.call {
-            Call::Delete { path } if !op.is_refused() => drop(deletes.insert(id(path), op)),
+            Call::Delete { path } if !op.is_refused() => drop(deletes.insert(creator_of(path), op)),
             Call::Create { kind: Kind::Ephemeral, .. } => created.push(op),
             _ => {}
         }
@@ -42,7 +43,8 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
     let mut lists: Vec<_> = lists.collect();
     lists.sort_by_key(|(list, ..)| list.start_time);
     for (list, names, list_end) in lists {
-        let found: BTreeSet<OpId> = names.iter().map(|name| id(name)).collect();
+        let found: BTreeSet<OpId> = names.iter().map(|name| creator_of(name)).collect();
+        // Each listed node must be allowed to exist.
         for node in &found {
             let Some(create) = history.ops.get(node) else { continue };
             compared += 1;
@@ -58,6 +60,7 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
                 violations.push(Violation::new("ephemerals", format!("{node} was refused"), [create, list]));
             }
         }
+        // Each node that certainly existed during the whole call must be listed.
         while let Some(create) = created_so_far.next_if(|op| op.acked().is_none_or(|end| end < list.start_time)) {
             if create.acked().is_some() {
                 expected.insert(create.id, *create);
@@ -79,13 +82,14 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
     if let Some(final_state) = &history.final_state {
         compared += 1;
         for name in &final_state.ephemerals {
-            let create = history.ops.get(&id(name));
+            let create = history.ops.get(&creator_of(name));
             violations.push(Violation::new("ephemerals", format!("{name} is left when all sessions are over"), create));
         }
     }
     compared
 }
 
-fn id(path: &str) -> OpId {
+/// Returns the operation that created a node, from the node's name.
+fn creator_of(path: &str) -> OpId {
     path.rsplit('/').next().and_then(|name| name.parse().ok()).unwrap_or(0)
 }

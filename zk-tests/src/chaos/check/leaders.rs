@@ -1,12 +1,13 @@
-//! The terms of the ensemble's leaders, and what a replaced leader can get wrong.
+//! Infers the terms of the ensemble's leaders from a history. Other checkers use them to allow for
+//! a replaced leader that has not noticed yet, and still answers or expires sessions.
 
 use std::collections::BTreeMap;
 
 use crate::chaos::history::{History, Time};
 
-/// How long an old leader may continue after the first write of a new one, if no fault halts it:
+/// How long an old leader may continue after the first write of a new one, if no fault pauses it:
 /// until it misses its followers.
-const OLD_LEADERS_TIME: Time = 10_000_000_000;
+const OLD_LEADER_OVERLAP: Time = 10_000_000_000;
 
 /// The time in which one leader certainly applied writes.
 struct Term {
@@ -25,7 +26,7 @@ impl<'a> Leaders<'a> {
         for op in history.ops.values() {
             let Some(acked) = op.acked() else { continue };
             for (_, revision) in op.writes() {
-                // The upper half of a transaction's number counts the leaders.
+                // The upper half of a zxid is the leader's epoch.
                 let term = terms.entry(revision.mzxid >> 32).or_insert(Term { first_acked: acked, last_begun: 0 });
                 term.first_acked = term.first_acked.min(acked);
                 term.last_begun = term.last_begun.max(op.start_time);
@@ -56,6 +57,6 @@ impl<'a> Leaders<'a> {
     }
 
     fn was_replaced(&self, start: Time, end: Time) -> bool {
-        self.terms.iter().skip(1).any(|term| term.first_acked <= end && start <= term.first_acked + OLD_LEADERS_TIME)
+        self.terms.iter().skip(1).any(|term| term.first_acked <= end && start <= term.first_acked + OLD_LEADER_OVERLAP)
     }
 }

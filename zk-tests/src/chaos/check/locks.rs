@@ -1,94 +1,142 @@
-//! Locks: one holder at a time, by the tokens in the nodes that they guard, and by the times until
-//! which holders are certain to hold them.
+//! Checks that each lock has one holder at a time. The evidence is the fencing tokens of guarded
+//! writes, and the time until which each guard claimed to be valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Violation, with_latest_before};
+use super::{Completed, Violation, with_latest_before};
 use crate::chaos::history::{Call, History, Observation, Op, Returned, Time, seconds};
 
-/// Checks tokens, guarded writes and the times until which holders were certain, and that no node
-/// of a lock is left at the end.
+/// A successful acquisition. Its number is the fencing token.
+type Acquisition<'a> = Completed<'a, u64>;
+
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
-    let mut locks: BTreeMap<&str, Vec<(&Op, Time, u64)>> = BTreeMap::new();
-    let mut guarded: BTreeMap<&str, Vec<(i32, u64, &Op)>> = BTreeMap::new();
-    let mut ends: BTreeMap<u64, Time> = BTreeMap::new();
-    let mut end = |token, at: Time| {
-        let end = ends.entry(token).or_insert(at);
-        *end = at.min(*end);
-    };
+    let mut locks: BTreeMap<&str, Vec<Acquisition<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
-        match (&op.call, op.returned()) {
-            (Call::Acquire { lock }, Some(Returned::Token(token))) => {
-                locks.entry(lock).or_default().push((op, op.acked().unwrap_or(op.start_time), *token));
-            }
-            (Call::Guarded { path, token, lost }, _) => {
-                for (_, revision) in op.writes() {
-                    guarded.entry(path).or_default().push((revision.version, *token, op));
-                    if *lost {
-                        let what = format!("{token} was lost, its holder knew, and {path} was written with it");
-                        violations.push(Violation::new("fencing", what, [op]));
-                    }
-                }
-            }
-            (Call::Release { token, .. }, _) => end(*token, op.start_time),
-            _ => {}
+        if let (Call::Acquire { lock }, Some(Returned::Token(token))) = (&op.call, op.returned()) {
+            let end = op.acked().unwrap_or(op.start_time);
+            locks.entry(lock).or_default().push(Completed { op, end, number: *token });
         }
     }
-    let mut held_until: BTreeMap<u64, Time> = BTreeMap::new();
-    for observation in &history.observations {
-        match observation {
-            Observation::LockHeldUntil { token, until: certain, .. } => {
-                let held_until = held_until.entry(*token).or_default();
-                *held_until = (*certain).max(*held_until);
+    let times = GuardTimes::of(history);
+    let mut compared = 0;
+    for (lock, acquisitions) in locks {
+        compared += acquisitions.len();
+        check_tokens(lock, &acquisitions, violations);
+        check_exclusion(lock, acquisitions, &times, violations);
+    }
+    compared += check_fencing(history, violations);
+    check_cleanup(history, violations);
+    compared
+}
+
+/// What the holders have recorded about their guards, by fencing token.
+struct GuardTimes {
+    /// The latest time until which the guard claimed to be valid.
+    valid_until: BTreeMap<u64, Time>,
+    /// When the holder began to release the lock or learned of its loss, whichever came first.
+    ended_at: BTreeMap<u64, Time>,
+}
+
+impl GuardTimes {
+    fn of(history: &History) -> Self {
+        let mut valid_until: BTreeMap<u64, Time> = BTreeMap::new();
+        let mut ended_at: BTreeMap<u64, Time> = BTreeMap::new();
+        let mut record_end = |token, at: Time| {
+            let earliest = ended_at.entry(token).or_insert(at);
+            *earliest = at.min(*earliest);
+        };
+        for op in history.ops.values() {
+            if let Call::Release { token, .. } = op.call {
+                record_end(token, op.start_time);
             }
-            Observation::LockLost { token, at } => end(*token, *at),
-            _ => {}
+        }
+        for observation in &history.observations {
+            match *observation {
+                Observation::LockHeldUntil { token, until, .. } => {
+                    let latest = valid_until.entry(token).or_default();
+                    *latest = until.max(*latest);
+                }
+                Observation::LockLost { token, at } => record_end(token, at),
+                _ => {}
+            }
+        }
+        Self { valid_until, ended_at }
+    }
+}
+
+/// Checks that no client acquired the lock while another guard was still valid.
+fn check_exclusion(
+    lock: &str,
+    mut acquisitions: Vec<Acquisition<'_>>,
+    times: &GuardTimes,
+    violations: &mut Vec<Violation>,
+) {
+    #[derive(Clone, Copy)]
+    struct Holder<'a> {
+        op: &'a Op,
+        token: u64,
+        until: Time,
+    }
+    acquisitions.sort_by_key(|acquisition| acquisition.end);
+    // Of the holders so far, the one whose guard ended last.
+    let mut last: Option<Holder<'_>> = None;
+    for Completed { op, end: acquired, number: token } in acquisitions {
+        let valid_until = times.valid_until.get(&token).copied().unwrap_or(acquired);
+        // A process that is paused while it gets the lock may return from the call after its
+        // successor. Its guard must not be valid then.
+        let is_valid = valid_until > acquired;
+        if let Some(other) = last.filter(|other| other.until > acquired && (is_valid || token > other.token)) {
+            let what = format!(
+                "{token} has {lock} at {:.4}, and {} was certain of it until {:.4}",
+                seconds(acquired),
+                other.token,
+                seconds(other.until)
+            );
+            violations.push(Violation::new("one holder", what, [other.op, op]));
+        }
+        let until = valid_until.min(times.ended_at.get(&token).copied().unwrap_or(Time::MAX));
+        if last.is_none_or(|last| last.until < until) {
+            last = Some(Holder { op, token, until });
+        }
+    }
+}
+
+/// Checks that no write succeeded with a lost lock, or after a write with a greater token. Returns
+/// the number of writes.
+fn check_fencing(history: &History, violations: &mut Vec<Violation>) -> usize {
+    struct Write<'a> {
+        op: &'a Op,
+        token: u64,
+        version: i32,
+    }
+    let mut guarded: BTreeMap<&str, Vec<Write<'_>>> = BTreeMap::new();
+    for op in history.ops.values() {
+        let Call::Guarded { path, token, lost } = &op.call else { continue };
+        for (_, revision) in op.writes() {
+            guarded.entry(path).or_default().push(Write { op, token: *token, version: revision.version });
+            if *lost {
+                let what = format!("{token} was lost, its holder knew, and {path} was written with it");
+                violations.push(Violation::new("fencing", what, [op]));
+            }
         }
     }
     let mut compared = 0;
-    for (lock, mut holders) in locks {
-        compared += holders.len();
-        let mut tokens = BTreeMap::new();
-        for (op, _, token) in &holders {
-            if let Some(other) = tokens.insert(*token, *op) {
-                violations.push(Violation::new("tokens", format!("two hold {lock} by {token}"), [other, *op]));
-            }
-        }
-        check_order(lock, &holders, violations);
-        holders.sort_by_key(|(_, acquired, _)| *acquired);
-        // The holder that was certain for the longest time so far.
-        let mut longest: Option<(Time, &Op, u64)> = None;
-        for (op, acquired, token) in holders {
-            // A process that is halted while it gets the lock may return from the call after its
-            // successor. It must not be certain of the lock then.
-            let is_certain = held_until.get(&token).is_some_and(|until| *until > acquired);
-            let overlapping = longest.filter(|(until, _, by)| *until > acquired && (is_certain || token > *by));
-            if let Some((held_until, holder, by)) = overlapping {
-                let what = format!(
-                    "{token} has {lock} at {:.4}, and {by} was certain of it until {:.4}",
-                    seconds(acquired),
-                    seconds(held_until)
-                );
-                violations.push(Violation::new("one holder", what, [holder, op]));
-            }
-            let held_until =
-                held_until.get(&token).copied().unwrap_or(acquired).min(ends.get(&token).copied().unwrap_or(Time::MAX));
-            if longest.is_none_or(|(longest, ..)| longest < held_until) {
-                longest = Some((held_until, op, token));
-            }
-        }
-    }
     for (path, mut writes) in guarded {
         compared += writes.len();
-        writes.sort_by_key(|(version, ..)| *version);
+        writes.sort_by_key(|write| write.version);
         for pair in writes.windows(2) {
-            let [(_, token, op), (_, next, next_op)] = pair else { continue };
-            if token > next {
-                let what = format!("{path} was written with {next} after {token}");
-                violations.push(Violation::new("fencing", what, [*op, *next_op]));
+            let [write, next] = pair else { continue };
+            if write.token > next.token {
+                let what = format!("{path} was written with {} after {}", next.token, write.token);
+                violations.push(Violation::new("fencing", what, [write.op, next.op]));
             }
         }
     }
+    compared
+}
+
+/// Checks that no contender's node is left at the end.
+fn check_cleanup(history: &History, violations: &mut Vec<Violation>) {
     if let Some(final_state) = &history.final_state {
         let locks = history.ops.values().filter_map(|op| match &op.call {
             Call::Acquire { lock } => Some(lock.as_str()),
@@ -101,15 +149,21 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
             }
         }
     }
-    compared
 }
 
-/// Checks that a client that began to acquire after another held the lock has the greater token.
-fn check_order(lock: &str, holders: &[(&Op, Time, u64)], violations: &mut Vec<Violation>) {
-    for ((op, token), (other, earlier)) in with_latest_before(holders) {
-        if earlier >= token {
-            let what = format!("{lock} was asked for after {earlier} had it, and is had by {token}");
-            violations.push(Violation::new("tokens", what, [other, op]));
+/// Checks that tokens are unique, and that a client that began to acquire after another held the
+/// lock has the greater token.
+fn check_tokens(lock: &str, acquisitions: &[Acquisition<'_>], violations: &mut Vec<Violation>) {
+    let mut tokens = BTreeMap::new();
+    for &Completed { op, number: token, .. } in acquisitions {
+        if let Some(other) = tokens.insert(token, op) {
+            violations.push(Violation::new("tokens", format!("two hold {lock} by {token}"), [other, op]));
+        }
+    }
+    for (later, earlier) in with_latest_before(acquisitions) {
+        if earlier.number >= later.number {
+            let what = format!("{lock} was asked for after {} had it, and is had by {}", earlier.number, later.number);
+            violations.push(Violation::new("tokens", what, [earlier.op, later.op]));
         }
     }
 }

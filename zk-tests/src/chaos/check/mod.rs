@@ -1,6 +1,6 @@
-//! Checks that a history is one that ZooKeeper and the recipes promise.
+//! Checks a recorded [`History`] against the guarantees of ZooKeeper and the recipes.
 //!
-//! Each checker tests one promise, and has tests with histories that break it. Every checker also
+//! Each checker tests one guarantee, and has tests with histories that break it. Every checker also
 //! accepts the beginning of a history, so a run that fails can be checked too. Only checks of
 //! the final state need the end.
 
@@ -21,38 +21,39 @@ use std::fmt;
 
 use crate::chaos::history::{History, Observation, Op, Time};
 
-/// A broken promise, and the operations that show it.
+/// A broken guarantee, and the operations that show it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Violation {
-    pub(crate) promise: &'static str,
+    pub(crate) guarantee: &'static str,
     pub(crate) what: String,
     pub(crate) evidence: Vec<String>,
 }
 
 impl Violation {
     pub(crate) fn new<'a>(
-        promise: &'static str,
+        guarantee: &'static str,
         what: impl Into<String>,
         evidence: impl IntoIterator<Item = &'a Op>,
     ) -> Self {
-        Self { promise, what: what.into(), evidence: evidence.into_iter().map(ToString::to_string).collect() }
+        Self { guarantee, what: what.into(), evidence: evidence.into_iter().map(ToString::to_string).collect() }
     }
 
-    fn of_observation(promise: &'static str, what: impl Into<String>, observation: &Observation) -> Self {
-        Self { promise, what: what.into(), evidence: vec![format!("{observation:?}")] }
+    fn of_observation(guarantee: &'static str, what: impl Into<String>, observation: &Observation) -> Self {
+        Self { guarantee, what: what.into(), evidence: vec![format!("{observation:?}")] }
     }
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.promise, self.what)?;
+        write!(f, "{}: {}", self.guarantee, self.what)?;
         self.evidence.iter().try_for_each(|line| write!(f, "\n    {line}"))
     }
 }
 
-/// The checks, each with the number of things that it compared and that could have been wrong.
+/// The name of each check, and how many comparisons it has made.
 pub(crate) type Checked = Vec<(&'static str, usize)>;
 
+/// Appends the violations that it finds, and returns how many comparisons it has made.
 type Checker = fn(&History, &mut Vec<Violation>) -> usize;
 
 /// Returns the violations, and what was checked.
@@ -76,26 +77,30 @@ pub(crate) fn check(history: &History) -> (Vec<Violation>, Checked) {
     (violations, checked.to_vec())
 }
 
-/// An operation, and a number that it has shown, such as a transaction or a token.
-type Numbered<'a, N> = (&'a Op, N);
+/// An acknowledged operation, with the zxid or fencing token that it has returned.
+#[derive(Clone, Copy)]
+struct Completed<'a, N> {
+    op: &'a Op,
+    end: Time,
+    number: N,
+}
 
-/// Takes operations with their ends and numbers. Returns each with the operation of the greatest
-/// number among those that had ended when it began, if any had.
-fn with_latest_before<'a, N: Copy + Ord>(ops: &[(&'a Op, Time, N)]) -> Vec<(Numbered<'a, N>, Numbered<'a, N>)> {
+/// Pairs each operation with the highest-numbered one that had ended before it began, if any had.
+fn with_latest_before<'a, N: Copy + Ord>(ops: &[Completed<'a, N>]) -> Vec<(Completed<'a, N>, Completed<'a, N>)> {
     let mut by_start = ops.to_vec();
     let mut by_end = ops.to_vec();
-    by_start.sort_by_key(|(op, ..)| op.start_time);
-    by_end.sort_by_key(|(_, end, _)| *end);
+    by_start.sort_by_key(|completed| completed.op.start_time);
+    by_end.sort_by_key(|completed| completed.end);
     let mut ended = by_end.into_iter().peekable();
-    let mut latest: Option<Numbered<'a, N>> = None;
+    let mut latest: Option<Completed<'a, N>> = None;
     let mut pairs = Vec::new();
-    for (op, _, number) in by_start {
-        while let Some((other, _, shown)) = ended.next_if(|(_, end, _)| *end < op.start_time) {
-            if latest.is_none_or(|(_, latest)| latest < shown) {
-                latest = Some((other, shown));
+    for current in by_start {
+        while let Some(earlier) = ended.next_if(|earlier| earlier.end < current.op.start_time) {
+            if latest.is_none_or(|latest| latest.number < earlier.number) {
+                latest = Some(earlier);
             }
         }
-        pairs.extend(latest.map(|latest| ((op, number), latest)));
+        pairs.extend(latest.map(|latest| (current, latest)));
     }
     pairs
 }

@@ -1,5 +1,5 @@
-//! Sequential nodes: each is created once, has a greater number than those created before it, and
-//! stays.
+//! Checks that each sequential node is created once, has a greater number than those created before
+//! it, and is not lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +14,7 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
         _ => None,
     });
     let creates: Vec<(&Op, &str)> = creates.collect();
+    // For each parent, the sequence numbers in the order of their czxids.
     let mut numbers: BTreeMap<&str, BTreeMap<i64, (u64, &Op)>> = BTreeMap::new();
     for (op, parent) in &creates {
         let Some(Returned::Created { path, czxid }) = op.returned() else { continue };
@@ -26,10 +27,8 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
         }
         numbers.entry(parent).or_default().insert(*czxid, (number, op));
     }
-    for (number, op, next, next_op) in numbers.values().flat_map(|numbers| {
-        let later = numbers.values().skip(1);
-        numbers.values().zip(later).map(|((number, op), (next, next_op))| (number, op, next, next_op))
-    }) {
+    let consecutive = numbers.values().flat_map(|siblings| siblings.values().zip(siblings.values().skip(1)));
+    for ((number, op), (next, next_op)) in consecutive {
         if number >= next {
             let what = format!("number {number} was made before number {next}");
             violations.push(Violation::new("numbers", what, [*op, *next_op]));
@@ -37,22 +36,23 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
     }
     let Some(final_state) = &history.final_state else { return creates.len() };
     for (parent, names) in &final_state.names {
-        let own: Vec<&Op> = creates.iter().filter(|(_, of)| of == parent).map(|(op, _)| *op).collect();
-        if own.is_empty() {
+        let creates_below: Vec<&Op> =
+            creates.iter().filter(|(_, other_parent)| other_parent == parent).map(|(op, _)| *op).collect();
+        if creates_below.is_empty() {
             continue;
         }
-        let mut made: BTreeMap<OpId, BTreeSet<&str>> = BTreeMap::new();
+        let mut names_by_op: BTreeMap<OpId, BTreeSet<&str>> = BTreeMap::new();
         for name in names {
             if let Some((id, _)) = parse(name) {
-                made.entry(id).or_default().insert(name);
+                names_by_op.entry(id).or_default().insert(name);
             }
         }
-        for op in own {
-            let there = made.get(&op.id);
-            let what = match (there.map_or(0, BTreeSet::len), op.returned()) {
+        for op in creates_below {
+            let existing = names_by_op.get(&op.id);
+            let what = match (existing.map_or(0, BTreeSet::len), op.returned()) {
                 (0, Some(_)) => "it was acknowledged, and is not there",
                 (1, Some(Returned::Created { path, .. }))
-                    if !there.is_some_and(|names| names.iter().all(|name| path.ends_with(name))) =>
+                    if !existing.is_some_and(|names| names.iter().all(|name| path.ends_with(name))) =>
                 {
                     "it is there with another number"
                 }
@@ -60,7 +60,7 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
                 (2.., _) => "it is there more than once",
                 _ => continue,
             };
-            violations.push(Violation::new("numbered nodes", format!("{what}: {there:?}"), [op]));
+            violations.push(Violation::new("numbered nodes", format!("{what}: {existing:?}"), [op]));
         }
     }
     creates.len()

@@ -1,32 +1,30 @@
-//! The order of writes.
+//! Checks that writes are linearizable.
 //!
-//! ZooKeeper numbers its transactions. A write that was acknowledged before another one began has
-//! the smaller number, whichever clients sent them. That is all of linearizability for writes,
-//! because the numbers are the order that a checker would have to find. Versions count the writes
-//! of one node in the same order.
+//! A write that was acknowledged before another one began must have the smaller zxid, whichever
+//! clients sent them. No search is needed, because the zxids are the order that a linearizability
+//! checker would have to find. Versions count the writes of one node in the same order.
 
 use std::collections::BTreeMap;
 
-use super::{Violation, with_latest_before};
+use super::{Completed, Violation, with_latest_before};
 use crate::chaos::history::{Call, History, Op, Returned};
 
-/// Checks that the numbers of transactions agree with real time, and that no two operations have
-/// the same number.
+/// Checks that zxids agree with real time, and that no two operations have the same zxid.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
-    let writes: Vec<(&Op, u64, i64)> =
-        history.ops.values().filter_map(|op| Some((op, op.acked()?, zxid(op)?))).collect();
+    let writes: Vec<_> =
+        history.ops.values().filter_map(|op| Some(Completed { op, end: op.acked()?, number: zxid(op)? })).collect();
 
     let mut by_zxid: BTreeMap<i64, &Op> = BTreeMap::new();
-    for (op, _, zxid) in &writes {
+    for Completed { op, number: zxid, .. } in &writes {
         if let Some(other) = by_zxid.insert(*zxid, op) {
             violations.push(Violation::new("order", format!("two are transaction {zxid:#x}"), [other, *op]));
         }
     }
 
-    for ((op, zxid), (earlier, earlier_zxid)) in with_latest_before(&writes) {
-        if earlier_zxid >= zxid {
-            let what = format!("{zxid:#x} began when {earlier_zxid:#x} had been acknowledged");
-            violations.push(Violation::new("order", what, [earlier, op]));
+    for (write, earlier) in with_latest_before(&writes) {
+        if earlier.number >= write.number {
+            let what = format!("{:#x} began when {:#x} had been acknowledged", write.number, earlier.number);
+            violations.push(Violation::new("order", what, [earlier.op, write.op]));
         }
     }
     writes.len()
@@ -35,12 +33,20 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
 /// Checks that no two writes of a node have the same version, that versions and transactions have
 /// the same order, and that a write with an expected version is the next one.
 pub(super) fn check_versions(history: &History, violations: &mut Vec<Violation>) -> usize {
-    // The writes of each node since a transaction created it: version, transaction and operation.
-    type Writes<'a> = Vec<(i32, i64, &'a Op)>;
-    let mut nodes: BTreeMap<(&str, i64), Writes<'_>> = BTreeMap::new();
+    struct Write<'a> {
+        version: i32,
+        zxid: i64,
+        op: &'a Op,
+    }
+    // Keyed by path and czxid, because the versions of a recreated node begin anew.
+    let mut nodes: BTreeMap<(&str, i64), Vec<Write<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
         for (path, revision) in op.writes() {
-            nodes.entry((path, revision.czxid)).or_default().push((revision.version, revision.mzxid, op));
+            nodes.entry((path, revision.czxid)).or_default().push(Write {
+                version: revision.version,
+                zxid: revision.mzxid,
+                op,
+            });
             let Call::Set(sets) = &op.call else { continue };
             let expected = sets.iter().find(|set| set.path == path).and_then(|set| set.expected);
             if expected.is_some_and(|expected| expected.wrapping_add(1) != revision.version) {
@@ -52,19 +58,22 @@ pub(super) fn check_versions(history: &History, violations: &mut Vec<Violation>)
     let mut compared = 0;
     for ((path, _), mut writes) in nodes {
         compared += writes.len();
-        writes.sort_by_key(|(version, zxid, _)| (*version, *zxid));
+        writes.sort_by_key(|write| (write.version, write.zxid));
         for pair in writes.windows(2) {
-            let [(version, zxid, op), (next, next_zxid, next_op)] = pair else { continue };
-            if version == next || zxid >= next_zxid {
-                let what = format!("{path} has version {version} by {zxid:#x}, and version {next} by {next_zxid:#x}");
-                violations.push(Violation::new("versions", what, [*op, *next_op]));
+            let [write, next] = pair else { continue };
+            if write.version == next.version || write.zxid >= next.zxid {
+                let what = format!(
+                    "{path} has version {} by {:#x}, and version {} by {:#x}",
+                    write.version, write.zxid, next.version, next.zxid
+                );
+                violations.push(Violation::new("versions", what, [write.op, next.op]));
             }
         }
     }
     compared
 }
 
-/// Returns the transaction of an acknowledged write.
+/// Returns the zxid of an acknowledged write.
 fn zxid(op: &Op) -> Option<i64> {
     match (&op.call, op.returned()?) {
         (Call::Create { .. }, Returned::Created { czxid, .. }) => Some(*czxid),

@@ -1,4 +1,4 @@
-//! Queues: each item is taken, and by one client only.
+//! Checks that each queue item is consumed exactly once. *In doubt* means with an unknown outcome.
 //!
 //! A plain queue deletes items when a client takes them. It may lose one item for each take that is
 //! in doubt or ended with its process, and delivers none twice. A work queue may deliver an item

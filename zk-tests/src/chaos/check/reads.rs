@@ -1,4 +1,4 @@
-//! Reads: a session never goes back, and a read behind a sync is current.
+//! Checks that the reads of a session are monotonic, and that a read after a sync is current.
 //!
 //! Once a session has seen a transaction, by a write of its own or in any read, every later read
 //! shows at least that state of the whole tree, on whichever server. Other sessions may have seen
@@ -11,54 +11,55 @@
 
 use std::collections::BTreeMap;
 
-use super::{Violation, leaders::Leaders, with_latest_before};
+use super::{Completed, Violation, leaders::Leaders, with_latest_before};
 use crate::chaos::history::{Call, History, Op, Returned, Time};
 
 /// Compares each read with the transactions that its session had seen before it began.
 pub(super) fn check_sessions(history: &History, violations: &mut Vec<Violation>) -> usize {
-    let known = known(history);
-    let mut sessions: BTreeMap<i64, Vec<(&Op, Time, i64)>> = BTreeMap::new();
+    let known_changes = known_changes(history);
+    let mut sessions: BTreeMap<i64, Vec<Completed<'_, i64>>> = BTreeMap::new();
     for op in history.ops.values().filter(|op| op.session != 0) {
         if let Some(end) = op.acked() {
-            sessions.entry(op.session).or_default().push((op, end, seen_up_to(op)));
+            sessions.entry(op.session).or_default().push(Completed { op, end, number: highest_zxid(op) });
         }
     }
     let mut compared = 0;
     for ops in sessions.into_values() {
-        for ((op, _), (returned, zxid)) in with_latest_before(&ops) {
+        for (Completed { op, .. }, earlier) in with_latest_before(&ops) {
+            let zxid = earlier.number;
             let Some((path, Some(revision))) = op.read() else { continue };
             compared += 1;
-            let changes = known.get(path).map_or(&[][..], Vec::as_slice);
+            let changes = known_changes.get(path).map_or(&[][..], Vec::as_slice);
             let index = changes.partition_point(|(change, _)| *change <= zxid);
-            let Some((change, by)) = index.checked_sub(1).map(|last| changes[last]) else { continue };
+            let Some((change, witness)) = index.checked_sub(1).map(|last| changes[last]) else { continue };
             if change > revision.mzxid {
                 let what = format!(
                     "the session had seen {zxid:#x}, and then reads {path} as of {:#x}, which {change:#x} has changed",
                     revision.mzxid
                 );
-                violations.push(Violation::new("sessions go forward", what, [returned, by, op]));
+                violations.push(Violation::new("sessions go forward", what, [earlier.op, witness, op]));
             }
         }
     }
     compared
 }
 
-/// Compares each read behind a sync with the writes that any client had acknowledged before.
+/// Compares each read after a sync with the writes that any client had acknowledged before.
 pub(super) fn check_syncs(history: &History, violations: &mut Vec<Violation>) -> usize {
-    let mut acked: BTreeMap<&str, Vec<(Time, i64, &Op)>> = BTreeMap::new();
+    let mut acked: BTreeMap<&str, Vec<Completed<'_, i64>>> = BTreeMap::new();
     for op in history.ops.values() {
         for (path, revision) in op.writes() {
-            acked.entry(path).or_default().push((op.acked().unwrap_or(Time::MAX), revision.mzxid, op));
+            let end = op.acked().unwrap_or(Time::MAX);
+            acked.entry(path).or_default().push(Completed { op, end, number: revision.mzxid });
         }
     }
     for writes in acked.values_mut() {
-        writes.sort_by_key(|(end, ..)| *end);
-        // The acknowledged writes, each with the latest transaction up to it.
-        let mut latest: Option<(i64, &Op)> = None;
-        for (_, zxid, op) in writes {
-            match latest {
-                Some((latest, by)) if latest > *zxid => (*zxid, *op) = (latest, by),
-                Some(_) | None => latest = Some((*zxid, *op)),
+        writes.sort_by_key(|write| write.end);
+        // Make this a running maximum: each entry gets the latest write acknowledged by its time.
+        for index in 1..writes.len() {
+            let previous = writes[index - 1];
+            if previous.number > writes[index].number {
+                writes[index] = Completed { end: writes[index].end, ..previous };
             }
         }
     }
@@ -74,12 +75,14 @@ pub(super) fn check_syncs(history: &History, violations: &mut Vec<Violation>) ->
         }
         compared += 1;
         let writes = acked.get(path).map_or(&[][..], Vec::as_slice);
-        let index = writes.partition_point(|(end, ..)| *end < op.start_time);
-        let Some((_, zxid, by)) = index.checked_sub(1).map(|last| writes[last]) else { continue };
+        let index = writes.partition_point(|write| write.end < op.start_time);
+        let Some(Completed { op: witness, number: zxid, .. }) = index.checked_sub(1).map(|last| writes[last]) else {
+            continue;
+        };
         if zxid > revision.mzxid {
             let what =
                 format!("{path} is read as of {:#x}, behind a sync, and {zxid:#x} was acknowledged", revision.mzxid);
-            violations.push(Violation::new("sync", what, [by, op]));
+            violations.push(Violation::new("sync", what, [witness, op]));
         }
     }
     compared
@@ -87,22 +90,22 @@ pub(super) fn check_syncs(history: &History, violations: &mut Vec<Violation>) ->
 
 /// Returns the transactions that are known to have changed each node, in order, with an operation
 /// that shows each.
-fn known(history: &History) -> BTreeMap<&str, Vec<(i64, &Op)>> {
-    let mut known: BTreeMap<&str, Vec<(i64, &Op)>> = BTreeMap::new();
+fn known_changes(history: &History) -> BTreeMap<&str, Vec<(i64, &Op)>> {
+    let mut known_changes: BTreeMap<&str, Vec<(i64, &Op)>> = BTreeMap::new();
     for op in history.ops.values() {
         for (path, revision) in op.writes().chain(op.read().and_then(|(path, revision)| Some((path, revision?)))) {
-            known.entry(path).or_default().push((revision.mzxid, op));
+            known_changes.entry(path).or_default().push((revision.mzxid, op));
         }
     }
-    for changes in known.values_mut() {
+    for changes in known_changes.values_mut() {
         changes.sort_by_key(|(zxid, op)| (*zxid, op.id));
         changes.dedup_by_key(|(zxid, _)| *zxid);
     }
-    known
+    known_changes
 }
 
 /// Returns the latest transaction that an operation has shown.
-fn seen_up_to(op: &Op) -> i64 {
+fn highest_zxid(op: &Op) -> i64 {
     match op.returned() {
         Some(Returned::Nodes(revisions)) => {
             revisions.iter().flatten().map(|revision| revision.mzxid.max(revision.czxid)).max().unwrap_or(0)

@@ -1,4 +1,4 @@
-//! Each checker, with histories that keep its promise and histories that break it.
+//! Each checker, with histories that keep its guarantee and histories that break it.
 
 use super::*;
 use crate::chaos::history::*;
@@ -45,6 +45,7 @@ fn final_names(path: &'static str, names: &'static [&str]) -> Step {
 
 const SECOND: Time = 1_000_000_000;
 
+/// The state of a node whose data the operation `value` has written.
 fn revision(mzxid: i64, version: i32, value: OpId) -> NodeRevision {
     NodeRevision { czxid: 1, mzxid, version, value }
 }
@@ -75,12 +76,12 @@ fn refused() -> Outcome {
 
 /// Asserts that a checker finds this many violations, and checked at least one thing.
 #[track_caller]
-fn assert_finds(count: usize, checker: Checker, steps: impl IntoIterator<Item = Step>) {
+fn assert_violations(expected: usize, checker: Checker, steps: impl IntoIterator<Item = Step>) {
     let mut history = History::default();
     let mut violations = Vec::new();
     steps.into_iter().for_each(|step| step(&mut history));
     let compared = checker(&history, &mut violations);
-    assert_eq!(violations.len(), count, "{violations:#?}");
+    assert_eq!(violations.len(), expected, "{violations:#?} in {history:?}");
     assert!(compared > 0, "it has checked nothing");
 }
 
@@ -92,17 +93,19 @@ fn all_checkers_accept_a_good_history_and_pass_on_what_clients_report() {
         checked.len()
     };
     let written = revision(10, 1, 1);
-    assert_finds(0, all, [write(1, (1, 2), "/a", 10, 1), read(2, 2, 3, "/a", written), final_node("/a", written)]);
-    assert_finds(1, all, [observed(Observation::Violation { client_id: 1, at: 1, what: "no item".into() })]);
+    assert_violations(0, all, [write(1, (1, 2), "/a", 10, 1), read(2, 2, 3, "/a", written), final_node("/a", written)]);
+    assert_violations(1, all, [observed(Observation::Violation { client_id: 1, at: 1, what: "no item".into() })]);
 }
 
 #[test]
 fn a_cache_that_lacks_or_confuses_or_keeps_a_node_is_noticed() {
-    for (count, below) in [(0, &[("/t/a", 5)][..]), (1, &[]), (1, &[("/t/a", 4)]), (1, &[("/t/a", 5), ("/t/b", 6)])] {
+    for (violations, below) in
+        [(0, &[("/t/a", 5)][..]), (1, &[]), (1, &[("/t/a", 4)]), (1, &[("/t/a", 5), ("/t/b", 6)])]
+    {
         let nodes = below.iter().chain(&[("/t", 1)]).map(|(path, mzxid)| (path.to_string(), (1, *mzxid))).collect();
         let cache = observed(Observation::CacheContents { client_id: 1, cache: "/t".into(), nodes });
         let tree = [("/t", 1), ("/t/a", 5), ("/ts", 9)].map(|(path, mzxid)| final_node(path, revision(mzxid, 0, 0)));
-        assert_finds(count, caches::check, tree.into_iter().chain([cache]));
+        assert_violations(violations, caches::check, tree.into_iter().chain([cache]));
     }
 }
 
@@ -113,7 +116,7 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
     let present = |times| list(6, times, Returned::Names(["1".into()].into()));
     let expired = || observed(Observation::SessionEnded { client_id: 1, at: 13 * SECOND, session: 1 });
     let deleted = || op(3, 1, (4, 5), Call::Delete { path: "/e/1".into() }, done());
-    for (count, mut steps) in [
+    for (violations, mut steps) in [
         (1, vec![absent((3, 4)), present((3, 4))]),
         (0, vec![absent((1, 3)), present((1, 3))]),
         (0, vec![absent((8, 12)), present((8, 12))]),
@@ -126,14 +129,25 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
         // Session 1 creates a node, and lives until the tenth second.
         steps.push(op(1, 1, (1, 2), create("/e/1", Kind::Ephemeral), created("/e/1", 10)));
         steps.push(write(2, (10, 11), "/a", 20, 1));
-        assert_finds(count, ephemerals::check, steps);
+        assert_violations(violations, ephemerals::check, steps);
     }
 }
 
 #[test]
 fn nodes_outlive_an_expiry_by_a_replaced_leader_only_until_a_new_leader_has_had_time() {
+    struct Case {
+        violations: usize,
+        reported: u64,
+        listed: u64,
+    }
     // The second leader serves from second 21 to 25, and the third from 41 to 100.
-    for (count, reported, listed) in [(1, 5, 6), (0, 22, 24), (0, 22, 50), (1, 22, 54), (1, 70, 71)] {
+    for Case { violations, reported, listed } in [
+        Case { violations: 1, reported: 5, listed: 6 },
+        Case { violations: 0, reported: 22, listed: 24 },
+        Case { violations: 0, reported: 22, listed: 50 },
+        Case { violations: 1, reported: 22, listed: 54 },
+        Case { violations: 1, reported: 70, listed: 71 },
+    ] {
         let names = Outcome::Done(Returned::Names(["1".into()].into()));
         let steps = [
             op(1, 1, (1, 2), create("/e/1", Kind::Ephemeral), created("/e/1", 10)),
@@ -146,7 +160,8 @@ fn nodes_outlive_an_expiry_by_a_replaced_leader_only_until_a_new_leader_has_had_
             op(7, 2, (listed, listed + 1), Call::List { path: "/e".into() }, names),
             Box::new(|history: &mut History| history.session_timeout = 6 * SECOND),
         ];
-        assert_finds(count, ephemerals::check, steps);
+        println!("expiry reported at {reported} s, listed at {listed} s");
+        assert_violations(violations, ephemerals::check, steps);
     }
 }
 
@@ -159,36 +174,38 @@ fn a_lock_has_one_holder_at_a_time() {
     let holds = |token, until: u64| {
         observed(Observation::LockHeldUntil { lock: lock(), token, client_id: 1, until: until * SECOND })
     };
-    let guarded = |id, token, version: i32, lost| {
+    let guarded_write = |id, token, version: i32, lost| {
         let outcome = Outcome::nodes([revision(i64::from(version) * 10, version, id)]);
         op(id, 1, (id, id + 1), Call::Guarded { path: "/g".into(), token, lost }, outcome)
     };
+    let guarded = |id, token, version| guarded_write(id, token, version, false);
+    let guarded_after_loss = |id, token, version| guarded_write(id, token, version, true);
     let first = || acquire(1, (1, 2), 10);
     let release = op(2, 1, (4, 6), Call::Release { lock: lock(), token: 10 }, done());
     let lost = observed(Observation::LockLost { token: 10, at: 15 * SECOND });
 
     // A second holder needs a release or a loss of the first.
-    assert_finds(0, check, [first(), holds(10, 30), release, acquire(3, (1, 5), 11), final_names("/l", &[])]);
-    assert_finds(0, check, [first(), holds(10, 30), lost, acquire(3, (1, 20), 11)]);
-    assert_finds(1, check, [first(), holds(10, 30), acquire(3, (1, 20), 11)]);
+    assert_violations(0, check, [first(), holds(10, 30), release, acquire(3, (1, 5), 11), final_names("/l", &[])]);
+    assert_violations(0, check, [first(), holds(10, 30), lost, acquire(3, (1, 20), 11)]);
+    assert_violations(1, check, [first(), holds(10, 30), acquire(3, (1, 20), 11)]);
     // A holder that returns after its successor must not be certain.
     let overtaken = || [acquire(1, (1, 20), 10), holds(10, 6), acquire(2, (15, 16), 11), holds(11, 30)];
-    assert_finds(0, check, overtaken());
-    assert_finds(1, check, overtaken().into_iter().chain([holds(10, 21)]));
+    assert_violations(0, check, overtaken());
+    assert_violations(1, check, overtaken().into_iter().chain([holds(10, 21)]));
     // Tokens grow, and are not shared.
-    assert_finds(1, check, [first(), acquire(2, (3, 4), 9)]);
-    assert_finds(1, check, [acquire(1, (1, 4), 10), acquire(2, (2, 5), 10)]);
+    assert_violations(1, check, [first(), acquire(2, (3, 4), 9)]);
+    assert_violations(1, check, [acquire(1, (1, 4), 10), acquire(2, (2, 5), 10)]);
     // A former holder neither writes nor leaves its node.
-    assert_finds(0, check, [guarded(1, 10, 1, false), guarded(2, 11, 2, false)]);
-    assert_finds(1, check, [guarded(1, 11, 1, false), guarded(2, 10, 2, false)]);
-    assert_finds(1, check, [guarded(1, 10, 1, true)]);
-    assert_finds(1, check, [first(), final_names("/l", &["left"])]);
+    assert_violations(0, check, [guarded(1, 10, 1), guarded(2, 11, 2)]);
+    assert_violations(1, check, [guarded(1, 11, 1), guarded(2, 10, 2)]);
+    assert_violations(1, check, [guarded_after_loss(1, 10, 1)]);
+    assert_violations(1, check, [first(), final_names("/l", &["left"])]);
 }
 
 #[test]
 fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed() {
     let make = |id: u64, outcome| op(id, 1, (2 * id - 1, 2 * id), create("/log/", Kind::Numbered), outcome);
-    for (count, names) in [
+    for (violations, names) in [
         (0, &["1-00", "3-02"][..]),
         (0, &["1-00", "2-01", "3-02"]),
         (1, &["1-00"]),
@@ -198,9 +215,9 @@ fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed(
     ] {
         let outcomes = [created("/log/1-00", 10), unknown(), created("/log/3-02", 30), refused()];
         let creates = (1..).zip(outcomes).map(|(id, outcome)| make(id, outcome));
-        assert_finds(count, numbered::check, creates.chain([final_names("/log", names)]));
+        assert_violations(violations, numbered::check, creates.chain([final_names("/log", names)]));
     }
-    assert_finds(1, numbered::check, [make(1, created("/log/1-05", 10)), make(2, created("/log/2-04", 20))]);
+    assert_violations(1, numbered::check, [make(1, created("/log/1-05", 10)), make(2, created("/log/2-04", 20))]);
 }
 
 #[test]
@@ -208,16 +225,16 @@ fn writes_have_the_order_of_real_time_and_of_their_versions() {
     for check in [order::check, order::check_versions] {
         // Writes that overlap may come in any order, but two never get one reply.
         let overlapping = [write(1, (1, 5), "/a", 20, 2), write(2, (2, 4), "/a", 10, 1), write(3, (6, 7), "/a", 30, 3)];
-        assert_finds(0, check, overlapping);
-        assert_finds(1, check, [write(1, (1, 4), "/a", 20, 2), write(2, (2, 4), "/a", 20, 2)]);
+        assert_violations(0, check, overlapping);
+        assert_violations(1, check, [write(1, (1, 4), "/a", 20, 2), write(2, (2, 4), "/a", 20, 2)]);
     }
-    assert_finds(1, order::check, [write(1, (1, 2), "/a", 20, 2), write(2, (3, 4), "/b", 10, 1)]);
-    assert_finds(0, order::check, [write(1, (1, 2), "/a", 20, 2), op(2, 1, (3, 4), set("/a"), unknown())]);
+    assert_violations(1, order::check, [write(1, (1, 2), "/a", 20, 2), write(2, (3, 4), "/b", 10, 1)]);
+    assert_violations(0, order::check, [write(1, (1, 2), "/a", 20, 2), op(2, 1, (3, 4), set("/a"), unknown())]);
 
     let expecting = |version| Call::Set(vec![Set { path: "/a".into(), expected: Some(version) }]);
     let next = op(1, 1, (1, 2), expecting(4), Outcome::nodes([revision(20, 5, 1)]));
     let skipping = op(2, 1, (3, 4), expecting(5), Outcome::nodes([revision(30, 7, 2)]));
-    assert_finds(1, order::check_versions, [next, skipping]);
+    assert_violations(1, order::check_versions, [next, skipping]);
 }
 
 #[test]
@@ -229,33 +246,33 @@ fn an_item_of_a_queue_is_consumed_once() {
     let ack = |id, outcome| op(id, 1, (id, id + 1), Call::Ack { queue: "/q".into(), item: 1 }, outcome);
     let left = |items: &'static [u64]| end(move |state| state.items.insert("/q".into(), items.into()));
 
-    assert_finds(0, check, [put(1, done()), put(2, done()), put(3, unknown()), take(4), left(&[2])]);
+    assert_violations(0, check, [put(1, done()), put(2, done()), put(3, unknown()), take(4), left(&[2])]);
     // Only a take that is in doubt may lose an item.
-    assert_finds(1, check, [put(1, done()), left(&[])]);
-    assert_finds(0, check, [put(1, done()), try_take(2, unknown()), left(&[])]);
+    assert_violations(1, check, [put(1, done()), left(&[])]);
+    assert_violations(0, check, [put(1, done()), try_take(2, unknown()), left(&[])]);
     // An item appears twice, or was never put.
-    assert_finds(1, check, [put(1, done()), take(2), take(3)]);
-    assert_finds(1, check, [put(1, done()), take(2), left(&[1])]);
-    assert_finds(1, check, [put(1, refused()), take(2)]);
+    assert_violations(1, check, [put(1, done()), take(2), take(3)]);
+    assert_violations(1, check, [put(1, done()), take(2), left(&[1])]);
+    assert_violations(1, check, [put(1, refused()), take(2)]);
     // Work may be delivered twice, and is finished once.
-    assert_finds(0, check, [put(1, done()), take(2), take(3), ack(4, refused()), ack(5, done()), left(&[])]);
-    assert_finds(1, check, [put(1, done()), take(2), take(3), ack(5, done()), ack(6, done()), left(&[])]);
-    assert_finds(1, check, [put(1, done()), take(2), ack(4, refused()), left(&[])]);
-    assert_finds(0, check, [put(1, done()), take(2), ack(4, refused()), ack(5, unknown()), left(&[])]);
+    assert_violations(0, check, [put(1, done()), take(2), take(3), ack(4, refused()), ack(5, done()), left(&[])]);
+    assert_violations(1, check, [put(1, done()), take(2), take(3), ack(5, done()), ack(6, done()), left(&[])]);
+    assert_violations(1, check, [put(1, done()), take(2), ack(4, refused()), left(&[])]);
+    assert_violations(0, check, [put(1, done()), take(2), ack(4, refused()), ack(5, unknown()), left(&[])]);
 }
 
 #[test]
 fn a_session_that_goes_back_on_the_same_node_or_another_is_noticed() {
     let old = revision(10, 1, 1);
     let new = revision(30, 2, 3);
-    for (count, mut steps) in [
+    for (violations, mut steps) in [
         (0, vec![read(4, 7, 7, "/a", new), read(5, 8, 9, "/a", old), read(6, 7, 9, "/a", new)]),
         (1, vec![read(4, 7, 7, "/a", new), read(5, 7, 9, "/a", old)]),
         (0, vec![read(4, 7, 7, "/b", revision(20, 1, 2)), read(5, 7, 9, "/a", old)]),
         (1, vec![read(4, 7, 7, "/a", old), read(5, 7, 9, "/a", new), read(6, 7, 11, "/b", revision(5, 0, 0))]),
     ] {
         steps.extend([write(1, (1, 2), "/a", 10, 1), write(2, (3, 4), "/b", 20, 1), write(3, (5, 6), "/a", 30, 2)]);
-        assert_finds(count, reads::check_sessions, steps);
+        assert_violations(violations, reads::check_sessions, steps);
     }
 }
 
@@ -267,13 +284,13 @@ fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
     };
     let one_leader = || [write(2, (1, 4), "/a", 20, 2), write(1, (2, 3), "/a", 10, 1), stale(3, (3, 5), "/a")];
     let in_doubt: Step = Box::new(|history| history.in_doubt.push((6 * SECOND, 9 * SECOND)));
-    assert_finds(0, check_syncs, one_leader());
-    assert_finds(1, check_syncs, one_leader().into_iter().chain([stale(4, (5, 6), "/a")]));
-    assert_finds(0, check_syncs, one_leader().into_iter().chain([stale(4, (5, 6), "/a"), in_doubt]));
+    assert_violations(0, check_syncs, one_leader());
+    assert_violations(1, check_syncs, one_leader().into_iter().chain([stale(4, (5, 6), "/a")]));
+    assert_violations(0, check_syncs, one_leader().into_iter().chain([stale(4, (5, 6), "/a"), in_doubt]));
 
     let two_leaders = || [write(1, (1, 2), "/a", 10, 1), write(2, (3, 4), "/a", 1 << 32, 2), stale(3, (5, 6), "/a")];
-    assert_finds(0, check_syncs, two_leaders().into_iter().chain([stale(4, (16, 17), "/b")]));
-    assert_finds(1, check_syncs, two_leaders().into_iter().chain([stale(4, (16, 17), "/a")]));
+    assert_violations(0, check_syncs, two_leaders().into_iter().chain([stale(4, (16, 17), "/b")]));
+    assert_violations(1, check_syncs, two_leaders().into_iter().chain([stale(4, (16, 17), "/a")]));
 }
 
 #[test]
@@ -286,33 +303,55 @@ fn data_is_written_once_and_is_not_lost() {
 
     // A write in doubt may be there, and an acknowledged one must be.
     let steps = [first(), failed(2, unknown()), write(3, (5, 6), "/a", 30, 3), read(4, 2, 4, "/a", revision(20, 2, 2))];
-    assert_finds(0, check, steps.into_iter().chain([final_node("/a", revision(30, 3, 3))]));
-    assert_finds(1, check, [first(), write(2, (3, 4), "/a", 20, 2), final_node("/a", written)]);
+    assert_violations(0, check, steps.into_iter().chain([final_node("/a", revision(30, 3, 3))]));
+    assert_violations(1, check, [first(), write(2, (3, 4), "/a", 20, 2), final_node("/a", written)]);
     // A write was applied twice.
-    assert_finds(1, check, [write(1, (1, 2), "/a", 20, 2), final_node("/a", again)]);
-    assert_finds(1, check, [failed(1, unknown()), read(2, 2, 3, "/a", written), read(3, 2, 5, "/a", again)]);
+    assert_violations(1, check, [write(1, (1, 2), "/a", 20, 2), final_node("/a", again)]);
+    assert_violations(1, check, [failed(1, unknown()), read(2, 2, 3, "/a", written), read(3, 2, 5, "/a", again)]);
     // The data was refused, belongs to another node, or has no writer.
-    assert_finds(1, check, [failed(1, refused()), read(2, 2, 3, "/a", written)]);
-    assert_finds(1, check, [first(), read(2, 2, 3, "/b", written)]);
-    assert_finds(1, check, [read(2, 2, 3, "/b", written), end(|_| ())]);
+    assert_violations(1, check, [failed(1, refused()), read(2, 2, 3, "/a", written)]);
+    assert_violations(1, check, [first(), read(2, 2, 3, "/b", written)]);
+    assert_violations(1, check, [read(2, 2, 3, "/b", written), end(|_| ())]);
 }
 
 #[test]
 fn a_watch_that_misses_a_change_or_repeats_one_is_noticed() {
+    struct Persistent {
+        violations: usize,
+        to: i32,
+        before: i32,
+        events: i32,
+    }
+    struct OneShot {
+        violations: usize,
+        read: (i64, i64),
+        fired: bool,
+    }
     let client_id = 1;
     let at = 1;
     let session = 1;
     let recursive = false;
-    for (count, to, before, events) in [(0, 3, 0, 0), (0, 5, 2, 2), (0, 7, 3, 6), (1, 5, 0, 1), (1, 5, 3, 3)] {
+    for Persistent { violations, to, before, events } in [
+        Persistent { violations: 0, to: 3, before: 0, events: 0 },
+        Persistent { violations: 0, to: 5, before: 2, events: 2 },
+        Persistent { violations: 0, to: 7, before: 3, events: 6 },
+        Persistent { violations: 1, to: 5, before: 0, events: 1 },
+        Persistent { violations: 1, to: 5, before: 3, events: 3 },
+    ] {
         let path = "/a".into();
         let seen =
             Observation::PersistentWatch { client_id, at, session, path, recursive, from: 3, to, before, events };
-        assert_finds(count, watches::check, [observed(seen)]);
+        assert_violations(violations, watches::check, [observed(seen)]);
     }
-    for (count, read, fired) in [(0, (1, 1), false), (0, (1, 2), true), (0, (1, 1), true), (1, (1, 2), false)] {
+    for OneShot { violations, read, fired } in [
+        OneShot { violations: 0, read: (1, 1), fired: false },
+        OneShot { violations: 0, read: (1, 2), fired: true },
+        OneShot { violations: 0, read: (1, 1), fired: true },
+        OneShot { violations: 1, read: (1, 2), fired: false },
+    ] {
         let path = "/a".into();
         let what = "data".into();
         let seen = Observation::OneShotWatch { client_id, at, session, path, what, left: (1, 1), read, fired };
-        assert_finds(count, watches::check, [observed(seen)]);
+        assert_violations(violations, watches::check, [observed(seen)]);
     }
 }

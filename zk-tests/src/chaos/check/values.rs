@@ -1,4 +1,5 @@
-//! Data of nodes: every acknowledged write, no refused one, and none twice.
+//! Checks that every acknowledged write was applied, no refused one, and none twice. The data of
+//! each write is the id of its operation, so a read identifies the writer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,23 +10,29 @@ use crate::chaos::history::{Call, History, NodeRevision, Op, OpId};
 /// each of its versions.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let mut compared = 0;
-    // The version at which each node had each value.
+    // The version at which each node had each value. The key is path, czxid and writer.
     let mut versions: BTreeMap<(&str, i64, OpId), (i32, &Op)> = BTreeMap::new();
     for op in history.ops.values() {
-        for (path, revision) in
-            op.read().and_then(|(path, revision)| Some((path, revision?))).into_iter().chain(op.writes())
-        {
+        let read = op.read().and_then(|(path, revision)| Some((path, revision?)));
+        for (path, revision) in read.into_iter().chain(op.writes()) {
             compared += 1;
             check_value(history, op, path, revision, violations);
-            let (known, by) = *versions.entry((path, revision.czxid, revision.value)).or_insert((revision.version, op));
+            let (known, witness) =
+                *versions.entry((path, revision.czxid, revision.value)).or_insert((revision.version, op));
             if known != revision.version {
                 let what =
                     format!("{path} has the data of op {} in version {known} and {}", revision.value, revision.version);
-                violations.push(Violation::new("once", what, [by, op]));
+                violations.push(Violation::new("once", what, [witness, op]));
             }
         }
     }
-    let Some(final_state) = &history.final_state else { return compared };
+    compared + check_final_versions(history, violations)
+}
+
+/// Compares the final version of each node with its acknowledged and in-doubt writes.
+fn check_final_versions(history: &History, violations: &mut Vec<Violation>) -> usize {
+    let Some(final_state) = &history.final_state else { return 0 };
+    let mut compared = 0;
     let mut acked: BTreeMap<&str, BTreeMap<i32, &Op>> = BTreeMap::new();
     let mut in_doubt: BTreeMap<&str, BTreeSet<OpId>> = BTreeMap::new();
     for op in history.ops.values() {
@@ -50,16 +57,16 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
             let what = format!("{path} has version {} in the end, and {version} was acknowledged", revision.version);
             violations.push(Violation::new("lost", what, [*op]));
         }
-        let own = acked.get(&revision.version).filter(|op| op.id != revision.value);
-        if let Some(op) = own {
+        let other_writer = acked.get(&revision.version).filter(|op| op.id != revision.value);
+        if let Some(op) = other_writer {
             violations.push(Violation::new(
                 "lost",
                 format!("{path} ends with the data of op {}", revision.value),
                 [*op],
             ));
         }
-        let others = usize::try_from(revision.version).unwrap_or(0).saturating_sub(acked.len());
-        if others > in_doubt {
+        let unacknowledged = usize::try_from(revision.version).unwrap_or(0).saturating_sub(acked.len());
+        if unacknowledged > in_doubt {
             let what = format!(
                 "{path} was set {} times: {} were acknowledged, and {in_doubt} are in doubt",
                 revision.version,
@@ -71,7 +78,7 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
     compared
 }
 
-/// Checks that a client wrote this data to this node, with the outcome that the client was told.
+/// Checks that a client wrote this data to this node, with the outcome that the client recorded.
 fn check_value(history: &History, op: &Op, path: &str, revision: NodeRevision, violations: &mut Vec<Violation>) {
     let Some(writer) = history.ops.get(&revision.value) else {
         // Before the end of a run, reports of one process may arrive before those of another.

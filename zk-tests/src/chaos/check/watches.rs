@@ -1,4 +1,4 @@
-//! Watches: they report every change, and before any reply that shows it.
+//! Checks that watches report every change, and before any reply that shows it.
 //!
 //! Between two reads of a node, a watch must have reported as many changes as the versions differ
 //! by, unless it said that it may have missed some. The next read must show each reported change.
@@ -24,9 +24,9 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
                     violations.push(Violation::of_observation("watches", what, observation));
                 }
             }
-            Observation::OneShotWatch { path, left, read, fired, what, .. } => {
+            Observation::OneShotWatch { path, left: when_set, read: when_read, fired, what, .. } => {
                 compared += 1;
-                if !fired && left != read {
+                if !fired && when_set != when_read {
                     let what = format!("{path} has changed since a watch was left on its {what}, which is silent");
                     violations.push(Violation::of_observation("watches", what, observation));
                 }

@@ -1,4 +1,4 @@
-//! The adapters, and how futures run beside their drivers.
+//! Starts clients and spawns tasks on tokio, async-std or plain threads.
 
 use std::future::Future;
 use std::io;

@@ -1,9 +1,8 @@
 //! A process with some clients, which work until the main process tells them to finish.
 //!
-//! Clients run in processes of their own, because faults of processes are real then: a halted
-//! process stands still with all its clocks, and a killed one closes nothing. A client writes the
-//! record of an operation to a socket before it sends the request, so no operation is missing when
-//! the process dies.
+//! Clients run in child processes, so that process faults are real: a paused process runs no
+//! timers, and a killed one closes no session. A client writes the record of an operation to a
+//! socket before it sends the request, so no operation is missing when the process dies.
 
 mod adapter;
 mod recorded_client;
@@ -44,7 +43,7 @@ pub(crate) struct ProcessConfig {
     pub(crate) clients: u32,
     /// The number of operations on registers a second.
     pub(crate) rate: u32,
-    /// A mistake to make in the client, if it was built with deliberate mistakes.
+    /// The injected bug to enable, if the client was built with `--cfg zk_broken`.
     pub(crate) mistake: Option<String>,
 }
 
@@ -63,7 +62,7 @@ pub(crate) fn run_if_client_process() -> io::Result<bool> {
 }
 
 fn run(config: &ProcessConfig) -> io::Result<()> {
-    // This process dies with the one that started it, even while it is halted.
+    // This process dies with the one that started it, even while it is paused.
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     #[cfg(zk_broken)]
@@ -77,8 +76,9 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
 
     let runtime = AdapterRuntime::new(config.adapter)?;
     let mut rng = Rng::new(config.seed);
+    // Each task holds a clone, so the reference counts show how many tasks still run.
     let workers = Arc::new(());
-    let watchers = Arc::new(());
+    let cache_tasks = Arc::new(());
     let mut clients = Vec::new();
     for number in 0..config.clients {
         let builder = Builder::new(&config.servers).map_err(io::Error::other)?;
@@ -90,16 +90,16 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
             runtime.spawn(counted(workers.clone(), task));
         }
         for task in tasks::caches(&client) {
-            runtime.spawn(counted(watchers.clone(), task));
+            runtime.spawn(counted(cache_tasks.clone(), task));
         }
         runtime.spawn(tasks::states(client));
     }
-    for (count, until) in [(workers, Phase::Compare), (watchers, Phase::Exit)] {
+    for (count, next_phase) in [(workers, Phase::Compare), (cache_tasks, Phase::Exit)] {
         while Arc::strong_count(&count) > 1 {
             thread::sleep(Duration::from_millis(20));
         }
         recorder.send(&Record::PhaseDone);
-        phases.wait(until);
+        phases.wait(next_phase);
     }
     runtime.close(clients);
     Ok(())

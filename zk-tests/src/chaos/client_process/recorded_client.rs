@@ -1,4 +1,4 @@
-//! A client, and how it records its operations.
+//! Wraps a client, and reports the start and the outcome of each operation to the main process.
 
 use std::future::Future;
 use std::io::{self, Write};
@@ -17,7 +17,7 @@ use zk_proto::{
 
 use super::ProcessConfig;
 use crate::chaos::history::{
-    Call, Kind, NodeRevision, Observation, Op, OpId, Outcome, Record, Returned, Set, Time, now, writer_of,
+    Call, Kind, NodeRevision, Observation, Op, OpId, Outcome, Record, Returned, Set, Time, client_id, now, writer_of,
 };
 
 /// The limit for operations that should not wait for other clients.
@@ -61,7 +61,7 @@ impl Phases {
 /// Writes records to the socket of the main process.
 pub(super) struct Recorder {
     stream: Mutex<TcpStream>,
-    next: AtomicU64,
+    next_op_id: AtomicU64,
 }
 
 impl Recorder {
@@ -69,7 +69,8 @@ impl Recorder {
         stream.set_nodelay(true)?;
         let recorder = Self {
             stream: Mutex::new(stream),
-            next: AtomicU64::new((u64::from(config.process) + 1) << 48 | u64::from(config.incarnation) << 32 | 1),
+            // The upper bits make the ids unique across processes and their restarts.
+            next_op_id: AtomicU64::new((u64::from(config.process) + 1) << 48 | u64::from(config.incarnation) << 32 | 1),
         };
         recorder.write(format!("{}\n", config.process).as_bytes());
         Ok(recorder)
@@ -95,13 +96,13 @@ pub(super) struct RecordedClient {
     pub(super) zk: Client,
     pub(super) client_id: u32,
     /// The register that only this client writes.
-    pub(super) own: String,
+    pub(super) own_register: String,
     /// The average pause between operations on registers.
-    pub(super) pause: Duration,
+    pub(super) mean_pause: Duration,
     recorder: Arc<Recorder>,
     phases: Arc<Phases>,
     /// The most that the client's clock is behind the machine's.
-    offset: AtomicU64,
+    clock_offset: AtomicU64,
 }
 
 impl RecordedClient {
@@ -115,12 +116,12 @@ impl RecordedClient {
         let tasks = super::tasks::REGISTER_TASKS * config.clients;
         Self {
             zk,
-            client_id: config.incarnation * 10_000 + (config.process + 1) * 100 + number,
-            own: format!("/chaos/own/{}-{number}", config.process),
-            pause: Duration::from_secs_f64(f64::from(tasks) / f64::from(config.rate.max(1))),
+            client_id: client_id(config.incarnation, config.process + 1, number),
+            own_register: format!("/chaos/own/{}-{number}", config.process),
+            mean_pause: Duration::from_secs_f64(f64::from(tasks) / f64::from(config.rate.max(1))),
             recorder,
             phases,
-            offset: AtomicU64::new(u64::MAX),
+            clock_offset: AtomicU64::new(u64::MAX),
         }
     }
 
@@ -132,7 +133,7 @@ impl RecordedClient {
         self.phases.now()
     }
 
-    /// Pauses, but ends with the work phase.
+    /// Sleeps, but no longer than [`Phase::Run`] lasts.
     pub(super) async fn pause(&self, pause: Duration) {
         let mut left = pause;
         while self.is_working() && !left.is_zero() {
@@ -144,7 +145,7 @@ impl RecordedClient {
         }
     }
 
-    /// Waits for a session, until the work phase ends.
+    /// Waits for a session, until [`Phase::Run`] ends.
     pub(super) async fn session(&self) -> Option<SessionId> {
         while self.is_working() {
             match self.zk.timeout(Duration::from_millis(500), self.zk.connected()).await {
@@ -157,8 +158,8 @@ impl RecordedClient {
     }
 
     /// Returns the number of a new operation, and the data that identifies its write.
-    pub(super) fn next(&self) -> (OpId, String) {
-        let id = self.recorder.next.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn next_op(&self) -> (OpId, String) {
+        let id = self.recorder.next_op_id.fetch_add(1, Ordering::Relaxed);
         (id, id.to_string())
     }
 
@@ -169,7 +170,7 @@ impl RecordedClient {
         session: Option<SessionId>,
         call: Call,
         work: impl Future<Output = Result<T, Error>>,
-        returned: impl FnOnce(&T) -> Outcome,
+        to_outcome: impl FnOnce(&T) -> Outcome,
     ) -> Result<T, Error> {
         let is_read = matches!(call, Call::Get { .. });
         let session = session.map_or(0, |session| session.0);
@@ -183,7 +184,7 @@ impl RecordedClient {
         }));
         let result = work.await;
         let outcome = match &result {
-            Ok(answer) => returned(answer),
+            Ok(answer) => to_outcome(answer),
             Err(error) if is_read && error.code() == Some(ErrorCode::NoNode) => {
                 Outcome::Done(Returned::Nodes(vec![None]))
             }
@@ -195,7 +196,7 @@ impl RecordedClient {
             self.report_violation(format!("op {id}: {error}"));
         }
         let behind = now().saturating_sub(self.zk.driver_time().as_nanos());
-        self.offset.fetch_min(behind, Ordering::Relaxed);
+        self.clock_offset.fetch_min(behind, Ordering::Relaxed);
         result
     }
 
@@ -206,7 +207,7 @@ impl RecordedClient {
         kind: Kind,
         path: impl FnOnce(OpId) -> String,
     ) -> Result<String, Error> {
-        let (id, data) = self.next();
+        let (id, data) = self.next_op();
         let path = path(id);
         let mode = match kind {
             Kind::Plain => CreateMode::Persistent,
@@ -215,14 +216,14 @@ impl RecordedClient {
         };
         let create = self.zk.create(&path, data.as_bytes()).mode(mode).in_session(session).timeout(REQUEST_TIMEOUT);
         let call = Call::Create { path: path.clone(), kind };
-        let returned = |(path, stat): &(String, Stat)| {
+        let to_outcome = |(path, stat): &(String, Stat)| {
             Outcome::Done(Returned::Created { path: path.clone(), czxid: stat.czxid.0 })
         };
-        Ok(self.record(id, Some(session), call, create.into_future(), returned).await?.0)
+        Ok(self.record(id, Some(session), call, create.into_future(), to_outcome).await?.0)
     }
 
     pub(super) async fn delete(&self, session: SessionId, path: &str) {
-        let (id, _) = self.next();
+        let (id, _) = self.next_op();
         let delete = self.zk.delete(path).in_session(session).timeout(REQUEST_TIMEOUT).into_future();
         let call = Call::Delete { path: path.to_owned() };
         _ = self.record(id, Some(session), call, delete, |()| Outcome::Done(Returned::Nothing)).await;
@@ -230,7 +231,7 @@ impl RecordedClient {
 
     /// Sets a register. The operation's number is the data.
     pub(super) async fn set(&self, session: SessionId, path: &str, expected: Option<i32>) -> Result<Stat, Error> {
-        let (id, data) = self.next();
+        let (id, data) = self.next_op();
         let set = Set { path: path.to_owned(), expected };
         let call = self.zk.set_data(path, data.as_bytes()).in_session(session).timeout(REQUEST_TIMEOUT);
         let call = match expected {
@@ -243,9 +244,17 @@ impl RecordedClient {
         .await
     }
 
-    /// Reads a node, behind a sync if asked for.
-    pub(super) async fn get(&self, session: SessionId, path: &str, sync: bool) -> Result<NodeRevision, Error> {
-        let (id, _) = self.next();
+    pub(super) async fn get(&self, session: SessionId, path: &str) -> Result<NodeRevision, Error> {
+        self.read(session, path, false).await
+    }
+
+    pub(super) async fn sync_and_get(&self, session: SessionId, path: &str) -> Result<NodeRevision, Error> {
+        self.read(session, path, true).await
+    }
+
+    /// Reads a node, after a sync if `sync` is set.
+    async fn read(&self, session: SessionId, path: &str, sync: bool) -> Result<NodeRevision, Error> {
+        let (id, _) = self.next_op();
         let work = async {
             if sync {
                 self.zk.sync(path).in_session(session).timeout(REQUEST_TIMEOUT).await?;
@@ -258,8 +267,8 @@ impl RecordedClient {
     }
 
     /// Reads a node, and drops the request after some time, so that no caller gets the reply.
-    pub(super) async fn get_impatiently(&self, session: SessionId, path: &str, limit: Duration) {
-        let (id, _) = self.next();
+    pub(super) async fn get_or_cancel(&self, session: SessionId, path: &str, limit: Duration) {
+        let (id, _) = self.next_op();
         let call = Call::Get { path: path.to_owned(), sync: false };
         let read = self.zk.get_data(path).in_session(session).into_future();
         let work = async {
@@ -268,11 +277,11 @@ impl RecordedClient {
                 Err(_) => Ok(None),
             }
         };
-        let returned = |revision: &Option<NodeRevision>| match revision {
+        let to_outcome = |revision: &Option<NodeRevision>| match revision {
             Some(revision) => Outcome::nodes([*revision]),
             None => Outcome::Refused("given up".to_owned()),
         };
-        _ = self.record(id, Some(session), call, work, returned).await;
+        _ = self.record(id, Some(session), call, work, to_outcome).await;
     }
 
     pub(super) fn record_observation(&self, observation: Observation) {
@@ -284,12 +293,12 @@ impl RecordedClient {
     }
 
     /// Converts a time of the client's clock to one of the machine's, or somewhat later.
-    pub(super) fn time(&self, instant: Instant) -> Option<Time> {
-        let offset = self.offset.load(Ordering::Relaxed);
-        (offset != u64::MAX).then(|| instant.as_nanos() + offset)
+    pub(super) fn to_history_time(&self, instant: Instant) -> Option<Time> {
+        let clock_offset = self.clock_offset.load(Ordering::Relaxed);
+        (clock_offset != u64::MAX).then(|| instant.as_nanos() + clock_offset)
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn has_ended(&self) -> bool {
         matches!(self.zk.state(), State::Ended(_))
     }
 }

@@ -1,4 +1,4 @@
-//! Caches. They report their contents when nothing changes any more.
+//! Tasks that run caches, and record their contents once the writes have stopped.
 
 use std::sync::Arc;
 use std::time::Duration;

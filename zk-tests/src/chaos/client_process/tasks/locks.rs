@@ -1,4 +1,4 @@
-//! Locks, and the nodes that they guard.
+//! A task that contends for locks, and writes to the node that each lock guards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,16 +22,16 @@ pub(super) async fn acquire_and_release(client: Arc<RecordedClient>, mut rng: Rn
     while client.session().await.is_some() {
         let (path, guarded) = rng.choose(&LOCKS);
         let Ok(lock) = Lock::new(&client.zk, path) else { return };
-        let (id, _) = client.next();
-        let returned = |held: &Option<LockGuard>| match held {
-            Some(held) => Outcome::Done(Returned::Token(held.fencing_token().0)),
+        let (id, _) = client.next_op();
+        let to_outcome = |guard: &Option<LockGuard>| match guard {
+            Some(guard) => Outcome::Done(Returned::Token(guard.fencing_token().0)),
             None => Outcome::Refused("not had in time".to_owned()),
         };
         let limit = rng.millis(1_000, 10_000);
         let call = Call::Acquire { lock: path.to_owned() };
-        let acquired = client.record(id, None, call, lock.acquire_timeout(limit), returned).await;
+        let acquired = client.record(id, None, call, lock.acquire_timeout(limit), to_outcome).await;
         match acquired {
-            Ok(Some(held)) => hold(&client, path, guarded, held, &mut rng).await,
+            Ok(Some(guard)) => hold(&client, path, guarded, guard, &mut rng).await,
             Ok(None) => {}
             Err(Error::Ended { .. }) => return,
             Err(error) => client.report_violation(format!("{path} cannot be locked: {error}")),
@@ -62,11 +62,11 @@ async fn check_leftover_nodes(client: &RecordedClient) {
     client.report_violation(format!("{left:?} are left of locks that session {session} does not hold"));
 }
 
-async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str, held: LockGuard, rng: &mut Rng) {
-    let token = held.fencing_token().0;
+async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str, guard: LockGuard, rng: &mut Rng) {
+    let token = guard.fencing_token().0;
     let mut loss = None;
     for _ in 0..rng.between(1, 6) {
-        if let Some(until) = held.valid_until().and_then(|until| client.time(until)) {
+        if let Some(until) = guard.valid_until().and_then(|until| client.to_history_time(until)) {
             client.record_observation(Observation::LockHeldUntil {
                 lock: path.to_owned(),
                 token,
@@ -74,9 +74,9 @@ async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str
                 until,
             });
         }
-        write(client, guarded, &held, false).await;
+        write(client, guarded, &guard, false).await;
         let pause = rng.millis(5, 250);
-        if let Ok(lost) = client.zk.timeout(pause, held.lost()).await {
+        if let Ok(lost) = client.zk.timeout(pause, guard.lost()).await {
             client.record_observation(Observation::LockLost { token, at: now() });
             loss = Some(lost);
             break;
@@ -85,37 +85,38 @@ async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str
             break;
         }
     }
-    if let LockStatus::Lost(lost) = held.status() {
+    if let LockStatus::Lost(lost) = guard.status() {
         loss = Some(lost);
     }
     if let Some(loss) = loss {
-        // A holder that does not check its status, and writes as soon as it can. If the session
+        // Imitate a holder that ignores the loss, and writes as soon as it can. If the session
         // lives, it may still hold the lock.
         if let Some(session) = client.session().await {
-            let is_over = session != held.session() || matches!(loss, Loss::SessionOver | Loss::Removed);
-            write(client, guarded, &held, is_over).await;
+            let is_over = session != guard.session() || matches!(loss, Loss::SessionOver | Loss::Removed);
+            write(client, guarded, &guard, is_over).await;
         }
     }
-    let (id, _) = client.next();
+    let (id, _) = client.next_op();
     let call = Call::Release { lock: path.to_owned(), token };
     let release = async {
         if rng.once_in(4) {
-            drop(held);
+            drop(guard);
             return Ok(());
         }
-        client.zk.timeout(Duration::from_secs(60), held.release()).await?
+        client.zk.timeout(Duration::from_secs(60), guard.release()).await?
     };
     _ = client.record(id, None, call, release, |()| Outcome::Done(Returned::Nothing)).await;
 }
 
-/// Writes to the node that a lock guards, in the lock's transaction.
-async fn write(client: &RecordedClient, guarded: &str, held: &LockGuard, lost: bool) {
-    let (id, data) = client.next();
-    let call = Call::Guarded { path: guarded.to_owned(), token: held.fencing_token().0, lost };
-    let transaction = held.transaction().set_data(guarded, data.as_bytes(), None).timeout(REQUEST_TIMEOUT);
-    let returned = |results: &Vec<OpResult>| match results.last() {
+/// Writes to the guarded node in the lock's transaction. If `lost` is set, the lock is certainly
+/// lost, and the checker requires the write to fail.
+async fn write(client: &RecordedClient, guarded: &str, guard: &LockGuard, lost: bool) {
+    let (id, data) = client.next_op();
+    let call = Call::Guarded { path: guarded.to_owned(), token: guard.fencing_token().0, lost };
+    let transaction = guard.transaction().set_data(guarded, data.as_bytes(), None).timeout(REQUEST_TIMEOUT);
+    let to_outcome = |results: &Vec<OpResult>| match results.last() {
         Some(OpResult::DataSet(stat)) => Outcome::nodes([NodeRevision::new(stat, id)]),
         other => Outcome::Unknown(format!("{other:?}")),
     };
-    _ = client.record(id, Some(held.session()), call, transaction.into_future(), returned).await;
+    _ = client.record(id, Some(guard.session()), call, transaction.into_future(), to_outcome).await;
 }

@@ -1,4 +1,4 @@
-//! What the clients do.
+//! The workload of a chaos run: the tasks that each client runs concurrently.
 
 mod caches;
 mod locks;
@@ -31,10 +31,10 @@ pub(super) fn all(client: &Arc<RecordedClient>, rng: &mut Rng) -> Vec<Task> {
     for _ in 0..REGISTER_TASKS {
         tasks.push(Box::pin(registers::read_and_write(client.clone(), rng())));
     }
-    tasks.push(Box::pin(watches::follow(client.clone(), rng())));
-    tasks.push(Box::pin(watches::once(client.clone(), rng())));
+    tasks.push(Box::pin(watches::watch_persistently(client.clone(), rng())));
+    tasks.push(Box::pin(watches::watch_once(client.clone(), rng())));
     tasks.push(Box::pin(nodes::change_tree(client.clone(), rng())));
-    tasks.push(Box::pin(nodes::create_numbered(client.clone(), rng())));
+    tasks.push(Box::pin(nodes::create_sequential(client.clone(), rng())));
     tasks.push(Box::pin(nodes::create_ephemerals(client.clone(), rng())));
     tasks.push(Box::pin(nodes::list_ephemerals(client.clone(), rng())));
     tasks.push(Box::pin(locks::acquire_and_release(client.clone(), rng())));

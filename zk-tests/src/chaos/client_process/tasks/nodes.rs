@@ -1,4 +1,4 @@
-//! Nodes that clients create: ephemeral ones, sequential ones, and a tree for caches to follow.
+//! Tasks that create ephemeral nodes, sequential nodes, and a changing tree for the caches.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use zk_testing::sim::Rng;
 
 use super::{REQUEST_TIMEOUT, RecordedClient};
 use crate::chaos::history::{Call, Kind, Outcome, Returned};
-use crate::chaos::{EPHEMERALS, NUMBERED};
+use crate::chaos::{EPHEMERALS, SEQUENTIALS};
 
 /// The number of ephemeral nodes that a client keeps.
 const MAX_NODES: usize = 4;
@@ -17,7 +17,7 @@ const MAX_NODES: usize = 4;
 pub(super) async fn create_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
     let mut own: VecDeque<(SessionId, String)> = VecDeque::new();
     while let Some(session) = client.session().await {
-        own.retain(|(of, _)| *of == session);
+        own.retain(|(owner, _)| *owner == session);
         if let Ok(path) = client.create(session, Kind::Ephemeral, |id| format!("{EPHEMERALS}/{id}")).await {
             own.push_back((session, path));
         }
@@ -29,27 +29,27 @@ pub(super) async fn create_ephemerals(client: Arc<RecordedClient>, mut rng: Rng)
     }
 }
 
-/// Lists ephemeral nodes behind a write of its own, so that the list shows everything that was
+/// Lists ephemeral nodes after a write of its own, so that the list shows everything that was
 /// acknowledged before.
 pub(super) async fn list_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
     while let Some(session) = client.session().await {
-        let (id, _) = client.next();
+        let (id, _) = client.next_op();
         let call = Call::List { path: EPHEMERALS.to_owned() };
         let work = async {
-            client.set(session, &client.own, None).await?;
+            client.set(session, &client.own_register, None).await?;
             let (names, _) = client.zk.get_children(EPHEMERALS).in_session(session).timeout(REQUEST_TIMEOUT).await?;
             Ok(names.iter().map(|name| name.to_string()).collect())
         };
-        let returned = |names: &BTreeSet<String>| Outcome::Done(Returned::Names(names.clone()));
-        _ = client.record(id, Some(session), call, work, returned).await;
+        let to_outcome = |names: &BTreeSet<String>| Outcome::Done(Returned::Names(names.clone()));
+        _ = client.record(id, Some(session), call, work, to_outcome).await;
         client.pause(rng.millis(1_000, 4_000)).await;
     }
 }
 
 /// Creates sequential nodes, which are never deleted.
-pub(super) async fn create_numbered(client: Arc<RecordedClient>, mut rng: Rng) {
+pub(super) async fn create_sequential(client: Arc<RecordedClient>, mut rng: Rng) {
     while let Some(session) = client.session().await {
-        _ = client.create(session, Kind::Numbered, |id| format!("{NUMBERED}/{id}-")).await;
+        _ = client.create(session, Kind::Numbered, |id| format!("{SEQUENTIALS}/{id}-")).await;
         client.pause(rng.millis(100, 900)).await;
     }
 }
@@ -57,7 +57,7 @@ pub(super) async fn create_numbered(client: Arc<RecordedClient>, mut rng: Rng) {
 /// Creates, sets and deletes nodes of the tree, with a few names, so that names recur.
 pub(super) async fn change_tree(client: Arc<RecordedClient>, mut rng: Rng) {
     while let Some(session) = client.session().await {
-        let path = node(&mut rng);
+        let path = random_tree_node(&mut rng);
         match rng.below(5) {
             0 | 1 => drop(client.create(session, Kind::Plain, |_| path).await),
             2 | 3 => drop(client.set(session, &path, None).await),
@@ -68,7 +68,7 @@ pub(super) async fn change_tree(client: Arc<RecordedClient>, mut rng: Rng) {
 }
 
 /// Returns the path of a node of the tree that may exist.
-pub(super) fn node(rng: &mut Rng) -> String {
+pub(super) fn random_tree_node(rng: &mut Rng) -> String {
     let parent = rng.below(3);
     match rng.below(4) {
         0 => format!("/chaos/tree/{parent}"),

@@ -1,4 +1,4 @@
-//! Queues: a plain one, which deletes items when they are taken, and a work queue.
+//! Producers and consumers of a [`Queue`] and a [`WorkQueue`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,18 +25,18 @@ pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
     let fifo = with_receipts(&client, fifo).limit(MAX_ITEMS, WhenFull::Refuse);
     let work = work.limit(MAX_ITEMS, WhenFull::Refuse);
     while client.session().await.is_some() {
-        let (id, data) = client.next();
-        let returned = |put: &Put| match put {
+        let (id, data) = client.next_op();
+        let to_outcome = |put: &Put| match put {
             Put::Done => Outcome::Done(Returned::Nothing),
             Put::Full => Outcome::Refused("full".to_owned()),
             _ => Outcome::Unknown("the link broke".to_owned()),
         };
         if rng.once_in(2) {
             let call = Call::Put { queue: FIFO.to_owned() };
-            _ = client.record(id, None, call, fifo.put(data.as_bytes()), returned).await;
+            _ = client.record(id, None, call, fifo.put(data.as_bytes()), to_outcome).await;
         } else {
             let call = Call::Put { queue: WORK.to_owned() };
-            _ = client.record(id, None, call, work.put(data.as_bytes()), returned).await;
+            _ = client.record(id, None, call, work.put(data.as_bytes()), to_outcome).await;
         }
         client.pause(rng.millis(100, 900)).await;
     }
@@ -47,8 +47,8 @@ pub(super) async fn take(client: Arc<RecordedClient>, mut rng: Rng) {
     let Ok(queue) = Queue::new(&client.zk, FIFO) else { return };
     let queue = with_receipts(&client, queue).among(4);
     loop {
-        let (id, _) = client.next();
-        let returned = |taken: &Option<Taken>| match taken {
+        let (id, _) = client.next_op();
+        let to_outcome = |taken: &Option<Taken>| match taken {
             Some(taken) => {
                 let item = writer_of(&taken.clone().into_item().data());
                 let is_certain = taken.is_certain();
@@ -57,7 +57,7 @@ pub(super) async fn take(client: Arc<RecordedClient>, mut rng: Rng) {
             None => Outcome::Refused("nothing there".to_owned()),
         };
         let call = Call::Take { queue: FIFO.to_owned() };
-        let taken = client.record(id, None, call, queue.take_timeout(ITEM_TIMEOUT), returned).await;
+        let taken = client.record(id, None, call, queue.take_timeout(ITEM_TIMEOUT), to_outcome).await;
         if should_stop(&client, taken.map(|taken| taken.is_some())) {
             return;
         }
@@ -70,17 +70,18 @@ pub(super) async fn work(client: Arc<RecordedClient>, mut rng: Rng) {
     let Ok(queue) = WorkQueue::new(&client.zk, WORK) else { return };
     let queue = queue.among(4);
     loop {
-        let (id, _) = client.next();
+        let (id, _) = client.next_op();
         let item_of = |delivery: &Delivery| writer_of(&delivery.item().data());
-        let returned = |delivery: &Option<Delivery>| match delivery {
+        let to_outcome = |delivery: &Option<Delivery>| match delivery {
             Some(delivery) => Outcome::Done(Returned::Item { item: item_of(delivery), is_certain: true }),
             None => Outcome::Refused("nothing there".to_owned()),
         };
         let call = Call::Take { queue: WORK.to_owned() };
-        let taken = client.record(id, None, call, queue.take_timeout(ITEM_TIMEOUT), returned).await;
+        let taken = client.record(id, None, call, queue.take_timeout(ITEM_TIMEOUT), to_outcome).await;
         let found = taken.as_ref().map(Option::is_some).map_err(Clone::clone);
         if let Ok(Some(delivery)) = taken {
             client.pause(rng.millis(1, 60)).await;
+            // Sometimes give the item back, by `nack` or by dropping it.
             if rng.once_in(8) {
                 if rng.once_in(2) {
                     _ = delivery.nack().await;
@@ -97,21 +98,21 @@ pub(super) async fn work(client: Arc<RecordedClient>, mut rng: Rng) {
 }
 
 async fn acknowledge(client: &RecordedClient, delivery: Delivery) {
-    let (id, _) = client.next();
+    let (id, _) = client.next_op();
     let item = writer_of(&delivery.item().data());
     let call = Call::Ack { queue: WORK.to_owned(), item };
-    let returned = |settled: &Settled| match settled {
+    let to_outcome = |settled: &Settled| match settled {
         Settled::Done => Outcome::Done(Returned::Nothing),
         Settled::ClaimLost => Outcome::Refused("the claim is lost".to_owned()),
         Settled::Gone => Outcome::Refused("gone".to_owned()),
         _ => Outcome::Unknown("the session ended".to_owned()),
     };
-    if let Ok(Settled::Gone) = client.record(id, None, call, delivery.ack(), returned).await {
+    if let Ok(Settled::Gone) = client.record(id, None, call, delivery.ack(), to_outcome).await {
         client.report_violation(format!("item {item} is gone, and was claimed"));
     }
 }
 
-/// Lets every other client leave receipts, which the other clients need not support.
+/// Enables [`Queue::exact`] for every second client. The others need not support its receipts.
 fn with_receipts(client: &RecordedClient, queue: Queue) -> Queue {
     if client.client_id % 2 == 0 { queue.exact() } else { queue }
 }
@@ -120,7 +121,7 @@ fn with_receipts(client: &RecordedClient, queue: Queue) -> Queue {
 fn should_stop(client: &RecordedClient, found: Result<bool, Error>) -> bool {
     match found {
         Ok(found) => client.phase() >= Phase::Finish && !found,
-        Err(Error::Ended { .. }) => client.is_over(),
+        Err(Error::Ended { .. }) => client.has_ended(),
         Err(error) => {
             client.report_violation(format!("nothing can be taken: {error}"));
             client.phase() >= Phase::Finish

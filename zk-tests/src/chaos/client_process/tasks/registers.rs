@@ -1,4 +1,4 @@
-//! Registers: nodes that all clients read and write.
+//! A task that reads and writes *registers*: a few nodes that all clients share.
 
 use std::sync::Arc;
 
@@ -14,44 +14,45 @@ pub(super) async fn read_and_write(client: Arc<RecordedClient>, mut rng: Rng) {
     // The register that was read last, with its version.
     let mut last: Option<(String, i32)> = None;
     while let Some(session) = client.session().await {
-        let path = register(&mut rng);
+        let path = random_register(&mut rng);
         if rng.once_in(20) {
-            client.get_impatiently(session, &path, rng.millis(0, 10)).await;
+            client.get_or_cancel(session, &path, rng.millis(0, 10)).await;
         }
+        // The ranges are the weights of the operations.
         match (rng.below(20), &last) {
             (0..=8, _) => {
-                last = client.get(session, &path, false).await.ok().map(|revision| (path, revision.version));
+                last = client.get(session, &path).await.ok().map(|revision| (path, revision.version));
             }
             (9..=11, _) => {
-                last = client.get(session, &path, true).await.ok().map(|revision| (path, revision.version));
+                last = client.sync_and_get(session, &path).await.ok().map(|revision| (path, revision.version));
             }
             (12..=14, _) | (_, None) => drop(client.set(session, &path, None).await),
             (15..=17, Some((path, version))) => drop(client.set(session, path, Some(*version)).await),
             (_, Some((first, version))) if *first != path => {
-                let (id, data) = client.next();
+                let (id, data) = client.next_op();
                 let sets = vec![
                     Set { path: first.clone(), expected: Some(*version) },
                     Set { path: path.clone(), expected: None },
                 ];
                 let multi = client.zk.multi().set_data(first, data.as_bytes(), *version);
                 let multi = multi.set_data(&path, data.as_bytes(), None).in_session(session).timeout(REQUEST_TIMEOUT);
-                let returned = |results: &Vec<OpResult>| {
+                let to_outcome = |results: &Vec<OpResult>| {
                     let revision = |result: &OpResult| match result {
                         OpResult::DataSet(stat) => Some(NodeRevision::new(stat, id)),
                         _ => None,
                     };
                     Outcome::Done(Returned::Nodes(results.iter().map(revision).collect()))
                 };
-                _ = client.record(id, Some(session), Call::Set(sets), multi.into_future(), returned).await;
+                _ = client.record(id, Some(session), Call::Set(sets), multi.into_future(), to_outcome).await;
             }
             (_, Some(_)) => last = None,
         }
-        let pause = client.pause;
+        let pause = client.mean_pause;
         client.pause(rng.duration(pause / 2, pause * 3 / 2)).await;
     }
 }
 
 /// Returns the path of a random register.
-pub(super) fn register(rng: &mut Rng) -> String {
+pub(super) fn random_register(rng: &mut Rng) -> String {
     format!("/chaos/reg/{}", rng.below(REGISTERS))
 }

@@ -1,4 +1,4 @@
-//! Watches, compared with reads beside them.
+//! Tasks that record watch events together with reads of the watched node, for `check::watches`.
 
 use std::future::Future;
 use std::pin::pin;
@@ -14,21 +14,21 @@ use zk_proto::{
 };
 use zk_testing::sim::Rng;
 
-use super::{REQUEST_TIMEOUT, RecordedClient, nodes::node, registers::register};
+use super::{REQUEST_TIMEOUT, RecordedClient, nodes::random_tree_node, registers::random_register};
 use crate::chaos::history::{Observation, now};
 
 /// Follows a register by a persistent watch, or all registers by a recursive one, until its session
 /// ends or for a while.
-pub(super) async fn follow(client: Arc<RecordedClient>, mut rng: Rng) {
+pub(super) async fn watch_persistently(client: Arc<RecordedClient>, mut rng: Rng) {
     while let Some(session) = client.session().await {
-        let path = register(&mut rng);
+        let path = random_register(&mut rng);
         let recursive = rng.once_in(2);
         let watched = if recursive { "/chaos/reg" } else { path.as_str() };
         let mode = if recursive { AddWatchMode::PersistentRecursive } else { AddWatchMode::Persistent };
         match client.zk.add_watch(watched, mode).in_session(session).timeout(REQUEST_TIMEOUT).await {
             Ok(mut watcher) => {
                 let rounds = rng.between(20, 200);
-                count(&client, session, &path, recursive, &mut watcher, rounds, &mut rng).await;
+                count_events(&client, session, &path, recursive, &mut watcher, rounds, &mut rng).await;
             }
             Err(_) => client.pause(rng.millis(100, 500)).await,
         }
@@ -36,7 +36,7 @@ pub(super) async fn follow(client: Arc<RecordedClient>, mut rng: Rng) {
 }
 
 /// Counts the events of a watch between reads.
-async fn count(
+async fn count_events(
     client: &RecordedClient,
     session: SessionId,
     path: &str,
@@ -51,7 +51,7 @@ async fn count(
         // The events so far are of changes before the read. Otherwise the read would show an older
         // state than the events.
         let before = take_buffered(watcher, path);
-        let reading = client.get(session, path, false).await;
+        let reading = client.get(session, path).await;
         let after = take_buffered(watcher, path);
         let Ok(revision) = reading else {
             if before.is_over || after.is_over || !client.is_working() {
@@ -91,6 +91,7 @@ async fn count(
 #[derive(Default)]
 struct BufferedEvents {
     changes: i32,
+    /// Whether the watcher has reported that it may have missed events.
     has_gap: bool,
     is_over: bool,
 }
@@ -102,7 +103,10 @@ fn take_buffered(watcher: &mut Watcher, path: &str) -> BufferedEvents {
         match pin!(watcher.next()).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Some(Ok(event))) => match event.kind {
                 WatchedEventKind::NodeDataChanged if event.path.as_str() == path => drained.changes += 1,
-                WatchedEventKind::Resync => (drained.changes, drained.has_gap) = (0, true),
+                WatchedEventKind::Resync => {
+                    drained.changes = 0;
+                    drained.has_gap = true;
+                }
                 _ => {}
             },
             Poll::Ready(Some(Err(_)) | None) => {
@@ -115,21 +119,23 @@ fn take_buffered(watcher: &mut Watcher, path: &str) -> BufferedEvents {
 }
 
 /// Sets one-shot watches, and checks that they have fired when the watched state has changed.
-pub(super) async fn once(client: Arc<RecordedClient>, mut rng: Rng) {
+pub(super) async fn watch_once(client: Arc<RecordedClient>, mut rng: Rng) {
     while let Some(session) = client.session().await {
-        let (path, what) = match rng.below(4) {
-            0 | 1 => (register(&mut rng), WatchKind::Data),
-            2 => (node(&mut rng), WatchKind::Presence),
+        let (path, kind) = match rng.below(4) {
+            0 | 1 => (random_register(&mut rng), WatchKind::Data),
+            2 => (random_tree_node(&mut rng), WatchKind::Presence),
             _ => (format!("/chaos/tree/{}", rng.below(3)), WatchKind::Children),
         };
-        let Ok((left, mut watcher)) = set_watch(&client, session, &path, what).await else {
+        let Ok((when_set, mut watcher)) = set_watch(&client, session, &path, kind).await else {
             client.pause(rng.millis(50, 300)).await;
             continue;
         };
         let limit = rng.millis(20, 3_000);
         let mut event = client.zk.timeout(limit, watcher.changed()).await.ok();
-        let Ok(read) = client.zk.exists(&path).in_session(session).timeout(REQUEST_TIMEOUT).await else { continue };
-        let [left, read] = [left, read].map(|stat| covered_state(stat, what));
+        let Ok(when_read) = client.zk.exists(&path).in_session(session).timeout(REQUEST_TIMEOUT).await else {
+            continue;
+        };
+        let [when_set, when_read] = [when_set, when_read].map(|stat| covered_state(stat, kind));
         // Events come before the replies that show their cause.
         if event.is_none() {
             event = match pin!(watcher.changed()).poll(&mut Context::from_waker(Waker::noop())) {
@@ -148,15 +154,15 @@ pub(super) async fn once(client: Arc<RecordedClient>, mut rng: Rng) {
         };
         let client_id = client.client_id;
         let session = session.0;
-        let what = format!("{what:?}");
+        let kind = format!("{kind:?}");
         client.record_observation(Observation::OneShotWatch {
             client_id,
             at: now(),
             session,
             path,
-            what,
-            left,
-            read,
+            what: kind,
+            left: when_set,
+            read: when_read,
             fired,
         });
         client.pause(rng.millis(10, 200)).await;
@@ -176,10 +182,10 @@ async fn set_watch(
     client: &RecordedClient,
     session: SessionId,
     path: &str,
-    what: WatchKind,
+    kind: WatchKind,
 ) -> Result<(Option<Stat>, Watcher), Error> {
     let client = &client.zk;
-    Ok(match what {
+    Ok(match kind {
         WatchKind::Data => {
             let (_, stat, watcher) = client.get_data(path).in_session(session).timeout(REQUEST_TIMEOUT).watch().await?;
             (Some(stat), watcher)
@@ -194,8 +200,8 @@ async fn set_watch(
 }
 
 /// Returns two numbers that change with what a watch covers.
-fn covered_state(stat: Option<Stat>, what: WatchKind) -> (i64, i64) {
-    match (what, stat) {
+fn covered_state(stat: Option<Stat>, kind: WatchKind) -> (i64, i64) {
+    match (kind, stat) {
         (WatchKind::Data | WatchKind::Presence, Some(stat)) => (stat.czxid.0, stat.mzxid.0),
         (WatchKind::Children, Some(stat)) => (stat.czxid.0, stat.pzxid.0),
         (_, None) => (0, 0),
