@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::BytesMut;
-use tokio::{net::TcpStream, time::Sleep};
+use tokio::{net::TcpStream, task::coop, time::Sleep};
 use zk_proto::{Delivery, Instant, Server, client::Io};
 
 use crate::TokioIo;
@@ -110,7 +110,9 @@ impl PollFilter {
             return Poll::Pending;
         }
         let polled = operation(&mut Context::from_waker(waker));
-        self.is_pending = polled.is_pending();
+        // If the task has used up its budget, tokio has not tried the operation. It then leaves the
+        // waker with the current worker thread, which another task may block.
+        self.is_pending = polled.is_pending() && coop::has_budget_remaining();
         polled
     }
 }
@@ -134,7 +136,7 @@ impl Wake for WakeFlag {
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
+    use std::{future::poll_fn, pin::pin};
 
     use super::*;
 
@@ -154,6 +156,16 @@ mod tests {
 
         assert!(filter.poll(&cx, |_| Poll::Ready(())).is_ready());
         assert!(filter.poll(&cx, |_| Poll::Ready(())).is_ready(), "a ready operation needs no wake");
+    }
+
+    #[tokio::test]
+    async fn an_operation_that_ran_out_of_budget_is_polled_again_without_a_wake() {
+        let cx = Context::from_waker(Waker::noop());
+        let mut filter = PollFilter::default();
+
+        while filter.poll(&cx, |cx| pin!(coop::consume_budget()).poll(cx)).is_ready() {}
+
+        assert!(filter.poll(&cx, |_| Poll::Ready(())).is_ready());
     }
 
     #[tokio::test(start_paused = true)]
