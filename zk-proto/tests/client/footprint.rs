@@ -137,6 +137,12 @@ fn assert_size(future: impl Future, max_bytes: usize) {
     assert!(size_of_val(&future) <= max_bytes, "{} bytes", size_of_val(&future));
 }
 
+/// A program that pipelines holds thousands of these.
+#[test]
+fn the_future_of_a_sent_request_is_small() {
+    run(async |scene| assert_size(scene.client.get_data("/").send(), 48));
+}
+
 /// A caller's future contains those that it awaits, so each of its tasks pays for them.
 #[test]
 fn the_futures_of_common_recipes_are_small() {

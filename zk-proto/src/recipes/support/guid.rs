@@ -68,7 +68,14 @@ impl Guid {
 
     /// Returns the name with the dashes of a UUID.
     pub(crate) fn dashed(self) -> String {
-        [0..4, 4..6, 6..8, 8..10, 10..16].map(|group| hex(&self.0[group])).join("-")
+        let mut text = String::with_capacity(36);
+        for (index, byte) in self.0.iter().enumerate() {
+            if matches!(index, 4 | 6 | 8 | 10) {
+                text.push('-');
+            }
+            _ = write!(text, "{byte:02x}");
+        }
+        text
     }
 }
 
