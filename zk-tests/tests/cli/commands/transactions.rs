@@ -60,7 +60,7 @@ fn results_in_json_name_their_lines() {
     let outcome = zk.run_with_stdin("--json multi", "check /a\n\nset /a x\ncreate /b\ndelete /b\n").ok();
 
     let mut results = json_lines(&outcome);
-    assert!(results[1]["stat"]["mzxid"].as_str().is_some_and(|zxid| zxid == server.zxid().to_string() || zxid > "0x0"));
+    assert_eq!(results[1]["stat"]["mzxid"], server.get("/a").unwrap().1.mzxid.to_string());
     results.iter_mut().for_each(|result| _ = result.as_object_mut().unwrap().remove("stat"));
     assert_eq!(
         results,
