@@ -11,13 +11,21 @@ pub(crate) const CONDITIONS: [Condition; 8] = [Near, Far, Thin, Busy, Disk, Rest
 /// Each differs from `Near` in one respect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Condition {
+    /// A round trip of 10 ms, and 100 MB/s.
     Near,
+    /// A round trip of 50 ms.
     Far,
+    /// 2 MB/s for each connection.
     Thin,
+    /// The server handles 500 requests a second.
     Busy,
+    /// Each group commit takes 0.6 s.
     Disk,
+    /// All connections break, and new ones are refused for 1 s.
     Restart,
+    /// The server reads nothing for 2 s.
     Pause,
+    /// The server's host dies without closing its connections.
     Silent,
 }
 
@@ -40,11 +48,11 @@ impl Condition {
         }
     }
 
-    pub(crate) async fn cause_fault(self, world: &Controls, scale: f64) {
+    pub(crate) async fn cause_fault(self, controls: &Controls, scale: f64) {
         match self {
-            Restart => world.restart(Duration::from_secs(1).mul_f64(scale)).await,
-            Pause => world.pause(Duration::from_secs(2).mul_f64(scale)),
-            Silent => world.silence(),
+            Restart => controls.restart(Duration::from_secs(1).mul_f64(scale)).await,
+            Pause => controls.pause(Duration::from_secs(2).mul_f64(scale)),
+            Silent => controls.silence(),
             Near | Far | Thin | Busy | Disk => {}
         }
     }

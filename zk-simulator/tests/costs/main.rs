@@ -19,7 +19,7 @@ use table::{Key, Table};
 const USAGE: &str = "usage: cargo test -p zk-simulator --test costs -- [--write | --scale 1..1.5] [PROGRAM...]";
 const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/costs/table.txt");
 
-/// What to do with the figures. Harm is a failure in each mode.
+/// What to do with the figures. *Harm*, such as a lost lock or a wrong result, fails in each mode.
 #[derive(Clone, Copy)]
 enum Mode {
     Compare,

@@ -9,7 +9,7 @@ use crate::{
     table::{Key, Table},
 };
 
-/// Describes each bug with which no row is too much worse than the stored one.
+/// Returns a message for each injected bug that causes no regression against the stored table.
 pub(crate) fn missed(stored: &Table) -> Vec<String> {
     let regression = |program: Program, condition: Condition, mistake| {
         set(mistake);

@@ -1,4 +1,7 @@
 //! One run of a program: what the program can use, and what is measured.
+//!
+//! A run has *costs*, such as requests and waiting time, which are compared with the stored table.
+//! It may also show *harm*, such as a lost lock or a wrong result, which always fails the test.
 
 use std::{
     cell::{Cell, RefCell},
@@ -15,7 +18,8 @@ use zk_simulator::sim::scripted::{self, Controls};
 
 use crate::{conditions::Condition, programs::Program, table::Costs};
 
-/// It is harm if a server holds more for one connection. This is twice what the window aims at.
+/// The limit on reply bytes that a server buffers for one connection; more is harm. This is twice
+/// what the client's flow control aims at.
 const HELD_BYTES_LIMIT: usize = 16 << 20;
 
 /// An error that ends a program is harm.
@@ -32,12 +36,12 @@ pub(crate) struct Measured {
 
 pub(crate) fn measure(program: Program, condition: Condition, scale: f64) -> Measured {
     let seed = (scale * 1_000.0) as u64;
-    let measured = scripted::run(seed, async move |world, operator| {
-        world.set_round_trip(condition.round_trip(scale));
-        world.set_capacity(Condition::Near.capacity(scale));
+    let measured = scripted::run(seed, async move |controls, operator| {
+        controls.set_round_trip(condition.round_trip(scale));
+        controls.set_capacity(Condition::Near.capacity(scale));
         let run = Run {
             operator,
-            world: world.into(),
+            controls: controls.into(),
             condition,
             scale,
             clients: RefCell::default(),
@@ -52,20 +56,20 @@ pub(crate) fn measure(program: Program, condition: Condition, scale: f64) -> Mea
 pub(crate) struct Run {
     /// Prepares nodes and checks results. No condition affects it, and its requests cost nothing.
     pub(crate) operator: Client,
-    world: Rc<Controls>,
+    controls: Rc<Controls>,
     condition: Condition,
     scale: f64,
     clients: RefCell<Vec<Client>>,
     tally: Tally,
 }
 
-/// What the network cannot count.
+/// The costs that the simulated network cannot count.
 #[derive(Default)]
 struct Tally {
     failed_calls: Cell<usize>,
     missing_writes: Cell<usize>,
     longest_wait: Cell<Duration>,
-    events_of_setup: Cell<usize>,
+    setup_events: Cell<usize>,
 }
 
 impl Run {
@@ -74,7 +78,7 @@ impl Run {
     }
 
     pub(crate) async fn client(&self) -> Fallible<Client> {
-        let client = self.world.connect().await?;
+        let client = self.controls.connect().await?;
         self.clients.borrow_mut().push(client.clone());
         Ok(client)
     }
@@ -98,39 +102,39 @@ impl Run {
     /// Ends the setup: from now on the condition applies, and costs count. Its fault, if it
     /// has one, comes after `fault_millis`, which a program chooses to be in the middle of its
     /// work.
-    pub(crate) async fn begin(&self, fault_millis: usize) {
-        // Lets the clients become idle. Then waits for the same point in the rhythm of the disk,
+    pub(crate) async fn begin_with_fault_after_ms(&self, fault_millis: usize) {
+        // Lets the clients become idle. Then waits for the same point in the disk's commit cycle,
         // however long the setup has taken.
-        self.sleep(2_000).await;
-        self.sleep(6_000 - self.millis() % 6_000).await;
-        self.tally.events_of_setup.set(self.events());
-        self.world.take_traffic();
-        self.world.set_capacity(self.condition.capacity(self.scale));
-        let world = self.world.clone();
+        self.sleep_ms(2_000).await;
+        self.sleep_ms(6_000 - self.millis() % 6_000).await;
+        self.tally.setup_events.set(self.events());
+        self.controls.take_traffic();
+        self.controls.set_capacity(self.condition.capacity(self.scale));
+        let controls = self.controls.clone();
         let condition = self.condition;
         let scale = self.scale;
-        self.world.spawn(async move {
-            world.sleep(Duration::from_millis(fault_millis as u64)).await;
-            condition.cause_fault(&world, scale).await;
+        self.controls.spawn(async move {
+            controls.sleep(Duration::from_millis(fault_millis as u64)).await;
+            condition.cause_fault(&controls, scale).await;
         });
     }
 
     pub(crate) fn now(&self) -> Instant {
-        self.world.now()
+        self.controls.now()
     }
 
     fn millis(&self) -> usize {
         self.now().saturating_since(Instant::ORIGIN).as_millis() as usize
     }
 
-    pub(crate) async fn sleep(&self, millis: usize) {
-        self.world.sleep(Duration::from_millis(millis as u64)).await;
+    pub(crate) async fn sleep_ms(&self, millis: usize) {
+        self.controls.sleep(Duration::from_millis(millis as u64)).await;
     }
 
     /// Waits until a condition holds.
     pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
         while !holds() {
-            self.sleep(10).await;
+            self.sleep_ms(10).await;
         }
     }
 
@@ -186,7 +190,7 @@ impl Run {
     }
 
     fn finish(&self, result: Fallible) -> Measured {
-        let traffic = self.world.take_traffic();
+        let traffic = self.controls.take_traffic();
         let result = result.and(ensure(traffic.held_bytes <= HELD_BYTES_LIMIT, "replies pile up in the server"));
         let costs = [
             usize::from(result.is_err()),
@@ -195,7 +199,7 @@ impl Run {
             self.tally.longest_wait.get().as_millis() as usize,
             traffic.requests,
             traffic.writes,
-            self.events() - self.tally.events_of_setup.get(),
+            self.events() - self.tally.setup_events.get(),
             traffic.bytes / 1_000,
             traffic.held_bytes / 1_000,
         ];
@@ -203,8 +207,8 @@ impl Run {
     }
 }
 
-/// Runs `main` beside work that only ends by an error.
-pub(crate) async fn beside<T>(
+/// Runs `main` concurrently with `background`, which ends only if it fails.
+pub(crate) async fn with_background<T>(
     background: impl Future<Output = Fallible<T>>,
     main: impl Future<Output = Fallible>,
 ) -> Fallible {

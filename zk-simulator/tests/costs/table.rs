@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use crate::conditions::{CONDITIONS, Condition};
 
-/// The name of each column, and its slack: what a cell may grow by beyond a quarter.
+/// The name of each column, and its slack: a cell may exceed the stored value by 25% plus the
+/// slack.
 const COLUMNS: [(&str, usize); 9] = [
     ("harm", 0),
     ("failed", 2),
@@ -38,7 +39,8 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// Describes each cell that is too much worse than the stored one, and each row that is new.
+    /// Describes each cell that exceeds the stored one by more than the tolerance, and each row
+    /// that is new.
     pub(crate) fn regressions(&self, stored: &Self) -> Vec<String> {
         let mut found = Vec::new();
         for (key, costs) in &self.rows {

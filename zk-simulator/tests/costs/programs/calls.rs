@@ -1,4 +1,4 @@
-//! Plain calls of one client.
+//! Programs for the cost table in which one client makes plain reads and writes.
 
 use std::time::Duration;
 
@@ -26,9 +26,9 @@ pub(super) async fn steady_writes(run: &Run, client: &Client) -> Fallible {
 /// number.
 async fn steady<T>(run: &Run, send: impl Fn() -> ResponseFuture<T>) -> Fallible<usize> {
     run.operator.create("/node", vec![0; 1_000]).await?;
-    run.begin(5_005).await;
+    run.begin_with_fault_after_ms(5_005).await;
     let tick = async |number: usize| {
-        run.sleep(number * 30).await;
+        run.sleep_ms(number * 30).await;
         join_all((0..run.scaled(9)).map(|_| run.call(send()))).await
     };
     Ok(join_all((0..500).map(tick)).await.iter().map(Vec::len).sum())
@@ -36,7 +36,7 @@ async fn steady<T>(run: &Run, send: impl Fn() -> ResponseFuture<T>) -> Fallible<
 
 pub(super) async fn read_burst(run: &Run, client: &Client) -> Fallible {
     run.operator.create("/node", vec![0; 1_000]).await?;
-    run.begin(2).await;
+    run.begin_with_fault_after_ms(2).await;
     join_all((0..run.scaled(1_000)).map(|_| run.call(client.get_data("/node").send()))).await;
     Ok(())
 }
@@ -45,7 +45,7 @@ pub(super) async fn read_burst(run: &Run, client: &Client) -> Fallible {
 pub(super) async fn large_then_small(run: &Run, client: &Client) -> Fallible {
     run.operator.create("/index", vec![0; 900_000]).await?;
     let paths = run.create_tree(run.scaled(30), 100).await?;
-    run.begin(2).await;
+    run.begin_with_fault_after_ms(2).await;
     client.get_data("/index").await?;
     join_all(paths.iter().map(|path| run.call(client.get_data(path).send()))).await;
     Ok(())
@@ -59,7 +59,7 @@ pub(super) async fn small_then_large(run: &Run, client: &Client) -> Fallible {
     run.operator.create("/large", vec![0; 135_000]).await?;
     let paths = run.create_tree(100, 100).await?;
     let guard = Lock::new(client, "/held")?.acquire().await?;
-    run.begin(2).await;
+    run.begin_with_fault_after_ms(2).await;
     join_all(paths.iter().map(|path| run.call(client.get_data(path).send()))).await;
     join_all((0..120).map(|_| run.call(client.get_data("/large").send()))).await;
     run.note_call(!matches!(guard.status(), LockStatus::Lost(_)));
@@ -74,12 +74,12 @@ pub(super) async fn large_write_burst(run: &Run, client: &Client) -> Fallible {
     write_burst(run, client, run.scaled(6_000), &[0; 3_000]).await
 }
 
-/// Pipelines writes, and a marker that tells readers that all are there. Repeats those that fail.
+/// Pipelines writes, and a marker that tells readers that all are there. Retries those that fail.
 async fn write_burst(run: &Run, client: &Client, count: usize, data: &[u8]) -> Fallible {
     run.operator.multi().create("/node", b"").create("/marker", b"").await?;
     let paths = [vec!["/node"; count], vec!["/marker"]].concat();
     let write = |path| client.set_data(path, data).send();
-    run.begin(2).await;
+    run.begin_with_fault_after_ms(2).await;
     let began = run.now();
 
     let results = join_all(paths.iter().copied().map(write)).await;
@@ -95,14 +95,14 @@ async fn write_burst(run: &Run, client: &Client, count: usize, data: &[u8]) -> F
 /// Closes behind many reads and a last write, while a successor waits for the session to end.
 pub(super) async fn close(run: &Run, client: &Client) -> Fallible {
     client.create("/member", vec![0; 10_000]).ephemeral().await?;
-    run.begin(2).await;
+    run.begin_with_fault_after_ms(2).await;
     let began = run.now();
     let _reads = Vec::from_iter((0..run.scaled(3_000)).map(|_| client.get_data("/member").send()));
     let _last_write = client.create("/checkpoint", b"").send();
 
     let successor = async {
         while run.operator.exists("/member").await?.is_some() {
-            run.sleep(20).await;
+            run.sleep_ms(20).await;
         }
         ensure(run.now() < began + Duration::from_secs(8), "the session was left to expire")
     };

@@ -1,4 +1,4 @@
-//! Numbers, updates, walks and combined writes.
+//! Programs for the cost table that use counters, updates, tree walks and batched writes.
 
 use std::num::NonZeroU32;
 
@@ -81,7 +81,7 @@ pub(super) async fn large_walk(run: &Run, client: &Client) -> Fallible {
 
 async fn walk(run: &Run, client: &Client, children: usize, bytes: usize) -> Fallible {
     run.create_tree(children, bytes).await?;
-    run.begin(40).await;
+    run.begin_with_fault_after_ms(40).await;
     let began = run.now();
     let mut walk = TreeWalk::new(client, "/tree")?;
     let mut found = 0;
@@ -95,7 +95,7 @@ async fn walk(run: &Run, client: &Client, children: usize, bytes: usize) -> Fall
 pub(super) async fn bulk_writes(run: &Run, client: &Client) -> Fallible {
     let count = run.scaled(2_000);
     let existing = run.child_count("/").await?;
-    run.begin(22).await;
+    run.begin_with_fault_after_ms(22).await;
     let began = run.now();
     let creates = (0..count).map(|number| Op::create(format!("/n{number}"), &[0; 1_000]));
     let mut writes = BulkWrites::new(client, creates);
@@ -117,7 +117,7 @@ pub(super) async fn write_batcher(run: &Run, client: &Client) -> Fallible {
         }
         Ok(())
     };
-    run.begin(22).await;
+    run.begin_with_fault_after_ms(22).await;
     run.each(&paths, task).await?;
     run.note_writes(10 * paths.len(), sum_of_versions(run, &paths).await?);
     Ok(())

@@ -1,21 +1,22 @@
-//! Elections.
+//! Programs for the cost table that elect and observe leaders.
 
 use zk_proto::recipes::{LeadOutcome, LeaderLatch, LeaderObserver, Leadership};
 
 use super::locks::contend;
-use crate::run::{Fallible, Run, beside, ensure};
+use crate::run::{Fallible, Run, ensure, with_background};
 
 pub(super) async fn latch(run: &Run) -> Fallible {
     contend(run, async |client, _| {
         let candidate = LeaderLatch::new(client, "/election")?.campaign();
         candidate.gained().await?;
-        run.sleep(10).await;
+        run.sleep_ms(10).await;
         Ok(())
     })
     .await
 }
 
-/// Twenty observers follow five leaders. A wait lasts until all of them know the next one.
+/// Twenty observers follow five leaders. The measured wait lasts until all of them know the next
+/// one.
 pub(super) async fn observers(run: &Run) -> Fallible {
     let mut observations = Vec::new();
     for client in run.clients(20).await? {
@@ -23,13 +24,13 @@ pub(super) async fn observers(run: &Run) -> Fallible {
     }
     let latch = LeaderLatch::new(&run.operator, "/election")?;
     let mut candidates = Vec::from_iter((0..5).map(|_| latch.campaign()));
-    run.begin(102).await;
+    run.begin_with_fault_after_ms(102).await;
     while !candidates.is_empty() {
         let former = observations[0].leader();
         candidates.retain(|candidate| candidate.leadership().term().is_none());
-        let is_news = |leader: Option<_>| leader != former && leader.is_none() == candidates.is_empty();
-        run.timed(run.until(|| observations.iter().all(|observation| is_news(observation.leader())))).await;
-        run.sleep(50).await;
+        let is_successor = |leader: Option<_>| leader != former && leader.is_none() == candidates.is_empty();
+        run.timed(run.until(|| observations.iter().all(|observation| is_successor(observation.leader())))).await;
+        run.sleep_ms(50).await;
     }
     Ok(())
 }
@@ -56,7 +57,7 @@ pub(super) async fn jobs(run: &Run) -> Fallible {
 pub(super) async fn terms(run: &Run) -> Fallible {
     let observer = LeaderObserver::new(&run.client().await?, "/election")?;
     let clients = run.clients(5).await?;
-    run.begin(102).await;
+    run.begin_with_fault_after_ms(102).await;
     let follow = async {
         let observation = observer.observe();
         let mut known = observation.now();
@@ -80,5 +81,5 @@ pub(super) async fn terms(run: &Run) -> Fallible {
         }
         Ok(())
     };
-    beside(follow, async { run.each(&clients, take_terms).await.map(drop) }).await
+    with_background(follow, async { run.each(&clients, take_terms).await.map(drop) }).await
 }

@@ -1,6 +1,7 @@
-//! Holders that try, set time limits, share a client, or are asked to leave.
+//! Programs for the cost table that take locks without waiting, with a timeout or from several
+//! tasks, or that revoke them.
 //!
-//! A try counts as failed only where nothing else holds the lock.
+//! An unsuccessful `try_acquire` counts as a failed call only if the lock was free.
 
 use std::{cell::Cell, pin::pin, time::Duration};
 
@@ -16,10 +17,9 @@ use crate::run::{Fallible, Run, ensure};
 /// Long enough for all other contenders, on a slow disk too.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// Works for a moment, or until the guard's status has `changed`. It is harm if the guard is
-/// `lost`.
-pub(super) async fn beside_guard(run: &Run, lost: impl Future, changed: impl Future) -> Fallible {
-    match select(pin!(lost), select(pin!(changed), pin!(run.sleep(10)))).await {
+/// Works for a moment, or until the guard's status has `changed`. Fails if the guard is `lost`.
+pub(super) async fn work_under_guard(run: &Run, lost: impl Future, changed: impl Future) -> Fallible {
+    match select(pin!(lost), select(pin!(changed), pin!(run.sleep_ms(10)))).await {
         Either::Left(_) => Err("a guard is lost".into()),
         Either::Right(_) => Ok(()),
     }
@@ -29,7 +29,7 @@ pub(super) async fn beside_guard(run: &Run, lost: impl Future, changed: impl Fut
 pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
     let lock = Lock::new(client, "/lock")?;
     let is_held = Cell::new(false);
-    run.begin(102).await;
+    run.begin_with_fault_after_ms(102).await;
     let take_turns = async |task: usize| {
         for _ in 0..4 {
             let tried = if task % 2 == 0 { lock.try_acquire().await? } else { None };
@@ -38,7 +38,7 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
                 None => lock.acquire_timeout(LIMIT).await?.ok_or("a task has starved")?,
             };
             ensure(!is_held.replace(true), "two tasks hold the lock")?;
-            guard.run(beside_guard(run, guard.lost(), guard.changed(LockStatus::Held))).await??;
+            guard.run(work_under_guard(run, guard.lost(), guard.changed(LockStatus::Held))).await??;
             is_held.set(false);
         }
         Ok(())
@@ -49,7 +49,7 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
 /// A task tries a lock that no other task wants, right after it has dropped the last guard.
 pub(super) async fn try_after_drop(run: &Run, client: &Client) -> Fallible {
     let lock = Lock::new(client, "/lock")?;
-    run.begin(102).await;
+    run.begin_with_fault_after_ms(102).await;
     for _ in 0..20 {
         run.note_call(run.timed(lock.try_acquire()).await?.is_some());
     }
@@ -62,7 +62,7 @@ pub(super) async fn revocation(run: &Run) -> Fallible {
     let administrator = run.client().await?;
     let lock = Lock::new(&administrator, "/lock")?;
     let remaining = Cell::new(clients.len());
-    run.begin(102).await;
+    run.begin_with_fault_after_ms(102).await;
     let hold = async |client| {
         let guard = Lock::new(client, "/lock")?.acquire().await?;
         guard.revoked().await;
@@ -73,7 +73,7 @@ pub(super) async fn revocation(run: &Run) -> Fallible {
     };
     let ask_holders = async {
         while remaining.get() > 0 {
-            run.sleep(50).await;
+            run.sleep_ms(50).await;
             if lock.contenders().await?.is_empty() {
                 continue;
             }
@@ -117,7 +117,7 @@ pub(super) async fn multi_lock_tries(run: &Run) -> Fallible {
             Some(guards) => guards,
             None => locks.acquire_timeout(LIMIT).await?.ok_or("a contender has starved")?,
         };
-        guards.run(beside_guard(run, guards.lost(), std::future::pending::<()>())).await?
+        guards.run(work_under_guard(run, guards.lost(), std::future::pending::<()>())).await?
     })
     .await
 }
@@ -125,7 +125,7 @@ pub(super) async fn multi_lock_tries(run: &Run) -> Fallible {
 /// Twenty clients try at once for one of a hundred free leases.
 pub(super) async fn simultaneous_tries(run: &Run) -> Fallible {
     let clients = run.clients(20).await?;
-    run.begin(22).await;
+    run.begin_with_fault_after_ms(22).await;
     let leases =
         run.each(&clients, async |client| Ok(Semaphore::new(client, "/semaphore", 100)?.try_acquire().await?));
     leases.await?.iter().for_each(|lease| run.note_call(lease.is_some()));
@@ -147,7 +147,7 @@ pub(super) async fn several_leases(run: &Run) -> Fallible {
         let leases = leases.ok_or("a contender has starved")?;
         ensure(semaphore.leases().await?.len() >= leases.len(), "the leases are not listed")?;
         let lease = &leases[0];
-        lease.run(beside_guard(run, lease.lost(), lease.changed(LockStatus::Held))).await?
+        lease.run(work_under_guard(run, lease.lost(), lease.changed(LockStatus::Held))).await?
     })
     .await
 }

@@ -1,4 +1,4 @@
-//! Locks and leases that contenders wait for.
+//! Programs for the cost table in which clients contend for locks and leases.
 
 use std::time::{Duration, SystemTime};
 
@@ -17,10 +17,11 @@ pub(super) fn all_turns(run: &Run) -> usize {
     run.scaled(CONTENDERS) * TURNS
 }
 
-/// Eight clients take four turns each. The wait lasts until all have finished.
+/// Runs `turn` four times on each of eight concurrent clients, and passes it the client's index.
+/// Measures the time until all have finished.
 pub(super) async fn contend(run: &Run, turn: impl AsyncFn(&Client, usize) -> Fallible) -> Fallible {
     let clients = run.clients(CONTENDERS).await?;
-    run.begin(102).await;
+    run.begin_with_fault_after_ms(102).await;
     let take_turns = async |(number, client)| {
         for _ in 0..TURNS {
             turn(client, number).await?;
@@ -32,7 +33,7 @@ pub(super) async fn contend(run: &Run, turn: impl AsyncFn(&Client, usize) -> Fal
 
 /// Works for a moment under a guard.
 pub(super) async fn work(run: &Run, status: impl Fn() -> LockStatus) -> Fallible {
-    run.sleep(10).await;
+    run.sleep_ms(10).await;
     ensure(!matches!(status(), LockStatus::Lost(_)), "a guard is lost")
 }
 
@@ -101,7 +102,7 @@ pub(super) async fn time_lease(run: &Run) -> Fallible {
     contend(run, async |client, number| {
         let lease = TimeLease::new(client, "/lease", &number.to_string(), || SystemTime::UNIX_EPOCH)?;
         run.call(lease.try_obtain(Duration::from_secs(60))).await;
-        run.sleep(100).await;
+        run.sleep_ms(100).await;
         Ok(())
     })
     .await

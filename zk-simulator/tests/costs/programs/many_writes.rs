@@ -1,4 +1,5 @@
-//! One client makes 800 independent calls that each create a node, and does not retry them.
+//! Programs for the cost table in which one client makes 800 independent calls that each create a
+//! node, and does not retry them.
 
 use futures_util::future::try_join_all;
 use zk_proto::recipes::{Change, Put, WorkQueue, update};
@@ -27,9 +28,9 @@ async fn make_calls(
         Pace::Burst => (0, first_write_millis),
         Pace::Steady => (10, 1_007),
     };
-    run.begin(fault_millis).await;
+    run.begin_with_fault_after_ms(fault_millis).await;
     let timed_call = async |number| {
-        run.sleep(number * interval_millis).await;
+        run.sleep_ms(number * interval_millis).await;
         run.timed(call(number)).await.map(|has_succeeded| run.note_call(has_succeeded))
     };
     Ok(try_join_all((0..run.scaled(CALLS)).map(timed_call)).await?.len())

@@ -1,4 +1,5 @@
-//! Fleets whose members all start at once.
+//! Programs for the cost table that use groups, service discovery, barriers and partitions. In
+//! most, all members start at once.
 
 use std::cell::Cell;
 
@@ -11,14 +12,14 @@ use zk_proto::{
     },
 };
 
-use crate::run::{Fallible, Run, beside, ensure};
+use crate::run::{Fallible, Run, ensure, with_background};
 
 const MEMBERS: usize = 20;
 
 /// Starts each member with its name, and keeps what it returns until all have started.
 async fn start_fleet<T>(run: &Run, start: impl AsyncFn(&Client, &str) -> Fallible<T>) -> Fallible {
     let clients = run.clients(MEMBERS).await?;
-    run.begin(22).await;
+    run.begin_with_fault_after_ms(22).await;
     run.each(clients.iter().enumerate(), async |(number, client)| start(client, &format!("m{number}")).await).await?;
     Ok(())
 }
@@ -59,7 +60,7 @@ pub(super) async fn rolling_deploy(run: &Run) -> Fallible {
     let directory = consumer.directory("db")?;
     let provider = directory.provider(Strategy::RoundRobin);
     let mut view = provider.synced().await?;
-    run.begin(450).await;
+    run.begin_with_fault_after_ms(450).await;
 
     let follow = async {
         while let Ok(next) = directory.changed(&view).await {
@@ -76,12 +77,12 @@ pub(super) async fn rolling_deploy(run: &Run) -> Fallible {
                 state = next.changed(&state).await;
             }
             std::mem::replace(&mut current, next).unregister().await?;
-            run.sleep(100).await;
+            run.sleep_ms(100).await;
         }
         ensure(consumer.services().await? == ["db"], "the service is not listed")?;
         ensure(!directory.synced().await?.is_empty(), "the directory is empty")
     };
-    beside(follow, run.timed(deploy)).await
+    with_background(follow, run.timed(deploy)).await
 }
 
 pub(super) async fn kept_node(run: &Run) -> Fallible {
@@ -98,9 +99,9 @@ pub(super) async fn barrier(run: &Run) -> Fallible {
     let barrier = Barrier::new(&run.operator, "/barrier")?;
     barrier.set().await?;
     let clients = run.clients(MEMBERS).await?;
-    run.begin(22).await;
+    run.begin_with_fault_after_ms(22).await;
     let open = async {
-        run.sleep(100).await;
+        run.sleep_ms(100).await;
         Ok(barrier.remove().await?)
     };
     let wait = run.each(&clients, async |client| Ok(Barrier::new(client, "/barrier")?.wait().await?));
@@ -110,7 +111,7 @@ pub(super) async fn barrier(run: &Run) -> Fallible {
 pub(super) async fn double_barrier(run: &Run) -> Fallible {
     start_fleet(run, async |client, _| {
         let guard = DoubleBarrier::new(client, "/barrier", run.scaled(MEMBERS))?.enter().await?;
-        run.sleep(100).await;
+        run.sleep_ms(100).await;
         Ok(guard.leave().await?)
     })
     .await
@@ -133,8 +134,8 @@ pub(super) async fn partitioner(run: &Run) -> Fallible {
         let share = Partitioner::new(client, "/partitions", &partitions)?.join(&format!("m{number}"))?;
         try_join_all(partitions.iter().map(|_| hold(&share))).await
     };
-    run.begin(22).await;
-    beside(try_join_all(clients.iter().enumerate().map(member)), async {
+    run.begin_with_fault_after_ms(22).await;
+    with_background(try_join_all(clients.iter().enumerate().map(member)), async {
         run.timed(run.until(|| held.get() == partitions.len())).await;
         Ok(())
     })

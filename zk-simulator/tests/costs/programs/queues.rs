@@ -1,4 +1,5 @@
-//! Queues. Each item says when it was put, and a wait lasts until a consumer has it.
+//! Programs for the cost table that use queues. An item contains the time of its put, so that the
+//! consumer can measure how long it has waited.
 
 use std::{
     cell::{Cell, RefCell},
@@ -13,8 +14,8 @@ use zk_proto::{
     recipes::{DelayQueue, IdQueue, Item, LockStatus, PriorityQueue, Put, Queue, Settled, WorkQueue},
 };
 
-use super::holders::beside_guard;
-use crate::run::{Fallible, Run, beside, ensure};
+use super::holders::work_under_guard;
+use crate::run::{Fallible, Run, ensure, with_background};
 
 const PATH: &str = "/queue";
 
@@ -72,19 +73,19 @@ impl<'a> Jobs<'a> {
         loop {
             let delivery = queue.take().await?;
             note_taken(self.run, delivery.item(), &self.taken)?;
-            self.run.sleep(millis_per_item).await;
+            self.run.sleep_ms(millis_per_item).await;
             self.run.note_call(delivery.ack().await.is_ok());
         }
     }
 
-    /// Lets workers wait, puts the items, and ends when so many have been taken.
+    /// Lets workers wait, puts the items, and ends when `wanted` items have been taken.
     async fn serve(&self, load: Load, wanted: usize) -> Fallible {
         let clients = self.run.clients(load.workers).await?;
-        beside(try_join_all(clients.iter().map(|client| self.work(client, load.millis_per_item))), async {
-            self.run.begin(52).await;
+        with_background(try_join_all(clients.iter().map(|client| self.work(client, load.millis_per_item))), async {
+            self.run.begin_with_fault_after_ms(52).await;
             for _ in 0..load.puts {
                 self.put(load.items_per_put).await?;
-                self.run.sleep(load.millis_between_puts).await;
+                self.run.sleep_ms(load.millis_between_puts).await;
             }
             self.run.until(|| self.taken.get() >= wanted).await;
             Ok(())
@@ -119,23 +120,23 @@ pub(super) async fn failing_worker(run: &Run) -> Fallible {
                 broken.set(Some(number));
             }
             if broken.get() == Some(number) {
-                run.sleep(20).await;
+                run.sleep_ms(20).await;
                 run.call(delivery.nack()).await;
             } else {
                 note_taken(run, delivery.item(), &jobs.taken)?;
-                run.sleep(100).await;
+                run.sleep_ms(100).await;
                 run.note_call(delivery.ack().await.is_ok());
             }
         }
     };
-    beside(try_join_all(run.clients(3).await?.into_iter().enumerate().map(worker)), async {
-        run.begin(6_052).await;
+    with_background(try_join_all(run.clients(3).await?.into_iter().enumerate().map(worker)), async {
+        run.begin_with_fault_after_ms(6_052).await;
         for _ in 0..ITEMS {
             jobs.put(1).await?;
-            run.sleep(800).await;
+            run.sleep_ms(800).await;
         }
         while !jobs.queue.is_empty().await? {
-            run.sleep(200).await;
+            run.sleep_ms(200).await;
         }
         ensure(jobs.queue.dead_letters().is_empty().await?, "good items are dead letters")
     })
@@ -152,16 +153,16 @@ pub(super) async fn requeue(run: &Run) -> Fallible {
     }
     let seen = RefCell::new(BTreeSet::new());
     let clients = run.clients(4).await?;
-    run.begin(102).await;
+    run.begin_with_fault_after_ms(102).await;
     run.each(&clients, async |client| {
         let queue = WorkQueue::new(client, PATH)?;
         while !queue.is_empty().await? {
             let Some(delivery) = queue.try_take().await? else {
-                run.sleep(100).await;
+                run.sleep_ms(100).await;
                 continue;
             };
             let is_new = seen.borrow_mut().insert(delivery.item().data()[0]);
-            delivery.run(beside_guard(run, delivery.lost(), delivery.changed(LockStatus::Held))).await??;
+            delivery.run(work_under_guard(run, delivery.lost(), delivery.changed(LockStatus::Held))).await??;
             let settled = if is_new { delivery.requeue_at_tail().await? } else { delivery.ack().await? };
             run.note_call(settled == Settled::Done);
         }
@@ -172,15 +173,19 @@ pub(super) async fn requeue(run: &Run) -> Fallible {
 }
 
 pub(super) async fn idle(run: &Run) -> Fallible {
-    wait_in_vain(run, 60, async |queue| queue.take().await).await
+    wait_on_empty_queue(run, 60, async |queue| queue.take().await).await
 }
 
 pub(super) async fn polling(run: &Run) -> Fallible {
-    wait_in_vain(run, 20, async |queue| queue.take_timeout(Duration::from_secs(1)).await).await
+    wait_on_empty_queue(run, 20, async |queue| queue.take_timeout(Duration::from_secs(1)).await).await
 }
 
 /// Lets workers wait at an empty queue for 20 s.
-async fn wait_in_vain<T>(run: &Run, workers: usize, take: impl AsyncFn(&WorkQueue) -> Result<T, Error>) -> Fallible {
+async fn wait_on_empty_queue<T>(
+    run: &Run,
+    workers: usize,
+    take: impl AsyncFn(&WorkQueue) -> Result<T, Error>,
+) -> Fallible {
     Jobs::new(run).await?;
     let worker = async |client| -> Fallible {
         let queue = WorkQueue::new(&client, PATH)?;
@@ -188,9 +193,9 @@ async fn wait_in_vain<T>(run: &Run, workers: usize, take: impl AsyncFn(&WorkQueu
             take(&queue).await?;
         }
     };
-    beside(try_join_all(run.clients(workers).await?.into_iter().map(worker)), async {
-        run.begin(52).await;
-        run.sleep(20_000).await;
+    with_background(try_join_all(run.clients(workers).await?.into_iter().map(worker)), async {
+        run.begin_with_fault_after_ms(52).await;
+        run.sleep_ms(20_000).await;
         Ok(())
     })
     .await
@@ -206,22 +211,22 @@ pub(super) async fn deploy(run: &Run) -> Fallible {
             _ = client.detach();
             Ok(())
         };
-        beside(jobs.work(&client, 20), kill).await?;
+        with_background(jobs.work(&client, 20), kill).await?;
         jobs.work(&run.client().await?, 20).await
     };
-    beside(try_join_all(run.clients(10).await?.into_iter().enumerate().map(worker)), async {
-        run.begin(52).await;
+    with_background(try_join_all(run.clients(10).await?.into_iter().enumerate().map(worker)), async {
+        run.begin_with_fault_after_ms(52).await;
         for round in 1..=10 {
             for _ in 0..12 {
                 jobs.put(1).await?;
-                run.sleep(250).await;
+                run.sleep_ms(250).await;
             }
             // The claim of a killed worker would last until its session expires.
             while !jobs.queue.is_empty().await? {
-                run.sleep(50).await;
+                run.sleep_ms(50).await;
             }
             killed.set(round);
-            run.sleep(20).await;
+            run.sleep_ms(20).await;
         }
         Ok(())
     })
@@ -284,8 +289,8 @@ async fn pass_items<Q>(
         }
     };
     let producer = open(&run.client().await?)?;
-    beside(try_join_all(run.clients(10).await?.into_iter().map(consumer)), async {
-        run.begin(302).await;
+    with_background(try_join_all(run.clients(10).await?.into_iter().map(consumer)), async {
+        run.begin_with_fault_after_ms(302).await;
         let mut puts = 0;
         let mut stored = 0;
         while stored < 30 {
@@ -293,7 +298,7 @@ async fn pass_items<Q>(
             run.note_call(is_stored);
             puts += 1;
             stored += usize::from(is_stored);
-            run.sleep(100).await;
+            run.sleep_ms(100).await;
         }
         run.until(|| taken.get() >= stored).await;
         run.note_writes(puts, taken.get() + run.child_count(PATH).await?);

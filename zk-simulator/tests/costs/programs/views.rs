@@ -1,4 +1,4 @@
-//! Caches and configuration.
+//! Programs for the cost table that use caches and shared configuration.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) async fn small_cache(run: &Run, client: &Client) -> Fallible {
 
 async fn load_cache(run: &Run, client: &Client, children: usize, bytes: usize) -> Fallible {
     run.create_tree(children, bytes).await?;
-    run.begin(40).await;
+    run.begin_with_fault_after_ms(40).await;
     let view = run.timed(TreeCache::new(client, "/tree")?.synced()).await?;
     ensure(view.len() == children + 1, "the cache lacks nodes")
 }
@@ -34,7 +34,7 @@ pub(super) async fn changed_cache(run: &Run, client: &Client) -> Fallible {
     let paths = run.create_tree(run.scaled(200), 1_000).await?;
     let cache = TreeCache::new(client, "/tree")?;
     cache.synced().await?;
-    run.begin(2).await;
+    run.begin_with_fault_after_ms(2).await;
     let data = Bytes::from(vec![1; 100_000]);
     for path in &paths {
         run.operator.set_data(path, data.clone()).await?;
@@ -47,7 +47,7 @@ pub(super) async fn changed_cache(run: &Run, client: &Client) -> Fallible {
 pub(super) async fn large_release(run: &Run, client: &Client) -> Fallible {
     let published = settings(run.scaled(200), vec![0; 60_000].into());
     _ = ConfigReleases::new(&run.operator, "/config", RawSettings)?.publish(&published).await?;
-    run.begin(40).await;
+    run.begin_with_fault_after_ms(40).await;
     let view = run.timed(ConfigReleases::new(client, "/config", RawSettings)?.follow()?.ready()).await?;
     ensure(view.value() == Some(&published), "the release differs from the published one")
 }
@@ -106,7 +106,7 @@ pub(super) async fn cache_waits(run: &Run, client: &Client) -> Fallible {
     let tree = TreeCache::new(client, "/tree")?;
     let children = ChildrenCache::new(client, "/tree")?;
     let node = NodeCache::new(client, LAST)?;
-    run.begin(450).await;
+    run.begin_with_fault_after_ms(450).await;
 
     let by_tree = async {
         let mut view = tree.synced().await?;
@@ -141,7 +141,7 @@ pub(super) async fn cache_waits(run: &Run, client: &Client) -> Fallible {
     let by_condition = async { Ok(node.when(|view| view.data().map(drop)).await?) };
     let add_nodes = async {
         for number in 0..20 {
-            run.sleep(50).await;
+            run.sleep_ms(50).await;
             run.operator.create(&format!("/tree/{number}"), vec![0; 100]).await?;
         }
         Ok(())
@@ -149,7 +149,7 @@ pub(super) async fn cache_waits(run: &Run, client: &Client) -> Fallible {
     run.timed(try_join(add_nodes, try_join5(by_tree, by_children, by_events, by_view, by_condition))).await.map(drop)
 }
 
-/// Ten clients follow five changes. A wait lasts from a write until all of them show it.
+/// Ten clients follow five changes. The measured wait lasts from a write until all of them show it.
 async fn follow_changes<V, T>(
     run: &Run,
     follow: impl Fn(&Client) -> Result<V, Error>,
@@ -157,14 +157,14 @@ async fn follow_changes<V, T>(
     shows: impl Fn(&V, &String) -> bool,
 ) -> Fallible {
     let views = run.clients(10).await?.iter().map(follow).collect::<Result<Vec<_>, _>>()?;
-    run.begin(450).await;
+    run.begin_with_fault_after_ms(450).await;
     for version in 0..5 {
         let text = format!("version {version}");
         let began = run.now();
         write(&text).await?;
         run.until(|| views.iter().all(|view| shows(view, &text))).await;
         run.note_wait(began);
-        run.sleep(500).await;
+        run.sleep_ms(500).await;
     }
     Ok(())
 }
