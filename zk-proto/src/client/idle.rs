@@ -1,7 +1,8 @@
 //! Lets `zk_testing::tokio::Cluster` skip the periodic work of an idle client. Not part of the API.
 //!
-//! A day has 26,000 heartbeats, and up to 52,000 checks for withheld events. They take
-//! seconds in a debug build. A server in the same process knows when they can change nothing.
+//! A day has 26,000 heartbeats, and up to 52,000 *rechecks*, in which a recipe reads a watched
+//! node's `Stat` in case an ACL has hidden an event. They take seconds in a debug build. A server
+//! in the same process knows when they can change nothing.
 
 use core::fmt;
 use std::sync::{Arc, Weak};
@@ -21,7 +22,7 @@ pub(crate) struct Skipping {
 }
 
 impl Idling {
-    /// Holds back the checks for withheld events and for the leader, or lets them begin.
+    /// Suspends or resumes the rechecks, and the periodic `sync` of a client that holds a guard.
     pub fn hold_rechecks(&self, is_held: bool) {
         let Some(shared) = self.0.upgrade() else { return };
         shared.with(|inner, wakes| {
@@ -34,7 +35,7 @@ impl Idling {
         });
     }
 
-    /// Begins to note the checks of recipes, and forgets those of an earlier connection.
+    /// Starts to record the paths of rechecks, and forgets those of an earlier connection.
     pub fn note_checks(&self) {
         if let Some(shared) = self.0.upgrade() {
             shared.lock().checks = Some(Vec::new());

@@ -1,5 +1,13 @@
-//! Records which ephemeral nodes of a session are those of recipes, and which of them have an
-//! owner. `recipes/support/orphans.rs` says why.
+//! Records which ephemeral nodes of a session belong to recipes, and which of them are in use.
+//!
+//! Restoring the servers from a backup can bring back a node that a recipe has already released,
+//! such as that of a lock. No guard owns this *orphan*, so it would block other clients until the
+//! session ends. After each reconnect, `recipes/support/orphans.rs` uses the ledger to find and
+//! delete orphans. It recognizes the nodes of recipes in two ways:
+//!
+//! * Most have a *tagged* name, which ends with a keyed hash of the parent's path. Such a node is
+//!   in use while its [`Ownership`] exists.
+//! * For the others, the ledger records a [`Place`] and a range of creation zxids.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +25,8 @@ use crate::{SessionId, Zxid, hash::HashKey};
 /// How many places the ledger remembers. It forgets the one that was used longest ago.
 const MAX_PLACES: usize = 1024;
 
-/// Below so many parents, the client looks for released nodes by lists: enough for a semaphore.
+/// The search for orphans lists the children of up to this many parents, which is enough for a
+/// semaphore. With more, it lists all ephemeral nodes of the session.
 const MAX_PARENTS: usize = 2;
 
 /// Where recipes have released nodes.
@@ -41,12 +50,12 @@ impl Released {
     }
 }
 
-/// Where a recipe has had nodes whose names do not show the tag. Paths are the server's.
+/// Where a recipe has created nodes without a tagged name. Paths include the chroot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Place {
     /// One node.
     Node(String),
-    /// Nodes with this beginning and a number.
+    /// Sequential nodes with this path prefix.
     Numbered(String),
     /// Children of this node, with a unique name as their data.
     Claims(String),
@@ -54,12 +63,12 @@ pub(crate) enum Place {
 
 #[derive(Default)]
 pub(crate) struct NodeLedger {
-    /// The secret from which the tags of names follow.
+    /// The secret key of the hash in tagged names.
     pub(crate) tag_key: Option<HashKey>,
     /// The tagged names that have an [`Ownership`], without what follows the tag.
     pub(crate) owned: BTreeSet<String>,
     pub(crate) released: Released,
-    /// With the transactions that can have created a recipe's node there.
+    /// For each place, the range of zxids in which a recipe may have created a node there.
     pub(crate) places: BTreeMap<Place, RangeInclusive<Zxid>>,
     /// The task to start after each reconnect, once a recipe has used the session.
     pub(crate) after_reconnect: Option<fn(Background) -> BoxedTask>,
@@ -74,6 +83,7 @@ impl fmt::Debug for NodeLedger {
 }
 
 impl NodeLedger {
+    /// Records a place, or widens its range of zxids to include `created`.
     pub(crate) fn add_place(&mut self, place: Place, created: RangeInclusive<Zxid>) {
         // Other places are noted while their nodes have owners.
         if matches!(place, Place::Node(_)) {
@@ -148,7 +158,8 @@ pub(crate) struct NodeReservation {
 }
 
 impl NodeReservation {
-    /// Claims the session's node that the transaction `created`. `None` if another caller has.
+    /// Claims the session's node whose `czxid` is `created`. Returns `None` if another caller has
+    /// already claimed it.
     pub(crate) fn new(client: &Client, session: SessionId, created: Zxid) -> Option<Self> {
         let shared = &client.session_ref.shared;
         let is_free = shared.with(|state, _| state.claimed_nodes.insert((session, created)));

@@ -1,4 +1,10 @@
-//! The timers of recipes: when they check for withheld events.
+//! Timers that pace the *rechecks* of recipes.
+//!
+//! A server withholds a watch event if an ACL denies the client read access to the node. So recipes
+//! periodically read the `Stat` of the nodes that they watch: see [`Config::recheck_interval`].
+//!
+//! A recipe first waits for a random *pause*, and then for its *turn* among the client's recipes.
+//! The turns limit the client's total rate of checks.
 
 use core::time::Duration;
 
@@ -9,7 +15,7 @@ use crate::{Config, session::State};
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How many nodes a client checks at most in an interval that the program has set.
-const NODES_AN_INTERVAL: u32 = 32;
+const MAX_NODES_PER_INTERVAL: u32 = 32;
 
 struct Rate {
     /// The longest pause of a recipe between its checks.
@@ -26,6 +32,7 @@ impl Client {
         let half = self.recheck_rate()?.pause / 2;
         let mut random = [0];
         self.fill_random(&mut random);
+        // Between half of the longest pause and all of it.
         let pause = half + half / 256 * u32::from(random[0]);
         let shared = &self.session_ref.shared;
         #[cfg(feature = "test-hooks")]
@@ -64,7 +71,7 @@ impl Client {
             }
             interval => {
                 let pause = interval.max(MIN_INTERVAL);
-                Rate { pause, turn: pause / NODES_AN_INTERVAL }
+                Rate { pause, turn: pause / MAX_NODES_PER_INTERVAL }
             }
         })
     }

@@ -1,5 +1,5 @@
-//! What the recipes of one client know about the server's refusals: how long it has been
-//! throttling, which nodes it has not let them delete, and whether there are new credentials.
+//! State that the recipes of one client share about refused requests: the back-off while the server
+//! throttles, the nodes that it has refused to delete, and whether there are new credentials.
 
 use core::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! State that the recipes of one client share, such as the additions that wait for one write.
+//! A map from types to values, through which the recipes of one client share state. For example,
+//! concurrent additions to a counter are collected there and sent as one write.
 
 use std::{
     any::Any,

@@ -14,7 +14,7 @@ use crate::{Instant, LinkId, Links, Machine, Transmit};
 const READ_BYTES: usize = 16 * 1024;
 
 /// The maximum number of reads in one turn, so that the rest of the loop also makes progress.
-const READS_A_TURN: usize = 8;
+const MAX_READS_PER_TURN: usize = 8;
 
 /// A timer that is this late shows that the loop was paused. A turn then reads as much as a socket
 /// can hold, so that no request times out whose reply has arrived.
@@ -25,7 +25,7 @@ const READS_AFTER_PAUSE: usize = (8 << 20) / READ_BYTES;
 const GATHERED_BYTES: usize = 64 * 1024;
 
 /// Enough for that size: a payload has its own chunk from 4 KiB on, behind one with its header.
-const CHUNKS_A_WRITE: usize = 32;
+const MAX_CHUNKS_PER_WRITE: usize = 32;
 
 /// The stream and the buffers of one link.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl<S: Read + Write> Transport<S> {
         &mut self,
         machine: &mut M,
         now: Instant,
-        has_news: &mut bool,
+        has_work: &mut bool,
     ) -> io::Result<()> {
         if !self.is_open {
             // An empty write fails if the stream is not connected yet.
@@ -66,7 +66,7 @@ impl<S: Read + Write> Transport<S> {
                     self.is_open = true;
                     machine.handle_connected(self.link, now);
                 }
-                Err(error) if is_unready(&error) || error.kind() == ErrorKind::NotConnected => return Ok(()),
+                Err(error) if is_would_block(&error) || error.kind() == ErrorKind::NotConnected => return Ok(()),
                 Err(error) => return Err(error),
             }
         }
@@ -74,7 +74,7 @@ impl<S: Read + Write> Transport<S> {
         if machine.wants_input() && (self.is_stalled || !self.input.is_empty()) {
             let before = self.input.len();
             machine.handle_input(self.link, &mut self.input, now);
-            *has_news |= self.is_stalled || self.input.len() != before;
+            *has_work |= self.is_stalled || self.input.len() != before;
             self.is_stalled = false;
         }
         let mut buffer = [0; READ_BYTES];
@@ -82,7 +82,7 @@ impl<S: Read + Write> Transport<S> {
         let mut short_reads = 0;
         for reads in 0..READS_AFTER_PAUSE {
             let was_paused = || machine.poll_timeout().is_some_and(|due| due + PAUSE <= now);
-            let may_read = reads < READS_A_TURN || (short_reads < READS_A_TURN && was_paused());
+            let may_read = reads < MAX_READS_PER_TURN || (short_reads < MAX_READS_PER_TURN && was_paused());
             if !may_read || !machine.wants_input() {
                 break;
             }
@@ -91,14 +91,14 @@ impl<S: Read + Write> Transport<S> {
                 Ok(count) => {
                     short_reads += usize::from(count < READ_BYTES);
                     self.pass_on(machine, &buffer[..count], now);
-                    *has_news = true;
+                    *has_work = true;
                 }
-                Err(error) if is_unready(&error) => break,
+                Err(error) if is_would_block(&error) => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
-        self.is_stalled |= *has_news && !machine.wants_input();
+        self.is_stalled |= *has_work && !machine.wants_input();
         if self.input.is_empty() {
             // An idle link keeps no memory.
             drop(mem::take(&mut self.input));
@@ -126,7 +126,7 @@ impl<S: Read + Write> Transport<S> {
                     self.output = None;
                     links.written(self.link);
                 }
-                Err(error) if is_unready(&error) => break,
+                Err(error) if is_would_block(&error) => break,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
@@ -154,7 +154,7 @@ fn gather(bytes: &Transmit) -> Cow<'_, [u8]> {
     if bytes.chunk().len() >= wanted {
         return Cow::Borrowed(bytes.chunk());
     }
-    let mut chunks = [IoSlice::new(&[]); CHUNKS_A_WRITE];
+    let mut chunks = [IoSlice::new(&[]); MAX_CHUNKS_PER_WRITE];
     let count = bytes.chunks_vectored(&mut chunks);
     let mut gathered = Vec::with_capacity(wanted);
     for chunk in &chunks[..count] {
@@ -163,6 +163,6 @@ fn gather(bytes: &Transmit) -> Cow<'_, [u8]> {
     Cow::Owned(gathered)
 }
 
-fn is_unready(error: &io::Error) -> bool {
+fn is_would_block(error: &io::Error) -> bool {
     error.kind() == ErrorKind::WouldBlock
 }

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slash_and_nothing_are_no_root() {
+    fn a_slash_or_an_empty_string_means_no_chroot() {
         for path in ["", "/"] {
             let root = Chroot::new(path).unwrap();
             assert!(root.is_none());
@@ -162,24 +162,29 @@ mod tests {
 
     #[test]
     fn paths_are_translated_to_the_servers_view() {
+        struct Case {
+            chroot: &'static str,
+            path: &'static str,
+            expected: &'static str,
+        }
         let table = [
-            ("", "/", "/"),
-            ("", "/a", "/a"),
-            ("", "/zookeeper/config", "/zookeeper/config"),
-            ("/app", "/", "/app"),
-            ("/app", "/a/b", "/app/a/b"),
-            ("/app", "/app", "/app/app"),
-            ("/app", "/zookeeper/config", "/zookeeper/config"),
-            ("/app", "/zookeeper/config/x", "/app/zookeeper/config/x"),
-            ("/app", "/zookeeper/configs", "/app/zookeeper/configs"),
-            ("/app", "/zookeeper", "/app/zookeeper"),
+            Case { chroot: "", path: "/", expected: "/" },
+            Case { chroot: "", path: "/a", expected: "/a" },
+            Case { chroot: "", path: "/zookeeper/config", expected: "/zookeeper/config" },
+            Case { chroot: "/app", path: "/", expected: "/app" },
+            Case { chroot: "/app", path: "/a/b", expected: "/app/a/b" },
+            Case { chroot: "/app", path: "/app", expected: "/app/app" },
+            Case { chroot: "/app", path: "/zookeeper/config", expected: "/zookeeper/config" },
+            Case { chroot: "/app", path: "/zookeeper/config/x", expected: "/app/zookeeper/config/x" },
+            Case { chroot: "/app", path: "/zookeeper/configs", expected: "/app/zookeeper/configs" },
+            Case { chroot: "/app", path: "/zookeeper", expected: "/app/zookeeper" },
         ];
 
-        for (root_path, path, expected) in table {
-            let root = root(root_path);
-            assert_eq!(root.to_server(path), expected);
+        for Case { chroot, path, expected } in table {
+            let root = root(chroot);
+            assert_eq!(root.to_server(path), expected, "{path} below {chroot}");
             let (prefix, rest) = root.server_parts(path);
-            assert_eq!(format!("{prefix}{rest}"), expected);
+            assert_eq!(format!("{prefix}{rest}"), expected, "{path} below {chroot}");
         }
     }
 
@@ -204,27 +209,32 @@ mod tests {
 
     #[test]
     fn paths_are_translated_to_the_clients_view() {
+        struct Case {
+            chroot: &'static str,
+            path: &'static str,
+            expected: Option<&'static str>,
+        }
         let table = [
-            ("", "/", Some("/")),
-            ("", "/a", Some("/a")),
-            ("", "", Some("")),
-            ("/app", "/app", Some("/")),
-            ("/app", "/app/a/b", Some("/a/b")),
-            ("/app", "/app/app", Some("/app")),
-            ("/app", "/apple", None),
-            ("/app", "/apple/a", None),
-            ("/app", "/ap", None),
-            ("/app", "/", None),
-            ("/app", "", None),
-            ("/app", "/other/app", None),
-            ("/app", "/zookeeper/config", None),
-            ("/zookeeper", "/zookeeper/config", Some("/config")),
-            ("/ä", "/ä/b", Some("/b")),
-            ("/ä", "/äb", None),
+            Case { chroot: "", path: "/", expected: Some("/") },
+            Case { chroot: "", path: "/a", expected: Some("/a") },
+            Case { chroot: "", path: "", expected: Some("") },
+            Case { chroot: "/app", path: "/app", expected: Some("/") },
+            Case { chroot: "/app", path: "/app/a/b", expected: Some("/a/b") },
+            Case { chroot: "/app", path: "/app/app", expected: Some("/app") },
+            Case { chroot: "/app", path: "/apple", expected: None },
+            Case { chroot: "/app", path: "/apple/a", expected: None },
+            Case { chroot: "/app", path: "/ap", expected: None },
+            Case { chroot: "/app", path: "/", expected: None },
+            Case { chroot: "/app", path: "", expected: None },
+            Case { chroot: "/app", path: "/other/app", expected: None },
+            Case { chroot: "/app", path: "/zookeeper/config", expected: None },
+            Case { chroot: "/zookeeper", path: "/zookeeper/config", expected: Some("/config") },
+            Case { chroot: "/ä", path: "/ä/b", expected: Some("/b") },
+            Case { chroot: "/ä", path: "/äb", expected: None },
         ];
 
-        for (root_path, path, expected) in table {
-            assert_eq!(root(root_path).to_client(path), expected, "{path} below {root_path}");
+        for Case { chroot, path, expected } in table {
+            assert_eq!(root(chroot).to_client(path), expected, "{path} below {chroot}");
         }
     }
 

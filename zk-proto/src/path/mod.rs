@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn valid_and_invalid_paths_come_apart() {
+    fn paths_split_into_parent_and_name() {
         let table = [("/", None, ""), ("/a", Some("/"), "a"), ("/a/b", Some("/a"), "b"), ("/a/b/c", Some("/a/b"), "c")];
         let invalid = [("", None, ""), ("a", None, "a"), ("a/b", Some("a"), "b"), ("/a/", Some("/a"), "")];
         for (path, above, last) in table.into_iter().chain(invalid) {

@@ -1,4 +1,4 @@
-//! The frames that the session writes besides callers' requests, and the numbers of its messages.
+//! Encodes the frames of the session's own requests, and assigns xids.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -26,6 +26,7 @@ pub(super) fn next_xid(next: &mut i32) -> i32 {
     xid
 }
 
+/// Returns the frame of a ping: length 8, xid -2 and opcode 11.
 pub(super) fn ping() -> Bytes {
     Bytes::from_static(&[0, 0, 0, 8, 0xFF, 0xFF, 0xFF, 0xFE, 0, 0, 0, 11])
 }

@@ -15,12 +15,12 @@ impl<T, W: Clone> Session<T, W> {
         !ready.has_unanswered() && contact.is_idle() && !self.has_output()
     }
 
-    /// Turns the `sync` of holders off or on.
+    /// Suspends or resumes the periodic `sync` that the session sends while the client has guards.
     pub(crate) fn skip_syncs(&mut self, skips: bool) {
         self.liveness.skips_syncs = skips;
     }
 
-    /// Returns whether this request in flight is the `sync` of holders.
+    /// Returns whether this request in flight is that periodic `sync`.
     pub(crate) fn is_holders_sync(&self, xid: i32) -> bool {
         let Phase::Ready(ready) = &self.phase else { return false };
         ready.in_flight.iter().any(|entry| entry.xid == xid && matches!(entry.owner, Owner::Session(Internal::Sync)))

@@ -1,5 +1,9 @@
 //! Bytes from the server: splits them into frames, and passes each frame on by the phase of the
 //! link.
+//!
+//! A large frame is counted in *parts* as it arrives, to detect a server that sends too slowly.
+//! [`oversize`] defines their size. A [bundle](super::requests::bundle) is a batch of reads that
+//! were sent as one `multiRead`.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -164,9 +168,9 @@ impl<T, W: Clone> Session<T, W> {
         let op = oldest.op;
         let promise = oldest.promise;
         // The reads of a bundle are sent again one by one if nothing is in flight behind them.
-        let goes_again = reads > 1 && ready.in_flight.len() == reads;
+        let is_resent = reads > 1 && ready.in_flight.len() == reads;
         // Report an error as it is: what follows it has no meaning.
-        if header.err == ErrorCode::Ok && !goes_again {
+        if header.err == ErrorCode::Ok && !is_resent {
             let abandoned: Vec<_> = ready.in_flight.iter_mut().take(reads).map(Entry::abandon).collect();
             abandoned.into_iter().for_each(|request| self.report_too_large(request, len));
         }
@@ -179,7 +183,7 @@ impl<T, W: Clone> Session<T, W> {
         Ok(self.begin_skipping(input, len))
     }
 
-    /// Fails a request because its reply has so many bytes.
+    /// Fails a request because its reply of `bytes` bytes exceeds the limit.
     #[cold]
     pub(super) fn report_too_large(&mut self, request: Abandoned<T>, bytes: usize) {
         // Removes a watch that the request may have set, as for a request that its caller has

@@ -63,9 +63,9 @@ impl<T, W: Clone> Machine for Session<T, W> {
         self.link_closed(link, || DisconnectReason::Hangup);
     }
 
-    fn handle_failure(&mut self, link: LinkId, complaint: &dyn fmt::Display, now: Instant) {
+    fn handle_failure(&mut self, link: LinkId, error: &dyn fmt::Display, now: Instant) {
         self.advance_time(now);
-        self.link_closed(link, || DisconnectReason::Transport(complaint.to_string().into()));
+        self.link_closed(link, || DisconnectReason::Transport(error.to_string().into()));
     }
 
     fn handle_timeout(&mut self, now: Instant) {

@@ -20,15 +20,15 @@ const KEPT_BYTES: usize = 8 << 20;
 /// The large buffers that were used, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct BufferPool {
-    buffers: VecDeque<Large>,
+    buffers: VecDeque<PooledBuffer>,
     /// The buffer that was handed out last. Input is read into it as long as its owner uses it.
-    current: Option<Place>,
+    current: Option<Extent>,
     /// The pool was cleared, and nothing has arrived since.
-    is_over: bool,
+    was_cleared: bool,
 }
 
 #[derive(Debug)]
-struct Large {
+struct PooledBuffer {
     buffer: BytesMut,
     bytes: usize,
 }
@@ -36,7 +36,7 @@ struct Large {
 /// The end of a buffer, which stays the same as frames are cut off its front, and the buffer's
 /// size, which `BytesMut` does not report then.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct Extent {
     end: usize,
     bytes: usize,
 }
@@ -51,21 +51,21 @@ impl BufferPool {
     ) -> Result<Option<Bytes>, FrameError> {
         let frame = cut_frame(input, limit_bytes)?;
         if input.is_empty() {
-            self.emptied(input, frame.as_ref().map_or(0, Bytes::len));
+            self.recycle(input, frame.as_ref().map_or(0, Bytes::len));
         }
         Ok(frame)
     }
 
-    /// Keeps or releases the memory of `input`, which held a frame of `bytes` bytes at last.
-    fn emptied(&mut self, input: &mut BytesMut, bytes: usize) {
+    /// Keeps or releases the memory of the empty `input`, whose last frame had `bytes` bytes.
+    fn recycle(&mut self, input: &mut BytesMut, bytes: usize) {
         if bytes >= LARGE_BYTES {
             self.keep(core::mem::take(input));
             if bytes <= KEPT_BYTES {
                 // Another frame of this size would be read directly into its final place.
                 let next = self.take(4 + bytes);
-                self.give(next, input);
+                self.use_as_input(next, input);
             }
-        } else if core::mem::take(&mut self.is_over) && input.capacity() >= LARGE_BYTES {
+        } else if core::mem::take(&mut self.was_cleared) && input.capacity() >= LARGE_BYTES {
             *input = BytesMut::new();
         }
     }
@@ -88,7 +88,7 @@ impl BufferPool {
             let mut large = self.take(bytes);
             large.buffer.extend_from_slice(&used);
             self.keep(used);
-            self.give(large, input);
+            self.use_as_input(large, input);
         }
         Ok(())
     }
@@ -96,21 +96,21 @@ impl BufferPool {
     /// Returns the size of the pool's buffer that `part` is a slice of, if there is one.
     pub(crate) fn bytes_around(&self, part: &[u8]) -> Option<usize> {
         let address = part.as_ptr().addr();
-        let kept = self.buffers.iter().map(|large| Place { end: end(&large.buffer), bytes: large.bytes });
+        let kept = self.buffers.iter().map(|large| Extent { end: end(&large.buffer), bytes: large.bytes });
         let mut places = self.current.into_iter().chain(kept);
         places.find(|place| address < place.end && place.end - address <= place.bytes).map(|place| place.bytes)
     }
 
     /// Releases all memory, and the current input buffer with the next frame.
     pub(crate) fn clear(&mut self) {
-        *self = Self { is_over: true, ..Self::default() };
+        *self = Self { was_cleared: true, ..Self::default() };
     }
 
     /// Reads further input into that buffer.
-    fn give(&mut self, large: Large, input: &mut BytesMut) {
+    fn use_as_input(&mut self, large: PooledBuffer, input: &mut BytesMut) {
         *input = large.buffer;
-        self.current = Some(Place { end: end(input), bytes: large.bytes });
-        self.is_over = false;
+        self.current = Some(Extent { end: end(input), bytes: large.bytes });
+        self.was_cleared = false;
     }
 
     /// Returns whether `buffer` is the one that was handed out last, or the rest of it.
@@ -121,9 +121,9 @@ impl BufferPool {
     /// Keeps the buffer if it was handed out last. Any other is not worth keeping.
     fn keep(&mut self, mut buffer: BytesMut) {
         let is_current = self.is_current(&buffer);
-        let Some(Place { bytes, .. }) = self.current.take().filter(|_| is_current) else { return };
+        let Some(Extent { bytes, .. }) = self.current.take().filter(|_| is_current) else { return };
         buffer.clear();
-        self.buffers.push_back(Large { buffer, bytes });
+        self.buffers.push_back(PooledBuffer { buffer, bytes });
         while self.buffers.iter().map(|large| large.bytes).sum::<usize>() > KEPT_BYTES {
             self.buffers.pop_front();
         }
@@ -134,11 +134,11 @@ impl BufferPool {
     ///
     /// A much larger buffer is not used: a payload would keep all of it alive, and a read would
     /// fill it with more frames than the cache holds.
-    fn take(&mut self, bytes: usize) -> Large {
+    fn take(&mut self, bytes: usize) -> PooledBuffer {
         let index =
             self.buffers.iter_mut().rposition(|large| large.bytes / 2 <= bytes && large.buffer.try_reclaim(bytes));
         let used = index.and_then(|index| self.buffers.remove(index));
-        used.unwrap_or_else(|| Large { buffer: BytesMut::with_capacity(bytes), bytes })
+        used.unwrap_or_else(|| PooledBuffer { buffer: BytesMut::with_capacity(bytes), bytes })
     }
 }
 
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn input_is_not_read_to_large_memory_for_ever() {
+    fn the_first_small_frame_after_clear_releases_the_large_input_buffer() {
         let mut buffer_pool = BufferPool::default();
         let mut input = BytesMut::new();
         receive(&mut buffer_pool, &mut input);
@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     #[cfg_attr(miri, ignore = "thirty megabytes take it a quarter of an hour")]
-    fn what_is_kept_is_bounded_and_goes_on_demand() {
+    fn the_pool_is_bounded_and_clear_empties_it() {
         let mut buffer_pool = BufferPool::default();
         let mut input = BytesMut::new();
         let frames: Vec<Bytes> = (0..100).map(|_| receive(&mut buffer_pool, &mut input).0).collect();

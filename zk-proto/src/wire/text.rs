@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_text_reads_as_replacement_characters() {
+    fn invalid_bytes_read_as_replacement_characters() {
         for raw in [&b"a\xFFb"[..], b"a\xED\xA0\xBD", b"\xED\xB8\x80\xED\xA0\xBD", b"\xF0\x9F", b"\xC0\x80"] {
             let text = Text::from_wire(Bytes::copy_from_slice(raw));
             assert!(text.contains(char::REPLACEMENT_CHARACTER), "{raw:x?} reads as {text:?}");
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_detached_text_is_equal_and_elsewhere() {
+    fn detach_returns_an_equal_copy() {
         let buffer = Bytes::from_static(b"xx/a/b");
         let text = Text::from_wire(buffer.slice(2..));
         let detached = text.detach();

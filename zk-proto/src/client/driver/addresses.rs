@@ -49,7 +49,7 @@ struct Name<F> {
     /// The addresses that the last successful lookup found.
     known: Vec<SocketAddr>,
     /// When a dial stops waiting for the lookup and uses the known addresses.
-    known_from: Instant,
+    fallback_at: Instant,
 }
 
 impl<F> Name<F> {
@@ -85,7 +85,7 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
         if server.starts_session {
             name.known.clear();
         }
-        name.known_from = now + LOOKUP_HEAD_START;
+        name.fallback_at = now + LOOKUP_HEAD_START;
         name.answer.take_if(|(answer, at)| answer.is_err() || now.saturating_since(*at) >= ANSWER_LIFETIME);
         if name.answer.is_none() && name.lookup.is_none() {
             name.lookup = Some(look_up());
@@ -102,7 +102,7 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
             lookup: None,
             answer: None,
             known: Vec::new(),
-            known_from: Instant::ORIGIN,
+            fallback_at: Instant::ORIGIN,
         });
         self.names.len() - 1
     }
@@ -138,10 +138,10 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
             Some((Err(error), _)) => Some(error),
             None => None,
         };
-        if error.is_none() && (name.known.is_empty() || now < name.known_from) {
-            // The dial must be looked at again, even if no lookup is in progress.
+        if error.is_none() && (name.known.is_empty() || now < name.fallback_at) {
+            // The dial must be polled again, even if no lookup is in progress.
             self.is_busy = true;
-            return (None, Some(name.known_from).filter(|_| !name.known.is_empty()));
+            return (None, Some(name.fallback_at).filter(|_| !name.known.is_empty()));
         }
         (Some(Ok(Resolved { addresses: name.known.clone(), error })), None)
     }
@@ -281,10 +281,10 @@ mod tests {
         names.look_up(&server, at(5), never);
         poll(&mut names, at(5));
 
-        let known_from = at(5) + LOOKUP_HEAD_START;
-        assert_eq!(taken(&mut names, &server, at(5)), Err(Some(known_from)));
-        assert_eq!(taken(&mut names, &server, known_from), Ok(vec![address(1)]));
-        poll(&mut names, known_from);
+        let fallback_at = at(5) + LOOKUP_HEAD_START;
+        assert_eq!(taken(&mut names, &server, at(5)), Err(Some(fallback_at)));
+        assert_eq!(taken(&mut names, &server, fallback_at), Ok(vec![address(1)]));
+        poll(&mut names, fallback_at);
         assert!(names.is_busy(), "the lookup goes on");
         let other = Server::new("other", 1);
         names.look_up(&other, at(5), never);

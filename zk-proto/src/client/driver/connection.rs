@@ -18,19 +18,21 @@ use super::{
 };
 use crate::{Instant, LinkId, Machine, Server, Transmit, client::Io};
 
-/// How many reads, and how many writes, one turn makes at most.
-const READS_A_TURN: usize = 8;
-const WRITES_A_TURN: usize = 8;
+/// The maximum number of reads and of writes in one turn (iteration) of the driver's loop.
+const MAX_READS_PER_TURN: usize = 8;
+const MAX_WRITES_PER_TURN: usize = 8;
 
 /// A read of this size has probably brought several replies. For a single reply, yielding is not
 /// worth it: the task that waits for it wakes this one sooner than a multi-threaded runtime comes
 /// back to it.
-const MANY_BYTES: usize = 1024;
+const LARGE_READ_BYTES: usize = 1024;
 
 /// How many chunks one write takes at most.
-const CHUNKS_A_WRITE: usize = 32;
+const MAX_CHUNKS_PER_WRITE: usize = 32;
 
-/// A connection in any stage. It belongs to one link, and all of it is dropped with that link.
+/// A connection in any stage. The machine calls it a *link*, and identifies it by a [`LinkId`].
+///
+/// `S` is the stream, and `F` the future of a dial.
 pub(super) struct Connection<S, F> {
     pub(super) link: LinkId,
     pub(super) stage: Stage<S, F>,
@@ -63,7 +65,7 @@ pub(super) struct Open<S> {
     /// `input` holds whole frames that the machine has not taken yet.
     is_stalled: bool,
     /// One read has brought many bytes.
-    has_many_bytes: bool,
+    had_large_read: bool,
     /// This turn has already yielded to other tasks.
     has_yielded: bool,
     /// The unwritten rest of a transmit. Boxed, because it is rare.
@@ -153,7 +155,7 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
     /// Returns whether many bytes have arrived since the last call, unless that call returned true.
     pub(super) fn should_yield(&mut self) -> bool {
         let Stage::Open(open) = &mut self.stage else { return false };
-        open.has_yielded = core::mem::take(&mut open.has_many_bytes) && !open.has_yielded;
+        open.has_yielded = core::mem::take(&mut open.had_large_read) && !open.has_yielded;
         open.has_yielded
     }
 
@@ -176,6 +178,8 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
         matches!(&self.stage, Stage::Resolving(server) if server.is_service())
     }
 
+    /// Closes the connection and reports `error` to the machine. Always returns true, because the
+    /// loop then has more to do.
     #[cold]
     pub(super) fn fail(&mut self, machine: &mut impl Machine, error: &dyn fmt::Display, now: Instant) -> bool {
         self.stage = Stage::Gone;
@@ -193,7 +197,7 @@ impl<S> Open<S> {
             input: BytesMut::new(),
             sizer: ReadBufferSizer::default(),
             is_stalled: false,
-            has_many_bytes: false,
+            had_large_read: false,
             has_yielded: false,
             output: None,
         }
@@ -212,7 +216,7 @@ impl<S> Open<S> {
         M: Machine,
         I: Io<Stream = S>,
     {
-        for _ in 0..READS_A_TURN {
+        for _ in 0..MAX_READS_PER_TURN {
             if !machine.wants_input() {
                 self.is_stalled = true;
                 return Ok(false);
@@ -231,7 +235,7 @@ impl<S> Open<S> {
                 Poll::Ready(Ok(count)) => {
                     self.sizer.note(count, room);
                     self.has_answered = true;
-                    self.has_many_bytes |= count >= MANY_BYTES;
+                    self.had_large_read |= count >= LARGE_READ_BYTES;
                     machine.handle_input(link, &mut self.input, now);
                 }
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -254,7 +258,7 @@ impl<S> Open<S> {
         M: Machine,
         I: Io<Stream = S>,
     {
-        for _ in 0..WRITES_A_TURN {
+        for _ in 0..MAX_WRITES_PER_TURN {
             let rest = self.output.take().map(|rest| *rest);
             let Some(mut transmit) = rest.or_else(|| machine.poll_transmit(link, now)) else { return Ok(false) };
             let is_blocked = match poll_write(io, &mut self.stream, cx, &transmit) {
@@ -268,11 +272,11 @@ impl<S> Open<S> {
                 Poll::Ready(Err(error)) => return Err(error),
             };
             let is_last = transmit.is_last;
-            let is_over = !transmit.has_remaining();
-            if !is_over {
+            let is_written = !transmit.has_remaining();
+            if !is_written {
                 self.output = Some(Box::new(transmit));
             }
-            if is_blocked || is_over && is_last {
+            if is_blocked || is_written && is_last {
                 return Ok(false);
             }
         }
@@ -291,7 +295,7 @@ fn poll_write<I: Io>(
     if transmit.chunk().len() == transmit.remaining() {
         return io.poll_write(stream, cx, &[IoSlice::new(transmit.chunk())]);
     }
-    let mut chunks = [IoSlice::new(&[]); CHUNKS_A_WRITE];
+    let mut chunks = [IoSlice::new(&[]); MAX_CHUNKS_PER_WRITE];
     let count = transmit.chunks_vectored(&mut chunks);
     io.poll_write(stream, cx, &chunks[..count])
 }

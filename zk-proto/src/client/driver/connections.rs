@@ -1,4 +1,8 @@
 //! Keeps the connections that a machine wants: looks up names and services, and dials addresses.
+//!
+//! A [`Machine`] wants at most two connections: the *link*, which carries the session, and a
+//! short-lived *probe*, which sends a four-letter word to a server. A *service* is a DNS name whose
+//! SRV records list the servers.
 
 use core::{
     borrow::Borrow,
@@ -43,10 +47,10 @@ impl<D: Dialer> Connections<D> {
         cx: &mut Context<'_>,
         now: Instant,
     ) -> (bool, Option<Instant>) {
-        let (mut is_busy, look_again) =
+        let (mut is_busy, lookup_deadline) =
             if self.names.is_busy() { self.resolve(machine, cx, now) } else { (false, None) };
         is_busy |= self.service.is_some() && self.follow_service(machine, cx, now);
-        (is_busy, look_again)
+        (is_busy, lookup_deadline)
     }
 
     /// Returns when the servers of a service are to be looked up again.
@@ -155,17 +159,17 @@ impl<D: Dialer> Connections<D> {
     }
 
     /// Polls the lookups, and dials the addresses that were found. Returns whether there is more to
-    /// do, and when to look again.
+    /// do, and when a dial stops waiting for its lookup.
     #[cold]
     fn resolve(&mut self, machine: &mut impl Machine, cx: &mut Context<'_>, now: Instant) -> (bool, Option<Instant>) {
         self.names.poll(cx, now);
         let mut is_busy = false;
-        let mut look_again = None;
+        let mut lookup_deadline = None;
         let probe = self.probe.as_ref().map(|connection| connection.link);
         for connection in self.link.iter_mut().chain(self.probe.as_deref_mut()) {
             let Stage::Resolving(server) = &connection.stage else { continue };
             let (found, again) = self.names.take(server, now);
-            look_again = earliest([look_again, again]);
+            lookup_deadline = earliest([lookup_deadline, again]);
             match found {
                 None => continue,
                 Some(Ok(Resolved { addresses, .. })) if addresses.is_empty() => {
@@ -187,7 +191,7 @@ impl<D: Dialer> Connections<D> {
             }
             is_busy = true;
         }
-        (is_busy, look_again)
+        (is_busy, lookup_deadline)
     }
 }
 

@@ -32,8 +32,7 @@ pub async fn dial<I: Io>(io: &I, server: &Server) -> Result<I::Stream, DialError
     Ok(open(io, server, addresses).await?.stream)
 }
 
-/// Looks up the addresses of a server. Where connections are opened by name, there is one, which
-/// means nothing.
+/// Looks up the addresses of a server. If the `Io` connects by name, returns one placeholder.
 pub(super) async fn look_up<I: Io>(io: &I, server: &Server) -> io::Result<Vec<SocketAddr>> {
     if I::CONNECTS_BY_NAME {
         return Ok(vec![SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), server.port)]);

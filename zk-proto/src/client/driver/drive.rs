@@ -20,11 +20,11 @@ use crate::{
     session::{End, earliest},
 };
 
-/// How many turns one poll takes before other tasks of the runtime get to run.
-const TURNS_A_POLL: usize = 16;
+/// How many turns (iterations of the loop) one poll takes before it yields to other tasks.
+const MAX_TURNS_PER_POLL: usize = 16;
 
 /// The clocks are not compared if more time than this has passed between reading them.
-const CLOCKS_APART: Duration = Duration::from_millis(100);
+const MAX_CLOCK_READ_GAP: Duration = Duration::from_millis(100);
 
 /// Drives a machine on a runtime's sockets and timers until its session has ended for good. Returns
 /// how it ended.
@@ -53,7 +53,7 @@ pub fn drive<M: Machine, I: Io>(mut machine: M, io: I) -> impl Future<Output = E
 fn pass_wall_clock(machine: &mut impl Machine, io: &impl Io, now: Instant) {
     let Some(wall) = io.wall_clock() else { return };
     // If the process was stopped since `now` was read, the clocks seem to be apart.
-    if io.now().saturating_since(now) < CLOCKS_APART {
+    if io.now().saturating_since(now) < MAX_CLOCK_READ_GAP {
         machine.handle_wall_clock(wall, now);
     }
 }
@@ -73,9 +73,9 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<End> {
         let this = &mut *self;
-        for _ in 0..TURNS_A_POLL {
+        for _ in 0..MAX_TURNS_PER_POLL {
             let now = this.io.now();
-            let (mut is_busy, look_again) = this.connections.poll_lookups(this.machine, cx, now);
+            let (mut is_busy, lookup_deadline) = this.connections.poll_lookups(this.machine, cx, now);
             for connection in this.connections.link.iter_mut().chain(this.connections.probe.as_deref_mut()) {
                 is_busy |= connection.receive(this.machine, this.io, &mut this.connections.silent, cx, now);
             }
@@ -103,11 +103,10 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
                 this.connections.link.iter_mut().for_each(Connection::shrink_if_quiet);
                 is_busy = true;
             }
-            // A request that another thread submitted after the look at the deadline makes this
-            // turn busy.
+            // A request that another thread submitted after `poll_timeout` makes this turn busy.
             is_busy |= this.machine.poll_work(cx, now).is_ready();
             let refresh = this.connections.refresh_due();
-            if !is_busy && this.poll_timer(earliest([deadline, look_again, refresh]), cx).is_pending() {
+            if !is_busy && this.poll_timer(earliest([deadline, lookup_deadline, refresh]), cx).is_pending() {
                 return Poll::Pending;
             }
         }
@@ -120,7 +119,8 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
 impl<M, I: Io, D: Dialer> Unpin for Driving<'_, M, I, D> {}
 
 impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Driving<'_, M, I, D> {
-    /// If the machine has given up the open connection, tells it what became of the written bytes.
+    /// If the machine has given up the open connection, tells it whether the peer has acknowledged
+    /// the written bytes.
     fn pass_delivery(&mut self) {
         let Some(Connection { link, stage: Stage::Open(open) }) = &self.connections.link else { return };
         if matches!(self.machine.wants(), Wants::Link { id, .. } if id == *link) {

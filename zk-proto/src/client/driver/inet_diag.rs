@@ -1,4 +1,4 @@
-//! Asks Linux what became of the bytes that were written to a socket.
+//! Asks Linux whether the peer has acknowledged the bytes that were written to a TCP socket.
 //!
 //! The protocol is that of `sock_diag(7)` and `linux/inet_diag.h`. A request names one socket by
 //! its addresses, so the answer takes microseconds however many sockets there are.
@@ -21,12 +21,12 @@ const ANY: u32 = u32::MAX;
 const HEADER_BYTES: usize = 16;
 /// The size of `inet_diag_req_v2`.
 const REQUEST_BYTES: usize = 56;
-/// The size of `inet_diag_msg`, and the places of two of its fields.
+/// The size of `inet_diag_msg`, and the offsets of two of its fields.
 const REPLY_BYTES: usize = 72;
-const RETRANSMISSIONS: usize = 3;
-const UNACKNOWLEDGED: usize = 60;
-/// The place of `tcpi_last_ack_recv` in `tcp_info`.
-const LAST_ACK: usize = 56;
+const RETRANSMISSIONS_OFFSET: usize = 3;
+const UNACKNOWLEDGED_OFFSET: usize = 60;
+/// The offset of `tcpi_last_ack_recv` in `tcp_info`.
+const LAST_ACK_OFFSET: usize = 56;
 
 /// Asks Linux whether the other end has acknowledged what was written to a TCP socket, for
 /// [`Io::delivery`](crate::client::Io::delivery).
@@ -45,6 +45,7 @@ pub fn ask_inet_diag(mut netlink: impl Read + Write, local: SocketAddr, peer: So
     parse(&answer[..length]).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no answer about this socket"))
 }
 
+/// Encodes an `nlmsghdr` and an `inet_diag_req_v2` that ask for the `tcp_info` of one socket.
 fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
     let (family, scope) = match peer {
         SocketAddr::V4(_) => (AF_INET, 0),
@@ -58,6 +59,7 @@ fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
     // The number of the request and the sender's id, which nothing needs here.
     out.extend([0; 8]);
     out.extend([family, IPPROTO_TCP, 1 << (INET_DIAG_INFO - 1), 0]);
+    // Match the socket in any TCP state.
     out.extend(ANY.to_ne_bytes());
     out.extend(local.port().to_be_bytes());
     out.extend(peer.port().to_be_bytes());
@@ -70,10 +72,12 @@ fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
         out.extend(octets);
     }
     out.extend(scope.to_ne_bytes());
+    // `INET_DIAG_NOCOOKIE`: the addresses alone identify the socket.
     out.extend([ANY.to_ne_bytes(); 2].as_flattened());
     out
 }
 
+/// Decodes an `nlmsghdr`, an `inet_diag_msg`, and the `tcp_info` among the attributes that follow.
 fn parse(answer: &[u8]) -> Option<Delivery> {
     if u16_at(answer, 4)? != SOCK_DIAG_BY_FAMILY {
         return None;
@@ -82,14 +86,14 @@ fn parse(answer: &[u8]) -> Option<Delivery> {
     let last_acknowledged = loop {
         let length = usize::from(u16_at(attributes, 0)?);
         if u16_at(attributes, 2)? == INET_DIAG_INFO {
-            break u32_at(attributes.get(4..length)?, LAST_ACK)?;
+            break u32_at(attributes.get(4..length)?, LAST_ACK_OFFSET)?;
         }
         // An attribute has a header of four bytes, and the next one begins at a multiple of four.
         attributes = attributes.get(length.max(4).next_multiple_of(4)..)?;
     };
     Some(Delivery {
-        unacknowledged: u32_at(reply, UNACKNOWLEDGED)?,
-        retransmissions: reply[RETRANSMISSIONS].into(),
+        unacknowledged: u32_at(reply, UNACKNOWLEDGED_OFFSET)?,
+        retransmissions: reply[RETRANSMISSIONS_OFFSET].into(),
         last_acknowledged: Duration::from_millis(last_acknowledged.into()),
     })
 }

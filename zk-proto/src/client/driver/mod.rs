@@ -1,6 +1,6 @@
 //! The driver: the half of the client that a loop drives.
 //!
-//! The loop itself is in `drive.rs`. By `connections.rs`, it looks up servers (`addresses.rs`,
+//! The loop itself is in `drive.rs`. Through `connections.rs`, it looks up servers (`addresses.rs`,
 //! `service.rs`) and opens connections (`dial.rs`). `pump_dialer.rs` does the same for other loops.
 //!
 //! A connection (`connection.rs`) moves bytes between the adapter's [`Io`](super::Io) and a

@@ -1,4 +1,5 @@
-//! Opens the streams of a [`Pump`] as [`drive`](super::drive()) opens its own.
+//! Resolves and dials servers for an event loop that uses a [`Pump`], by the same rules as
+//! [`drive`](super::drive()).
 //!
 //! Not part of the API: the `Dialer` of `zk-blocking` adds threads and sockets to this.
 
@@ -82,14 +83,14 @@ impl<N: Network> PumpDialer<N> {
         let mut is_busy =
             matches!(next, Next::Work) || self.connections.follow_wants(machine, now, |_| {}) != Ok(false);
         is_busy |= self.refuse_plain_text(machine, now);
-        let (has_found, look_again) =
+        let (has_found, lookup_deadline) =
             self.connections.poll_lookups(machine, &mut Context::from_waker(pump.waker()), now);
         is_busy |= has_found;
         is_busy |= self.poll_dials(pump, machine, now, prepare);
         match next {
             Next::Wait { timeout, read, write } if !is_busy => {
                 let next_address = self.connections.dialer.clock.times().deadline;
-                let due = earliest([look_again, next_address, self.connections.refresh_due()]);
+                let due = earliest([lookup_deadline, next_address, self.connections.refresh_due()]);
                 let polling = pump.links().polling_interval().filter(|_| self.is_opening());
                 let timeout = [timeout, due.map(|due| due.saturating_since(now)), polling].into_iter().flatten().min();
                 Next::Wait { timeout, read, write }

@@ -17,18 +17,18 @@ pub(super) struct ReadBufferSizer {
 
 impl Default for ReadBufferSizer {
     fn default() -> Self {
-        Self { room: Self::IDLE, small_reads: 0, should_shrink: false, is_quiet: false }
+        Self { room: Self::IDLE_ROOM, small_reads: 0, should_shrink: false, is_quiet: false }
     }
 }
 
 impl ReadBufferSizer {
-    const LEAST: usize = 1024;
-    const MOST: usize = 256 * 1024;
-    const STEP: usize = 4;
-    const SMALL_READS: u32 = 16;
+    const MIN_ROOM: usize = 1024;
+    const MAX_ROOM: usize = 256 * 1024;
+    const GROWTH_FACTOR: usize = 4;
+    const SMALL_READS_TO_SHRINK: u32 = 16;
     /// Room for the replies to a few heartbeats, of 20 bytes each: all that an idle session
     /// receives.
-    const IDLE: usize = 64;
+    const IDLE_ROOM: usize = 64;
 
     /// Makes room at the end of `input`. Returns how much there is.
     #[inline]
@@ -36,7 +36,7 @@ impl ReadBufferSizer {
         // Not at once: the machine may have made room for another large frame.
         if self.should_shrink && input.is_empty() {
             self.should_shrink = false;
-            if input.capacity() > Self::STEP * self.room {
+            if input.capacity() > Self::GROWTH_FACTOR * self.room {
                 *input = BytesMut::new();
             }
         }
@@ -50,31 +50,33 @@ impl ReadBufferSizer {
         input.capacity() - input.len()
     }
 
+    /// Adapts the size after a read of `count` bytes into `room` bytes of spare capacity. A read
+    /// that fills the buffer grows it, and a series of small reads shrinks it.
     #[inline]
     pub(super) fn note(&mut self, count: usize, room: usize) {
-        self.is_quiet &= count < Self::IDLE / 2;
-        if count >= room && self.room == Self::IDLE {
-            self.room = Self::LEAST;
+        self.is_quiet &= count < Self::IDLE_ROOM / 2;
+        if count >= room && self.room == Self::IDLE_ROOM {
+            self.room = Self::MIN_ROOM;
         } else if count >= room {
-            self.room = (self.room * Self::STEP).min(Self::MOST);
+            self.room = (self.room * Self::GROWTH_FACTOR).min(Self::MAX_ROOM);
             self.small_reads = 0;
-        } else if count > self.room / Self::STEP {
+        } else if count > self.room / Self::GROWTH_FACTOR {
             self.small_reads = 0;
         } else {
             self.small_reads += 1;
-            if self.small_reads >= Self::SMALL_READS {
-                self.room = (self.room / Self::STEP).max(Self::LEAST.min(self.room));
+            if self.small_reads >= Self::SMALL_READS_TO_SHRINK {
+                self.room = (self.room / Self::GROWTH_FACTOR).max(Self::MIN_ROOM.min(self.room));
                 self.small_reads = 0;
                 self.should_shrink = true;
             }
         }
     }
 
-    /// There is nothing to read. An idle connection keeps no buffer while it waits; allocating one
-    /// again is quick.
+    /// Called when a read would block. An idle connection keeps no buffer while it waits;
+    /// allocating one again is quick.
     #[inline]
     pub(super) fn wait(self, input: &mut BytesMut) {
-        if self.room == Self::IDLE && input.is_empty() {
+        if self.room == Self::IDLE_ROOM && input.is_empty() {
             *input = BytesMut::new();
         }
     }
@@ -82,8 +84,8 @@ impl ReadBufferSizer {
     /// Shrinks the buffer to the idle size if only heartbeats have arrived since the last call.
     pub(super) fn shrink_if_quiet(&mut self, input: &mut BytesMut) {
         if self.is_quiet && input.is_empty() {
-            self.room = Self::IDLE;
-            if input.capacity() > Self::IDLE {
+            self.room = Self::IDLE_ROOM;
+            if input.capacity() > Self::IDLE_ROOM {
                 *input = BytesMut::new();
             }
         }
@@ -116,14 +118,18 @@ mod tests {
         let mut sizer = ReadBufferSizer::default();
         let mut input = BytesMut::new();
         assert!(read(&mut sizer, &mut input, 1 << 20) < 10);
-        assert_eq!(sizer.room, ReadBufferSizer::MOST);
+        assert_eq!(sizer.room, ReadBufferSizer::MAX_ROOM);
 
         for _ in 0..100 {
             read(&mut sizer, &mut input, 20);
         }
 
-        assert_eq!(sizer.room, ReadBufferSizer::LEAST);
-        assert!(input.capacity() <= ReadBufferSizer::STEP * ReadBufferSizer::LEAST, "{} kept", input.capacity());
+        assert_eq!(sizer.room, ReadBufferSizer::MIN_ROOM);
+        assert!(
+            input.capacity() <= ReadBufferSizer::GROWTH_FACTOR * ReadBufferSizer::MIN_ROOM,
+            "{} kept",
+            input.capacity()
+        );
     }
 
     #[test]
@@ -135,7 +141,7 @@ mod tests {
             sizer.shrink_if_quiet(&mut input);
             read(&mut sizer, &mut input, 20);
         }
-        assert!(input.capacity() <= ReadBufferSizer::IDLE, "{} kept", input.capacity());
+        assert!(input.capacity() <= ReadBufferSizer::IDLE_ROOM, "{} kept", input.capacity());
         sizer.wait(&mut input);
         assert_eq!(input.capacity(), 0);
 
@@ -145,7 +151,7 @@ mod tests {
 
     #[test]
     fn the_beginning_of_a_large_frame_stays_where_it_is() {
-        let mut sizer = ReadBufferSizer { room: ReadBufferSizer::MOST, ..ReadBufferSizer::default() };
+        let mut sizer = ReadBufferSizer { room: ReadBufferSizer::MAX_ROOM, ..ReadBufferSizer::default() };
         let mut input = BytesMut::with_capacity(1_000_000);
         input.resize(999_000, 0);
         let place = input.as_ptr();
@@ -172,7 +178,11 @@ mod tests {
             read(&mut sizer, &mut input, 20);
         }
 
-        assert!(input.capacity() <= ReadBufferSizer::STEP * ReadBufferSizer::LEAST, "{} kept", input.capacity());
+        assert!(
+            input.capacity() <= ReadBufferSizer::GROWTH_FACTOR * ReadBufferSizer::MIN_ROOM,
+            "{} kept",
+            input.capacity()
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Follows the servers that DNS SRV records name.
+//! Keeps the server list of a `dns-srv://` connect string up to date. A *service* is the DNS name
+//! whose SRV records list the servers.
 
 use core::{
     future::Future,
@@ -50,7 +51,7 @@ impl<F: Future<Output = io::Result<Servers>> + Unpin> Service<F> {
         self.lookup.get_or_insert_with(look_up);
     }
 
-    /// Notes that a server is dialled, which does not wait for the lookup that this may make due.
+    /// Makes a lookup due if the records are too old for a dial. The dial does not wait for it.
     pub(super) fn handle_dial(&mut self, now: Instant) {
         if self.due <= now + (REFRESH - REFRESH_FOR_DIAL) {
             self.due = now;

@@ -73,9 +73,9 @@ fn run(builder: Builder, options: ServerOptions, callers: impl FnOnce(Client)) -
     serving.join().unwrap()
 }
 
-/// Switches a deliberate mistake on, and asserts that one of the schedules finds it.
+/// Enables an injected bug, and asserts that one of the schedules finds it.
 #[cfg(zk_broken)]
-fn is_found(mistake: &'static str, scenario: fn()) {
+fn assert_bug_is_found(mistake: &'static str, scenario: fn()) {
     crate::mistakes::set(Some(mistake));
     let found = std::panic::catch_unwind(scenario);
     let was_reached = crate::mistakes::was_reached();
@@ -142,14 +142,14 @@ impl Signal {
 #[test]
 fn each_caller_gets_the_reply_to_its_own_request() {
     in_many_schedules(|| {
-        let carried_out = run(builder(), ServerOptions::default(), |client| {
+        let answered = run(builder(), ServerOptions::default(), |client| {
             in_threads(client, 3, |client, path| {
                 for _ in 0..2 {
                     assert_eq!(wait(client.get_data(path)).unwrap().0, path);
                 }
             });
         });
-        assert_eq!(carried_out, 3 * 2 + 1, "requests, and the end");
+        assert_eq!(answered, 3 * 2 + 1, "the reads, and `closeSession`");
     });
 }
 
@@ -264,7 +264,7 @@ fn background_tasks_finish_before_the_session_closes() {
 #[cfg(zk_broken)]
 #[test]
 fn the_scenarios_find_a_driver_that_sleeps_over_a_request() {
-    is_found(
+    assert_bug_is_found(
         "lets the driver sleep over what was asked while it was awake",
         each_caller_gets_the_reply_to_its_own_request,
     );
@@ -273,11 +273,11 @@ fn the_scenarios_find_a_driver_that_sleeps_over_a_request() {
 #[cfg(zk_broken)]
 #[test]
 fn the_scenarios_find_a_free_place_for_which_no_caller_is_woken() {
-    is_found("tells nobody that a place was left", callers_of_a_full_session_get_their_places_in_turn);
+    assert_bug_is_found("tells nobody that a place was left", callers_of_a_full_session_get_their_places_in_turn);
 }
 
 #[cfg(zk_broken)]
 #[test]
 fn the_scenarios_find_a_background_task_that_is_not_polled_again() {
-    is_found("loses what rings while its work is polled", background_tasks_finish_before_the_session_closes);
+    assert_bug_is_found("loses what rings while its work is polled", background_tasks_finish_before_the_session_closes);
 }

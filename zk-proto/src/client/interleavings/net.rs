@@ -18,7 +18,7 @@ use crate::{Instant, client::Io};
 #[derive(Default)]
 pub(super) struct Net {
     state: Mutex<State>,
-    has_news: Condvar,
+    changed: Condvar,
 }
 
 #[derive(Default)]
@@ -31,13 +31,13 @@ struct State {
 #[derive(Default)]
 pub(super) struct Connection {
     state: Mutex<Directions>,
-    has_news: Condvar,
+    changed: Condvar,
 }
 
 #[derive(Default)]
 struct Directions {
-    up: BytesMut,
-    down: BytesMut,
+    to_server: BytesMut,
+    to_client: BytesMut,
     reader: Option<Waker>,
     is_closed: bool,
 }
@@ -53,14 +53,14 @@ impl Net {
             if state.is_over {
                 return None;
             }
-            state = self.has_news.wait(state).unwrap();
+            state = self.changed.wait(state).unwrap();
         }
     }
 
     /// Accepts no more connections.
     pub(super) fn end(&self) {
         self.state.lock().unwrap().is_over = true;
-        self.has_news.notify_all();
+        self.changed.notify_all();
     }
 }
 
@@ -69,17 +69,17 @@ impl Connection {
     pub(super) fn frame(&self) -> Option<BytesMut> {
         let mut state = self.state.lock().unwrap();
         loop {
-            if let Some((length, rest)) = state.up.split_first_chunk() {
+            if let Some((length, rest)) = state.to_server.split_first_chunk() {
                 let length = usize::try_from(i32::from_be_bytes(*length)).unwrap();
                 if rest.len() >= length {
-                    state.up.advance(4);
-                    return Some(state.up.split_to(length));
+                    state.to_server.advance(4);
+                    return Some(state.to_server.split_to(length));
                 }
             }
             if state.is_closed {
                 return None;
             }
-            state = self.has_news.wait(state).unwrap();
+            state = self.changed.wait(state).unwrap();
         }
     }
 
@@ -87,8 +87,8 @@ impl Connection {
     pub(super) fn send(&self, frame: &[u8]) {
         let reader = {
             let mut state = self.state.lock().unwrap();
-            state.down.extend_from_slice(&i32::try_from(frame.len()).unwrap().to_be_bytes());
-            state.down.extend_from_slice(frame);
+            state.to_client.extend_from_slice(&i32::try_from(frame.len()).unwrap().to_be_bytes());
+            state.to_client.extend_from_slice(frame);
             state.reader.take()
         };
         reader.into_iter().for_each(Waker::wake);
@@ -101,7 +101,7 @@ impl Connection {
             state.is_closed = true;
             state.reader.take()
         };
-        self.has_news.notify_all();
+        self.changed.notify_all();
         reader.into_iter().for_each(Waker::wake);
     }
 }
@@ -134,20 +134,20 @@ impl Io for FrozenClockIo {
     async fn connect(&self, _: SocketAddr) -> io::Result<Stream> {
         let connection = Arc::new(Connection::default());
         self.0.state.lock().unwrap().accepted.push_back(connection.clone());
-        self.0.has_news.notify_all();
+        self.0.changed.notify_all();
         Ok(Stream(connection))
     }
 
     fn poll_read(&self, stream: &mut Stream, cx: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
         let mut state = stream.0.state.lock().unwrap();
-        let count = state.down.len().min(input.capacity() - input.len());
+        let count = state.to_client.len().min(input.capacity() - input.len());
         if count == 0 && !state.is_closed {
             let former = mem::replace(&mut state.reader, Some(cx.waker().clone()));
             drop(state);
             drop(former);
             return Poll::Pending;
         }
-        input.extend_from_slice(&state.down.split_to(count));
+        input.extend_from_slice(&state.to_client.split_to(count));
         Poll::Ready(Ok(count))
     }
 
@@ -155,9 +155,9 @@ impl Io for FrozenClockIo {
         // As over TCP, a write to a closed connection seems to succeed: what arrived before the end
         // is read first.
         let mut state = stream.0.state.lock().unwrap();
-        chunks.iter().for_each(|chunk| state.up.extend_from_slice(chunk));
+        chunks.iter().for_each(|chunk| state.to_server.extend_from_slice(chunk));
         drop(state);
-        stream.0.has_news.notify_all();
+        stream.0.changed.notify_all();
         Poll::Ready(Ok(chunks.iter().map(|chunk| chunk.len()).sum()))
     }
 

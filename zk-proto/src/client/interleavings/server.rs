@@ -23,24 +23,24 @@ pub(super) struct ServerOptions {
 /// Serves one client until there are no more connections. Returns how many requests it has
 /// answered.
 pub(super) fn serve(net: &Net, options: ServerOptions) -> usize {
-    let mut server = Server { options, asked: 0, carried_out: 0, zxid: 0 };
+    let mut server = Server { options, received: 0, answered: 0, zxid: 0 };
     while let Some(connection) = net.accept() {
         server.serve(&connection);
         connection.close();
     }
-    server.carried_out
+    server.answered
 }
 
 struct Server {
     options: ServerOptions,
-    asked: usize,
-    carried_out: usize,
+    received: usize,
+    answered: usize,
     zxid: i64,
 }
 
 impl Server {
     fn serve(&mut self, connection: &Connection) {
-        let Some(_greeting) = connection.frame() else { return };
+        let Some(_connect_request) = connection.frame() else { return };
         connection.send(&encode(&[&ConnectResponse {
             protocol_version: 0,
             timeout_ms: 10_000,
@@ -52,11 +52,11 @@ impl Server {
         while let Some(frame) = connection.frame() {
             let mut request = Decoder::new(frame.freeze());
             let header: RequestHeader = request.get().unwrap();
-            self.asked += 1;
-            if self.options.hangs_up_after == Some(self.asked) {
+            self.received += 1;
+            if self.options.hangs_up_after == Some(self.received) {
                 return;
             }
-            self.carried_out += 1;
+            self.answered += 1;
             self.zxid += 1;
             match header.op {
                 OpCode::GetData => {
@@ -69,7 +69,7 @@ impl Server {
                 }
                 OpCode::MultiRead => {
                     let MultiRequest { entries, .. } = request.get().unwrap();
-                    self.carried_out += entries.len() - 1;
+                    self.answered += entries.len() - 1;
                     let read = |entry: MultiEntry<MultiOp>| {
                         let MultiOp::GetData(GetDataRequest { path, .. }) = entry.body else { panic!("{entry:?}") };
                         let data = path.map(|path| path.as_wire().clone());

@@ -63,6 +63,8 @@ impl StateLog {
         }
     }
 
+    /// Returns the state at a reader's `position`, and advances the position. At the end of the
+    /// log, returns `Ok(None)` if the client `is_over`, or else the slot for the reader's waker.
     pub(crate) fn next(
         &mut self,
         key: Key,

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use super::slots::Key;
 
 /// How many background tasks the driver polls before it returns to IO.
-const POLLS_A_TURN: usize = 64;
+const MAX_POLLS_PER_TURN: usize = 64;
 
 pub(crate) type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -53,8 +53,8 @@ impl TaskQueue {
     /// Takes the tasks that the driver polls in one turn.
     pub(crate) fn take(&mut self) -> TaskBatch {
         let Some(work) = &mut self.0 else { return TaskBatch::default() };
-        let incoming = work.incoming.len().min(POLLS_A_TURN);
-        let due = work.due.len().min(POLLS_A_TURN - incoming);
+        let incoming = work.incoming.len().min(MAX_POLLS_PER_TURN);
+        let due = work.due.len().min(MAX_POLLS_PER_TURN - incoming);
         TaskBatch { incoming: work.incoming.drain(..incoming).collect(), due: work.due.drain(..due).collect() }
     }
 

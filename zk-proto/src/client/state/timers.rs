@@ -2,6 +2,13 @@
 //!
 //! The client reads no clock. A timer is made with a duration, which starts when the driver next
 //! passes in the time; until then, the driver's deadline is immediate.
+//!
+//! Recipes use two special kinds of timers:
+//!
+//! * Timers that take *turns* run one after another, which limits the rate of the recipes' periodic
+//!   checks. The timers of all caches *share* one position in that queue, so that they delay
+//!   another recipe by at most one turn. See `client/recheck_timers.rs`.
+//! * *Lapse* timers fire when no server has confirmed the session for so long that guards are lost.
 
 use core::{task::Waker, time::Duration};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +28,7 @@ struct Table {
     slots: Slots<Timer>,
     running: BTreeSet<(Instant, Key)>,
     /// Timers to start when the driver next passes in the time. May include cancelled ones.
-    fresh: Vec<Key>,
+    unstarted: Vec<Key>,
     /// The timers that run one after another, by their turns. Only the first one runs.
     turns: BTreeMap<u64, Key>,
     /// The timers that share one place in `turns`, in their order. Only the first one is there.
@@ -48,7 +55,8 @@ pub(crate) enum When {
     /// This long after all earlier timers of this kind have fired or were cancelled.
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes take turns"))]
     InTurn(Duration),
-    /// As `InTurn`, but it lines up only after all earlier timers of this kind have ended.
+    /// As `InTurn`, but it joins the queue of turns only after all earlier timers of this kind have
+    /// ended.
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes take turns"))]
     InSharedTurn(Duration),
     /// This long after [`release`](Timers::release).
@@ -75,13 +83,13 @@ impl Timers {
     /// Adds a timer.
     pub(crate) fn start(&mut self, when: When) -> Key {
         let table = self.0.get_or_insert_default();
-        let share = matches!(when, When::InSharedTurn(_)).then(|| behind_last(&table.sharing));
+        let share = matches!(when, When::InSharedTurn(_)).then(|| next_position(&table.sharing));
         let key = table.slots.insert(Timer { when, turn: None, share, waker: None });
         table.sharing.extend(share.map(|share| (share, key)));
         match when {
-            When::In(_) => table.fresh.push(key),
-            When::InTurn(_) => table.line_up(key),
-            When::InSharedTurn(_) => table.pass_shared_place(),
+            When::In(_) => table.unstarted.push(key),
+            When::InTurn(_) => table.enqueue_turn(key),
+            When::InSharedTurn(_) => table.promote_first_shared(),
             When::At(at) => _ = table.running.insert((at, key)),
             When::Lapse => _ = table.lapsing.insert(key),
             When::Held(_) | When::Fired => {}
@@ -107,7 +115,7 @@ impl Timers {
         for (key, timer) in table.slots.iter_mut() {
             if let When::Held(duration) = timer.when {
                 timer.when = When::In(duration);
-                table.fresh.push(key);
+                table.unstarted.push(key);
             }
         }
     }
@@ -149,13 +157,13 @@ impl Timers {
     /// has passed in.
     pub(crate) fn deadline(&self, now: Instant) -> Option<Instant> {
         let table = self.0.as_ref()?;
-        if table.fresh.is_empty() { table.running.first().map(|(at, _)| *at) } else { Some(now) }
+        if table.unstarted.is_empty() { table.running.first().map(|(at, _)| *at) } else { Some(now) }
     }
 
     /// Starts the new timers and fires those that are due.
     pub(crate) fn handle(&mut self, now: Instant, wakes: &mut DeferredWakes) {
         let Some(table) = &mut self.0 else { return };
-        for key in table.fresh.drain(..) {
+        for key in table.unstarted.drain(..) {
             let Some(timer) = table.slots.get_mut(key) else { continue };
             let When::In(duration) = timer.when else { continue };
             timer.when = When::At(now + duration);
@@ -190,24 +198,26 @@ impl Table {
         let Some(timer) = self.slots.get_mut(key) else { return };
         if let When::InTurn(duration) | When::InSharedTurn(duration) = timer.when {
             timer.when = When::In(duration);
-            self.fresh.push(key);
+            self.unstarted.push(key);
         }
     }
 
-    /// Gives a timer the last turn, unless it has one.
-    fn line_up(&mut self, key: Key) {
+    /// Appends a timer to `turns`, unless it is already there.
+    fn enqueue_turn(&mut self, key: Key) {
         let Some(timer) = self.slots.get_mut(key) else { return };
-        let turn = *timer.turn.get_or_insert(behind_last(&self.turns));
+        let turn = *timer.turn.get_or_insert(next_position(&self.turns));
         self.turns.insert(turn, key);
         self.start_turn();
     }
 
-    fn pass_shared_place(&mut self) {
+    /// Gives the shared position in `turns` to the first timer in `sharing`.
+    fn promote_first_shared(&mut self) {
         if let Some((_, &key)) = self.sharing.first_key_value() {
-            self.line_up(key);
+            self.enqueue_turn(key);
         }
     }
 
+    /// Removes a fired or cancelled timer from both queues, and starts the next one.
     fn end_turn(&mut self, turn: Option<u64>, share: Option<u64>) {
         if let Some(turn) = turn {
             self.turns.remove(&turn);
@@ -215,11 +225,11 @@ impl Table {
         }
         if let Some(share) = share {
             self.sharing.remove(&share);
-            self.pass_shared_place();
+            self.promote_first_shared();
         }
     }
 }
 
-fn behind_last(line: &BTreeMap<u64, Key>) -> u64 {
-    line.last_key_value().map_or(0, |(last, _)| last + 1)
+fn next_position(queue: &BTreeMap<u64, Key>) -> u64 {
+    queue.last_key_value().map_or(0, |(last, _)| last + 1)
 }

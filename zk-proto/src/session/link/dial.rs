@@ -1,4 +1,8 @@
 //! Dialling: which server is next, how long the attempt may take, and how long to wait after it.
+//!
+//! [`timeout_fractions`](super::timeout_fractions) defines the terms *attempt*, *round*, *silent*
+//! and *favoured*, and has an example. [`timing`] computes the ordinary limits, which repeat in a
+//! cycle of four rounds. [`remainder`] shortens them while there is a session to save.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -18,11 +22,12 @@ impl<T, W: Clone> Session<T, W> {
             self.skip_short_rounds();
             self.round_began = self.now;
         }
-        // This question has only the pause, because simple loops have one transport at a time.
+        // A status probe must end with the back-off, because simple loops have one transport at a
+        // time.
         self.probe.take_if(|probe| probe.question == Question::IsServing);
         self.dials = self.dials.saturating_add(1);
         self.stats.dials += 1;
-        self.stats.cut_off(self.now);
+        self.stats.note_outage_start(self.now);
         // A resumed session counts as disconnected until it is connected.
         if self.identity.is_some() {
             self.liveness.handle_disconnected(self.now, false);
@@ -51,10 +56,10 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Returns whether all of this many places were dialled equally often since a link last worked
-    /// for a while.
-    pub(super) fn is_round_over(&self, places: usize) -> bool {
-        self.dials as usize % places.max(1) == 0
+    /// Returns whether all `targets` (servers or addresses) were dialled equally often since the
+    /// last stable connection.
+    pub(super) fn is_round_over(&self, targets: usize) -> bool {
+        self.dials as usize % targets.max(1) == 0
     }
 
     /// Returns how long the attempt that is about to start may take.
@@ -62,7 +67,7 @@ impl<T, W: Clone> Session<T, W> {
         let servers = self.rotation.len();
         let dials = self.dials.saturating_sub(1) as usize;
         let rounds = dials / servers.max(1);
-        let place = dials % servers.max(1);
+        let position = dials % servers.max(1);
         let (is_silent, silent) = self.rotation.silence();
         // Only a server that was silent gets more time. One that has just been restarted may miss
         // some of the connections that all of its clients open at once, and it is better to open
@@ -80,7 +85,7 @@ impl<T, W: Clone> Session<T, W> {
         };
         let Some(remainder) = self.remainder() else {
             // Only one server of a round gets much time, another one in later rounds.
-            let is_favoured = rounds / 4 % servers.max(1) == place || (is_silent && silent == 1);
+            let is_favoured = rounds / 4 % servers.max(1) == position || (is_silent && silent == 1);
             if is_favoured && is_silent && timing::is_longest_round(rounds) {
                 // As much as a new client gets, although a restarted ensemble may be missed.
                 return timing::link_timeout(&self.config, self.config.session_timeout, servers, rounds);
@@ -105,15 +110,15 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Returns how long to wait before the next dial, if a round consists of this many dials.
-    pub(super) fn pause_among(&mut self, places: usize) -> Duration {
-        let mut ordinary = self.config.backoff.delay(self.dials, places, &mut self.rng);
+    pub(super) fn pause_among(&mut self, targets: usize) -> Duration {
+        let mut ordinary = self.config.backoff.delay(self.dials, targets, &mut self.rng);
         if self.closing.is_some() {
-            ordinary = remainder::cut(ordinary, self.config.close_wait() / 8, &mut self.rng);
+            ordinary = remainder::cap_with_jitter(ordinary, self.config.close_wait() / 8, &mut self.rng);
         }
-        let round = if self.is_round_over(places) {
+        let round = if self.is_round_over(targets) {
             Round::Over { took: self.now.saturating_since(self.round_began) }
         } else {
-            Round::Open { places }
+            Round::Open { targets }
         };
         match (self.remainder(), &self.identity) {
             (Some(remainder), _) => remainder.pause(ordinary, round, &mut self.rng),

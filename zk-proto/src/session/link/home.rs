@@ -1,9 +1,9 @@
-//! Going back to the only server that knows the session.
+//! Returns to the *home* server, which served the session last and may be the only one to know it.
 //!
 //! With `localSessionsEnabled`, a session is local to its server until it creates an ephemeral node
-//! (ZOOKEEPER-1147). Other servers refuse it in the same words as an expired one, and nothing in
-//! the handshake says which kind it is. So if another server refuses the session before its time is
-//! up, the session asks the server that it has left, once, before it ends.
+//! (ZOOKEEPER-1147). Other servers refuse it with the same response as an expired one, and nothing
+//! in the handshake says which kind it is. So if another server refuses the session before its time
+//! is up, the session asks the server that it has left, once, before it ends.
 
 use alloc::boxed::Box;
 
@@ -34,10 +34,11 @@ impl Home {
 }
 
 impl<T, W: Clone> Session<T, W> {
-    /// Notes how the current link ends. Returns whether it was the last chance of the session.
+    /// Updates the home server when a link ends. Returns true if the return to it has failed, so
+    /// that the session must end.
     pub(super) fn note_home(&mut self, cause: &DisconnectReason) -> bool {
         if let Phase::Ready(ready) = &self.phase {
-            // Waiting for a silent server would delay the news of an expiry.
+            // Waiting for a silent server would delay the detection of an expiry.
             let home = || Box::new(Home { server: ready.server.clone(), is_asked: false });
             self.home = (*cause != DisconnectReason::Silence).then(home);
             return false;
@@ -72,7 +73,7 @@ impl<T, W: Clone> Session<T, W> {
         self.home.as_ref().is_some_and(|home| home.is_asked)
     }
 
-    /// Notes that a server has resumed the session. Returns whether no other one would.
+    /// Notes that a server has resumed the session. Returns whether the session is local to it.
     pub(super) fn resumed_by(&mut self, attempt: &ConnectAttempt) -> bool {
         let was_local = self.identity.as_ref().is_some_and(|identity| identity.is_local);
         self.home.take().is_some_and(|home| home.is_dialled_by(attempt) && (home.is_asked || was_local))

@@ -83,7 +83,8 @@ pub(in crate::session) struct Accepted {
 }
 
 impl Accepted {
-    /// Returns which replies count. `is_global` says whether a writable server knows the session.
+    /// Returns which replies prove that the session is alive. `is_global` says whether a writable
+    /// server knows the session.
     pub(super) fn proof(&self, is_global: bool) -> Proof {
         match self {
             Self { read_only: true, .. } if is_global => Proof::ReadOnly,
@@ -105,16 +106,17 @@ pub(in crate::session) struct Exchange {
     pub(in crate::session) deferred: bool,
 }
 
-/// What must happen before any request: a question to a server that is not ZooKeeper, or a pause
-/// for one that is too busy.
+/// What blocks all requests on a ready link: the query for the feature flags of ClickHouse Keeper,
+/// or a back-off after the server has throttled `setWatches`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum Inquiry {
+    /// The query has to be sent.
     Due,
-    /// The question was sent and not answered yet.
+    /// The query was sent and not answered yet.
     Open,
     /// Watches have to be set again first, after a pause.
     PutOff,
-    /// The question was answered, or is not needed.
+    /// The query was answered, or is not needed.
     Over,
 }
 
@@ -239,7 +241,7 @@ impl<T> Ready<T> {
     }
 
     /// Marks the reads in flight to be sent one by one from now on, if a bundle is among them: it
-    /// may have cost the link. Returns whether one is.
+    /// may have caused the disconnect. Returns whether one is.
     pub(super) fn dissolve_bundles(&mut self) -> bool {
         let has_bundle = self.in_flight.iter().any(|entry| entry.starts_bundle());
         if has_bundle {

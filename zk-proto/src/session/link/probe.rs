@@ -16,6 +16,7 @@ use crate::{Instant, LinkId, Server, Zxid, session::loss::ServerStatus};
 
 /// How long a server may take to answer.
 pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The delay between the probes of a [`Search`] doubles from a first value up to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const FIRST_PAUSE_FOR_PREFERRED: Duration = Duration::from_secs(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);

@@ -6,7 +6,10 @@
 //! Clients have different amounts of time left, and each waits for a random part of its own, so
 //! that they do not all reconnect at the same moment.
 //!
-//! Guards end before the session does. Until then, the dials share their time in the same way.
+//! Guards, such as held locks, expire before the session does. Until then, the dials share the
+//! guards' time in the same way.
+//!
+//! [`timeout_fractions`](super::timeout_fractions) defines the terms, and has a worked example.
 
 use core::time::Duration;
 
@@ -52,8 +55,8 @@ pub(in crate::session) struct Candidate {
 /// A round over all servers, or over all addresses if there is one server name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum Round {
-    /// Some of these places were not dialled yet.
-    Open { places: usize },
+    /// Some of these servers or addresses were not dialled yet.
+    Open { targets: usize },
     /// All were dialled. The round took this long.
     Over { took: Duration },
 }
@@ -103,10 +106,10 @@ impl Remainder {
             .map_or(Duration::MAX, |left| (left / 2).max(MIN_ROUND_INTERVAL_WITH_GUARDS.of(self.timeout)));
         let round_interval = for_session.min(for_guards);
         let longest = match round {
-            Round::Open { places } => round_interval / 4 / count(places),
+            Round::Open { targets } => round_interval / 4 / count(targets),
             Round::Over { took } => round_interval.saturating_sub(took).max(round_interval / 8),
         };
-        cut(ordinary, longest.max(SHORTEST_PAUSE), rng)
+        cap_with_jitter(ordinary, longest.max(SHORTEST_PAUSE), rng)
     }
 
     /// Returns `limit` if the session was taken over from another process, and no limit otherwise.
@@ -114,8 +117,8 @@ impl Remainder {
         if self.is_taken_over { limit.of(self.timeout) } else { Duration::MAX }
     }
 
-    /// Returns the longest pause between two questions to this many servers, one of which can save
-    /// the session.
+    /// Returns the longest pause between two probes of this many servers, one of which can save the
+    /// session.
     pub(super) fn pause_of_search(&self, servers: usize) -> Duration {
         (WRITABLE_SEARCH_INTERVAL.of(self.timeout) / count(servers)).max(SHORTEST_ATTEMPT)
     }
@@ -173,17 +176,17 @@ pub(super) fn attempt_after_expiry(timeout: Duration, servers: usize, is_favoure
 /// unless the ensemble was restarted.
 pub(super) fn pause_after_expiry(timeout: Duration, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
     let longest = match round {
-        Round::Open { places } => ALL_BACKOFFS_IN_ROUND.of(timeout) / count(places),
+        Round::Open { targets } => ALL_BACKOFFS_IN_ROUND.of(timeout) / count(targets),
         Round::Over { took } => {
             ROUND_INTERVAL_AFTER_EXPIRY.of(timeout).saturating_sub(took).max(BACKOFF_AFTER_SLOW_ROUND.of(timeout))
         }
     };
-    cut(ordinary, longest.max(SHORTEST_PAUSE), rng)
+    cap_with_jitter(ordinary, longest.max(SHORTEST_PAUSE), rng)
 }
 
 /// Returns `pause`, or a random part of `longest` if `pause` is longer: many clients must not all
 /// wait for the same time.
-pub(super) fn cut(pause: Duration, longest: Duration, rng: &mut Rng) -> Duration {
+pub(super) fn cap_with_jitter(pause: Duration, longest: Duration, rng: &mut Rng) -> Duration {
     if pause <= longest { pause } else { between(longest / 2, longest, rng) }
 }
 
@@ -219,22 +222,27 @@ mod tests {
     #[test]
     fn a_round_is_cut_to_half_of_what_is_left() {
         let over = |took_ms| Round::Over { took: Duration::from_millis(took_ms) };
-        // The time left, of which a sixteenth of the timeout is in reserve; the round; then the
-        // shortest and the longest pause in ms.
+        // Times are milliseconds. Of the time left, a sixteenth of the timeout is in reserve.
+        struct Case {
+            left: u64,
+            round: Round,
+            min_pause: u128,
+            max_pause: u128,
+        }
         let table = [
-            (13_000, over(0), 3_000, 5_000),
-            (5_000, over(0), 1_000, 2_000),
-            (5_000, over(1_500), 250, 500),
-            (5_000, over(9_000), 125, 250),
-            (0, over(0), 400, 800),
-            (5_000, Round::Open { places: 5 }, 50, 100),
-            (0, Round::Open { places: 1_000 }, 5, 10),
+            Case { left: 13_000, round: over(0), min_pause: 3_000, max_pause: 5_000 },
+            Case { left: 5_000, round: over(0), min_pause: 1_000, max_pause: 2_000 },
+            Case { left: 5_000, round: over(1_500), min_pause: 250, max_pause: 500 },
+            Case { left: 5_000, round: over(9_000), min_pause: 125, max_pause: 250 },
+            Case { left: 0, round: over(0), min_pause: 400, max_pause: 800 },
+            Case { left: 5_000, round: Round::Open { targets: 5 }, min_pause: 50, max_pause: 100 },
+            Case { left: 0, round: Round::Open { targets: 1_000 }, min_pause: 5, max_pause: 10 },
         ];
-        for (left, round, least, longest) in table {
+        for Case { left, round, min_pause, max_pause } in table {
             for seed in 0..=255 {
                 let ordinary = Duration::from_secs(5);
                 let pause = remainder(left).pause(ordinary, round, &mut Rng::new([seed; 32]));
-                assert!((least..=longest).contains(&pause.as_millis()), "{left} ms, {round:?}: {pause:?}");
+                assert!((min_pause..=max_pause).contains(&pause.as_millis()), "{left} ms, {round:?}: {pause:?}");
             }
         }
     }
@@ -278,7 +286,7 @@ mod tests {
                 let mut rng = Rng::new([seed; 32]);
                 let mut pause = |round| pause_after_expiry(TIMEOUT, Duration::from_secs(60), round, &mut rng);
                 let mut took: Duration = (0..servers).map(attempt).sum();
-                took += (1..servers).map(|_| pause(Round::Open { places: servers })).sum::<Duration>();
+                took += (1..servers).map(|_| pause(Round::Open { targets: servers })).sum::<Duration>();
 
                 let round = took + pause(Round::Over { took });
 

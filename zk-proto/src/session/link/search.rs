@@ -1,4 +1,9 @@
-//! Looking for a better server while one serves the session, and for the reason why none does.
+//! Decides when to send a [`Probe`], a four-letter word on a second connection, and acts on the
+//! answer.
+//!
+//! A connected session probes for a better server: a writable or a preferred one. A disconnected
+//! session probes to learn why servers close its connections: they may have no leader, or be behind
+//! the session's last zxid.
 
 use alloc::{boxed::Box, vec::Vec};
 use core::time::Duration;
@@ -14,7 +19,7 @@ use crate::{
 };
 
 /// How often in one outage a server is asked why it closes connections, while no answer comes.
-const MOST_QUESTIONS: u8 = 3;
+const MAX_STATUS_PROBES: u8 = 3;
 
 impl<T, W: Clone> Session<T, W> {
     /// Asks the next server whether it is writable, because the current one is not.
@@ -45,7 +50,7 @@ impl<T, W: Clone> Session<T, W> {
         self.probe = Some(Box::new(Probe::new(id, server, Question::LastZxid, now)));
     }
 
-    /// Returns the longest pause between two questions for a writable server.
+    /// Returns the longest pause between two probes for a writable server.
     ///
     /// The connected read-only server does not keep a session of the ensemble alive, so a writable
     /// server must be found before the session expires.
@@ -67,7 +72,7 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Records that a server closed the connection during the handshake without a response. It may
     /// lack a quorum, or be behind what this session has seen. When all servers have done so for
-    /// long enough, the session asks them which.
+    /// long enough, the session probes them to find out which is the case.
     pub(super) fn note_rejection(&mut self, server: Server) {
         if self.last_zxid.0 <= 0 {
             return;
@@ -99,7 +104,7 @@ impl<T, W: Clone> Session<T, W> {
         let all_close = self.rejections.as_ref().is_some_and(|rejections| rejections.count >= servers);
         let rounds = self.dials / servers;
         let asks_again = self.last_zxid.0 > 0 && !all_close && rounds > 2 && rounds.is_power_of_two();
-        let is_due = self.status_probes < MOST_QUESTIONS || asks_again;
+        let is_due = self.status_probes < MAX_STATUS_PROBES || asks_again;
         if !is_due || self.probe.is_some() || !self.is_round_over(self.rotation.len()) {
             return;
         }
@@ -120,7 +125,7 @@ impl<T, W: Clone> Session<T, W> {
             Answer::Writable | Answer::Useless => None,
         };
         if let Some(status) = status {
-            self.status_probes = MOST_QUESTIONS;
+            self.status_probes = MAX_STATUS_PROBES;
             self.history.asked(probe.server.clone(), status, self.now);
         }
         match answer {

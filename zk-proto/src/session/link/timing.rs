@@ -60,14 +60,25 @@ mod tests {
     #[test]
     fn each_server_gets_a_share_of_the_timeout_within_bounds() {
         let seconds = Duration::from_secs;
-        for (timeout, servers, expected_ms) in
-            [(30, 10, 3_000), (30, 3, 7_500), (30, 1, 7_500), (10, 50, 1_000), (1, 3, 250), (1, 50, 250)]
-        {
+        struct Case {
+            timeout_secs: u64,
+            servers: usize,
+            expected_ms: u64,
+        }
+        let table = [
+            Case { timeout_secs: 30, servers: 10, expected_ms: 3_000 },
+            Case { timeout_secs: 30, servers: 3, expected_ms: 7_500 },
+            Case { timeout_secs: 30, servers: 1, expected_ms: 7_500 },
+            Case { timeout_secs: 10, servers: 50, expected_ms: 1_000 },
+            Case { timeout_secs: 1, servers: 3, expected_ms: 250 },
+            Case { timeout_secs: 1, servers: 50, expected_ms: 250 },
+        ];
+        for Case { timeout_secs, servers, expected_ms } in table {
             let expected = Duration::from_millis(expected_ms);
             assert_eq!(
-                link_timeout(&config(), seconds(timeout), servers, 0),
+                link_timeout(&config(), seconds(timeout_secs), servers, 0),
                 expected,
-                "{timeout} s, {servers} servers"
+                "{timeout_secs} s, {servers} servers"
             );
         }
         let config = Config { link_timeout: Some(Duration::ZERO), ..config() };

@@ -1,8 +1,9 @@
 //! Whether the session is certainly alive, and until when.
 //!
 //! A server heard from the client no earlier than the latest answered message was sent, and keeps
-//! the session for one timeout from then. Heartbeats, a holder's `sync`, leaving a silent server
-//! and the pace of dials all take their deadlines from here.
+//! the session for one timeout from then. Heartbeats, the periodic `sync` of a *holder* (a client
+//! with a lock or another guard), leaving a silent server and the pace of dials all take their
+//! deadlines from here.
 //!
 //! A follower that is cut off answers reads and heartbeats for `syncLimit` ticks, while the leader
 //! can expire the session. It cannot answer a `sync`, and replies keep their order. So after a
@@ -55,10 +56,13 @@ enum State {
     },
 }
 
+/// Tracks until when the session is certainly alive, and derives the connection's deadlines.
 #[derive(Debug)]
 pub(super) struct Liveness {
     state: State,
+    /// The session timeout.
     timeout: u64,
+    /// See [`Config::validity_margin`].
     margin: u64,
     /// When the latest message was sent whose answer proves that the session was alive.
     confirmed: Option<Instant>,
@@ -87,6 +91,8 @@ impl Liveness {
         liveness
     }
 
+    /// Sets the session timeout and the margin.
+    ///
     /// Followers forward heartbeats to the leader only every half tick, and may fail before. The
     /// leader then counts from the previous one, so the default margin is the time between two.
     pub(super) fn set_timeout(&mut self, config: &Config, timeout: Duration) {

@@ -1,4 +1,5 @@
-//! Tables for a session of 12 s whose connect request was sent at 0. Times are milliseconds.
+//! Tests of [`Liveness`], for a session with a timeout of 12 s whose connect request was sent at
+//! time 0. Times are milliseconds.
 
 use super::*;
 
@@ -19,24 +20,32 @@ fn connected(proof: Proof, margin: Option<u64>, connect_time: u64) -> Liveness {
 #[test]
 fn a_reply_confirms_the_session_only_if_the_leader_hears_of_its_request() {
     use {ErrorCode::*, Message::*, Proof::*};
+    #[derive(Clone, Copy, Debug)]
+    struct Case {
+        before: Proof,
+        message: Message,
+        error: ErrorCode,
+        confirms: bool,
+        after: Proof,
+    }
     let table = [
-        (Replies, Read, NoNode, true, Replies),
-        (Replies, Write, SessionMoved, false, Replies),
-        (Replies, Ping, SessionExpired, false, Replies),
-        (Replies, Sync, ThrottledOp, true, Replies),
-        (Replies, PeriodicSync, ThrottledOp, true, Throttled),
-        (Throttled, PeriodicSync, ThrottledOp, false, Throttled),
-        (Throttled, Ping, Ok, false, Throttled),
-        (Throttled, Read, Ok, false, Throttled),
-        (Throttled, Sync, Ok, true, Replies),
-        (Throttled, Write, Ok, true, Replies),
-        (PingsAndWrites, Read, Ok, false, PingsAndWrites),
-        (PingsAndWrites, Ping, Ok, true, PingsAndWrites),
-        (PingsAndWrites, Write, Ok, true, PingsAndWrites),
-        (ReadOnly, Ping, Ok, false, ReadOnly),
-        (Local, Read, Ok, true, Local),
+        Case { before: Replies, message: Read, error: NoNode, confirms: true, after: Replies },
+        Case { before: Replies, message: Write, error: SessionMoved, confirms: false, after: Replies },
+        Case { before: Replies, message: Ping, error: SessionExpired, confirms: false, after: Replies },
+        Case { before: Replies, message: Sync, error: ThrottledOp, confirms: true, after: Replies },
+        Case { before: Replies, message: PeriodicSync, error: ThrottledOp, confirms: true, after: Throttled },
+        Case { before: Throttled, message: PeriodicSync, error: ThrottledOp, confirms: false, after: Throttled },
+        Case { before: Throttled, message: Ping, error: Ok, confirms: false, after: Throttled },
+        Case { before: Throttled, message: Read, error: Ok, confirms: false, after: Throttled },
+        Case { before: Throttled, message: Sync, error: Ok, confirms: true, after: Replies },
+        Case { before: Throttled, message: Write, error: Ok, confirms: true, after: Replies },
+        Case { before: PingsAndWrites, message: Read, error: Ok, confirms: false, after: PingsAndWrites },
+        Case { before: PingsAndWrites, message: Ping, error: Ok, confirms: true, after: PingsAndWrites },
+        Case { before: PingsAndWrites, message: Write, error: Ok, confirms: true, after: PingsAndWrites },
+        Case { before: ReadOnly, message: Ping, error: Ok, confirms: false, after: ReadOnly },
+        Case { before: Local, message: Read, error: Ok, confirms: true, after: Local },
     ];
-    for row @ (before, message, error, confirms, after) in table {
+    for row @ Case { before, message, error, confirms, after } in table {
         let mut liveness = connected(before, None, 0);
 
         liveness.handle_reply(message, error, at(1_000));
@@ -48,36 +57,51 @@ fn a_reply_confirms_the_session_only_if_the_leader_hears_of_its_request() {
 
 #[test]
 fn a_holder_leaves_a_silent_server_in_time_for_the_move() {
+    #[derive(Clone, Copy, Debug)]
+    struct Case {
+        has_holders: bool,
+        margin: Option<u64>,
+        connect_time: u64,
+        leave_at: u64,
+    }
     let table = [
-        (false, None, 0, 8_000),
-        (false, None, 600, 8_300),
-        (true, None, 0, 7_000),
-        (true, None, 600, 5_800),
-        (true, None, 3_000, 5_500),
-        (true, Some(5_000), 600, 4_300),
-        (false, Some(11_000), 0, 5_000),
+        Case { has_holders: false, margin: None, connect_time: 0, leave_at: 8_000 },
+        Case { has_holders: false, margin: None, connect_time: 600, leave_at: 8_300 },
+        Case { has_holders: true, margin: None, connect_time: 0, leave_at: 7_000 },
+        Case { has_holders: true, margin: None, connect_time: 600, leave_at: 5_800 },
+        Case { has_holders: true, margin: None, connect_time: 3_000, leave_at: 5_500 },
+        Case { has_holders: true, margin: Some(5_000), connect_time: 600, leave_at: 4_300 },
+        Case { has_holders: false, margin: Some(11_000), connect_time: 0, leave_at: 5_000 },
     ];
-    for row @ (has_holders, margin, connect_time, leave) in table {
+    for row @ Case { has_holders, margin, connect_time, leave_at } in table {
         let liveness = Liveness { has_holders, ..connected(Proof::Replies, margin, connect_time) };
 
-        assert_eq!(liveness.leave_at(), Some(at(leave)), "{row:?}");
+        assert_eq!(liveness.leave_at(), Some(at(leave_at)), "{row:?}");
     }
 }
 
 #[test]
 fn a_sync_is_due_only_where_it_shows_something() {
+    #[derive(Clone, Copy, Debug)]
+    struct Case {
+        proof: Proof,
+        has_holders: bool,
+        sync_at: Option<u64>,
+        lapse: Lapse,
+    }
     let table = [
-        (Proof::Replies, false, None, Lapse::Late),
-        (Proof::Replies, true, Some(1_500), Lapse::Late),
-        (Proof::Throttled, false, Some(1_500), Lapse::Throttled),
-        (Proof::PingsAndWrites, true, None, Lapse::Late),
-        (Proof::ReadOnly, true, None, Lapse::ReadOnly),
+        Case { proof: Proof::Replies, has_holders: false, sync_at: None, lapse: Lapse::Late },
+        Case { proof: Proof::Replies, has_holders: true, sync_at: Some(1_500), lapse: Lapse::Late },
+        Case { proof: Proof::Throttled, has_holders: false, sync_at: Some(1_500), lapse: Lapse::Throttled },
+        Case { proof: Proof::PingsAndWrites, has_holders: true, sync_at: None, lapse: Lapse::Late },
+        Case { proof: Proof::ReadOnly, has_holders: true, sync_at: None, lapse: Lapse::ReadOnly },
     ];
-    for row @ (proof, has_holders, sync, lapse) in table {
+    for row @ Case { proof, has_holders, sync_at, lapse } in table {
         let liveness = Liveness { has_holders, ..connected(proof, None, 0) };
 
-        assert_eq!(liveness.sync_at(), sync.map(at), "{row:?}");
-        assert_eq!((liveness.ping_at(), liveness.why_unconfirmed()), (Some(at(3_000)), lapse), "{row:?}");
+        assert_eq!(liveness.sync_at(), sync_at.map(at), "{row:?}");
+        assert_eq!(liveness.ping_at(), Some(at(3_000)), "{row:?}");
+        assert_eq!(liveness.why_unconfirmed(), lapse, "{row:?}");
     }
 }
 
@@ -88,6 +112,9 @@ fn an_outage_keeps_its_beginning_and_its_cause() {
     liveness.handle_disconnected(at(8_000), true);
     liveness.handle_disconnected(at(8_500), false);
 
-    assert_eq!((liveness.suspended_at(), liveness.why_unconfirmed()), (Some(at(8_000)), Lapse::Stalled));
-    assert_eq!((liveness.valid_until(), liveness.ping_at(), liveness.leave_at()), (Some(at(9_000)), None, None));
+    assert_eq!(liveness.suspended_at(), Some(at(8_000)));
+    assert_eq!(liveness.why_unconfirmed(), Lapse::Stalled);
+    assert_eq!(liveness.valid_until(), Some(at(9_000)));
+    assert_eq!(liveness.ping_at(), None);
+    assert_eq!(liveness.leave_at(), None);
 }

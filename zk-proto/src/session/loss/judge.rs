@@ -1,4 +1,9 @@
 //! Finds the cause of a loss in the recorded facts. All functions are pure.
+//!
+//! [`judge`] first checks for causes such as a stalled program or a restored ensemble.
+//! [`judge_others`] then weighs how the attempts to reconnect failed, each classified as an
+//! [`Obstacle`]. If they show nothing, [`judge_connection`] uses the way in which the lost
+//! connection ended. All three return the cause, and whether it is certain.
 
 use alloc::{boxed::Box, string::ToString, vec::Vec};
 use core::time::Duration;
@@ -63,18 +68,18 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
     let unheard = until.saturating_since(lost.last_confirmed);
     let others = share_of_others(late, unheard, timeout);
     // The client also ends a session by itself, after `give_up_after`.
-    let mut at_home = false;
-    let mut elsewhere = false;
+    let mut unknown_to_last_server = false;
+    let mut unknown_to_other_server = false;
     for attempts in Attempts::since(facts, lost).filter(|attempts| attempts.obstacle == Obstacle::UnknownSession) {
         if attempts.server.same_place(&lost.server) {
-            at_home = true;
+            unknown_to_last_server = true;
         } else {
-            elsewhere = true;
+            unknown_to_other_server = true;
         }
     }
-    let is_expired = end == Some(End::Expired) && (at_home || elsewhere);
+    let is_expired = end == Some(End::Expired) && (unknown_to_last_server || unknown_to_other_server);
     // Never certain: the server may only lag. It did, if another one has accepted the handshake.
-    let was_accepted = is_expired || (end.is_none() && lost.is_over);
+    let was_accepted = is_expired || (end.is_none() && lost.is_outage_over);
     if !was_accepted && matches!(last_answer(facts), Some((_, ServerStatus::Behind, _))) {
         return (LossCause::Restored, false);
     }
@@ -82,7 +87,7 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
     let could_expire = timeout * 9 / 10;
     if is_expired && unheard + asleep < could_expire {
         // Behind one name, a move leads to another server.
-        let has_moved = !at_home || (lost.reason == DisconnectReason::Left && !elsewhere);
+        let has_moved = !unknown_to_last_server || (lost.reason == DisconnectReason::Left && !unknown_to_other_server);
         return (if has_moved { LossCause::LocalSession } else { LossCause::EndedByServer }, false);
     }
     // The wall clock may have been set. A session that expired too early proves that the time has
@@ -112,7 +117,7 @@ fn share_of_others(late: Duration, unheard: Duration, timeout: Duration) -> Dura
 fn judge_others(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -> (LossCause, bool) {
     let is_failure = |attempts: &Attempts<'_>| !matches!(attempts.obstacle, Obstacle::UnknownSession | Obstacle::Left);
     let attempts: Vec<_> = Attempts::since(facts, lost).filter(is_failure).collect();
-    let is_connected = end.is_none() && lost.is_over;
+    let is_connected = end.is_none() && lost.is_outage_over;
     // Failed attempts with one server prove nothing about the others.
     let only_this = attempts.iter().all(|attempts| attempts.server.same_place(&lost.server));
     if attempts.is_empty() || (is_connected && only_this && lost.servers > 1) {
@@ -232,7 +237,7 @@ fn fits_no_leader(facts: &[Fact], attempts: &[Attempts<'_>], lost: &Lost) -> boo
 /// Returns the server that was last asked whether it serves clients, its answer, and when it came.
 pub(super) fn last_answer(facts: &[Fact]) -> Option<(&Server, ServerStatus, Instant)> {
     facts.iter().rev().find_map(|fact| match &fact.what {
-        FactKind::Asked { server, standing } => Some((server, *standing, fact.at)),
+        FactKind::Asked { server, status } => Some((server, *status, fact.at)),
         _ => None,
     })
 }
@@ -308,7 +313,7 @@ pub(super) fn keeps_closing(facts: &[Fact]) -> Option<&Server> {
     closed.max_by_key(|attempts| attempts.at).map(|attempts| attempts.server)
 }
 
-/// Verdicts on facts that are put together by hand.
+/// Tests of the diagnosis, on constructed facts.
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -334,7 +339,7 @@ mod tests {
             servers: 3,
             delivery: None,
             is_server_silent: false,
-            is_over: true,
+            is_outage_over: true,
         }
     }
 
@@ -363,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn what_closes_a_connection_may_close_the_next_one_too() {
+    fn one_closed_handshake_makes_server_closed_uncertain() {
         let lost = lost(DisconnectReason::Hangup, 11);
 
         let (cause, is_certain) = judge(&[closed_at_once(11, 1)], &lost, None, at(12));
@@ -372,7 +377,7 @@ mod tests {
     }
 
     fn no_leader() -> Fact {
-        Fact { at: at(14), what: FactKind::Asked { server: Server::new("b", 1), standing: ServerStatus::NoLeader } }
+        Fact { at: at(14), what: FactKind::Asked { server: Server::new("b", 1), status: ServerStatus::NoLeader } }
     }
 
     fn refused(server: &str) -> Fact {
@@ -487,7 +492,7 @@ mod tests {
 
     #[test]
     fn an_error_is_the_cause_if_it_is_more_frequent_than_closed_connections() {
-        let lost = Lost { is_over: false, ..lost(DisconnectReason::Hangup, 11) };
+        let lost = Lost { is_outage_over: false, ..lost(DisconnectReason::Hangup, 11) };
         let cause = |times| {
             let server = Server::new("c", 1);
             let stage = Some(Stage::Lookup);
@@ -504,7 +509,7 @@ mod tests {
     fn a_server_that_says_it_serves_and_then_closes_connections_is_not_electing() {
         let lost = lost(DisconnectReason::Hangup, 11);
         let cause = |last_closed| {
-            let what = FactKind::Asked { server: Server::new("b", 1), standing: ServerStatus::Serving };
+            let what = FactKind::Asked { server: Server::new("b", 1), status: ServerStatus::Serving };
             judge(&[Fact { at: at(13), what }, closed_at_once(last_closed, 5)], &lost, None, at(14)).0.name()
         };
 

@@ -45,10 +45,10 @@ enum FactKind {
         times: u32,
     },
     /// A server that closes connections was asked whether it serves clients.
-    Asked { server: Server, standing: ServerStatus },
+    Asked { server: Server, status: ServerStatus },
 }
 
-/// What came of asking a server whether it serves clients.
+/// The result of a `srvr` probe, which asks a server whether it serves clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ServerStatus {
     NoLeader,
@@ -78,6 +78,6 @@ pub(super) struct Lost {
     /// Whether a server's system acknowledged everything and the server answered nothing, before an
     /// attempt to connect got no answer at all.
     pub(super) is_server_silent: bool,
-    /// Whether there is another connection.
-    pub(super) is_over: bool,
+    /// Whether the client has reconnected or the session has ended.
+    pub(super) is_outage_over: bool,
 }

@@ -1,8 +1,8 @@
-//! What the end of one connection, or of one attempt to connect, shows.
+//! Classifies why one connection, or one attempt to connect, has failed.
 //!
 //! Loops pass in the errors of their transports as text. The phrases here are those of the standard
-//! library and of the systems' C libraries. Windows translates its messages, so its numbers stand
-//! here too. An unknown error is reported as it is, and blames no party.
+//! library and of the systems' C libraries. Windows translates its messages, so its error numbers
+//! are listed here too. An unknown error is reported as it is, and blames no party.
 
 use core::{net::IpAddr, time::Duration};
 
@@ -101,7 +101,7 @@ pub(super) fn of_attempt(
             None => (Obstacle::Unreachable, server.host.parse::<IpAddr>().is_ok()),
             Some(stage) => (Obstacle::Slow(stage), true),
         },
-        // The loop has kept the error to itself.
+        // The loop has not passed in the error.
         DisconnectReason::Hangup => match stage {
             Some(Stage::Lookup) => (Obstacle::Error(Failed::Lookup), false),
             None | Some(Stage::Connect { .. }) if took < Duration::from_secs(1) => (Obstacle::Refused, false),
@@ -109,6 +109,7 @@ pub(super) fn of_attempt(
             Some(_) => (closed_at(stage), false),
         },
         DisconnectReason::Transport(text) => of_error(text, stage),
+        // ClickHouse Keeper answers with protocol version 42 while it has no leader.
         DisconnectReason::TurnedAway(TurnedAway::ReadOnly | TurnedAway::ProtocolVersion(42)) => {
             (Obstacle::NoLeader, true)
         }

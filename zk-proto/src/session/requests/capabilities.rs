@@ -27,10 +27,10 @@ use crate::{
 };
 
 /// How long a server's capabilities are remembered after its link is gone.
-const REMEMBERED: Duration = Duration::from_secs(600);
+const CACHE_LIFETIME: Duration = Duration::from_secs(600);
 
-/// The session remembers the capabilities of so many servers.
-const SERVERS: usize = 32;
+/// The session remembers the capabilities of at most this many servers.
+const MAX_CACHED_SERVERS: usize = 32;
 
 /// The node in which ClickHouse Keeper publishes its features.
 pub(in crate::session) const FEATURE_FLAGS: &str = "/keeper/feature_flags";
@@ -38,9 +38,9 @@ pub(in crate::session) const FEATURE_FLAGS: &str = "/keeper/feature_flags";
 /// The length field and the header of a request.
 const HEAD_BYTES: usize = 12;
 
-/// The operations that not every server supports, and the release of ZooKeeper 3 that introduced
-/// each.
-const LATER: [(OpCode, (u8, u8)); 12] = [
+/// The operations that not every server supports, and the release (`(5, 1)` is ZooKeeper 3.5.1)
+/// that introduced each.
+const OPTIONAL_OPS: [(OpCode, (u8, u8)); 12] = [
     (OpCode::Create2, (5, 0)),
     (OpCode::Reconfig, (5, 0)),
     (OpCode::CheckWatches, (5, 0)),
@@ -65,7 +65,7 @@ const FLAGS: [(usize, &[OpCode]); 5] = [
     (13, &[OpCode::CreateContainer]),
 ];
 
-/// A set of operations that a server does not support: bits in the order of [`LATER`], and
+/// A set of operations that a server does not support: bits in the order of [`OPTIONAL_OPS`], and
 /// [`RECURSIVE`](UnsupportedOps::RECURSIVE).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::session) struct UnsupportedOps(u16);
@@ -77,10 +77,10 @@ impl UnsupportedOps {
     pub(super) const PERSISTENT_WATCHES: Self = Self(0b11 << 9);
     /// Recursive watches. ClickHouse Keeper reports their events at the watch's own path, whichever
     /// descendant changed.
-    const RECURSIVE: Self = Self(1 << LATER.len());
+    const RECURSIVE: Self = Self(1 << OPTIONAL_OPS.len());
     /// All operations that not every server supports.
-    pub(super) const LATER: Self = Self((1 << LATER.len()) - 1);
-    const EVERYTHING: Self = Self((1 << (LATER.len() + 1)) - 1);
+    pub(super) const OPTIONAL_OPS: Self = Self((1 << OPTIONAL_OPS.len()) - 1);
+    const EVERYTHING: Self = Self((1 << (OPTIONAL_OPS.len() + 1)) - 1);
     /// Returns the set with this operation. It is empty if all servers support the operation.
     #[inline]
     pub(in crate::session) fn of(op: OpCode) -> Self {
@@ -91,10 +91,10 @@ impl UnsupportedOps {
     /// Returns what a ZooKeeper server that does not know `op` cannot do: `op`, and all operations
     /// of the same or later releases.
     pub(in crate::session) fn with(op: OpCode) -> Self {
-        let release = LATER.iter().find(|(later, _)| *later == op).map(|(_, release)| *release);
+        let release = OPTIONAL_OPS.iter().find(|(later, _)| *later == op).map(|(_, release)| *release);
         let is_missing = |since: (u8, u8)| release.is_some_and(|release| since >= release);
         (0..)
-            .zip(LATER)
+            .zip(OPTIONAL_OPS)
             .filter(|(_, (_, since))| is_missing(*since))
             .fold(Self(0), |all, (bit, _)| Self(all.0 | 1 << bit))
     }
@@ -110,6 +110,7 @@ impl UnsupportedOps {
         self.0 != 0 && self.0 & bit(op) != 0
     }
 
+    /// Returns the union of both sets.
     pub(in crate::session) fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
@@ -125,21 +126,22 @@ impl UnsupportedOps {
 
     /// Adds all operations of the same releases or earlier ones.
     pub(super) fn and_older(self) -> Self {
-        let Some((_, newest)) = LATER.iter().enumerate().rev().find(|(index, _)| self.0 & 1 << index != 0) else {
+        let Some((_, newest)) = OPTIONAL_OPS.iter().enumerate().rev().find(|(index, _)| self.0 & 1 << index != 0)
+        else {
             return self;
         };
-        let count = LATER.iter().take_while(|(_, since)| *since <= newest.1).count();
+        let count = OPTIONAL_OPS.iter().take_while(|(_, since)| *since <= newest.1).count();
         Self((1 << count) - 1)
     }
 
     /// Returns whether a frame of this operation must be checked before it is sent.
     pub(super) fn concerns(self, op: OpCode) -> bool {
-        let needs_look = match op {
+        let related_ops = match op {
             OpCode::Multi => Self::CREATE2,
             OpCode::AddWatch => Self::RECURSIVE,
             _ => Self::NOTHING,
         };
-        self.0 != 0 && self.0 & (bit(op) | needs_look.0) != 0
+        self.0 != 0 && self.0 & (bit(op) | related_ops.0) != 0
     }
 
     /// Rewrites a frame so that this server understands it. Returns `None` if that is impossible.
@@ -147,13 +149,13 @@ impl UnsupportedOps {
         match op {
             OpCode::Create2 => {
                 let frame = flatten(frame);
-                let plain = Plain::of(&frame);
-                Some(Adapted { op: OpCode::Create, frame: into_create(frame), plain })
+                let stat_fields = StatFields::of(&frame);
+                Some(Adapted { op: OpCode::Create, frame: into_create(frame), stat_fields })
             }
-            OpCode::Multi => Some(Adapted { op, frame: self.adapt_multi(flatten(frame))?, plain: None }),
+            OpCode::Multi => Some(Adapted { op, frame: self.adapt_multi(flatten(frame))?, stat_fields: None }),
             op if self.contains(op) => None,
             OpCode::AddWatch if is_recursive(&flatten(frame.clone())) => None,
-            op => Some(Adapted { op, frame: flatten(frame).freeze(), plain: None }),
+            op => Some(Adapted { op, frame: flatten(frame).freeze(), stat_fields: None }),
         }
     }
 
@@ -176,7 +178,7 @@ impl UnsupportedOps {
 }
 
 fn bit(op: OpCode) -> u16 {
-    LATER.iter().position(|(later, _)| *later == op).map_or(0, |index| 1 << index)
+    OPTIONAL_OPS.iter().position(|(later, _)| *later == op).map_or(0, |index| 1 << index)
 }
 
 fn is_recursive(add_watch: &[u8]) -> bool {
@@ -199,7 +201,7 @@ fn into_create(mut frame: BytesMut) -> Bytes {
 /// multi with `newest` as its newest operation. For a create2, that is only create2: the session
 /// can replace it without harm, even if the multi failed for another reason.
 pub(super) fn suspected(newest: UnsupportedOps) -> UnsupportedOps {
-    match LATER.iter().find(|(op, _)| bit(*op) == newest.0) {
+    match OPTIONAL_OPS.iter().find(|(op, _)| bit(*op) == newest.0) {
         Some((OpCode::Create2, _)) | None => newest,
         Some((op, _)) => UnsupportedOps::with(*op).and(UnsupportedOps::CREATE2),
     }
@@ -210,17 +212,17 @@ pub(super) fn suspected(newest: UnsupportedOps) -> UnsupportedOps {
 pub(in crate::session) struct Adapted {
     pub(in crate::session) op: OpCode,
     pub(in crate::session) frame: Bytes,
-    pub(super) plain: Option<Plain>,
+    pub(super) stat_fields: Option<StatFields>,
 }
 
 /// The fields that are known in advance when the server does not return the `Stat` of a new node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::session) struct Plain {
+pub(in crate::session) struct StatFields {
     data_length: i32,
     ephemeral: bool,
 }
 
-impl Plain {
+impl StatFields {
     fn of(frame: &[u8]) -> Option<Self> {
         let path = usize::try_from(int(frame, HEAD_BYTES)?).ok()?;
         let data_length = int(frame, HEAD_BYTES + 4 + path)?.max(0);
@@ -262,7 +264,7 @@ pub(in crate::session) struct Capabilities {
 impl Capabilities {
     /// What is known before the first request.
     pub(in crate::session) const NOTHING: Self =
-        Self { unsupported: UnsupportedOps::NOTHING, unproven: UnsupportedOps::LATER };
+        Self { unsupported: UnsupportedOps::NOTHING, unproven: UnsupportedOps::OPTIONAL_OPS };
 }
 
 /// The capabilities of the servers that the session was connected to.
@@ -282,7 +284,7 @@ impl CapabilityCache {
     pub(in crate::session) fn recall(&self, server: &Server, now: Instant) -> Capabilities {
         let known = self.0.iter().find(|known| known.server.same_place(server));
         known
-            .filter(|known| now.saturating_since(known.at) < REMEMBERED)
+            .filter(|known| now.saturating_since(known.at) < CACHE_LIFETIME)
             .map_or(Capabilities::NOTHING, |known| known.learnt)
     }
 
@@ -290,7 +292,7 @@ impl CapabilityCache {
     pub(in crate::session) fn note(&mut self, server: &Server, learnt: Capabilities, now: Instant) {
         self.forget(server);
         if learnt != Capabilities::NOTHING {
-            if self.0.len() >= SERVERS {
+            if self.0.len() >= MAX_CACHED_SERVERS {
                 self.0.remove(0);
             }
             self.0.push(CachedServer { server: server.clone(), learnt, at: now });
@@ -318,7 +320,7 @@ mod tests {
             assert_eq!(UnsupportedOps::of(supported).and_older().0.count_ones(), all, "{supported}");
         }
         assert_eq!(UnsupportedOps::of(OpCode::Multi).and_older(), UnsupportedOps::NOTHING);
-        for (op, _) in LATER {
+        for (op, _) in OPTIONAL_OPS {
             assert!(UnsupportedOps::of(op).contains(op), "{op}");
         }
     }
@@ -335,7 +337,7 @@ mod tests {
         for op in [OpCode::Create, OpCode::GetData, OpCode::Multi, OpCode::SetWatches, OpCode::Ping] {
             assert_eq!(UnsupportedOps::with(op), UnsupportedOps::NOTHING, "{op}");
         }
-        assert!(LATER.is_sorted_by_key(|(_, since)| *since));
+        assert!(OPTIONAL_OPS.is_sorted_by_key(|(_, since)| *since));
         assert_eq!(
             UnsupportedOps::PERSISTENT_WATCHES,
             UnsupportedOps(bit(OpCode::SetWatches2) | bit(OpCode::AddWatch))
@@ -365,8 +367,8 @@ mod tests {
         let at = Instant::ORIGIN + Duration::from_secs(5);
         memory.note(&old, OLD, at);
 
-        assert_eq!(memory.recall(&old, at + (REMEMBERED - Duration::from_nanos(1))), OLD);
-        assert_eq!(memory.recall(&old, at + REMEMBERED), Capabilities::NOTHING);
+        assert_eq!(memory.recall(&old, at + (CACHE_LIFETIME - Duration::from_nanos(1))), OLD);
+        assert_eq!(memory.recall(&old, at + CACHE_LIFETIME), Capabilities::NOTHING);
         assert_eq!(memory.recall(&other, at), Capabilities::NOTHING);
         memory.forget(&old);
         assert_eq!(memory.recall(&old, at), Capabilities::NOTHING);
@@ -378,7 +380,7 @@ mod tests {
         for port in 1..=100 {
             memory.note(&Server::new("zk", port), OLD, Instant::ORIGIN);
         }
-        assert_eq!(memory.0.len(), SERVERS);
+        assert_eq!(memory.0.len(), MAX_CACHED_SERVERS);
         assert_eq!(memory.recall(&Server::new("zk", 100), Instant::ORIGIN), OLD);
     }
 

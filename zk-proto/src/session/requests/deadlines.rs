@@ -94,6 +94,7 @@ impl Deadlines {
             running.pop();
             *stale = stale.saturating_sub(1);
         }
+        // Compact only when most entries are stale, to keep the amortized cost constant.
         if *stale > 64 && *stale > (running.len() + fresh.len()) / 2 {
             running.retain(|Reverse((_, limit))| !is_over(limit.request));
             fresh.retain(|(limit, _)| !is_over(limit.request));
@@ -129,7 +130,7 @@ mod tests {
             let kept = deadlines.0.as_ref().unwrap().running.len();
             assert!(kept <= 130, "{kept} are kept");
         }
-        assert!(asked.get() <= 40_000, "{} looks for 10,000 requests", asked.get());
+        assert!(asked.get() <= 40_000, "{} checks for 10,000 requests", asked.get());
         assert_eq!(deadlines.next(), Some(Instant::ORIGIN + SECOND));
     }
 

@@ -1,8 +1,11 @@
-//! Replies that are larger than the limit, and the least speed of large frames.
+//! Replies that are larger than the limit, and the minimum transfer rate of large frames.
 //!
 //! Servers do not limit the size of their replies, so a reply above the limit is not a violation of
 //! the protocol. The session throws it away as it arrives, fails its request, and keeps the link.
 //! The header of the reply says which request it belongs to. No other message may be that large.
+//!
+//! A large frame is counted in *parts* of at least 16 KiB. The server counts as silent until the
+//! next whole part has arrived.
 
 use bytes::{Buf, BytesMut};
 
@@ -13,7 +16,7 @@ use crate::{record::ReplyHeader, session::stats::SessionStats, wire::Jute};
 const PROGRESS_BYTES: usize = 16 << 10;
 
 /// The longest time that a frame of any length may take, as a multiple of that time.
-const MOST_PARTS: usize = 256;
+const MAX_PARTS: usize = 256;
 
 /// A longer frame is not a reply. Text and TLS records, read as a length, give larger values.
 pub(in crate::session) const LONGEST_BYTES: usize = 1 << 28;
@@ -65,5 +68,5 @@ fn parts_of_large(input: &BytesMut) -> usize {
 }
 
 fn part_bytes(frame_bytes: usize) -> usize {
-    PROGRESS_BYTES.max(frame_bytes / MOST_PARTS)
+    PROGRESS_BYTES.max(frame_bytes / MAX_PARTS)
 }

@@ -1,4 +1,8 @@
 //! Decides which watches get an event.
+//!
+//! One event can reach the watches on its own path, recursive watches on ancestors, and child
+//! watches on the parent. The [parent module](super) explains the server's watch lists and modes,
+//! and how one watch *carries* another.
 
 use super::{
     Registry, Removal,

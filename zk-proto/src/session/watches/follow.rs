@@ -1,4 +1,5 @@
-//! The lists of children that persistent watches follow beside a recursive one.
+//! Keeps `NodeChildrenChanged` events coming for a persistent watch that shares its path with a
+//! recursive one. The session then *follows* the node's child list.
 //!
 //! Before 3.9, a server keeps one mode for each path, and a recursive watch replaces a persistent
 //! one (ZOOKEEPER-4466). It reports the node itself and its children, but a child only to sessions
@@ -31,12 +32,12 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) struct ListId {
     path: PathKey,
-    use_number: u32,
+    generation: u32,
 }
 
 #[derive(Debug)]
 pub(super) struct Followed {
-    use_number: u32,
+    generation: u32,
     known: Coverage,
     /// The number of changes that the watches got events for since `known`.
     reported: i32,
@@ -80,9 +81,9 @@ impl<W: Clone> Registry<W> {
         if !is_replaced || self.followed.contains_key(&path) || !self.groups(path).any(is_wanted) {
             return;
         }
-        self.follow_uses = self.follow_uses.wrapping_add(1);
+        self.last_list_generation = self.last_list_generation.wrapping_add(1);
         let known = Coverage::Transaction(known);
-        let followed = Followed { use_number: self.follow_uses, known, reported: 0, step: Step::Set };
+        let followed = Followed { generation: self.last_list_generation, known, reported: 0, step: Step::Set };
         self.followed.insert(path, followed);
         self.read_list(path);
     }
@@ -90,7 +91,7 @@ impl<W: Clone> Registry<W> {
     /// Returns a followed list, if its parent has to be read by `exists`.
     pub(in crate::session) fn next_list_to_read(&mut self) -> Option<(ListId, Arc<str>)> {
         while let Some(id) = self.lists_to_read.pop() {
-            if self.followed.get(&id.path).is_some_and(|followed| followed.use_number == id.use_number) {
+            if self.followed.get(&id.path).is_some_and(|followed| followed.generation == id.generation) {
                 return Some((id, self.paths.text(id.path).into()));
             }
         }
@@ -106,7 +107,7 @@ impl<W: Clone> Registry<W> {
         last_zxid: Zxid,
         mut notify: impl FnMut(W, WatchedEvent),
     ) -> Option<(Arc<str>, Zxid)> {
-        let followed = self.followed.get_mut(&id.path).filter(|followed| followed.use_number == id.use_number)?;
+        let followed = self.followed.get_mut(&id.path).filter(|followed| followed.generation == id.generation)?;
         let (since, is_missed) = match outcome {
             Ok(stat) => {
                 let is_missed = match followed.known {
@@ -151,7 +152,7 @@ impl<W: Clone> Registry<W> {
 
     /// Notes that the watch on the list is set, unless it has fired already.
     pub(in crate::session) fn list_was_set(&mut self, id: ListId) {
-        let followed = self.followed.get_mut(&id.path).filter(|followed| followed.use_number == id.use_number);
+        let followed = self.followed.get_mut(&id.path).filter(|followed| followed.generation == id.generation);
         if let Some(followed) = followed.filter(|followed| followed.step == Step::Setting) {
             followed.step = Step::Set;
         }
@@ -181,10 +182,10 @@ impl<W: Clone> Registry<W> {
         match kind {
             WatchedEventKind::NodeChildrenChanged => {
                 // Otherwise, the reply to `exists` shows whether the watches have missed an event.
-                let is_news = followed.step == Step::Set && !was_notified;
-                followed.reported = followed.reported.wrapping_add(i32::from(is_news));
+                let is_unreported = followed.step == Step::Set && !was_notified;
+                followed.reported = followed.reported.wrapping_add(i32::from(is_unreported));
                 self.read_list(path);
-                is_news
+                is_unreported
             }
             WatchedEventKind::NodeCreated => {
                 followed.restart();
@@ -216,7 +217,7 @@ impl<W: Clone> Registry<W> {
     fn read_list(&mut self, path: PathKey) {
         if let Some(followed) = self.followed.get_mut(&path).filter(|followed| followed.step != Step::Reading) {
             followed.step = Step::Reading;
-            self.lists_to_read.push(ListId { path, use_number: followed.use_number });
+            self.lists_to_read.push(ListId { path, generation: followed.generation });
         }
     }
 }

@@ -1,4 +1,6 @@
 //! The lists of watches that a server keeps, and how each kind of watch relates to them.
+//!
+//! Sets of lists and sets of watch kinds are both `u8` masks: see [`List::bit`] and [`bit`].
 
 use crate::{code::WatcherType, request::WatchKind, session::WatchedEventKind};
 

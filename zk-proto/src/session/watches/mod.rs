@@ -118,7 +118,7 @@ pub(super) struct Registry<W> {
     /// The lists of children that are followed for persistent watches beside recursive ones.
     followed: BTreeMap<PathKey, Followed>,
     /// How many lists have been followed.
-    follow_uses: u32,
+    last_list_generation: u32,
     lists_to_read: Vec<ListId>,
     /// The path of the persistent watches that got an event of their list, if the previous event
     /// was of a child.
@@ -144,7 +144,7 @@ impl<W> Registry<W> {
             without_persistent: false,
             unset_since: None,
             followed: BTreeMap::new(),
-            follow_uses: 0,
+            last_list_generation: 0,
             lists_to_read: Vec::new(),
             list_notified: None,
         }
@@ -160,7 +160,7 @@ impl<W: Clone> Registry<W> {
         self.modes_apart = false;
         self.events_have_zxid = false;
         self.unset_since = None;
-        self.follow_nothing();
+        self.clear_followed();
     }
 
     /// Returns the number of watches, including those with unanswered requests.
@@ -344,7 +344,7 @@ impl<W: Clone> Registry<W> {
         self.modes_apart = false;
         self.events_have_zxid = false;
         self.unset_since = unset_since;
-        self.follow_nothing();
+        self.clear_followed();
         let mut from = 0;
         while let Some((path, next)) = self.paths.next(from) {
             let record = self.paths.get_mut(path);
@@ -382,7 +382,7 @@ impl<W: Clone> Registry<W> {
         dropped
     }
 
-    fn follow_nothing(&mut self) {
+    fn clear_followed(&mut self) {
         self.followed.clear();
         self.lists_to_read.clear();
         self.list_notified = None;

@@ -6,6 +6,8 @@
 //!
 //! `setWatches` starts from the last transaction whose events were all delivered, so a change since
 //! then fires at once.
+//!
+//! The [parent module](super) explains how one watch *carries* or replaces another.
 
 use alloc::{
     boxed::Box,
@@ -79,6 +81,7 @@ impl<W: Clone> Registry<W> {
     fn next_of_round(&mut self, cursor: &mut ReplayCursor, relative: Zxid, limit_bytes: usize) -> Option<Chunk> {
         // The length field (4), the header (8), the zxid (8) and five counts (20).
         let mut room = limit_bytes.saturating_sub(40);
+        // For each `WatchKind`, the number of paths and their encoding.
         let mut lists: [(i32, BytesMut); 5] = Default::default();
         while let Some((path, next)) = self.paths.next(cursor.path) {
             let done = if next - 1 == cursor.path { cursor.kinds } else { 0 };
@@ -123,6 +126,7 @@ impl<W: Clone> Registry<W> {
         if lists.iter().all(|(count, _)| *count == 0) {
             return None;
         }
+        // The last two lists have the persistent watches, and exist only in `setWatches2`.
         let persistent = lists[3].0 + lists[4].0 > 0;
         let mut body = BytesMut::with_capacity(28 + lists.iter().map(|(_, list)| list.len()).sum::<usize>());
         body.put_i64(relative.0);

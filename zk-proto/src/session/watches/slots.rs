@@ -20,12 +20,12 @@ pub(super) struct PathKey(pub(super) u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct WatchId {
     index: u32,
-    use_number: u32,
+    generation: u32,
 }
 
 #[derive(Debug)]
 pub(super) struct Watch<W> {
-    use_number: u32,
+    generation: u32,
     pub(super) path: PathKey,
     /// The next watch of its group.
     next: u32,
@@ -62,7 +62,7 @@ impl<W> Watch<W> {
         // The ensemble's configuration node lies outside most chroots.
         let root_len = root.to_client(server_path).map_or(0, |_| root.as_str().len());
         let root_len = u32::try_from(root_len).expect("no frame holds a longer path");
-        Self { use_number: 0, path, next: NONE, link: NONE, root_len, kind, carried, stage: Stage::Pending, handle }
+        Self { generation: 0, path, next: NONE, link: NONE, root_len, kind, carried, stage: Stage::Pending, handle }
     }
 
     fn group(&self) -> (WatchKind, Stage, bool) {
@@ -112,7 +112,7 @@ pub(super) struct Slots<W> {
     free: u32,
     len: usize,
     /// How many watches there have been. Each id contains one such number.
-    uses: u32,
+    last_generation: u32,
 }
 
 #[derive(Debug)]
@@ -145,12 +145,12 @@ const KEPT_SLOTS: usize = 64;
 
 impl<W> Slots<W> {
     pub(super) const fn new() -> Self {
-        Self { slots: Vec::new(), free: NONE, len: 0, uses: 0 }
+        Self { slots: Vec::new(), free: NONE, len: 0, last_generation: 0 }
     }
 
     /// Forgets every watch. Ids that were in use are not reused.
     pub(super) fn clear(&mut self) {
-        *self = Self { uses: self.uses, ..Self::new() };
+        *self = Self { last_generation: self.last_generation, ..Self::new() };
     }
 
     pub(super) fn len(&self) -> usize {
@@ -159,25 +159,25 @@ impl<W> Slots<W> {
 
     /// Adds a watch to those of its path.
     pub(super) fn add(&mut self, chain: &mut Chain, watch: Watch<W>) -> WatchId {
-        self.uses = self.uses.wrapping_add(1);
+        self.last_generation = self.last_generation.wrapping_add(1);
         self.len += 1;
         let index = match self.slots.get(self.free as usize) {
             Some(Slot::Free { next }) => core::mem::replace(&mut self.free, *next),
             Some(Slot::Taken(_)) => unreachable!("the free list names only free slots"),
             None => u32::try_from(self.slots.len()).expect("the limit on watches is below 2^32"),
         };
-        let slot = Slot::Taken(Watch { use_number: self.uses, ..watch });
+        let slot = Slot::Taken(Watch { generation: self.last_generation, ..watch });
         match self.slots.get_mut(index as usize) {
             Some(free) => *free = slot,
             None => self.slots.push(slot),
         }
         self.join_group(index, chain);
-        WatchId { index, use_number: self.uses }
+        WatchId { index, generation: self.last_generation }
     }
 
     pub(super) fn get(&self, id: WatchId) -> Option<&Watch<W>> {
         match self.slots.get(id.index as usize)? {
-            Slot::Taken(watch) if watch.use_number == id.use_number => Some(watch),
+            Slot::Taken(watch) if watch.generation == id.generation => Some(watch),
             Slot::Taken(_) | Slot::Free { .. } => None,
         }
     }
@@ -208,7 +208,7 @@ impl<W> Slots<W> {
         if !others.is_empty() {
             others.extend(last.take());
             // Replies come in order, so the groups are sorted runs, which this only merges.
-            others.sort_by_key(|index| Reverse(self.uses.wrapping_sub(self.at(*index).use_number)));
+            others.sort_by_key(|index| Reverse(self.last_generation.wrapping_sub(self.at(*index).generation)));
         }
         for &index in if others.is_empty() { last.as_slice() } else { &others } {
             let watch = self.at(index);
@@ -256,10 +256,10 @@ impl<W> Slots<W> {
     }
 
     /// Returns the first matching watch from the given slot on, and the slot after it.
-    pub(super) fn next(&self, from: usize, mut is_meant: impl FnMut(&Watch<W>) -> bool) -> Option<(WatchId, usize)> {
+    pub(super) fn next(&self, from: usize, mut is_match: impl FnMut(&Watch<W>) -> bool) -> Option<(WatchId, usize)> {
         (u32::try_from(from).ok()?..).zip(self.slots.get(from..)?).find_map(|(index, slot)| match slot {
-            Slot::Taken(watch) if is_meant(watch) => {
-                Some((WatchId { index, use_number: watch.use_number }, index as usize + 1))
+            Slot::Taken(watch) if is_match(watch) => {
+                Some((WatchId { index, generation: watch.generation }, index as usize + 1))
             }
             Slot::Taken(_) | Slot::Free { .. } => None,
         })

@@ -1,5 +1,7 @@
-//! Keeps the server's watches in line with the session's: what the session asks of the server for
-//! them, and what it makes of answers and events.
+//! Keeps the server's watches in line with the session's [`Registry`].
+//!
+//! This file passes watch events and replies to the registry, and queues the `setWatches` and
+//! `removeWatches` requests that result. It retries those that an overloaded server has throttled.
 
 use alloc::{
     boxed::Box,
@@ -127,7 +129,7 @@ impl<T, W: Clone> Session<T, W> {
             });
         }
         self.read_lists();
-        self.check_demand(error);
+        self.check_auth_required(error);
         Ok(())
     }
 
@@ -207,7 +209,7 @@ impl<T, W: Clone> Session<T, W> {
     #[cold]
     pub(in crate::session) fn defer_replay(&mut self, entry: &Entry<T>) {
         let (Phase::Ready(ready), &Owner::Session(internal)) = (&mut self.phase, &entry.owner) else { return };
-        let until = self.now + PAUSE;
+        let until = self.now + THROTTLE_BACKOFF;
         let throttled = ready.throttled.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
         if matches!(internal, Internal::SetWatches { .. }) && !throttled.has_replay() {
             self.resync = self.watches.next_persistent(0).map(|_| 0);
@@ -229,7 +231,7 @@ impl<T, W: Clone> Session<T, W> {
 }
 
 /// How long to wait after a server was too busy to set watches again, or to remove one.
-pub(super) const PAUSE: Duration = Duration::from_millis(200);
+pub(super) const THROTTLE_BACKOFF: Duration = Duration::from_millis(200);
 
 impl<T> Ready<T> {
     /// Returns whether the next reply is that to a request that sets a single watch again.
@@ -258,7 +260,7 @@ impl<T, W: Clone> Session<T, W> {
         let Phase::Ready(ready) = &mut self.phase else { return };
         let record = entry.kept_frame().iter().flatten().skip(4 + RequestHeader::MIN_BYTES).copied().collect();
         let Ok(RemoveWatchesRequest { path: Some(path), .. }) = Decoder::new(record).get() else { return };
-        let first = || Box::new(RefusedRemovals { due: self.now + PAUSE, lists: BTreeMap::new() });
+        let first = || Box::new(RefusedRemovals { due: self.now + THROTTLE_BACKOFF, lists: BTreeMap::new() });
         let refused = ready.refused_removals.get_or_insert_with(first);
         if refused.lists.len() < self.config.limits.watches {
             *refused.lists.entry(Arc::from(&*path)).or_default() |= lists;
@@ -272,7 +274,7 @@ impl<T, W: Clone> Session<T, W> {
         let Some(refused) = ready.refused_removals.as_mut().filter(|refused| at_once || refused.due <= self.now) else {
             return;
         };
-        refused.due = self.now + PAUSE;
+        refused.due = self.now + THROTTLE_BACKOFF;
         let next = refused.lists.pop_first();
         ready.refused_removals.take_if(|refused| refused.lists.is_empty());
         let Some((path, lists)) = next else { return };
