@@ -2,7 +2,7 @@
 //! sockets.
 //!
 //! ```text
-//! # with a server in memory:
+//! # with an in-memory server:
 //! cargo run -q -p zk-async-std --example under_smol
 //! # with your own server:
 //! ZK_SERVERS=localhost:2181 cargo run -q -p zk-async-std --example under_smol
@@ -49,7 +49,8 @@ pub(crate) fn run(servers: &str) -> Result<(), Box<dyn Error>> {
         let (path, _) = client.create("/under-smol-", b"hello").ephemeral().sequential().await?;
         let (data, stat, mut watcher) = client.get_data(&path).watch().await?;
         println!("read     {:?} from {path}", String::from_utf8_lossy(&data));
-        assert_eq!((&data[..], stat.version), (&b"hello"[..], 0));
+        assert_eq!(&data[..], &b"hello"[..]);
+        assert_eq!(stat.version, 0);
 
         // Another task of the same executor, with the same client.
         let writer = executor.spawn({
@@ -59,7 +60,8 @@ pub(crate) fn run(servers: &str) -> Result<(), Box<dyn Error>> {
         });
         let event = watcher.changed().await?;
         println!("heard    {:?} of {}", event.kind, event.path);
-        assert_eq!((event.kind, &event.path[..]), (WatchedEventKind::NodeDataChanged, &path[..]));
+        assert_eq!(event.kind, WatchedEventKind::NodeDataChanged);
+        assert_eq!(&event.path[..], &path[..]);
         assert_eq!(writer.await?.version, 1);
 
         client.delete(&path).version(1).await?;

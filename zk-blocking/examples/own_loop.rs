@@ -1,11 +1,11 @@
 //! A program with its own mio loop, which runs a service and a ZooKeeper client in one thread.
 //!
-//! The service answers every line of a visitor with the data of `/greeting`. It watches the node,
-//! so the answers follow its changes. The loop also polls the client's futures, and only waits in
-//! the mio poll.
+//! The service answers every line from a *visitor* (a TCP peer) with the data of `/greeting`. It
+//! watches the node, so the answers follow its changes. The loop also polls the client's futures,
+//! and only waits in the mio poll.
 //!
 //! ```text
-//! # with a server in memory:
+//! # with an in-memory server:
 //! cargo run -q -p zk-blocking --example own_loop
 //! # with your own server:
 //! ZK_SERVERS=localhost:2181 cargo run -q -p zk-blocking --example own_loop
@@ -33,7 +33,7 @@ use zk_testing::TestServer;
 
 const WAKER: Token = Token(0);
 const LISTENER: Token = Token(1);
-const VISITORS: usize = 2;
+const FIRST_VISITOR: usize = 2;
 /// The tokens of the client's sockets, which visitors do not use.
 const CLIENT: std::ops::Range<usize> = usize::MAX - 17..usize::MAX - 1;
 
@@ -68,7 +68,7 @@ fn visit(address: SocketAddr, client: &Client) -> Result<(), Box<dyn Error>> {
     };
     let (path, _) = client.create("/greeting", b"good morning").ephemeral().timeout(TIMEOUT).wait()?;
     for greeting in ["good morning", "good evening"] {
-        // Writing the same data twice does no harm, so a lost write is repeated.
+        // Writing the same data twice does no harm, so a lost write is retried.
         while let Err(error) = client.set_data(&path, greeting.as_bytes()).timeout(TIMEOUT).wait() {
             if error != zk_blocking::Error::Lost {
                 return Err(error.into());
@@ -91,7 +91,7 @@ fn visit(address: SocketAddr, client: &Client) -> Result<(), Box<dyn Error>> {
 struct Service {
     poll: Poll,
     waker: Waker,
-    link: MioDriver,
+    driver: MioDriver,
     /// The future that follows the node. `None` when it has ended.
     following: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     greeting: Greeting,
@@ -107,7 +107,7 @@ impl Service {
         let poll = Poll::new()?;
         let waker = mio_waker(Arc::new(mio::Waker::new(poll.registry(), WAKER)?));
         let (client, driver) = zk_blocking::builder(servers)?.build(Blocking.seed());
-        let link = MioDriver::new(driver, poll.registry(), CLIENT, waker.clone())?;
+        let driver = MioDriver::new(driver, poll.registry(), CLIENT, waker.clone())?;
 
         let mut listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0).into())?;
         let address = listener.local_addr()?;
@@ -123,32 +123,33 @@ impl Service {
                 }
             }
         });
-        let following = Some(following);
-        Ok((Self { poll, waker, link, following, greeting, listener, visitors: Vec::new() }, address, client))
+        let service =
+            Self { poll, waker, driver, following: Some(following), greeting, listener, visitors: Vec::new() };
+        Ok((service, address, client))
     }
 
     /// Serves until the client has ended.
     fn run(mut self) -> io::Result<End> {
         let mut events = Events::with_capacity(64);
         loop {
-            // Polls the future first, so that the following turn sends its requests.
+            // Polls the future first, so that the `turn` call below sends its requests.
             let mut cx = Context::from_waker(&self.waker);
             if self.following.as_mut().is_some_and(|following| following.as_mut().poll(&mut cx).is_ready()) {
                 self.following = None;
             }
-            if let Some(end) = self.link.turn() {
+            if let Some(end) = self.driver.turn() {
                 return Ok(end);
             }
-            match self.poll.poll(&mut events, self.link.timeout()) {
+            match self.poll.poll(&mut events, self.driver.timeout()) {
                 Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
                 Ok(()) | Err(_) => {}
             }
             for event in &events {
                 match event.token() {
-                    _ if self.link.handle(event) => {}
+                    _ if self.driver.handle(event) => {}
                     WAKER => {}
                     LISTENER => self.accept()?,
-                    Token(token) => serve(&mut self.visitors[token - VISITORS], &self.greeting),
+                    Token(token) => serve(&mut self.visitors[token - FIRST_VISITOR], &self.greeting),
                 }
             }
         }
@@ -158,7 +159,7 @@ impl Service {
         loop {
             match self.listener.accept() {
                 Ok((mut stream, _)) => {
-                    let token = Token(VISITORS + self.visitors.len());
+                    let token = Token(FIRST_VISITOR + self.visitors.len());
                     self.poll.registry().register(&mut stream, token, Interest::READABLE)?;
                     self.visitors.push(Some(stream));
                 }

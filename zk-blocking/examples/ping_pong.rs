@@ -30,7 +30,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     match (arguments.next().as_deref(), arguments.next()) {
         (None, _) => ping_pong(&servers, count),
         (Some("--raw"), _) => ping_pong_raw(&servers, count),
-        (Some("--threads"), Some(threads)) => crowd(&servers, count, threads.parse()?),
+        (Some("--threads"), Some(threads)) => ping_pong_in_threads(&servers, count, threads.parse()?),
         (Some(other), _) => Err(format!("what is {other}?").into()),
     }
 }
@@ -48,6 +48,7 @@ fn ping_pong_raw(server: &str, count: u32) -> Result<(), Box<dyn Error>> {
     measure(count, || Ok(socket.exists()?))
 }
 
+/// Prints latency percentiles. The lines `begin` and `end` mark the measured part in a trace.
 fn measure(count: u32, mut request: impl FnMut() -> Result<(), Box<dyn Error>>) -> Result<(), Box<dyn Error>> {
     for _ in 0..WARM_UP {
         request()?;
@@ -63,14 +64,14 @@ fn measure(count: u32, mut request: impl FnMut() -> Result<(), Box<dyn Error>>) 
     println!("end");
 
     times.sort_unstable();
-    let at = |part: usize| times.get(times.len() * part / 100).copied().unwrap_or_default();
-    println!("{count} requests: {:?} median, {:?} at 99 %", at(50), at(99));
+    let percentile = |percent: usize| times.get(times.len() * percent / 100).copied().unwrap_or_default();
+    println!("{count} requests: {:?} median, {:?} at 99 %", percentile(50), percentile(99));
     Ok(())
 }
 
 /// Many threads, each with one request at a time, on one client. Use another tool, such as `time`,
 /// to measure the CPU time of the process.
-fn crowd(servers: &str, count: u32, threads: u32) -> Result<(), Box<dyn Error>> {
+fn ping_pong_in_threads(servers: &str, count: u32, threads: u32) -> Result<(), Box<dyn Error>> {
     let client = zk_blocking::connect(servers)?;
     let begin = Instant::now();
     println!("begin");
@@ -96,11 +97,12 @@ impl RawSocket {
         let stream = TcpStream::connect(server)?;
         stream.set_nodelay(true)?;
         let mut socket = Self { stream, xid: 0 };
-        // Version 0, no transaction seen, 30 s, no session yet, a password of zeros, not read-only.
-        let mut greeting = vec![0; 45];
-        greeting[12..16].copy_from_slice(&30_000_i32.to_be_bytes());
-        greeting[24..28].copy_from_slice(&16_i32.to_be_bytes());
-        socket.exchange(&greeting)?;
+        // Protocol version 0, last zxid 0, a timeout of 30 s, no session yet, a password of zeros,
+        // not read-only.
+        let mut connect_request = vec![0; 45];
+        connect_request[12..16].copy_from_slice(&30_000_i32.to_be_bytes());
+        connect_request[24..28].copy_from_slice(&16_i32.to_be_bytes());
+        socket.exchange(&connect_request)?;
         Ok(socket)
     }
 
@@ -108,7 +110,7 @@ impl RawSocket {
         self.xid += 1;
         let mut request = [0; 14];
         request[0..4].copy_from_slice(&self.xid.to_be_bytes());
-        // The operation, the length of the path, the path, and no watch.
+        // The opcode of `exists`, the length of the path, the path, and no watch.
         request[4..8].copy_from_slice(&3_i32.to_be_bytes());
         request[8..12].copy_from_slice(&1_i32.to_be_bytes());
         request[12] = b'/';

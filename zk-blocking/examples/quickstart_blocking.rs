@@ -2,7 +2,7 @@
 //! share the client.
 //!
 //! ```text
-//! # with a server in memory:
+//! # with an in-memory server:
 //! cargo run -q -p zk-blocking --example quickstart_blocking
 //! # with your own server:
 //! ZK_SERVERS=localhost:2181 cargo run -q -p zk-blocking --example quickstart_blocking
@@ -112,7 +112,7 @@ fn tour(client: &Client) -> Result<(), Error> {
     for event in tree.events() {
         let event = event?;
         println!("watched       {:?} {}", event.kind, event.path);
-        // A resync stands for events that were missed without a connection.
+        // `Resync` replaces the events that were missed while the client was disconnected.
         if event.path == "/jobs/five" || event.kind == zk_blocking::WatchedEventKind::Resync {
             break;
         }
@@ -121,10 +121,10 @@ fn tour(client: &Client) -> Result<(), Error> {
     // Only one client of all processes holds the lock at a time. Its transactions fail when it has
     // lost the lock.
     let lock = Lock::new(client, "/locks/report")?;
-    let held = lock.acquire().wait()?;
-    held.transaction().set_data("/greeting", b"written by the holder", None).wait()?;
-    println!("locked        {} with fencing token {}", lock.path(), held.fencing_token());
-    println!("locked        another one gets {:?}", lock.try_acquire().wait()?.map(|held| held.fencing_token()));
-    held.release().wait()?;
+    let guard = lock.acquire().wait()?;
+    guard.transaction().set_data("/greeting", b"written by the holder", None).wait()?;
+    println!("locked        {} with fencing token {}", lock.path(), guard.fencing_token());
+    println!("locked        another one gets {:?}", lock.try_acquire().wait()?.map(|guard| guard.fencing_token()));
+    guard.release().wait()?;
     Ok(())
 }

@@ -1,13 +1,13 @@
-//! A loop that never waits for a socket, as in a game or a simulation: the session gets a turn in
+//! A loop that never waits for a socket, as in a game or a simulation: it drives the session in
 //! each frame, and the server cannot delay a frame. `docs/embedding/event-loops.md` explains it.
 //!
-//! A piece moves, and the program publishes its position in an ephemeral node as often as the
+//! A game piece moves, and the program publishes its position in an ephemeral node as often as the
 //! server replies.
 //!
 //! ```text
-//! # with a server in memory:
+//! # with an in-memory server:
 //! cargo run -q -p zk-proto --example frame_loop
-//! # with your own server, also by ZK_SERVERS:
+//! # with your own server, as an argument or in ZK_SERVERS:
 //! cargo run -q -p zk-proto --example frame_loop -- localhost:2181
 //! ```
 
@@ -31,8 +31,8 @@ use zk_testing::TestServer;
 const FRAME: Duration = Duration::from_millis(16);
 const FRAMES: u32 = 60;
 
-/// How many turns the session gets in a frame.
-const TURNS_A_FRAME: usize = 16;
+/// Bounds the calls of [`Dialer::turn`], so that a busy connection cannot delay a frame.
+const MAX_TURNS_PER_FRAME: usize = 16;
 
 fn main() -> Result<(), Box<dyn Error>> {
     match env::args().nth(1).or(env::var("ZK_SERVERS").ok()) {
@@ -46,16 +46,16 @@ fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     let mut game = Game::default();
     create_piece(&mut network.session)?;
     loop {
-        let frame_began = SystemInstant::now();
-        game.place += 1;
+        let frame_start = SystemInstant::now();
+        game.position += 1;
         if let Some(end) = network.turn(&mut game)? {
-            println!("session {end}; {} of {} places were published", game.published, game.place);
+            println!("session {end}; {} of {} places were published", game.published, game.position);
             return Ok(());
         }
-        if game.place == FRAMES {
+        if game.position == FRAMES {
             network.session.close();
         }
-        thread::sleep(FRAME.saturating_sub(frame_began.elapsed()));
+        thread::sleep(FRAME.saturating_sub(frame_start.elapsed()));
     }
 }
 
@@ -69,12 +69,13 @@ pub(crate) fn create_piece(session: &mut Session<Request, ()>) -> Result<(), Box
 
 #[derive(Default)]
 pub(crate) struct Game {
-    place: u32,
+    position: u32,
     /// The node's path, once it was created.
     path: String,
     pub(crate) published: u32,
 }
 
+/// The tag of a request, which is returned with the reply.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Request {
     Create,
@@ -87,13 +88,13 @@ impl Game {
         match event {
             Event::Reply { tag: Request::Create, result } => self.path = result?.decode::<Create2>()?.path,
             Event::Reply { tag: Request::Publish, result: Ok(_) } => self.published += 1,
-            // A lost position need not be repeated, because the next one replaces it.
+            // A lost position need not be resent, because the next one replaces it.
             Event::Reply { tag: Request::Publish, .. } => {}
             _ => return Ok(()),
         }
-        if self.place < FRAMES {
-            let place = self.place.to_string();
-            let publish = SetData { path: &self.path, data: place.as_bytes().into(), version: Version::Any };
+        if self.position < FRAMES {
+            let position = self.position.to_string();
+            let publish = SetData { path: &self.path, data: position.as_bytes().into(), version: Version::Any };
             session.submit(&publish, Request::Publish, SubmitOptions::default())?;
         }
         Ok(())
@@ -106,7 +107,7 @@ pub(crate) struct Network {
     pub(crate) session: Session<Request, ()>,
     pump: Pump<TcpStream>,
     dialer: Dialer,
-    began: SystemInstant,
+    start: SystemInstant,
 }
 
 impl Network {
@@ -114,14 +115,14 @@ impl Network {
         let mut seed = [0; 32];
         getrandom::fill(&mut seed).expect("the system provides randomness");
         let session = Session::new(Config::from(servers), seed);
-        Self { session, pump: Pump::default(), dialer: Dialer::new(), began: SystemInstant::now() }
+        Self { session, pump: Pump::default(), dialer: Dialer::new(), start: SystemInstant::now() }
     }
 
     /// Reads, writes and handles timeouts, without waiting. Returns how the session has ended, if
     /// it has.
     pub(crate) fn turn(&mut self, game: &mut Game) -> Result<Option<End>, Box<dyn Error>> {
-        let now = Instant::ORIGIN + self.began.elapsed();
-        for _ in 0..TURNS_A_FRAME {
+        let now = Instant::ORIGIN + self.start.elapsed();
+        for _ in 0..MAX_TURNS_PER_FRAME {
             while let Some(event) = self.session.poll_event() {
                 game.handle(event, &mut self.session)?;
             }

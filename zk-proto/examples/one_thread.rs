@@ -2,9 +2,9 @@
 //! `docs/embedding/event-loops.md` explains it.
 //!
 //! ```text
-//! # with a server in memory:
+//! # with an in-memory server:
 //! cargo run -q -p zk-proto --example one_thread
-//! # with your own server, also by ZK_SERVERS:
+//! # with your own server, as an argument or in ZK_SERVERS:
 //! cargo run -q -p zk-proto --example one_thread -- localhost:2181
 //! ```
 
@@ -64,12 +64,12 @@ pub(crate) fn drive<T, W: Clone>(
     mut session: Session<T, W>,
     mut handle: impl FnMut(Event<T, W>, &mut Session<T, W>) -> Result<(), Box<dyn Error>>,
 ) -> Result<End, Box<dyn Error>> {
-    let began = SystemInstant::now();
-    let now = || Instant::ORIGIN + began.elapsed();
+    let start = SystemInstant::now();
+    let now = || Instant::ORIGIN + start.elapsed();
     let mut pump = Pump::default();
     let mut dialer = Dialer::new();
     loop {
-        // This turn sends the requests that the handler submits.
+        // The `turn` call below sends the requests that the handler submits.
         while let Some(event) = session.poll_event() {
             handle(event, &mut session)?;
         }
@@ -124,7 +124,8 @@ fn handle(event: Event<Step, ()>, session: &mut Session<Step, ()>, path: &mut St
         }
         Event::Watch { event, .. } => {
             println!("heard     {:?} {}", event.kind, event.path);
-            assert_eq!((event.kind, &*event.path), (WatchedEventKind::NodeDataChanged, path.as_str()));
+            assert_eq!(event.kind, WatchedEventKind::NodeDataChanged);
+            assert_eq!(&*event.path, path.as_str());
         }
         Event::Reply { tag: Step::Write, result } => {
             assert_eq!(result?.decode::<SetData>()?.version, 1);

@@ -2,7 +2,7 @@
 //! `docs/embedding/runtimes.md` explains it.
 //!
 //! ```text
-//! # with a server in memory:
+//! # with an in-memory server:
 //! cargo run -q -p zk-proto --example smol_io
 //! # with your own server:
 //! ZK_SERVERS=localhost:2181 cargo run -q -p zk-proto --example smol_io
@@ -77,7 +77,8 @@ pub(crate) async fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     });
     let event = watcher.changed().await?;
     println!("heard     {:?} {}", event.kind, event.path);
-    assert_eq!((event.kind, &*event.path), (WatchedEventKind::NodeDataChanged, &*path));
+    assert_eq!(event.kind, WatchedEventKind::NodeDataChanged);
+    assert_eq!(&*event.path, &*path);
     assert_eq!(writing.await?.version, 1);
 
     client.delete(&path).version(1).await?;

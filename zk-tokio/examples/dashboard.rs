@@ -41,9 +41,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     let mut screen = Screen::default();
-    let mut most = 0;
-    while most < NAMES.len() || !view.is_empty() {
-        most = most.max(view.len());
+    let mut peak_members = 0;
+    while peak_members < NAMES.len() || !view.is_empty() {
+        peak_members = peak_members.max(view.len());
         screen.draw(&view)?;
         view = members.changed(&view).await?;
     }
@@ -59,13 +59,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
 pub(crate) async fn work(name: &str, number: usize, client: Client) -> Result<(), zk_tokio::Error> {
     time::sleep(PERIOD * 2 * u32::try_from(number).unwrap_or(0)).await;
     let membership = Group::new(&client, "/workers")?.join(name, b"0")?;
-    for turn in 1..20 {
-        let load = (turn * 37 + number * 29) % 101;
+    for step in 1..20 {
+        // An arbitrary, changing percentage.
+        let load = (step * 37 + number * 29) % 101;
         membership.set_payload(load.to_string());
         time::sleep(PERIOD).await;
     }
-    // The other members do not leave: their sessions end with their clients, and the server deletes
-    // their nodes.
+    // Members with odd numbers do not leave: their sessions end with their clients, and the server
+    // deletes their nodes.
     if number % 2 == 0 { client.timeout(TIMEOUT, membership.leave()).await? } else { Ok(()) }
 }
 

@@ -47,11 +47,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     first.create("/balance", b"100").await?;
     let mut disk = Disk::default();
 
-    let held = Lock::new(&first, "/locks/balance")?.acquire().await?;
-    println!("first   has the lock, with token {}", held.fencing_token());
+    let guard = Lock::new(&first, "/locks/balance")?.acquire().await?;
+    println!("first   has the lock, with token {}", guard.fencing_token());
 
     println!("first   is paused, for longer than its session lives");
-    server.expire_session(held.session());
+    server.expire_session(guard.session());
 
     let successor = Lock::new(&second, "/locks/balance")?.acquire().await?;
     println!("second  has the lock, with token {}", successor.fencing_token());
@@ -60,11 +60,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("second  has withdrawn 30");
 
     println!("first   wakes up, and goes on with what it had read: 100");
-    let refused = held.transaction().set_data("/balance", b"90", None).await;
+    let refused = guard.transaction().set_data("/balance", b"90", None).await;
     println!("first   is refused by ZooKeeper: {}", refused.expect_err("its lock is gone"));
-    let refused = disk.write("balance is 90", held.fencing_token());
+    let refused = disk.write("balance is 90", guard.fencing_token());
     println!("first   is refused by the disk: {}", refused.expect_err("its token is old"));
-    println!("first   could have known: its lock is {:?}, valid until {:?}", held.status(), held.valid_until());
+    println!("first   could have known: its lock is {:?}, valid until {:?}", guard.status(), guard.valid_until());
 
     successor.release().await?;
     let (balance, _) = second.get_data("/balance").await?;
@@ -74,11 +74,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 /// The critical section. The value does not change between the read and the write, because only the
 /// holder writes.
-pub(crate) async fn withdraw(client: &Client, held: &LockGuard, amount: i64) -> Result<(), Box<dyn Error>> {
+pub(crate) async fn withdraw(client: &Client, guard: &LockGuard, amount: i64) -> Result<(), Box<dyn Error>> {
     let (balance, _) = client.get_data("/balance").await?;
     let balance: i64 = std::str::from_utf8(&balance)?.parse()?;
     let left = (balance - amount).to_string();
     // The server applies this only if the lock is still held.
-    held.transaction().set_data("/balance", left.as_bytes(), None).await?;
+    guard.transaction().set_data("/balance", left.as_bytes(), None).await?;
     Ok(())
 }

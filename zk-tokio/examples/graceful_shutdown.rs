@@ -1,6 +1,6 @@
 //! A service that stops without losing a request: first other processes no longer find it, then it
 //! finishes what it has begun, and last it closes its session. Each step has a time limit, so it
-//! also stops while ZooKeeper is away.
+//! also stops while ZooKeeper is unavailable.
 //!
 //! ```text
 //! cargo run -q -p zk-tokio --example graceful_shutdown
@@ -19,7 +19,7 @@ use zk_tokio::{Client, recipes::Group};
 /// How long the service waits until its registration is deleted.
 pub(crate) const LEAVE: Duration = Duration::from_secs(5);
 
-/// How long requests may take that have begun when the service stops.
+/// How long requests in progress may take when the service stops.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// A request, with a channel for its answer.

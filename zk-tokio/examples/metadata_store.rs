@@ -92,7 +92,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let refused = store.put("orders", &second, Some(version)).await?;
     println!("the first writes version {written:?}, the second has to read again: {refused:?}");
 
-    assert_eq!((written, refused), (Some(version + 1), None));
+    assert_eq!(written, Some(version + 1));
+    assert_eq!(refused, None);
     assert_eq!(store.get("orders").await?, Some((first, version + 1)));
     Ok(())
 }

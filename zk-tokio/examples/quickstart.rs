@@ -1,7 +1,7 @@
 //! A tour of the client in one program: nodes, versions, watches, a multi, a lock.
 //!
 //! ```text
-//! # with a server in memory:
+//! # with an in-memory server:
 //! cargo run -q -p zk-tokio --example quickstart
 //! # with your own server:
 //! ZK_SERVERS=localhost:2181 cargo run -q -p zk-tokio --example quickstart
@@ -105,7 +105,7 @@ async fn tour(client: &Client) -> Result<(), Error> {
     // An event arrives before the reply to any later request, so all events have arrived by now.
     while let Some(event) = tree.next().await.transpose()? {
         println!("watched       {:?} {}", event.kind, event.path);
-        // A resync stands for events that were missed without a connection.
+        // `Resync` replaces the events that were missed while the client was disconnected.
         if event.path == "/jobs/five" || event.kind == zk_tokio::WatchedEventKind::Resync {
             break;
         }
@@ -114,11 +114,11 @@ async fn tour(client: &Client) -> Result<(), Error> {
     // Only one client of all processes holds the lock at a time. Its transactions fail when it has
     // lost the lock.
     let lock = Lock::new(client, "/locks/report")?;
-    let held = client.timeout(TIMEOUT, lock.acquire()).await??;
-    held.transaction().set_data("/greeting", b"written by the holder", None).await?;
-    println!("locked        {} with fencing token {}", lock.path(), held.fencing_token());
+    let guard = client.timeout(TIMEOUT, lock.acquire()).await??;
+    guard.transaction().set_data("/greeting", b"written by the holder", None).await?;
+    println!("locked        {} with fencing token {}", lock.path(), guard.fencing_token());
     let another = client.timeout(TIMEOUT, lock.try_acquire()).await??;
-    println!("locked        another one gets {:?}", another.map(|held| held.fencing_token()));
-    held.release().await?;
+    println!("locked        another one gets {:?}", another.map(|guard| guard.fencing_token()));
+    guard.release().await?;
     Ok(())
 }

@@ -1,5 +1,6 @@
-//! A service beside Java services: it reads `service.toml` in its working directory, works while it
-//! is the leader, writes its metrics for Prometheus' node exporter, and ends on SIGTERM within 5 s.
+//! A service that shares its settings files with Java services: it reads `service.toml` in its
+//! working directory, works while it is the leader, writes its metrics for Prometheus' node
+//! exporter, and ends on SIGTERM within 5 s.
 
 use std::{error::Error, time::Duration};
 

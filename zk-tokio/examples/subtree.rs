@@ -52,6 +52,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     client.create("/clusters/orders/brokers/1", b"10.0.0.1:9092").await?;
     let deleted = remove(&client, "orders").await?;
     println!("deleted {deleted} nodes");
-    assert_eq!((deleted, remove(&client, "orders").await?), (5, 0));
+    assert_eq!(deleted, 5);
+    assert_eq!(remove(&client, "orders").await?, 0);
     Ok(())
 }

@@ -103,6 +103,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
         ended = sync(&source, &target, "/app") => ended?,
         done = changes => done?,
     }
-    assert_eq!(target.get_children("/app").await?.0.to_sorted(), ["hosts"], "the old node has gone too");
+    assert_eq!(target.get_children("/app").await?.0.to_sorted(), ["hosts"], "the old node was deleted too");
     Ok(())
 }

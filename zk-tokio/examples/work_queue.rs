@@ -24,7 +24,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let server = TestServer::start()?;
     let client = zk_tokio::connect(&server.connect_string()).await?;
     // After a lost reply, `exact` finds out whether the item was put. If the session has ended too,
-    // `put_again` rather puts it twice than not at all.
+    // `put_again` prefers a duplicate to a lost item.
     let queue = WorkQueue::new(&client, "/queues/orders")?.exact().put_again();
     for number in 0..ITEMS {
         if queue.put(format!("order {number}").as_bytes()).await? != Put::Done {

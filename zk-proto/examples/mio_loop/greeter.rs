@@ -1,4 +1,4 @@
-//! The service: greets its visitors, and echoes their messages.
+//! The service: greets each *visitor* (a TCP peer), and echoes its messages.
 
 use std::{
     collections::BTreeMap,
@@ -12,16 +12,16 @@ use mio::{
     net::{TcpListener, TcpStream},
 };
 
-use super::{LISTENER, VISITORS};
+use super::{FIRST_VISITOR, LISTENER};
 
 /// The maximum number of bytes that wait for a visitor. Above it, the service stops reading from
 /// that visitor.
-const LIMIT_BYTES: usize = 16 * 1024;
+const MAX_OUTPUT_BYTES: usize = 16 * 1024;
 
 pub(crate) struct Greeter {
     listener: TcpListener,
     visitors: BTreeMap<usize, Visitor>,
-    next: usize,
+    next_token: usize,
     greeting: Bytes,
 }
 
@@ -38,7 +38,7 @@ impl Greeter {
         listener.set_nonblocking(true)?;
         let mut listener = TcpListener::from_std(listener);
         registry.register(&mut listener, LISTENER, Interest::READABLE)?;
-        Ok(Self { listener, visitors: BTreeMap::new(), next: VISITORS, greeting: Bytes::new() })
+        Ok(Self { listener, visitors: BTreeMap::new(), next_token: FIRST_VISITOR, greeting: Bytes::new() })
     }
 
     /// Accepts all waiting connections.
@@ -46,9 +46,9 @@ impl Greeter {
         loop {
             match self.listener.accept() {
                 Ok((mut stream, _)) => {
-                    registry.register(&mut stream, Token(self.next), Interest::READABLE | Interest::WRITABLE)?;
-                    self.visitors.insert(self.next, Visitor::new(stream));
-                    self.next += 1;
+                    registry.register(&mut stream, Token(self.next_token), Interest::READABLE | Interest::WRITABLE)?;
+                    self.visitors.insert(self.next_token, Visitor::new(stream));
+                    self.next_token += 1;
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::ConnectionAborted) => {}
@@ -57,8 +57,8 @@ impl Greeter {
         }
     }
 
-    /// Notes an event of a visitor's socket.
-    pub(crate) fn note_ready(&mut self, event: &Event) {
+    /// Records the readiness of a visitor's socket.
+    pub(crate) fn handle_event(&mut self, event: &Event) {
         if let Some(visitor) = self.visitors.get_mut(&event.token().0) {
             visitor.is_readable |= event.is_readable();
             visitor.is_writable |= event.is_writable();
@@ -93,7 +93,7 @@ impl Visitor {
     /// disconnected.
     fn serve(&mut self, greeting: &[u8]) -> io::Result<bool> {
         let mut buffer = [0; 1024];
-        if self.is_readable && self.output.len() < LIMIT_BYTES {
+        if self.is_readable && self.output.len() < MAX_OUTPUT_BYTES {
             match self.stream.read(&mut buffer) {
                 Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
                 Ok(count) => self.output.extend_from_slice(&buffer[..count]),
@@ -102,7 +102,7 @@ impl Visitor {
                 Err(error) => return Err(error),
             }
         }
-        if !self.is_greeted && self.output.len() < LIMIT_BYTES {
+        if !self.is_greeted && self.output.len() < MAX_OUTPUT_BYTES {
             self.output.extend_from_slice(greeting);
             self.output.extend_from_slice(b"\n");
             self.is_greeted = true;

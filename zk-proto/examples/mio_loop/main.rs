@@ -1,12 +1,12 @@
 //! A service with its own mio loop, which also runs a ZooKeeper client: one thread, no runtime.
-//! `docs/embedding/event-loops.md` explains it. It shows the steps for any loop of readiness; with mio
-//! itself, `zk_blocking::MioDriver` does them for you.
+//! `docs/embedding/event-loops.md` explains it. It shows the steps for any readiness-based loop;
+//! with mio itself, `zk_blocking::MioDriver` does them for you.
 //!
 //! The service greets each visitor with the data of a node, sends changes of the node to all
 //! visitors, and echoes their messages.
 //!
 //! ```text
-//! # with a server in memory:
+//! # with an in-memory server:
 //! cargo run -q -p zk-proto --example mio_loop
 //! # with your own server:
 //! ZK_SERVERS=localhost:2181 cargo run -q -p zk-proto --example mio_loop
@@ -47,7 +47,7 @@ const WAKER: Token = Token(0);
 const ZOOKEEPER: Token = Token(1);
 const LISTENER: Token = Token(2);
 /// The tokens of visitors start at this one.
-const VISITORS: usize = 3;
+const FIRST_VISITOR: usize = 3;
 
 /// How long the visitor waits for a line. The service itself waits through any outage.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -104,12 +104,11 @@ pub(crate) fn serve(client: Client, driver: Driver, listener: TcpListener) -> Re
                 // The next turn checks the client's sockets itself.
                 ZOOKEEPER => {}
                 LISTENER => greeter.accept(poll.registry())?,
-                Token(_) => greeter.note_ready(event),
+                Token(_) => greeter.handle_event(event),
             }
         }
 
-        // First handles the results of the last turn, then takes the next one, which sends the new
-        // requests.
+        // Polls the future first, so that the `turn` call below sends its new requests.
         if is_following {
             if let task::Poll::Ready(outcome) = following.as_mut().poll(&mut cx) {
                 outcome?;
@@ -158,16 +157,16 @@ fn visit(address: SocketAddr, client: &Client) -> io::Result<()> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     let mut lines = BufReader::new(stream.try_clone()?).lines();
-    let mut heard = || lines.next().unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()));
-    println!("greeted   {:?}", heard()?);
+    let mut read_line = || lines.next().unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()));
+    println!("greeted   {:?}", read_line()?);
 
     stream.write_all(b"an echo\n")?;
-    assert_eq!(heard()?, "an echo");
+    assert_eq!(read_line()?, "an echo");
     println!("echoed    \"an echo\"");
 
     // `send` queues the request at once, and wakes the loop in the other thread.
     let written = client.set_data("/greeting", b"good evening").send();
-    assert_eq!(heard()?, "good evening");
+    assert_eq!(read_line()?, "good evening");
     println!("told      \"good evening\"");
     drop(written);
     Ok(())

@@ -1,5 +1,5 @@
-//! The client's part of the loop: a driver, and the pump between it and its sockets. It is
-//! independent of the rest of the loop.
+//! The client's part of the loop: a driver, and the [`Pump`] that moves bytes between it and its
+//! sockets. It is independent of the rest of the loop.
 
 use std::{task::Waker, time::Instant as SystemInstant};
 
@@ -15,20 +15,20 @@ pub(crate) struct ZooKeeper {
     driver: Driver,
     pump: Pump<TcpStream>,
     dialer: Dialer,
-    began: SystemInstant,
+    start: SystemInstant,
 }
 
 impl ZooKeeper {
     pub(crate) fn new(mut driver: Driver, waker: Waker) -> Self {
-        let began = SystemInstant::now();
-        // Guards then end in time, even while the loop is blocked.
-        driver.set_clock(move || Instant::ORIGIN + began.elapsed());
-        Self { driver, pump: Pump::new(waker), dialer: Dialer::new(), began }
+        let start = SystemInstant::now();
+        // With a clock, lock guards expire on time, even while the loop is blocked.
+        driver.set_clock(move || Instant::ORIGIN + start.elapsed());
+        Self { driver, pump: Pump::new(waker), dialer: Dialer::new(), start }
     }
 
     /// Dials, reads, writes and handles timeouts. The loop may wait only if the result says so.
     pub(crate) fn turn(&mut self, registry: &Registry) -> Next {
-        let now = Instant::ORIGIN + self.began.elapsed();
+        let now = Instant::ORIGIN + self.start.elapsed();
         self.dialer.turn_with(&mut self.pump, &mut self.driver, now, |_, _, stream| {
             let mut stream = TcpStream::from_std(stream);
             registry.register(&mut stream, ZOOKEEPER, Interest::READABLE | Interest::WRITABLE)?;

@@ -22,7 +22,7 @@ type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// The number of tasks, and of increments by each.
 const TASKS: i32 = 3;
-const EACH: i32 = 10;
+const INCREMENTS_PER_TASK: i32 = 10;
 
 /// How long to wait for a reply or an event. Without a limit, a call waits through any outage.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,7 +68,7 @@ async fn count_together(executor: &Executor, client: &Client) -> Outcome<i32> {
         move || block_on(count(&client, &path))
     });
 
-    let goal = (TASKS + 1) * EACH;
+    let goal = (TASKS + 1) * INCREMENTS_PER_TASK;
     loop {
         let (data, stat, mut watcher) = client.get_data(&path).watch().resend().await?;
         let counted = from_utf8(&data)?.parse::<i32>()?;
@@ -82,11 +82,11 @@ async fn count_together(executor: &Executor, client: &Client) -> Outcome<i32> {
     }
 }
 
-/// Counts, and returns how often another task was faster.
+/// Increments the counter, and returns the number of version conflicts.
 async fn count(client: &Client, path: &str) -> Outcome<usize> {
     let mut counted = 0;
     let mut conflicts = 0;
-    while counted < EACH {
+    while counted < INCREMENTS_PER_TASK {
         let (data, stat) = client.get_data(path).await?;
         let next = from_utf8(&data)?.parse::<i32>()? + 1;
         match client.set_data(path, next.to_string().as_bytes()).version(stat.version).await {

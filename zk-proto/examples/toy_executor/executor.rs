@@ -25,11 +25,11 @@ type Task = Pin<Box<dyn Future<Output = ()>>>;
 /// The tasks, and the sockets and timers that they wait for.
 pub(crate) struct Executor {
     tasks: RefCell<BTreeMap<usize, Task>>,
-    next: Cell<usize>,
+    next_key: Cell<usize>,
     queue: Arc<Queue>,
     /// The reading end of the queue's socket.
     wake_socket: UnixStream,
-    sockets: RefCell<Vec<Waiting>>,
+    sockets: RefCell<Vec<SocketWaiter>>,
     timers: RefCell<Vec<Weak<Timer>>>,
 }
 
@@ -41,7 +41,7 @@ struct Queue {
 }
 
 /// A task that waits for a socket.
-struct Waiting {
+struct SocketWaiter {
     socket: Weak<TcpStream>,
     readiness: PollFlags,
     waker: Waker,
@@ -58,7 +58,7 @@ impl Executor {
         wake_socket.set_nonblocking(true)?;
         Ok(Rc::new(Self {
             tasks: RefCell::default(),
-            next: Cell::new(0),
+            next_key: Cell::new(0),
             queue: Arc::new(Queue { due: Mutex::default(), wake_socket: sender }),
             wake_socket,
             sockets: RefCell::default(),
@@ -68,7 +68,7 @@ impl Executor {
 
     /// Adds a task.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        let key = self.next.replace(self.next.get() + 1);
+        let key = self.next_key.replace(self.next_key.get() + 1);
         self.tasks.borrow_mut().insert(key, Box::pin(task));
         self.queue.push(key);
     }
@@ -96,7 +96,7 @@ impl Executor {
         let socket = Rc::downgrade(socket);
         let mut sockets = self.sockets.borrow_mut();
         sockets.retain(|other| !(other.socket.ptr_eq(&socket) && other.readiness == readiness));
-        sockets.push(Waiting { socket, readiness, waker: waker.clone() });
+        sockets.push(SocketWaiter { socket, readiness, waker: waker.clone() });
     }
 
     /// Creates a timer.
@@ -110,8 +110,8 @@ impl Executor {
     fn wait(&self) -> io::Result<()> {
         self.timers.borrow_mut().retain(|timer| timer.strong_count() > 0);
         let timers: Vec<_> = self.timers.borrow().iter().filter_map(Weak::upgrade).collect();
-        let first = timers.iter().filter_map(|timer| timer.time()).min();
-        let timeout = first.map(|time| timespec(time.saturating_duration_since(Instant::now())));
+        let next_deadline = timers.iter().filter_map(|timer| timer.time()).min();
+        let timeout = next_deadline.map(|time| timespec(time.saturating_duration_since(Instant::now())));
 
         let (sockets, mut waiting): (Vec<_>, Vec<_>) = self
             .sockets
@@ -130,17 +130,19 @@ impl Executor {
 
         for (waiting, fd) in waiting.iter_mut().zip(&fds) {
             if !fd.revents().is_empty() {
-                waiting.take().into_iter().for_each(|ready| ready.waker.wake());
+                if let Some(ready) = waiting.take() {
+                    ready.waker.wake();
+                }
             }
         }
         self.sockets.borrow_mut().extend(waiting.into_iter().flatten());
         let now = Instant::now();
         timers.iter().for_each(|timer| timer.fire(now));
-        self.silence()
+        self.drain_wake_socket()
     }
 
     /// Reads all bytes of the wake-up socket.
-    fn silence(&self) -> io::Result<()> {
+    fn drain_wake_socket(&self) -> io::Result<()> {
         loop {
             match (&self.wake_socket).read(&mut [0; 64]) {
                 Ok(_) => {}

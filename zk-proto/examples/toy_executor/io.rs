@@ -35,7 +35,7 @@ pub(crate) struct Stream {
 }
 
 impl ToyIo {
-    /// Also lends its clock to the driver, so that guards end in time while a task blocks.
+    /// Also sets the driver's clock, so that lock guards expire on time while a task blocks.
     pub(crate) fn new(executor: &Rc<Executor>, driver: &mut Driver) -> Self {
         let origin = std::time::Instant::now();
         driver.set_clock(move || Instant::ORIGIN + origin.elapsed());

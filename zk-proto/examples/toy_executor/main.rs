@@ -5,7 +5,7 @@
 //! still the same.
 //!
 //! ```text
-//! # with a server in memory:
+//! # with an in-memory server:
 //! cargo run -q -p zk-proto --example toy_executor
 //! # with your own server:
 //! ZK_SERVERS=localhost:2181 cargo run -q -p zk-proto --example toy_executor

@@ -10,12 +10,12 @@ use zk_proto::{
     session::{End, Event},
 };
 
-/// What the target lends to the session, besides an allocator.
+/// The clock and the connection that the target must provide, besides an allocator.
 pub trait Target {
-    /// Why the connection failed. The session's events repeat it.
+    /// Why the connection failed. The session's events include this text.
     type Error: fmt::Display;
 
-    /// Returns [`Instant::ORIGIN`] plus the time since the start, by a clock that does not jump.
+    /// Returns [`Instant::ORIGIN`] plus the time since the start, from a monotonic clock.
     fn now(&self) -> Instant;
     /// Opens a connection, or gives up after the timeout.
     fn open(&mut self, server: &Server, timeout: Duration) -> Result<(), Self::Error>;
@@ -30,7 +30,7 @@ pub trait Target {
 
 // The loop's part.
 
-/// Drives a session until it is over, and handles its events.
+/// Drives a session until it has ended, and handles its events.
 pub fn drive<T, W: Clone>(
     session: &mut Session<T, W>,
     target: &mut impl Target,

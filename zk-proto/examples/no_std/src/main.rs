@@ -1,5 +1,5 @@
-//! The session on a target that the C library plays. Its one connection is what the program is
-//! given as input and output, as by inetd:
+//! Runs the `no_std` session on Linux, with libc in place of an embedded target. As under inetd,
+//! the only connection is the program's standard input and output:
 //!
 //! ```text
 //! cargo run -q --release <>/dev/tcp/localhost/2181 >&0
@@ -34,31 +34,34 @@ unsafe extern "C" {
     fn free(memory: *mut c_void);
     fn getrandom(buffer: *mut c_void, len: usize, flags: u32) -> isize;
     fn clock_gettime(clock: c_int, time: *mut [c_long; 2]) -> c_int;
-    fn poll(polled: *mut Polled, count: c_ulong, timeout_ms: c_int) -> c_int;
-    fn read(file: c_int, buffer: *mut c_void, len: usize) -> isize;
-    fn write(file: c_int, buffer: *const c_void, len: usize) -> isize;
+    fn poll(poll_fd: *mut PollFd, count: c_ulong, timeout_ms: c_int) -> c_int;
+    fn read(fd: c_int, buffer: *mut c_void, len: usize) -> isize;
+    fn write(fd: c_int, buffer: *const c_void, len: usize) -> isize;
 }
 
 const CLOCK_MONOTONIC: c_int = 1;
 const POLLIN: c_short = 1;
+const STDIN: c_int = 0;
+const STDOUT: c_int = 1;
+const STDERR: c_int = 2;
 
 #[repr(C)]
-struct Polled {
-    file: c_int,
-    wanted: c_short,
-    found: c_short,
+struct PollFd {
+    fd: c_int,
+    events: c_short,
+    revents: c_short,
 }
 
-/// Counts how much is in use at most, to tell how large a heap must be.
+/// An allocator that records its peak usage, to show how large a heap must be.
 struct Heap {
     used: AtomicUsize,
-    most: AtomicUsize,
+    peak: AtomicUsize,
 }
 
 unsafe impl GlobalAlloc for Heap {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let used = self.used.fetch_add(layout.size(), Ordering::Relaxed) + layout.size();
-        self.most.fetch_max(used, Ordering::Relaxed);
+        self.peak.fetch_max(used, Ordering::Relaxed);
         // `malloc` aligns to 16 bytes, and nothing here asks for more.
         unsafe { malloc(layout.size()).cast() }
     }
@@ -70,7 +73,7 @@ unsafe impl GlobalAlloc for Heap {
 }
 
 #[global_allocator]
-static HEAP: Heap = Heap { used: AtomicUsize::new(0), most: AtomicUsize::new(0) };
+static HEAP: Heap = Heap { used: AtomicUsize::new(0), peak: AtomicUsize::new(0) };
 
 #[panic_handler]
 fn panic(panic: &PanicInfo<'_>) -> ! {
@@ -78,29 +81,29 @@ fn panic(panic: &PanicInfo<'_>) -> ! {
     loop {}
 }
 
-/// The compiled `alloc` of this host names these two for panics that unwind, and here a panic ends
-/// the program. That of a bare target does not.
+/// The host's precompiled `alloc` refers to these two symbols for unwinding, which this program
+/// never does. A bare-metal target does not need them.
 #[unsafe(no_mangle)]
 extern "C" fn rust_eh_personality() {}
 #[unsafe(no_mangle)]
 extern "C" fn _Unwind_Resume() {}
 
-/// Writes to the error output.
+/// Writes to standard error.
 struct Log;
 
 impl Write for Log {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        let count = unsafe { write(2, text.as_ptr().cast(), text.len()) };
+        let count = unsafe { write(STDERR, text.as_ptr().cast(), text.len()) };
         if count < 0 { Err(fmt::Error) } else { Ok(()) }
     }
 }
 
 /// One connection, which is open from the start.
-struct Wire {
+struct Stdio {
     is_used: bool,
 }
 
-impl Target for Wire {
+impl Target for Stdio {
     type Error = &'static str;
 
     fn now(&self) -> Instant {
@@ -110,23 +113,27 @@ impl Target for Wire {
     }
 
     fn open(&mut self, _: &Server, _: Duration) -> Result<(), &'static str> {
-        if core::mem::replace(&mut self.is_used, true) { Err("there is no second connection") } else { Ok(()) }
+        if self.is_used {
+            return Err("there is no second connection");
+        }
+        self.is_used = true;
+        Ok(())
     }
 
     fn close(&mut self) {}
 
     fn write(&mut self, bytes: &[u8]) -> Result<usize, &'static str> {
-        let count = unsafe { write(1, bytes.as_ptr().cast(), bytes.len()) };
+        let count = unsafe { write(STDOUT, bytes.as_ptr().cast(), bytes.len()) };
         usize::try_from(count).map_err(|_| "write failed")
     }
 
     fn read(&mut self, buffer: &mut [u8], timeout: Option<Duration>) -> Result<usize, &'static str> {
-        let mut polled = Polled { file: 0, wanted: POLLIN, found: 0 };
+        let mut poll_fd = PollFd { fd: STDIN, events: POLLIN, revents: 0 };
         let timeout_ms = timeout.map_or(-1, |timeout| timeout.as_millis() as c_int + 1);
-        if unsafe { poll(&mut polled, 1, timeout_ms) } == 0 {
+        if unsafe { poll(&mut poll_fd, 1, timeout_ms) } == 0 {
             return Ok(0);
         }
-        match unsafe { read(0, buffer.as_mut_ptr().cast(), buffer.len()) } {
+        match unsafe { read(STDIN, buffer.as_mut_ptr().cast(), buffer.len()) } {
             count @ 1.. => Ok(count as usize),
             0 => Err("connection closed"),
             _ => Err("read failed"),
@@ -140,8 +147,8 @@ enum Step {
     Read,
 }
 
-/// Makes a node, reads it and closes the session. Fails when the connection does, which the session
-/// notices within its timeout.
+/// Creates a node, reads it and closes the session. Fails when the connection does, which the
+/// session notices within its timeout.
 fn run() -> Result<End, String> {
     let mut seed = [0; 32];
     unsafe { getrandom(seed.as_mut_ptr().cast(), seed.len(), 0) };
@@ -151,7 +158,7 @@ fn run() -> Result<End, String> {
     session.submit(&create, Step::Create, SubmitOptions::default()).map_err(|error| alloc::format!("{error}"))?;
 
     let mut has_read = false;
-    let end = drive(&mut session, &mut Wire { is_used: false }, |event, session| match event {
+    let end = drive(&mut session, &mut Stdio { is_used: false }, |event, session| match event {
         Event::Reply { tag: Step::Create, result: Ok(_) } => {
             // A read changes nothing, so it may be sent again when the connection is lost.
             let options = SubmitOptions { resend: true, ..SubmitOptions::default() };
@@ -175,6 +182,6 @@ fn run() -> Result<End, String> {
 #[unsafe(no_mangle)]
 extern "C" fn main() -> c_int {
     let end = run();
-    _ = writeln!(Log, "session   {end:?}, {} bytes of heap at most", HEAP.most.load(Ordering::Relaxed));
+    _ = writeln!(Log, "session   {end:?}, {} bytes of heap at most", HEAP.peak.load(Ordering::Relaxed));
     if end == Ok(End::Closed) { 0 } else { 1 }
 }

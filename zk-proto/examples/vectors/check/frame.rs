@@ -1,4 +1,5 @@
-//! Checks a vector with a single frame: its bytes and its fields.
+//! Checks a test vector with a single frame: its bytes must decode to its JSON fields, and both
+//! must encode to the same bytes again.
 
 use serde_json::Map;
 use zk_proto::record::{RecordType, Value, record_type};
@@ -6,7 +7,7 @@ use zk_proto::record::{RecordType, Value, record_type};
 use super::{
     bytes::{check_encoding, decode, only_frame},
     json::{Json, buffer, compare, excerpt, to_json, to_value},
-    need,
+    required,
 };
 
 /// Returns all errors of a vector.
@@ -18,35 +19,38 @@ pub(super) fn check(vector: &Map<String, Json>) -> Vec<String> {
 }
 
 fn try_check(vector: &Map<String, Json>) -> Result<(), Vec<String>> {
-    let alone = |failure: String| vec![failure];
-    let bytes = need(vector, "hex", "hex digits", buffer).map_err(alone)?;
-    let names = need(vector, "record", "a string", Json::as_str).map_err(alone)?;
-    let fields = need(vector, "fields", "an object", Json::as_object).map_err(alone)?;
-    let records = records(names).map_err(alone)?;
+    let single_failure = |failure: String| vec![failure];
+    let bytes = required(vector, "hex", "hex digits", buffer).map_err(single_failure)?;
+    let names = required(vector, "record", "a string", Json::as_str).map_err(single_failure)?;
+    let fields = required(vector, "fields", "an object", Json::as_object).map_err(single_failure)?;
+    let records = records(names).map_err(single_failure)?;
 
-    let frame = only_frame(&bytes).map_err(alone)?;
-    let (values, rest) = decode(&frame, &records).map_err(alone)?;
-    let places = places(&records, fields);
+    let frame = only_frame(&bytes).map_err(single_failure)?;
+    let (values, rest) = decode(&frame, &records).map_err(single_failure)?;
+    let json_paths = json_paths(&records, fields);
 
     let mut failures = Vec::new();
     compare_length(fields, frame.len(), &mut failures);
-    for (place, value) in places.iter().zip(&values) {
-        match find(fields, place) {
-            Some(expected) => compare(place, expected, value, &mut failures),
-            None => failures.push(format!("{place}: expected nothing, found {}", excerpt(&to_json(value)))),
+    for (json_path, value) in json_paths.iter().zip(&values) {
+        match find(fields, json_path) {
+            Some(expected) => compare(json_path, expected, value, &mut failures),
+            None => failures.push(format!("{json_path}: expected nothing, found {}", excerpt(&to_json(value)))),
         }
     }
-    compare_rest(fields, &places, &rest, &mut failures);
-    failures.extend(records.iter().zip(&values).filter_map(|(record, value)| wrong_form(record, value)));
+    compare_rest(fields, &json_paths, &rest, &mut failures);
+    failures.extend(records.iter().zip(&values).filter_map(|(record, value)| handshake_mismatch(record, value)));
     if !failures.is_empty() {
         return Err(failures);
     }
 
-    let taken = &frame[..frame.len() - rest.len()];
-    check_encoding(records.iter().copied().zip(&values), taken).map_err(|error| vec![format!("decoded, {error}")])?;
-    let described = places.iter().zip(&values).map(|(place, like)| to_value(find(fields, place)?, like));
+    let record_bytes = &frame[..frame.len() - rest.len()];
+    check_encoding(records.iter().copied().zip(&values), record_bytes)
+        .map_err(|error| vec![format!("decoded, {error}")])?;
+    let described =
+        json_paths.iter().zip(&values).map(|(json_path, template)| to_value(find(fields, json_path)?, template));
     let described: Vec<Value> = described.collect::<Option<_>>().ok_or_else(|| vec!["fields: no record".to_owned()])?;
-    check_encoding(records.iter().copied().zip(&described), taken).map_err(|error| vec![format!("fields: {error}")])
+    check_encoding(records.iter().copied().zip(&described), record_bytes)
+        .map_err(|error| vec![format!("fields: {error}")])
 }
 
 /// Returns the types of records with these names, which are joined by `+`.
@@ -57,9 +61,9 @@ fn records(names: &str) -> Result<Vec<&'static RecordType>, String> {
         .collect()
 }
 
-/// The records of the handshake decode with and without their last field, but the name of each form
-/// differs.
-fn wrong_form(record: &RecordType, value: &Value) -> Option<String> {
+/// Returns an error if a handshake record has the wrong name. It decodes with and without its last
+/// field, `readOnly`, but the form without it is named `…Pre34`.
+fn handshake_mismatch(record: &RecordType, value: &Value) -> Option<String> {
     let has_no_flag = match record.name {
         "ConnectRequest" | "ConnectResponse" => false,
         "ConnectRequestPre34" | "ConnectResponsePre34" => true,
@@ -75,9 +79,9 @@ fn wrong_form(record: &RecordType, value: &Value) -> Option<String> {
     })
 }
 
-/// Returns the place of each record's fields in the vector: the header in `header`, and the next
-/// record in `body`. If there are several records after the header, `body` is a list.
-fn places(records: &[&RecordType], fields: &Map<String, Json>) -> Vec<String> {
+/// Returns the JSON path of each record's fields in the vector: the header in `header`, and the
+/// next record in `body`. If there are several records after the header, `body` is a list.
+fn json_paths(records: &[&RecordType], fields: &Map<String, Json>) -> Vec<String> {
     let is_header = |record: &RecordType| matches!(record.name, "RequestHeader" | "ReplyHeader");
     let bodies = |count| match count {
         1 => vec!["body".to_owned()],
@@ -97,11 +101,11 @@ fn places(records: &[&RecordType], fields: &Map<String, Json>) -> Vec<String> {
     }
 }
 
-/// Returns the fields at a place of the vector.
-fn find<'a>(fields: &'a Map<String, Json>, place: &str) -> Option<&'a Json> {
-    match place.strip_suffix(']').and_then(|place| place.split_once('[')) {
+/// Returns the fields at a JSON path of the vector.
+fn find<'a>(fields: &'a Map<String, Json>, json_path: &str) -> Option<&'a Json> {
+    match json_path.strip_suffix(']').and_then(|json_path| json_path.split_once('[')) {
         Some((key, index)) => fields.get(key)?.get(index.parse::<usize>().ok()?),
-        None => fields.get(place),
+        None => fields.get(json_path),
     }
 }
 
@@ -115,10 +119,10 @@ fn compare_length(fields: &Map<String, Json>, len: usize, failures: &mut Vec<Str
 
 /// Checks that the records account for all bytes and all keys. A vector can also describe the bytes
 /// after the last record, as hex in a separate key.
-fn compare_rest(fields: &Map<String, Json>, places: &[String], rest: &[u8], failures: &mut Vec<String>) {
+fn compare_rest(fields: &Map<String, Json>, json_paths: &[String], rest: &[u8], failures: &mut Vec<String>) {
     let is_known = |key: &str| {
-        let place_of_key = |place: &String| place.split('[').next() == Some(key);
-        key == "len" || places.iter().any(place_of_key)
+        let starts_with_key = |json_path: &String| json_path.split('[').next() == Some(key);
+        key == "len" || json_paths.iter().any(starts_with_key)
     };
     let mut described = false;
     for (key, value) in fields.iter().filter(|(key, _)| !is_known(key)) {

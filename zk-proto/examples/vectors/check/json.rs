@@ -23,6 +23,7 @@ fn replace_lone_surrogates(text: &str) -> String {
         let (before, escape) = rest.split_at(at);
         replaced.push_str(before);
         let taken = match (surrogate(escape), escape.get(6..).and_then(surrogate)) {
+            // A complete pair: two escapes of six characters each.
             (Some(0xD800..0xDC00), Some(0xDC00..)) => 12,
             (Some(_), _) => {
                 replaced.push_str("\\ufffd");
@@ -106,21 +107,22 @@ fn merge_runs(text: &str) -> String {
 }
 
 /// Creates the record that a vector describes. JSON does not show which strings are buffers, or how
-/// a string is encoded; these come from the decoded record, `like`. Returns `None` when the two do
-/// not match.
-pub(super) fn to_value(json: &Json, like: &Value) -> Option<Value> {
-    Some(match (json, like) {
+/// a string is encoded; these come from the decoded record, `template`. Returns `None` when the two
+/// do not match.
+pub(super) fn to_value(json: &Json, template: &Value) -> Option<Value> {
+    Some(match (json, template) {
         (Json::Null, _) => Value::Null,
         (Json::Bool(boolean), _) => Value::Boolean(*boolean),
         (Json::Number(number), _) => Value::Number(number.as_i64()?),
-        (Json::String(_), Value::Text(wire)) if is_malformed(wire) => like.clone(),
+        (Json::String(_), Value::Text(wire)) if is_malformed(wire) => template.clone(),
         (Json::String(text), Value::Text(_)) => Value::Text(Text::from(text.as_str())),
         (Json::String(digits), Value::Buffer(_)) => Value::Buffer(unhex(digits)?),
-        (Json::Array(items), Value::Vector(likes)) => {
-            Value::Vector(items.iter().zip(likes).map(|(item, like)| to_value(item, like)).collect::<Option<_>>()?)
-        }
+        (Json::Array(items), Value::Vector(templates)) => Value::Vector(
+            items.iter().zip(templates).map(|(item, template)| to_value(item, template)).collect::<Option<_>>()?,
+        ),
         (Json::Object(object), Value::Record(fields)) => {
-            let field = |&(name, ref like): &(&'static str, Value)| Some((name, to_value(object.get(name)?, like)?));
+            let field =
+                |&(name, ref template): &(&'static str, Value)| Some((name, to_value(object.get(name)?, template)?));
             Value::Record(fields.iter().map(field).collect::<Option<_>>()?)
         }
         _ => return None,

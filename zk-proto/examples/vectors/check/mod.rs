@@ -1,4 +1,4 @@
-//! Finds vectors, and checks each by its kind.
+//! Finds test vectors, which are captured frames with their expected fields, and checks each one.
 
 use std::{
     fs, io,
@@ -119,7 +119,7 @@ fn find_files(path: &Path, files: &mut Vec<PathBuf>) -> Result<(), (PathBuf, io:
 }
 
 /// Returns a required value, or an error if it is missing or has another type.
-fn need<'a, T>(
+fn required<'a, T>(
     vector: &'a serde_json::Map<String, Json>,
     key: &str,
     kind: &str,

@@ -17,15 +17,18 @@ use super::{
     bytes::{check_encoding, decode, hex, only_frame},
     frame,
     json::{Json, buffer},
-    need,
+    required,
 };
 
 /// A server that refuses a client sends only a reply header instead of a connect response.
 const REPLY_HEADER_BYTES: usize = 16;
 
+const NOTIFICATION_XID: i32 = -1;
+const PING_XID: i32 = -2;
+
 /// Returns all errors of a transcript.
 pub(super) fn check(transcript: &Map<String, Json>) -> Vec<String> {
-    let frames = match need(transcript, "frames", "a list", Json::as_array) {
+    let frames = match required(transcript, "frames", "a list", Json::as_array) {
         Ok(frames) => frames,
         Err(failure) => return vec![failure],
     };
@@ -48,7 +51,7 @@ pub(super) fn check(transcript: &Map<String, Json>) -> Vec<String> {
 /// Checks a step. Returns false if it is the end of the connection instead of a frame.
 fn check_frame(step: &Json, connection: &mut Connection) -> Result<bool, String> {
     let step = step.as_object().ok_or("expected an object")?;
-    let direction = need(step, "direction", "a string", Json::as_str)?;
+    let direction = required(step, "direction", "a string", Json::as_str)?;
     if !step.contains_key("hex") {
         if !direction.ends_with("_closes") {
             return Err(format!("hex: missing in a frame {direction}"));
@@ -56,7 +59,7 @@ fn check_frame(step: &Json, connection: &mut Connection) -> Result<bool, String>
         let unexplained = std::mem::take(connection).end();
         return if unexplained.is_empty() { Ok(false) } else { Err(unexplained.join("; ")) };
     }
-    let frame = only_frame(&need(step, "hex", "hex digits", buffer)?)?;
+    let frame = only_frame(&required(step, "hex", "hex digits", buffer)?)?;
     if step.contains_key("record") {
         let failures = frame::check(step);
         if !failures.is_empty() {
@@ -74,9 +77,9 @@ fn check_frame(step: &Json, connection: &mut Connection) -> Result<bool, String>
 /// The state of a connection that is needed to decode its frames.
 #[derive(Default)]
 struct Connection {
-    client_greeted: bool,
-    server_greeted: bool,
-    unanswered: Vec<Request>,
+    has_connect_request: bool,
+    has_connect_response: bool,
+    in_flight: Vec<Request>,
 }
 
 /// A request that waits for its reply.
@@ -85,37 +88,37 @@ struct Request {
     xid: i32,
     op: OpCode,
     /// The error, if the request does not decode. The server must then refuse it.
-    problem: Option<String>,
+    decode_error: Option<String>,
 }
 
 impl Connection {
     fn client_frame(&mut self, frame: &Bytes) -> Result<(), String> {
-        if !self.client_greeted {
-            self.client_greeted = true;
+        if !self.has_connect_request {
+            self.has_connect_request = true;
             return round_trip(frame, &["ConnectRequest"]);
         }
         let header: RequestHeader = Decoder::new(frame.clone()).get().map_err(|error| error.to_string())?;
-        let problem = match header.op {
+        let decode_error = match header.op {
             OpCode::Unknown(_) => None,
             op => round_trip(frame, &names("RequestHeader", op.request_record())).err(),
         };
-        // The reply to a ping always has the xid −2.
-        let xid = if header.op == OpCode::Ping { -2 } else { header.xid };
-        self.unanswered.push(Request { xid, op: header.op, problem });
+        // The reply to a ping has a fixed xid, whatever the request had.
+        let xid = if header.op == OpCode::Ping { PING_XID } else { header.xid };
+        self.in_flight.push(Request { xid, op: header.op, decode_error });
         Ok(())
     }
 
     fn server_frame(&mut self, frame: &Bytes) -> Result<(), String> {
-        if !self.client_greeted {
+        if !self.has_connect_request {
             return Err("a server's frame before the client's first".to_owned());
         }
-        if !self.server_greeted {
-            self.server_greeted = true;
+        if !self.has_connect_response {
+            self.has_connect_response = true;
             let refused = frame.len() == REPLY_HEADER_BYTES;
             return round_trip(frame, &[if refused { "ReplyHeader" } else { "ConnectResponse" }]);
         }
         let header: ReplyHeader = Decoder::new(frame.clone()).get().map_err(|error| error.to_string())?;
-        let op = if header.xid == -1 { OpCode::Notification } else { self.answered(&header)? };
+        let op = if header.xid == NOTIFICATION_XID { OpCode::Notification } else { self.take_request(&header)? };
         // The bytes after an error have to be ignored, and those of an unknown operation cannot be
         // decoded.
         if header.err != ErrorCode::Ok || matches!(op, OpCode::Unknown(_)) {
@@ -126,23 +129,25 @@ impl Connection {
     }
 
     /// Removes the request of a reply from the list.
-    fn answered(&mut self, header: &ReplyHeader) -> Result<OpCode, String> {
-        let index = self.unanswered.iter().position(|request| request.xid == header.xid);
+    fn take_request(&mut self, header: &ReplyHeader) -> Result<OpCode, String> {
+        let index = self.in_flight.iter().position(|request| request.xid == header.xid);
         let index = index.ok_or_else(|| format!("reply to xid {}, but there is no such request", header.xid))?;
-        let request = self.unanswered.remove(index);
-        let overtaken = self.unanswered[..index].iter().find(|earlier| is_in_order(earlier.op));
+        let request = self.in_flight.remove(index);
+        let overtaken = self.in_flight[..index].iter().find(|earlier| is_in_order(earlier.op));
         if let (true, Some(earlier)) = (is_in_order(request.op), overtaken) {
             return Err(format!("reply to xid {} before the reply to xid {}", request.xid, earlier.xid));
         }
-        match request.problem {
-            Some(problem) if header.err != ErrorCode::MarshallingError => Err(format!("the request: {problem}")),
+        match request.decode_error {
+            Some(decode_error) if header.err != ErrorCode::MarshallingError => {
+                Err(format!("the request: {decode_error}"))
+            }
             _ => Ok(request.op),
         }
     }
 
     /// Returns the errors of requests that do not decode, although the server has not refused them.
     fn end(self) -> Vec<String> {
-        self.unanswered.into_iter().filter_map(|request| request.problem).collect()
+        self.in_flight.into_iter().filter_map(|request| request.decode_error).collect()
     }
 }
 
