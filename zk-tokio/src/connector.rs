@@ -13,7 +13,7 @@ use zk_proto::client::{ConnectorIo, Driver, OffersThread, OwnThread, Runtime, St
 
 use crate::{Tokio, TokioIo};
 
-/// A [`Runtime`](crate::embedding::Runtime) that opens connections by a function of the caller, for
+/// A [`Runtime`](crate::embedding::Runtime) that opens connections with your function, for
 /// instance through a proxy or a tunnel. Pass it to
 /// [`Builder::with_runtime`](crate::embedding::Builder::with_runtime).
 ///
@@ -44,7 +44,7 @@ use crate::{Tokio, TokioIo};
 pub struct Connector<C>(C);
 
 impl<C> Connector<C> {
-    /// Creates a runtime that opens connections by `connect`.
+    /// Creates a runtime that opens connections with `connect`.
     pub fn new<F, S>(connect: C) -> Self
     where
         C: Fn(String, u16) -> F + Clone + Send + Sync + 'static,

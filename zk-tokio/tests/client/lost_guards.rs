@@ -1,8 +1,9 @@
 //! When the node of a lost guard is deleted: a table of programs, and what an outage does to each.
 //!
-//! The only server is away for 8 s, so the holder's guard is lost and all sessions survive. The
-//! holder's job takes 60 s, and another process waits. Decision 0019 gives the rule, and
-//! explains why some programs overlap or hang.
+//! The only server is down for 8 s, so the holder's guard is lost and all sessions survive. The
+//! holder's job takes 60 s, and another process waits.
+//! `docs/decisions/0019-when-a-lost-guards-node-is-deleted.md` gives the rule, and explains why
+//! some programs overlap or hang.
 
 use std::{cell::Cell, future::pending, rc::Rc, time::Duration};
 
@@ -26,60 +27,69 @@ const JOB: Duration = Duration::from_secs(60);
 const PATH: &str = "/a";
 const SECOND_PATH: &str = "/b";
 
-/// The load of an exclusive holder. A third of it is that of one of three leases.
+/// Working holders add to a shared load, and a load above this is an overlap. An exclusive holder
+/// adds all of it, and the holder of one of three leases a third.
 const CAPACITY: u32 = 300;
 
-/// The recipe, how the holder notices its loss, what it does then, what other tasks of its client
-/// call every 5 s, and the outcome.
-const PROGRAMS: &[(Recipe, Notice, Reaction, Option<Call>, Outcome)] = &[
-    // A holder that does not ask keeps its node, whatever its client does.
-    (Mutex, Never, Finish, None, Fine),
-    (Mutex, Never, Finish, Some(Try), Fine),
-    (Mutex, Never, Finish, Some(Timed), Fine),
-    (Mutex, Never, Finish, Some(Wait), Fine),
-    (Mutex, StatusBetweenSteps, Release, Some(Wait), Fine),
-    (OneOfThreeLeases, Never, Finish, Some(Wait), Fine),
-    (Reader, Never, Finish, Some(Wait), Fine),
+#[derive(Debug)]
+struct Program {
+    recipe: Recipe,
+    notice: Notice,
+    reaction: Reaction,
+    /// What other tasks of the holder's client call every 5 s.
+    others: Option<Call>,
+    outcome: Outcome,
+}
+
+const PROGRAMS: &[Program] = &[
+    // A holder that never checks its guard keeps its node, whatever its client does.
+    Program { recipe: Mutex, notice: Never, reaction: Finish, others: None, outcome: Fine },
+    Program { recipe: Mutex, notice: Never, reaction: Finish, others: Some(Try), outcome: Fine },
+    Program { recipe: Mutex, notice: Never, reaction: Finish, others: Some(Timed), outcome: Fine },
+    Program { recipe: Mutex, notice: Never, reaction: Finish, others: Some(Wait), outcome: Fine },
+    Program { recipe: Mutex, notice: StatusBetweenSteps, reaction: Release, others: Some(Wait), outcome: Fine },
+    Program { recipe: OneOfThreeLeases, notice: Never, reaction: Finish, others: Some(Wait), outcome: Fine },
+    Program { recipe: Reader, notice: Never, reaction: Finish, others: Some(Wait), outcome: Fine },
     // A transaction waits through the outage and succeeds, so this holder finishes its job.
-    (Mutex, TransactionFails, Acquire(Wait), None, Fine),
-    // A report alone deletes nothing.
-    (Mutex, Status, Finish, None, Fine),
-    (Mutex, Changed, Finish, None, Fine),
-    (Item, Status, Finish, None, Fine),
-    // The holder works on after it has given up its node.
-    (Mutex, Status, Finish, Some(Try), Overlap),
-    (Mutex, Status, Finish, Some(Wait), Overlap),
-    (Mutex, Changed, Finish, Some(Wait), Overlap),
-    (Mutex, Lost, Finish, None, Overlap),
+    Program { recipe: Mutex, notice: TransactionFails, reaction: Acquire(Wait), others: None, outcome: Fine },
+    // A guard that only reports its loss deletes nothing.
+    Program { recipe: Mutex, notice: Status, reaction: Finish, others: None, outcome: Fine },
+    Program { recipe: Mutex, notice: Changed, reaction: Finish, others: None, outcome: Fine },
+    Program { recipe: Item, notice: Status, reaction: Finish, others: None, outcome: Fine },
+    // The holder keeps working after it has given up its node.
+    Program { recipe: Mutex, notice: Status, reaction: Finish, others: Some(Try), outcome: Overlap },
+    Program { recipe: Mutex, notice: Status, reaction: Finish, others: Some(Wait), outcome: Overlap },
+    Program { recipe: Mutex, notice: Changed, reaction: Finish, others: Some(Wait), outcome: Overlap },
+    Program { recipe: Mutex, notice: Lost, reaction: Finish, others: None, outcome: Overlap },
     // `lost()` gives up the node.
-    (Mutex, Lost, Release, Some(Wait), Fine),
-    (Mutex, Lost, Acquire(Wait), None, Fine),
-    (Mutex, Lost, Acquire(Try), None, Fine),
-    (Mutex, Lost, KeepGuard, None, Fine),
+    Program { recipe: Mutex, notice: Lost, reaction: Release, others: Some(Wait), outcome: Fine },
+    Program { recipe: Mutex, notice: Lost, reaction: Acquire(Wait), others: None, outcome: Fine },
+    Program { recipe: Mutex, notice: Lost, reaction: Acquire(Try), others: None, outcome: Fine },
+    Program { recipe: Mutex, notice: Lost, reaction: KeepGuard, others: None, outcome: Fine },
     // So does an acquire after a report.
-    (Mutex, Status, Acquire(Wait), None, Fine),
-    (Mutex, Status, Acquire(Try), None, Fine),
-    (Mutex, Changed, Acquire(Wait), None, Fine),
-    (Mutex, ValidUntil, Acquire(Wait), None, Fine),
-    (Mutex, Revoked, Acquire(Wait), None, Fine),
-    (Downgraded, Status, Acquire(Wait), None, Fine),
+    Program { recipe: Mutex, notice: Status, reaction: Acquire(Wait), others: None, outcome: Fine },
+    Program { recipe: Mutex, notice: Status, reaction: Acquire(Try), others: None, outcome: Fine },
+    Program { recipe: Mutex, notice: Changed, reaction: Acquire(Wait), others: None, outcome: Fine },
+    Program { recipe: Mutex, notice: ValidUntil, reaction: Acquire(Wait), others: None, outcome: Fine },
+    Program { recipe: Mutex, notice: Revoked, reaction: Acquire(Wait), others: None, outcome: Fine },
+    Program { recipe: Downgraded, notice: Status, reaction: Acquire(Wait), others: None, outcome: Fine },
     // The guards of one call count as one.
-    (BothLeases, Lost, Acquire(Wait), None, Fine),
-    (BothLeases, Lost, AcquireAfterPause, None, Fine),
-    (BothLeases, Lost, AcquireWhenConnected, None, Fine),
-    (BothLeases, Status, ReleaseLeaseAndAcquire, None, Fine),
-    (Multi, Lost, Acquire(Wait), None, Fine),
-    (Multi, LostOfOneLock, Acquire(Wait), None, Fine),
-    (Multi, ValidUntil, Acquire(Wait), None, Fine),
-    (Multi, Status, Acquire(Wait), None, Fine),
+    Program { recipe: BothLeases, notice: Lost, reaction: Acquire(Wait), others: None, outcome: Fine },
+    Program { recipe: BothLeases, notice: Lost, reaction: AcquireAfterPause, others: None, outcome: Fine },
+    Program { recipe: BothLeases, notice: Lost, reaction: AcquireWhenConnected, others: None, outcome: Fine },
+    Program { recipe: BothLeases, notice: Status, reaction: ReleaseLeaseAndAcquire, others: None, outcome: Fine },
+    Program { recipe: Multi, notice: Lost, reaction: Acquire(Wait), others: None, outcome: Fine },
+    Program { recipe: Multi, notice: LostOfOneLock, reaction: Acquire(Wait), others: None, outcome: Fine },
+    Program { recipe: Multi, notice: ValidUntil, reaction: Acquire(Wait), others: None, outcome: Fine },
+    Program { recipe: Multi, notice: Status, reaction: Acquire(Wait), others: None, outcome: Fine },
     // The holder has stopped, but keeps a guard that it has not given up.
-    (Mutex, Status, KeepGuard, None, Hang),
-    (Item, Status, Acquire(Wait), None, Hang),
-    (Mutex, ClientState, Acquire(Wait), None, Hang),
-    (Mutex, Doubt, Acquire(Wait), None, Hang),
-    (Mutex, DeadlineOfDoubt, Acquire(Wait), None, Hang),
-    (Mutex, TransactionTimesOut, Acquire(Wait), None, Hang),
-    (TwoLocks, Lost, Acquire(Wait), None, Hang),
+    Program { recipe: Mutex, notice: Status, reaction: KeepGuard, others: None, outcome: Hang },
+    Program { recipe: Item, notice: Status, reaction: Acquire(Wait), others: None, outcome: Hang },
+    Program { recipe: Mutex, notice: ClientState, reaction: Acquire(Wait), others: None, outcome: Hang },
+    Program { recipe: Mutex, notice: Doubt, reaction: Acquire(Wait), others: None, outcome: Hang },
+    Program { recipe: Mutex, notice: DeadlineOfDoubt, reaction: Acquire(Wait), others: None, outcome: Hang },
+    Program { recipe: Mutex, notice: TransactionTimesOut, reaction: Acquire(Wait), others: None, outcome: Hang },
+    Program { recipe: TwoLocks, notice: Lost, reaction: Acquire(Wait), others: None, outcome: Hang },
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -99,12 +109,12 @@ enum Recipe {
     Item,
 }
 
-/// How the holder notices its loss. Of several guards, it asks one.
+/// How the holder notices its loss. Of several guards, it checks one.
 #[derive(Clone, Copy, Debug)]
 enum Notice {
     Never,
     Status,
-    /// It asks for the status every 30 s.
+    /// It calls `status()` every 30 s.
     StatusBetweenSteps,
     ValidUntil,
     Changed,
@@ -113,7 +123,7 @@ enum Notice {
     LostOfOneLock,
     /// It stops at the first status other than held.
     Doubt,
-    /// It sleeps until the `valid_until` of the doubt.
+    /// It sleeps until the `valid_until` of `InDoubt`.
     DeadlineOfDoubt,
     ClientState,
     TransactionFails,
@@ -133,6 +143,7 @@ enum Reaction {
     ReleaseLeaseAndAcquire,
 }
 
+/// How to acquire: `try_acquire`, `acquire_timeout` or `acquire`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Call {
     Try,
@@ -152,9 +163,9 @@ enum Outcome {
 #[tokio::test(start_paused = true)]
 async fn each_program_has_the_outcome_that_the_rule_gives_it() {
     let mut wrong = Vec::new();
-    for program @ &(recipe, notice, reaction, other_tasks, expected) in PROGRAMS {
-        let outcome = LocalSet::new().run_until(run(recipe, notice, reaction, other_tasks)).await;
-        if outcome != expected {
+    for program in PROGRAMS {
+        let outcome = LocalSet::new().run_until(run(program)).await;
+        if outcome != program.outcome {
             wrong.push(format!("{program:?}: {outcome:?}"));
         }
     }
@@ -162,7 +173,8 @@ async fn each_program_has_the_outcome_that_the_rule_gives_it() {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
-async fn run(recipe: Recipe, notice: Notice, reaction: Reaction, other_tasks: Option<Call>) -> Outcome {
+async fn run(program: &Program) -> Outcome {
+    let Program { recipe, notice, reaction, others, .. } = *program;
     let cluster = Cluster::new();
     let load = Rc::new(Cell::new(0));
     let holder = Process { client: cluster.connect().await.unwrap(), recipe, is_rival: false, load: load.clone() };
@@ -179,7 +191,7 @@ async fn run(recipe: Recipe, notice: Notice, reaction: Reaction, other_tasks: Op
     for _ in 0..tasks {
         spawn_local(rival.clone().compete());
     }
-    if let Some(call) = other_tasks {
+    if let Some(call) = others {
         spawn_local(holder.clone().start_tasks(call));
     }
 
@@ -190,7 +202,7 @@ async fn run(recipe: Recipe, notice: Notice, reaction: Reaction, other_tasks: Op
     outcome
 }
 
-/// Each restart renews the sessions.
+/// Refuses connections for 8 s. The restarts renew the sessions, so that none expires.
 async fn outage(cluster: &Cluster) {
     sleep(2 * SECOND).await;
     cluster.refuse_connections(true);
@@ -392,8 +404,8 @@ impl Guard {
 
     fn lock(&self) -> &LockGuard {
         match self {
-            Self::Lock(held) | Self::Two(held, _) => held,
-            Self::Write(held) => held,
+            Self::Lock(guard) | Self::Two(guard, _) => guard,
+            Self::Write(guard) => guard,
             Self::Multi(all) => all.get(PATH).unwrap(),
             Self::Leases(_) | Self::Item(_) => unreachable!("the recipe has no lock"),
         }

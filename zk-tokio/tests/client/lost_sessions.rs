@@ -12,7 +12,7 @@ use zk_tokio::{
 
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 
-/// Appends a `+` to the node `/v`.
+/// Appends a `+` to the node `/v`, with `transact` or with `SharedValue::update`.
 async fn append(client: &Client, is_transaction: bool) -> Outcome<()> {
     if is_transaction {
         let write = async |nodes: &mut Transaction| {
@@ -53,7 +53,7 @@ async fn a_write_is_applied_once_whenever_its_first_transmission_arrives() {
             let client = cluster.connect().await.unwrap();
             client.create("/v", b"").await.unwrap();
             cluster.delay_replies(ROUND_TRIP);
-            // Stands for the former session, as it lives on in ClickHouse Keeper.
+            // Simulates the former session, as it lives on in ClickHouse Keeper.
             let former = cluster.connect().await.unwrap();
             let delayed = async {
                 sleep(ROUND_TRIP / 2 * step).await;
@@ -73,7 +73,7 @@ async fn a_write_is_applied_once_whenever_its_first_transmission_arrives() {
 }
 
 #[test]
-fn a_default_exists_after_any_fault_although_siblings_appear() {
+fn set_if_missing_survives_any_fault_while_siblings_are_created() {
     explore(|cluster: Cluster| async move {
         let first = cluster.connect().await?;
         let second = cluster.connect().await?;

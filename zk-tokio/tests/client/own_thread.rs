@@ -20,7 +20,7 @@ fn builder(server: &TestServer, session_timeout: Duration) -> Builder {
     zk_tokio::builder(&server.connect_string()).unwrap().session_timeout(session_timeout)
 }
 
-/// What a program rests on: its lock, and its entry in a group.
+/// A client with what it loses if its session expires: a lock, and a group membership.
 struct Holdings {
     client: Client,
     session: Option<SessionId>,
@@ -52,14 +52,15 @@ fn compare(session_timeout: Duration, blocked: Duration) {
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
     let runtime = runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build().unwrap();
     runtime.block_on(async {
-        let apart = builder(&server, session_timeout).dedicated_thread().connect().await.unwrap();
-        let among_tasks = builder(&server, session_timeout).connect().await.unwrap();
-        let kept = Holdings::acquire(apart, "/kept").await;
-        let lost = Holdings::acquire(among_tasks, "/lost").await;
+        let dedicated = builder(&server, session_timeout).dedicated_thread().connect().await.unwrap();
+        let on_runtime = builder(&server, session_timeout).connect().await.unwrap();
+        let kept = Holdings::acquire(dedicated, "/kept").await;
+        let lost = Holdings::acquire(on_runtime, "/lost").await;
         let entry = |root: &str| server.children(&format!("{root}/group")).unwrap();
         let kept_entry = entry("/kept");
         let lost_entry = entry("/lost");
-        assert_eq!((kept_entry.len(), lost_entry.len()), (1, 1));
+        assert_eq!(kept_entry.len(), 1);
+        assert_eq!(lost_entry.len(), 1);
         let owner = |root: &str, entry: &[String]| {
             server.get(&format!("{root}/group/{}", entry[0])).map(|(_, stat)| stat.ephemeral_owner)
         };
@@ -67,7 +68,8 @@ fn compare(session_timeout: Duration, blocked: Duration) {
         block_all_workers(blocked).await;
 
         kept.client.sync("/").await.unwrap();
-        assert_eq!((kept.client.session(), kept.lock.status()), (kept.session, LockStatus::Held));
+        assert_eq!(kept.client.session(), kept.session);
+        assert_eq!(kept.lock.status(), LockStatus::Held);
         assert_eq!(owner("/kept", &kept_entry), kept.session, "it is registered as before");
         assert_eq!(kept.client.last_loss(), None);
         assert_eq!(server.children("/kept/lock").unwrap().len(), 1);
@@ -90,12 +92,12 @@ fn a_client_with_its_own_thread_keeps_session_lock_and_registration_while_all_wo
 
 #[test]
 #[ignore = "takes half a minute; the nightly run has it"]
-fn it_keeps_a_session_of_6_s_while_all_workers_are_blocked_for_30_s() {
+fn a_session_of_6_s_survives_workers_that_are_blocked_for_30_s() {
     compare(Duration::from_secs(6), Duration::from_secs(30));
 }
 
 #[test]
-fn a_later_runtime_keeps_the_thread() {
+fn with_runtime_keeps_the_dedicated_thread() {
     let server = TestServer::start().unwrap();
     let connector = Connector::new(|host, port| {
         assert_eq!(thread::current().name(), Some("zookeeper"));
@@ -119,7 +121,7 @@ fn a_later_runtime_keeps_the_thread() {
 }
 
 #[test]
-fn a_runtime_without_timers_is_named_by_connect() {
+fn connect_reports_the_driver_panic_on_a_runtime_without_timers() {
     let server = TestServer::start().unwrap();
     let runtime = runtime::Builder::new_current_thread().build().unwrap();
 
@@ -131,7 +133,7 @@ fn a_runtime_without_timers_is_named_by_connect() {
 /// Runs again in a process of its own, which uses up its file descriptors.
 #[cfg(unix)]
 #[test]
-fn connect_fails_with_the_error_of_the_system_without_file_descriptors() {
+fn connect_reports_the_os_error_without_file_descriptors() {
     const CHILD: &str = "ZK_TEST_WITHOUT_DESCRIPTORS";
     if std::env::var_os(CHILD).is_none() {
         let mut child = std::process::Command::new("sh");

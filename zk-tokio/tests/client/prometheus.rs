@@ -43,7 +43,8 @@ async fn counters_are_zero_before_their_first_event() {
         r#"zk_losses_total{cause="server-closed"}"#,
         "zk_sessions_expired_total",
     ] {
-        assert_eq!((before.get(series), after.get(series)), (Some(&0.0), Some(&1.0)), "{series}");
+        assert_eq!(before.get(series), Some(&0.0), "{series}");
+        assert_eq!(after.get(series), Some(&1.0), "{series}");
     }
     for series in after.keys().filter(|series| !series.starts_with("zk_request_seconds")) {
         assert!(before.contains_key(series), "{series} was missing at first");

@@ -24,7 +24,7 @@ use zk_tokio::{
 const OPERATIONS: u64 = 100;
 
 /// The number of nodes that one request creates.
-const CREATES: usize = 500;
+const CREATES_PER_MULTI: usize = 500;
 
 /// A client with its server. The client's driver runs in the thread of the test, so its allocations
 /// are counted; the server has a thread of its own.
@@ -57,7 +57,7 @@ impl TestContext {
         let paths: Vec<String> = names.map(|name| format!("{parent}/{name}")).collect();
         self.runtime.block_on(async {
             zk_tokio::recipes::ensure_path(&self.client, parent, None).await.unwrap();
-            for paths in paths.chunks(CREATES) {
+            for paths in paths.chunks(CREATES_PER_MULTI) {
                 let multi = paths.iter().fold(self.client.multi(), |multi, path| multi.create(path, b"data"));
                 multi.await.unwrap();
             }
@@ -91,7 +91,7 @@ impl TestContext {
 /// Asserts that an operation costs at most 1.5 times as much with more children of `parent`.
 /// Returns its requests.
 #[track_caller]
-fn assert_no_dearer(
+fn assert_constant_cost(
     parent: &str,
     name: fn(usize) -> String,
     cost: impl Fn(&TestContext) -> Cost,
@@ -115,7 +115,7 @@ fn numbered(number: usize) -> String {
 #[test]
 fn taking_from_a_queue_costs_the_same_however_long_it_is() {
     let name = |number| format!("qn-{number:010}");
-    let requests = assert_no_dearer("/a", name, |context| {
+    let requests = assert_constant_cost("/a", name, |context| {
         let queue = Queue::new(&context.client, "/a").unwrap().layout(QueueLayout::Simple);
         context.cost(|| async {
             assert!(matches!(queue.take().await, Ok(Taken::Item(_))));
@@ -127,13 +127,14 @@ fn taking_from_a_queue_costs_the_same_however_long_it_is() {
 #[test]
 fn a_priority_queue_in_which_others_put_costs_the_same_however_long_it_is() {
     let name = |number| format!("e-1{:08X}-{:036}-{number:010}", number % 7, number);
-    assert_no_dearer("/a", name, |context| {
+    assert_constant_cost("/a", name, |context| {
         let queue = PriorityQueue::new(&context.client, "/a").unwrap();
         let other = PriorityQueue::new(&context.client, "/a").unwrap();
         context.cost(|| async {
             assert_eq!(other.put(-5, b"urgent").await, Ok(Put::Done));
             let item = queue.take().await.unwrap().into_item();
-            assert_eq!((item.priority(), item.data().as_ref()), (Some(-5), &b"urgent"[..]));
+            assert_eq!(item.priority(), Some(-5));
+            assert_eq!(item.data().as_ref(), &b"urgent"[..]);
         })
     });
 }
@@ -141,7 +142,7 @@ fn a_priority_queue_in_which_others_put_costs_the_same_however_long_it_is() {
 #[test]
 fn taking_work_and_acknowledging_it_costs_the_same_however_much_there_is() {
     let name = |number| format!("e-100000000-{number:036}-{number:010}");
-    assert_no_dearer("/a/entries", name, |context| {
+    assert_constant_cost("/a/entries", name, |context| {
         let queue = WorkQueue::new(&context.client, "/a").unwrap();
         context.cost(|| async {
             assert_eq!(queue.take().await.unwrap().ack().await, Ok(Settled::Done));
@@ -157,7 +158,7 @@ fn next_data() -> String {
 
 #[test]
 fn a_changed_node_costs_a_tree_cache_the_same_in_a_large_tree() {
-    let requests = assert_no_dearer("/a", numbered, |context| {
+    let requests = assert_constant_cost("/a", numbered, |context| {
         let cache = TreeCache::new(&context.client, "/a").unwrap();
         context.runtime.block_on(cache.synced()).unwrap();
         let changed = "/a/n77";
@@ -175,7 +176,7 @@ fn a_changed_node_costs_a_tree_cache_the_same_in_a_large_tree() {
 
 #[test]
 fn a_new_child_costs_a_children_cache_the_same_among_many() {
-    let requests = assert_no_dearer("/a", numbered, |context| {
+    let requests = assert_constant_cost("/a", numbered, |context| {
         let cache = ChildrenCache::new(&context.client, "/a").unwrap();
         context.runtime.block_on(cache.synced()).unwrap();
         context.cost(|| async {
@@ -192,7 +193,7 @@ fn a_new_child_costs_a_children_cache_the_same_among_many() {
 
 #[test]
 fn a_value_that_was_set_costs_a_map_the_same_among_many() {
-    assert_no_dearer("/a", numbered, |context| {
+    assert_constant_cost("/a", numbered, |context| {
         let map = SharedMap::new(&context.client, "/a", Utf8).unwrap();
         context.runtime.block_on(map.ready()).unwrap();
         context.cost(|| async {
@@ -208,7 +209,7 @@ fn a_value_that_was_set_costs_a_map_the_same_among_many() {
 
 #[test]
 fn a_new_member_costs_the_others_the_same_in_a_large_group() {
-    assert_no_dearer("/a", numbered, |context| {
+    assert_constant_cost("/a", numbered, |context| {
         let members = Group::new(&context.client, "/a").unwrap().members().unwrap();
         context.runtime.block_on(members.synced()).unwrap();
         context.cost(|| async {
@@ -224,7 +225,7 @@ fn a_new_member_costs_the_others_the_same_in_a_large_group() {
 
 #[test]
 fn an_event_of_a_group_costs_the_same_in_a_large_one() {
-    assert_no_dearer("/a", numbered, |context| {
+    assert_constant_cost("/a", numbered, |context| {
         let members = Group::new(&context.client, "/a").unwrap().members().unwrap();
         context.runtime.block_on(members.synced()).unwrap();
         let events = tokio::sync::Mutex::new(members.events());
@@ -240,7 +241,7 @@ fn an_event_of_a_group_costs_the_same_in_a_large_one() {
 
 #[test]
 fn a_new_instance_costs_its_observers_the_same_in_a_large_service() {
-    assert_no_dearer("/a", numbered, |context| {
+    assert_constant_cost("/a", numbered, |context| {
         let directory = Discovery::new(&context.client, "/").unwrap().directory("a").unwrap();
         context.runtime.block_on(directory.synced()).unwrap();
         context.cost(|| async {

@@ -1,4 +1,5 @@
-//! Recipes in situations that no single fault at a request produces.
+//! Edge cases of recipes that `explore` cannot reach with a single injected fault: races with
+//! another client, restrictive ACLs, slow replies and exhausted sequence numbers.
 
 use std::{
     pin::pin,
@@ -40,7 +41,7 @@ fn begin_outage(cluster: &Cluster) {
 #[tokio::test(start_paused = true)]
 async fn holders_give_up_when_bytes_arrive_but_no_recent_request_is_answered() {
     let (cluster, client, _) = start().await;
-    let held = Lock::new(&client, "/lock").unwrap().acquire().await.unwrap();
+    let guard = Lock::new(&client, "/lock").unwrap().acquire().await.unwrap();
     let candidate = LeaderLatch::new(&client, "/election").unwrap().campaign();
     candidate.gained().await.unwrap();
 
@@ -50,17 +51,17 @@ async fn holders_give_up_when_bytes_arrive_but_no_recent_request_is_answered() {
         replies.push(client.exists("/").send());
         sleep(SECOND / 2).await;
         let is_valid = client.valid_until().unwrap() > client.driver_time();
-        assert!(is_valid || (held.status() == LockStatus::Lost(Loss::Presumed) && !candidate.is_leading()), "{step}");
+        assert!(is_valid || (guard.status() == LockStatus::Lost(Loss::Presumed) && !candidate.is_leading()), "{step}");
     }
     assert!(matches!(client.state(), State::Connected { resumed: false, .. }));
-    assert_eq!(held.status(), LockStatus::Lost(Loss::Presumed));
+    assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed));
 
     cluster.delay_replies(Duration::ZERO);
     timeout(MINUTE, candidate.gained()).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delivery_that_was_presumed_lost_does_not_pass_for_the_next_claim() {
+async fn a_presumed_lost_delivery_cannot_ack_the_next_workers_claim() {
     let (cluster, client, operator) = start().await;
     let queue = WorkQueue::new(&operator, "/queue").unwrap();
     _ = queue.put(b"job").await.unwrap();
@@ -79,7 +80,7 @@ async fn a_delivery_that_was_presumed_lost_does_not_pass_for_the_next_claim() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_counted_delivery_does_not_write_after_the_next_claim_that_it_has_not_seen() {
+async fn a_counted_delivery_cannot_write_after_an_unnoticed_new_claim() {
     let (cluster, client, operator) = start().await;
     let queue = |client| WorkQueue::new(client, "/queue").unwrap().divert_after(5);
     _ = queue(&operator).put(b"job").await.unwrap();
@@ -116,12 +117,12 @@ async fn members_leave_a_double_barrier_only_after_those_that_entered_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_contender_without_a_number_gets_the_lock_while_later_ones_keep_leaving() {
+async fn after_sequence_overflow_a_waiter_gets_the_lock_while_later_ones_keep_leaving() {
     let (cluster, client, other) = start().await;
     client.create("/lock", b"").await.unwrap();
     assert!(cluster.set_sequence("/lock", i32::MAX));
     let impatient = Lock::new(&other, "/lock").unwrap();
-    let held = impatient.acquire().await.unwrap();
+    let guard = impatient.acquire().await.unwrap();
     cluster.delay_replies(SECOND);
     let lock = Lock::new(&client, "/lock").unwrap();
     let mut next = pin!(lock.acquire());
@@ -129,13 +130,13 @@ async fn a_contender_without_a_number_gets_the_lock_while_later_ones_keep_leavin
     tokio::spawn(async move { while let Ok(None) = impatient.acquire_timeout(SECOND * 2 / 7).await {} });
     sleep(SECOND).await;
 
-    drop(held);
+    drop(guard);
 
     drop(timeout(MINUTE, next).await.unwrap().unwrap());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_writer_without_a_number_does_not_pass_one_that_downgrades() {
+async fn after_sequence_overflow_a_writer_does_not_overtake_a_downgrade() {
     let (cluster, client, other) = start().await;
     client.create("/lock", b"").await.unwrap();
     assert!(cluster.set_sequence("/lock", i32::MAX));
@@ -143,7 +144,7 @@ async fn a_writer_without_a_number_does_not_pass_one_that_downgrades() {
     cluster.delay_replies(SECOND);
     let lock = RwLock::new(&client, "/lock").unwrap();
     let mut second = pin!(lock.write());
-    // The list that shows the first writer is on its way.
+    // The child list that shows the first writer is in flight.
     assert!(timeout(SECOND / 2, &mut second).await.is_err());
 
     let reader = first.downgrade().await.unwrap();
@@ -195,16 +196,16 @@ async fn a_deposed_leader_does_not_proclaim_in_its_successors_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_that_is_given_up_keeps_no_waker() {
+async fn a_dropped_wait_keeps_no_waker() {
     struct Task;
     impl Wake for Task {
         fn wake(self: Arc<Self>) {}
     }
     let (_cluster, client, _) = start().await;
-    let held = Lock::new(&client, "/lock").unwrap().acquire().await.unwrap();
+    let guard = Lock::new(&client, "/lock").unwrap().acquire().await.unwrap();
     let task = Arc::new(Task);
 
-    assert!(pin!(held.lost()).poll(&mut Context::from_waker(&Waker::from(task.clone()))).is_pending());
+    assert!(pin!(guard.lost()).poll(&mut Context::from_waker(&Waker::from(task.clone()))).is_pending());
 
     assert_eq!(Arc::strong_count(&task), 1);
 }
@@ -223,7 +224,7 @@ async fn a_lost_partition_is_released_during_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_semaphore_returns_no_lease_of_a_session_that_ended_with_the_turn() {
+async fn a_lease_is_valid_although_the_session_expires_at_the_end_of_acquire() {
     let (cluster, client, _) = start().await;
     cluster.expire_before(OpCode::Delete);
 
@@ -253,7 +254,7 @@ async fn a_call_for_more_leases_than_the_maximum_lets_others_pass() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_without_a_list_keeps_the_items_that_it_moves_protected() {
+async fn a_worker_without_an_acl_keeps_moved_items_protected() {
     let (_cluster, client, stranger) = start().await;
     client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
     let producer = WorkQueue::new(&client, "/queue").unwrap().acl(&Acl::creator_all());
@@ -285,7 +286,7 @@ async fn a_requeued_item_stays_read_only() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_take_reports_an_item_that_the_deletion_of_its_former_session_may_have_taken() {
+async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
     let (cluster, client, operator) = start().await;
     let queue = Queue::new(&client, "/queue").unwrap();
     _ = queue.put(b"job").await.unwrap();
@@ -294,7 +295,7 @@ async fn a_take_reports_an_item_that_the_deletion_of_its_former_session_may_have
     cluster.expire_before(OpCode::Delete);
     cluster.delay_replies(SECOND);
 
-    // Stands for the first deletion. It arrives after the next session has found the item.
+    // Simulates the first deletion. It arrives after the next session has found the item.
     let late = async {
         while client.session().is_none() || client.session() == first {
             sleep(SECOND / 10).await;
@@ -368,7 +369,7 @@ async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_value_that_the_client_may_not_read_says_so() {
+async fn an_unreadable_value_reports_no_auth() {
     let (cluster, client, operator) = start().await;
     operator.add_auth(AuthInfo::digest("operator", "password")).await.unwrap();
     operator.create("/config", b"").await.unwrap();
@@ -408,7 +409,8 @@ async fn publishers_that_race_write_a_large_release_once_each() {
     assert!(publishers.join_all().await.iter().all(|outcome| matches!(outcome, Ok(Outcome::Applied(_)))));
 
     let created = cluster.get("/config/releases").unwrap().1;
-    assert_eq!((created.num_children, created.cversion), (10, 10));
+    assert_eq!(created.num_children, 10);
+    assert_eq!(created.cversion, 10);
 }
 
 #[tokio::test(start_paused = true)]
@@ -439,7 +441,7 @@ async fn a_damaged_release_cannot_be_made_current() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transaction_whose_parent_appears_late_is_not_repeated_after_a_lost_reply() {
+async fn a_transaction_whose_parent_appears_late_is_not_retried_after_a_lost_reply() {
     let (cluster, client, operator) = start().await;
     cluster.delay_replies(SECOND);
     cluster.cut_after(OpCode::Multi);

@@ -28,12 +28,12 @@ fn builder(server: &TestServer) -> Builder {
     zk_tokio::builder(&server.connect_string()).unwrap().backoff(backoff)
 }
 
-async fn soon<F: Future>(future: F) -> F::Output {
-    tokio::time::timeout(TIMEOUT, future).await.expect("it comes soon")
+async fn in_time<F: Future>(future: F) -> F::Output {
+    tokio::time::timeout(TIMEOUT, future).await.expect("timed out")
 }
 
 #[test]
-fn a_connect_string_that_is_none_is_refused() {
+fn an_invalid_connect_string_is_refused() {
     one_thread().block_on(async {
         for servers in ["", "host:0", "host:port", "/app", "host/app/"] {
             let error = zk_tokio::connect(servers).await.unwrap_err();
@@ -43,28 +43,28 @@ fn a_connect_string_that_is_none_is_refused() {
 }
 
 #[test]
-fn a_connect_string_is_all_one_needs() {
+fn a_connect_string_is_enough_to_connect() {
     let server = TestServer::start().unwrap();
     one_thread().block_on(async {
-        let client = soon(zk_tokio::connect(&server.connect_string())).await.unwrap();
+        let client = in_time(zk_tokio::connect(&server.connect_string())).await.unwrap();
         client.create("/node", b"data").await.unwrap();
         let config = server.connect_string().parse::<zk_tokio::ConnectString>().unwrap().into();
-        let other = soon(zk_tokio::builder_from_config(config).connect()).await.unwrap();
+        let other = in_time(zk_tokio::builder_from_config(config).connect()).await.unwrap();
         assert_eq!(other.get_data("/node").await.unwrap().0, "data");
     });
 }
 
 #[test]
-fn a_runtime_that_goes_ends_its_clients_and_leaves_their_sessions() {
+fn dropping_the_runtime_ends_its_clients_but_keeps_their_sessions() {
     for runtime in [one_thread(), many_threads()] {
         let server = TestServer::start().unwrap();
-        let client = runtime.block_on(soon(builder(&server).connect())).unwrap();
+        let client = runtime.block_on(in_time(builder(&server).connect())).unwrap();
         assert_eq!(server.connections(), 1);
 
         drop(runtime);
 
         // The driver ended with its runtime, and no call may wait for it.
-        let outcome = one_thread().block_on(soon(client.exists("/").send()));
+        let outcome = one_thread().block_on(in_time(client.exists("/").send()));
         assert_eq!(outcome.unwrap_err(), Error::Ended { end: End::Closed, sent: Sent::No });
         assert_eq!(server.sessions().len(), 1);
     }
@@ -76,14 +76,14 @@ fn the_driving_future_moves_between_threads() {
     many_threads().block_on(async {
         let (client, driver) = builder(&server).build([3; 32]);
         let driving = tokio::spawn(zk_tokio::drive(driver));
-        soon(client.connected()).await.unwrap();
+        in_time(client.connected()).await.unwrap();
         drop(client);
-        assert_eq!(soon(driving).await.unwrap(), End::Closed);
+        assert_eq!(in_time(driving).await.unwrap(), End::Closed);
     });
 }
 
 #[test]
-fn the_clock_stands_still_where_tokios_does() {
+fn the_clock_follows_tokios_paused_clock() {
     let runtime = runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let io = TokioIo::new();
@@ -98,13 +98,14 @@ fn the_clock_stands_still_where_tokios_does() {
 }
 
 #[tokio::test]
-async fn names_are_left_to_a_connector_and_buffered_streams_are_flushed() -> Result<(), Box<dyn std::error::Error>> {
+async fn a_connector_gets_unresolved_names_and_its_stream_is_flushed() -> Result<(), Box<dyn std::error::Error>> {
     let server = TestServer::start()?;
     let address = server.connect_string();
     let connector = Connector::new(move |host, port| {
         let address = address.clone();
         async move {
-            assert_eq!((host.as_str(), port), ("zk1.not-known-here", 2181));
+            assert_eq!(host.as_str(), "zk1.not-known-here");
+            assert_eq!(port, 2181);
             Ok(BufStream::new(TcpStream::connect(address).await?))
         }
     });
@@ -117,7 +118,7 @@ async fn names_are_left_to_a_connector_and_buffered_streams_are_flushed() -> Res
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_error_of_a_connector_is_named() -> Result<(), Box<dyn std::error::Error>> {
+async fn connect_error_includes_the_connector_error() -> Result<(), Box<dyn std::error::Error>> {
     let connector = Connector::new(|_, _| async { Err::<TcpStream, _>(io::Error::other("the proxy says no")) });
 
     let refused = zk_tokio::builder("zk1.not-known-here")?.with_runtime(connector).connect().await.unwrap_err();

@@ -10,9 +10,9 @@ use zk_tokio::{
     recipes::{Item, Put, Queue, Settled, Taken, WorkQueue},
 };
 
-use crate::explore::{ROUND_TRIP, count, pass};
+use crate::explore::{ROUND_TRIP, child_count, sleep_secs};
 
-/// The round trips before a measurement, and those of it.
+/// The lengths of the warm-up and of the measurement, in round trips.
 const WARM_UP: u32 = 20;
 const MEASURED: u32 = 40;
 
@@ -43,7 +43,7 @@ fn among_64(client: &Client) -> Consumer {
 }
 
 impl Consumer {
-    /// Puts the numbers from 0.
+    /// Puts items whose data are the numbers `0..items`.
     async fn fill(&self, items: usize) {
         let numbers: Vec<_> = (0..items).map(|number| number.to_string()).collect();
         let parts: Vec<_> = numbers.iter().map(String::as_bytes).collect();
@@ -83,17 +83,25 @@ fn cluster() -> Cluster {
 }
 
 #[derive(Debug)]
-struct Figures {
-    /// The items in a round trip.
+struct Throughput {
+    /// Items consumed per round trip.
     rate: f64,
-    /// The requests for an item.
+    /// Requests per item.
     requests: f64,
     /// Whether each consumer got its items in their order.
     is_ordered: bool,
 }
 
-/// Measures consumers that do no work: so many sessions, each with so many tasks.
-async fn measure(new: fn(&Client) -> Consumer, sessions: usize, tasks: usize, items: usize) -> Figures {
+struct Load {
+    sessions: usize,
+    /// Consumer tasks per session.
+    tasks: usize,
+    /// The initial length of the queue.
+    items: usize,
+}
+
+/// Measures consumers that do no work between their takes.
+async fn measure(new: fn(&Client) -> Consumer, Load { sessions, tasks, items }: Load) -> Throughput {
     let cluster = cluster();
     new(&cluster.connect().await.unwrap()).fill(items).await;
     let mut consumers = Vec::new();
@@ -118,9 +126,9 @@ async fn measure(new: fn(&Client) -> Consumer, sessions: usize, tasks: usize, it
     };
 
     sleep(ROUND_TRIP * WARM_UP + ROUND_TRIP / 2).await;
-    let before = counts();
+    let (items_before, requests_before) = counts();
     sleep(ROUND_TRIP * MEASURED).await;
-    let after = counts();
+    let (items_after, requests_after) = counts();
 
     assert!(running.try_join_next().is_none(), "a consumer has failed");
     assert_eq!(cluster.children("/").unwrap(), ["q", "zookeeper"], "a node is beside the queue");
@@ -130,24 +138,27 @@ async fn measure(new: fn(&Client) -> Consumer, sessions: usize, tasks: usize, it
     log.sort_by_key(|(_, number)| *number);
     assert!(log.windows(2).all(|pair| pair[0].1 < pair[1].1), "an item was consumed twice");
     assert!(log.len() + sessions * tasks < items, "the queue ran empty");
-    let consumed = after.0 - before.0;
-    let figures =
-        Figures { rate: consumed / f64::from(MEASURED), requests: (after.1 - before.1) / consumed, is_ordered };
-    println!("{sessions} sessions of {tasks} tasks: {figures:?}");
-    figures
+    let consumed = items_after - items_before;
+    let throughput = Throughput {
+        rate: consumed / f64::from(MEASURED),
+        requests: (requests_after - requests_before) / consumed,
+        is_ordered,
+    };
+    println!("{sessions} sessions of {tasks} tasks: {throughput:?}");
+    throughput
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_single_worker_needs_one_round_trip_to_take_and_one_to_acknowledge() {
-    let one = measure(in_order, 1, 1, 50).await;
+    let one = measure(in_order, Load { sessions: 1, tasks: 1, items: 50 }).await;
 
     assert!(one.rate >= 0.5 && one.requests <= 5.0 && one.is_ordered, "{one:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn more_workers_do_more_work_in_order() {
-    let five = measure(in_order, 5, 1, 150).await;
-    let twenty = measure(in_order, 20, 1, 350).await;
+    let five = measure(in_order, Load { sessions: 5, tasks: 1, items: 150 }).await;
+    let twenty = measure(in_order, Load { sessions: 20, tasks: 1, items: 350 }).await;
 
     assert!(five.rate >= 1.0 && five.is_ordered, "{five:?}");
     assert!(twenty.rate >= 3.6 && twenty.requests <= 18.0 && twenty.is_ordered, "{twenty:?}");
@@ -155,8 +166,8 @@ async fn more_workers_do_more_work_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
-    let five = measure(among_64, 5, 1, 250).await;
-    let twenty = measure(among_64, 20, 1, 650).await;
+    let five = measure(among_64, Load { sessions: 5, tasks: 1, items: 250 }).await;
+    let twenty = measure(among_64, Load { sessions: 20, tasks: 1, items: 650 }).await;
 
     assert!(five.rate >= 2.1, "{five:?}");
     assert!(twenty.rate >= 7.5 && twenty.requests <= 7.0, "{twenty:?}");
@@ -164,9 +175,9 @@ async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
 
 #[tokio::test(start_paused = true)]
 async fn more_consumers_take_more_if_they_choose_at_random() {
-    let one = measure(plain, 1, 1, 50).await;
-    let in_order = measure(plain, 20, 1, 100).await;
-    let at_random = measure(among_8, 20, 1, 350).await;
+    let one = measure(plain, Load { sessions: 1, tasks: 1, items: 50 }).await;
+    let in_order = measure(plain, Load { sessions: 20, tasks: 1, items: 100 }).await;
+    let at_random = measure(among_8, Load { sessions: 20, tasks: 1, items: 350 }).await;
 
     assert!(one.rate >= 0.5 && one.requests <= 2.0, "{one:?}");
     assert!(in_order.rate >= one.rate && in_order.requests <= 40.0 && in_order.is_ordered, "{in_order:?}");
@@ -175,8 +186,8 @@ async fn more_consumers_take_more_if_they_choose_at_random() {
 
 #[tokio::test(start_paused = true)]
 async fn more_tasks_of_one_client_get_more_done() {
-    let consumers = measure(plain, 1, 20, 700).await;
-    let workers = measure(in_order, 1, 20, 400).await;
+    let consumers = measure(plain, Load { sessions: 1, tasks: 20, items: 700 }).await;
+    let workers = measure(in_order, Load { sessions: 1, tasks: 20, items: 400 }).await;
 
     assert!(consumers.rate >= 10.0 && consumers.requests <= 2.0, "{consumers:?}");
     assert!(workers.rate >= 2.0 && workers.is_ordered, "{workers:?}");
@@ -186,14 +197,14 @@ async fn more_tasks_of_one_client_get_more_done() {
 #[ignore = "for the nightly run"]
 async fn a_hundred_sessions_are_no_slower_than_twenty() {
     for (new, items) in [(in_order as fn(&Client) -> Consumer, 600), (among_8, 600), (among_64, 2_000)] {
-        let twenty = measure(new, 20, 1, items).await;
-        let hundred = measure(new, 100, 1, items).await;
+        let twenty = measure(new, Load { sessions: 20, tasks: 1, items }).await;
+        let hundred = measure(new, Load { sessions: 100, tasks: 1, items }).await;
 
         assert!(hundred.rate >= twenty.rate && hundred.requests <= 50.0, "{twenty:?}, {hundred:?}");
     }
 }
 
-/// Returns a worker of a filled queue that has done so many items, and another client's queue.
+/// Returns a worker of a filled queue that has consumed `done` items, and another client's queue.
 async fn worker(cluster: &Cluster, done: usize) -> (WorkQueue, WorkQueue) {
     let [ours, theirs] = [cluster.connect().await, cluster.connect().await].map(|client| work_queue(&client.unwrap()));
     let consumer = Consumer::Work(ours.clone());
@@ -205,18 +216,19 @@ async fn worker(cluster: &Cluster, done: usize) -> (WorkQueue, WorkQueue) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_takes_an_urgent_item_of_which_it_has_not_heard_yet() {
+async fn a_worker_takes_an_urgent_item_before_its_watch_event_arrives() {
     let cluster = cluster();
     let (ours, theirs) = worker(&cluster, 3).await;
     cluster.delay_replies(ROUND_TRIP);
     let put = tokio::spawn(async move { theirs.put_with_priority(-1, b"999").await });
     sleep(ROUND_TRIP / 2).await;
-    assert_eq!(count(&cluster, "/q/entries"), 18);
+    assert_eq!(child_count(&cluster, "/q/entries"), 18);
 
     let delivery = ours.take().await.unwrap();
 
-    assert_eq!((number(delivery.item()), put.await.unwrap()), (999, Ok(Put::Done)));
-    assert_eq!(count(&cluster, "/q/taken"), 1);
+    assert_eq!(number(delivery.item()), 999);
+    assert_eq!(put.await.unwrap(), Ok(Put::Done));
+    assert_eq!(child_count(&cluster, "/q/taken"), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -225,13 +237,13 @@ async fn a_throttled_claim_lets_no_later_item_overtake() {
     let (first, second) = worker(&cluster, 0).await;
     cluster.delay_replies(ROUND_TRIP);
     // One of them loses, and tries several items at once from then on.
-    let _held = tokio::try_join!(first.take(), second.take()).unwrap();
+    let _guard = tokio::try_join!(first.take(), second.take()).unwrap();
 
     for (queue, next) in [(first, 2), (second, 3)] {
         cluster.throttle_request(OpCode::Multi);
         assert_eq!(Consumer::Work(queue).consume().await, next);
     }
 
-    pass(1).await;
-    assert_eq!(count(&cluster, "/q/taken"), 2, "neither a marker nor another claim is left");
+    sleep_secs(1).await;
+    assert_eq!(child_count(&cluster, "/q/taken"), 2, "neither a marker nor another claim is left");
 }

@@ -1,5 +1,5 @@
-//! Programs with a classic bug each, and their corrected twins. Both of a pair meet the same test,
-//! which passes without faults. `reported.rs` has twelve more.
+//! Programs with a classic bug each, and their corrected versions. Both versions run the same test,
+//! which passes without faults, and `explore` must find the bug. `reported.rs` has twelve more.
 
 use std::sync::{Arc, Mutex};
 
@@ -10,14 +10,14 @@ use zk_tokio::{
     recipes::{FencingToken, Lock},
 };
 
-use crate::explore::{Version, check, count, is_fault, pass, prepare, retry, text};
+use crate::explore::{Version, assert_fault_finds_bug, child_count, is_fault, node_text, prepare, retry, sleep_secs};
 
 fn number(data: &[u8]) -> u32 {
     std::str::from_utf8(data).unwrap().parse().unwrap()
 }
 
 #[test]
-fn a_look_without_a_sync_submits_a_job_twice() {
+fn a_read_without_a_sync_submits_a_job_twice() {
     async fn submit(client: &Client, version: Version) -> Result<(), Error> {
         loop {
             match client.create("/jobs/order-17-", b"").sequential().await {
@@ -37,10 +37,10 @@ fn a_look_without_a_sync_submits_a_job_twice() {
     let test = async |cluster: Cluster, version| {
         prepare(&cluster, &[("/jobs", "")]).await?;
         submit(&cluster.connect().await?, version).await?;
-        assert_eq!(count(&cluster, "/jobs"), 1, "one job");
+        assert_eq!(child_count(&cluster, "/jobs"), 1, "one job");
         Ok(())
     };
-    check(test, Fault::LateCommit, "left 2, right 1: one job");
+    assert_fault_finds_bug(test, Fault::LateCommit, "left 2, right 1: one job");
 }
 
 #[test]
@@ -65,10 +65,10 @@ fn a_retried_addition_is_counted_twice() {
         let client = &cluster.connect().await?;
         retry(|| async move { if version == Version::Buggy { buggy(client).await } else { corrected(client).await } })
             .await?;
-        assert_eq!(text(&cluster, "/count").as_deref(), Some("1"), "one addition");
+        assert_eq!(node_text(&cluster, "/count").as_deref(), Some("1"), "one addition");
         Ok(())
     };
-    check(test, Fault::Lost, "one addition");
+    assert_fault_finds_bug(test, Fault::Lost, "one addition");
 }
 
 #[test]
@@ -83,14 +83,14 @@ fn a_check_before_an_unfenced_write_loses_a_deposit() {
     async fn deposit(client: Client, account: Arc<Mutex<Account>>, version: Version) -> Result<(), Error> {
         let lock = Lock::new(&client, "/lock")?;
         loop {
-            let held = retry(|| lock.acquire()).await?;
-            let token = Some(held.fencing_token());
+            let guard = retry(|| lock.acquire()).await?;
+            let token = Some(guard.fencing_token());
             let balance = {
                 let mut account = account.lock().unwrap();
                 account.newest = account.newest.max(token);
                 account.balance
             };
-            let still_holds = matches!(client.exists(held.path()).await, Ok(Some(_)));
+            let still_holds = matches!(client.exists(guard.path()).await, Ok(Some(_)));
             let mut account = account.lock().unwrap();
             let is_fenced_off = version == Version::Corrected && token < account.newest;
             if still_holds && !is_fenced_off {
@@ -111,7 +111,7 @@ fn a_check_before_an_unfenced_write_loses_a_deposit() {
         assert_eq!(account.lock().unwrap().balance, 20, "two deposits");
         Ok(())
     };
-    check(test, Fault::Paused, "left 10, right 20: two deposits");
+    assert_fault_finds_bug(test, Fault::Paused, "left 10, right 20: two deposits");
 }
 
 #[test]
@@ -132,13 +132,13 @@ fn an_ignored_resync_leaves_a_setting_stale() {
         let operator = prepare(&cluster, &[("/limit", "1")]).await?;
         let (sender, setting) = watch::channel(0);
         tokio::spawn(follow(cluster.connect().await?, sender, version));
-        pass(120).await;
+        sleep_secs(120).await;
         operator.set_data("/limit", b"2").await?;
-        pass(120).await;
+        sleep_secs(120).await;
         assert_eq!(*setting.borrow(), 2, "the newest limit");
         Ok(())
     };
-    check(test, Fault::Cut, "left 1, right 2: the newest limit");
+    assert_fault_finds_bug(test, Fault::Cut, "left 1, right 2: the newest limit");
 }
 
 #[test]
@@ -167,5 +167,5 @@ fn a_refused_read_is_taken_for_a_missing_node() {
         assert_eq!(replicas, 3, "the configured number");
         Ok(())
     };
-    check(test, Fault::Throttled, "left 1, right 3: the configured number");
+    assert_fault_finds_bug(test, Fault::Throttled, "left 1, right 3: the configured number");
 }

@@ -1,4 +1,5 @@
-//! `Cluster` with a paused clock, and the expiry that is aimed at a request.
+//! `Cluster`, the in-memory server on tokio's clock: virtual time, the skipped heartbeats of idle
+//! clients, and session expiry at a chosen request.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use zk_tokio::{
     recipes::{LeaderLatch, NodeCache},
 };
 
-use crate::explore::{Outcome, connected, count, pass, retry};
+use crate::explore::{Outcome, child_count, connected, retry, sleep_secs};
 
 /// Makes a batch each minute while it leads.
 async fn my_service(client: Client) -> Result<(), Error> {
@@ -19,7 +20,7 @@ async fn my_service(client: Client) -> Result<(), Error> {
     loop {
         let work = async |_| {
             loop {
-                pass(60).await;
+                sleep_secs(60).await;
                 _ = client.create("/batches/b", b"").sequential().parents().await;
             }
         };
@@ -28,16 +29,19 @@ async fn my_service(client: Client) -> Result<(), Error> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_day_of_a_leader_costs_its_batches_and_not_its_heartbeats() -> Outcome {
+async fn a_day_of_virtual_time_counts_heartbeats_without_sending_them() -> Outcome {
     let (cluster, client) = connected().await;
     tokio::spawn(my_service(client.clone()));
 
-    pass(86_430).await;
+    // A day of 1,440 minutes, and half a minute more.
+    sleep_secs(86_430).await;
 
     let metrics = client.metrics();
-    assert_eq!((count(&cluster, "/batches"), metrics.sessions, metrics.links_lost), (1440, 1, 0));
+    assert_eq!(child_count(&cluster, "/batches"), 1440);
+    assert_eq!(metrics.sessions, 1);
+    assert_eq!(metrics.links_lost, 0);
     assert!(metrics.bytes_sent < 1440 * 100, "{} bytes", metrics.bytes_sent);
-    assert!(cluster.requests()[&OpCode::Ping] > 24_000, "they are counted");
+    assert!(cluster.requests()[&OpCode::Ping] > 24_000, "skipped heartbeats are counted");
     Ok(())
 }
 
@@ -46,14 +50,15 @@ async fn the_time_of_an_idle_client_passes_as_if_it_sent_heartbeats() -> Outcome
     let (_cluster, client) = connected().await;
     let before = client.driver_time();
 
-    pass(3601).await;
+    sleep_secs(3601).await;
 
     assert_eq!(client.driver_time().saturating_since(before).as_secs_f64().round(), 3600.0);
     assert_eq!(client.valid_until(), Some(client.driver_time() + Duration::from_millis(7500)));
     let start = Instant::now();
     client.sleep(Duration::from_secs(100)).await?;
     assert_eq!(start.elapsed(), Duration::from_secs(100));
-    assert_eq!((client.metrics().late_runs.count(), client.last_loss().is_none()), (0, true));
+    assert_eq!(client.metrics().late_runs.count(), 0);
+    assert!(client.last_loss().is_none());
     Ok(())
 }
 
@@ -61,14 +66,14 @@ async fn the_time_of_an_idle_client_passes_as_if_it_sent_heartbeats() -> Outcome
 async fn the_session_of_an_idle_client_expires_a_timeout_after_its_last_heartbeat() -> Outcome {
     let (cluster, client) = connected().await;
     client.create("/worker", b"").ephemeral().await?;
-    pass(3602).await;
+    sleep_secs(3602).await;
 
     cluster.refuse_connections(true);
     cluster.cut_connections();
 
-    pass(7).await;
+    sleep_secs(7).await;
     assert!(cluster.get("/worker").is_some());
-    pass(2).await;
+    sleep_secs(2).await;
     assert!(cluster.get("/worker").is_none());
     assert_eq!(client.state(), State::PresumedLost);
     Ok(())
@@ -78,16 +83,17 @@ async fn the_session_of_an_idle_client_expires_a_timeout_after_its_last_heartbea
 async fn an_idle_client_notices_a_paused_server_and_comes_back() -> Outcome {
     let (cluster, client) = connected().await;
     let first = client.session();
-    pass(3600).await;
+    sleep_secs(3600).await;
 
     cluster.pause();
-    pass(60).await;
+    sleep_secs(60).await;
     assert_eq!(client.state(), State::PresumedLost);
     cluster.resume();
-    pass(60).await;
+    sleep_secs(60).await;
 
     assert!(matches!(client.state(), State::Connected { session, .. } if Some(session) != first));
-    assert_eq!((cluster.sessions().len(), cluster.connections()), (1, 1));
+    assert_eq!(cluster.sessions().len(), 1);
+    assert_eq!(cluster.connections(), 1);
     Ok(())
 }
 
@@ -98,7 +104,7 @@ async fn a_watcher_learns_when_the_session_of_a_crashed_client_expires() -> Outc
     let observer = cluster.connect().await?;
     crashing.create("/worker", b"").ephemeral().await?;
     let (_, mut watcher) = observer.exists("/worker").watch().await?;
-    pass(101).await;
+    sleep_secs(101).await;
 
     let start = Instant::now();
     crashing.detach();
@@ -109,12 +115,12 @@ async fn a_watcher_learns_when_the_session_of_a_crashed_client_expires() -> Outc
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fault_that_is_aimed_at_a_heartbeat_meets_one() -> Outcome {
+async fn a_fault_can_be_injected_at_a_heartbeat() -> Outcome {
     let (cluster, client) = connected().await;
-    pass(100).await;
+    sleep_secs(100).await;
 
     cluster.expire_before(OpCode::Ping);
-    pass(100).await;
+    sleep_secs(100).await;
 
     assert_eq!(client.metrics().expired, 1);
     Ok(())
@@ -128,7 +134,7 @@ async fn recipes_check_for_withheld_events_once_an_acl_denies_a_read() -> Outcom
     writer.create("/node", b"1").await?;
     let cache = NodeCache::new(&reader, "/node")?;
     cache.when(|node| node.data().map(drop)).await?;
-    pass(100).await;
+    sleep_secs(100).await;
 
     writer.set_acl("/node", &[Acl::new(Perms::WRITE | Perms::ADMIN, "world", "anyone")]).await?;
     writer.set_data("/node", b"2").await?;
@@ -143,7 +149,7 @@ async fn empty_containers_and_ttl_nodes_are_deleted_on_time() -> Outcome {
     let (_cluster, client) = connected().await;
     client.create("/box", b"").container().await?;
     client.create("/box/item", b"").await?;
-    pass(100).await;
+    sleep_secs(100).await;
     let (_, mut container) = client.exists("/box").watch().await?;
 
     let start = Instant::now();
@@ -171,9 +177,10 @@ async fn only_delayed_replies_take_virtual_time_and_a_cut_loses_them() -> Outcom
     assert_eq!(start.elapsed(), Duration::from_secs(2));
 
     let pending = client.create("/lost", b"").send();
-    pass(1).await;
+    sleep_secs(1).await;
     cluster.cut_connections();
-    assert_eq!((pending.await, cluster.get("/lost").is_some()), (Err(Error::Lost), true));
+    assert_eq!(pending.await, Err(Error::Lost));
+    assert!(cluster.get("/lost").is_some());
     Ok(())
 }
 
@@ -183,7 +190,7 @@ async fn time_passes_for_a_loop_that_polls() -> Outcome {
     let client = cluster.connect().await?;
     let late = cluster.connect().await?;
     tokio::spawn(async move {
-        pass(1).await;
+        sleep_secs(1).await;
         late.create("/ready", b"").await
     });
 
@@ -210,7 +217,7 @@ async fn builders_configure_the_server_and_its_clients() -> Outcome {
 
 #[cfg(feature = "tls-ring")]
 #[tokio::test(start_paused = true)]
-async fn a_client_with_tls_is_told_that_a_cluster_has_none() -> Outcome {
+async fn connecting_to_a_cluster_with_tls_is_an_error() -> Outcome {
     let tls = zk_tokio::tls::Tls::builder().roots(zk_testing::Authority::new("test").pem()).build()?;
 
     let error = Cluster::new().connect_with(zk_tokio::builder("zk1.invalid")?.tls(tls)).await.unwrap_err();
@@ -233,7 +240,7 @@ async fn a_cluster_also_runs_on_threads_and_in_real_time() -> Outcome {
     }
     writers.join_all().await;
 
-    assert_eq!(count(&cluster, "/jobs"), 200);
+    assert_eq!(child_count(&cluster, "/jobs"), 200);
     Ok(())
 }
 
@@ -243,8 +250,8 @@ fn a_cluster_outside_a_runtime_says_what_it_needs() {
     Cluster::new();
 }
 
-/// Aims both expiries by a `Cluster` or a `TestServer`.
-macro_rules! check_aimed_expiry {
+/// Checks `expire_before` and `expire_after` of a `Cluster` or a `TestServer`.
+macro_rules! check_expiry_at_request {
     ($server:ident, $client:ident) => {
         $server.expire_before(OpCode::Create);
         assert_eq!($client.exists("/early").await?, None, "other operations pass");
@@ -266,7 +273,7 @@ macro_rules! check_aimed_expiry {
 #[tokio::test(start_paused = true)]
 async fn a_cluster_expires_a_session_before_or_after_a_request() -> Outcome {
     let (cluster, client) = connected().await;
-    check_aimed_expiry!(cluster, client);
+    check_expiry_at_request!(cluster, client);
     Ok(())
 }
 
@@ -274,7 +281,7 @@ async fn a_cluster_expires_a_session_before_or_after_a_request() -> Outcome {
 async fn a_test_server_expires_a_session_before_or_after_a_request() -> Outcome {
     let server = TestServer::start()?;
     let client = zk_tokio::connect(&server.connect_string()).await?;
-    check_aimed_expiry!(server, client);
+    check_expiry_at_request!(server, client);
     Ok(())
 }
 

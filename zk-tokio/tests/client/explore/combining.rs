@@ -1,7 +1,8 @@
 //! Features that combine the calls of many tasks give the results of plain calls, and take at most
 //! 1.2 times as long, in seeded runs with latency, jitter, timeouts and callers that fail.
 //!
-//! A feature is one function, which returns how to make a call in both ways.
+//! Each feature under test is a [`Feature`]: a function that returns a plain or a combining
+//! [`Caller`].
 
 use std::{
     pin::Pin,
@@ -22,7 +23,7 @@ use zk_tokio::{
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum Mode {
     Plain,
     Combined,
 }
@@ -36,35 +37,36 @@ struct Call {
     dropped_after: Option<Duration>,
 }
 
-/// What a caller sees: an error, or else for a write its place among the writes.
-type Seen = Result<Option<i64>, String>;
+/// An error, or for a successful write its position in the order of writes.
+type CallResult = Result<Option<i64>, String>;
 
-type Caller = Arc<dyn Fn(Call) -> Pin<Box<dyn Future<Output = Seen> + Send>> + Send + Sync>;
+/// Makes one call.
+type Caller = Arc<dyn Fn(Call) -> Pin<Box<dyn Future<Output = CallResult> + Send>> + Send + Sync>;
 
-type Feature = fn(Client, Way) -> Caller;
+type Feature = fn(Client, Mode) -> Caller;
 
-fn caller<S: Clone + Send + Sync + 'static, F: Future<Output = Seen> + Send + 'static>(
+fn caller<S: Clone + Send + Sync + 'static, F: Future<Output = CallResult> + Send + 'static>(
     state: S,
     call: impl Fn(S, Call) -> F + Send + Sync + 'static,
 ) -> Caller {
-    Arc::new(move |made| Box::pin(call(state.clone(), made)))
+    Arc::new(move |call_spec| Box::pin(call(state.clone(), call_spec)))
 }
 
-async fn read(client: &Client, call: Call) -> Seen {
+async fn read(client: &Client, call: Call) -> CallResult {
     let path = if call.fails { "/missing" } else { "/number" };
     client.get_data(path).await.map(|_| None).map_err(|error| error.to_string())
 }
 
 /// Appends to a log, so that every write depends on the one before.
-fn write_batcher(client: Client, way: Way) -> Caller {
+fn write_batcher(client: Client, mode: Mode) -> Caller {
     caller((WriteBatcher::new(&client), client), move |(batcher, client), call| async move {
         if !call.is_write {
             return read(&client, call).await;
         }
         let path = if call.fails { "/missing/" } else { "/log/" };
-        let created = match way {
-            Way::Plain => client.create(path, b"").sequential().await.map(|(path, _)| path.to_string()),
-            Way::Combined => {
+        let created = match mode {
+            Mode::Plain => client.create(path, b"").sequential().await.map(|(path, _)| path.to_string()),
+            Mode::Combined => {
                 let op = Op::Create(Create2::new(path, b"").mode(CreateMode::PersistentSequential));
                 batcher.write(op).await.map(|result| match result {
                     OpResult::Created { path, .. } => path.to_string(),
@@ -77,7 +79,7 @@ fn write_batcher(client: Client, way: Way) -> Caller {
 }
 
 /// The plain calls are a read and a write that never conflict, which is the best that they can do.
-fn atomic_number(client: Client, way: Way) -> Caller {
+fn atomic_number(client: Client, mode: Mode) -> Caller {
     let number = AtomicNumber::new(&client, "/number").unwrap().layout(NumberLayout::Decimal);
     caller((number, client), move |(number, client), call| async move {
         if !call.is_write {
@@ -85,7 +87,7 @@ fn atomic_number(client: Client, way: Way) -> Caller {
         }
         let delta = if call.fails { i64::MAX } else { 1 };
         let added = async {
-            if way == Way::Combined {
+            if mode == Mode::Combined {
                 return match number.add(delta).await? {
                     Outcome::Applied(counted) => Ok(Some(counted.after)),
                     Outcome::NotApplied(_) | Outcome::Unknown => Ok(None),
@@ -105,8 +107,8 @@ fn atomic_number(client: Client, way: Way) -> Caller {
 }
 
 /// A read must show all earlier writes, and no later one.
-fn small_reads(client: Client, way: Way) -> Caller {
-    let client = if way == Way::Combined { client.with_small_nodes(1) } else { client };
+fn small_reads(client: Client, mode: Mode) -> Caller {
+    let client = if mode == Mode::Combined { client.with_small_nodes(1) } else { client };
     let writes = Arc::new(AtomicI32::new(0));
     caller((client, writes), |(client, writes), call| async move {
         let path = if call.fails { "/missing" } else { "/number" };
@@ -120,11 +122,11 @@ fn small_reads(client: Client, way: Way) -> Caller {
     })
 }
 
-/// What a seed draws.
+/// The random parameters of a run.
 #[derive(Debug)]
 struct Conditions {
     round_trip: Duration,
-    /// Up to how much longer a round trip takes.
+    /// The maximum extra time of a round trip.
     jitter: Duration,
     request_timeout: Option<Duration>,
     /// The time between the calls of a round.
@@ -144,11 +146,13 @@ impl Conditions {
         // Bursts, or one steady stream.
         let (spacing, rounds, calls) =
             if rng.once_in(2) { (Duration::ZERO, 30, rng.choose(&[1, 8, 40])) } else { (round_trip / 4, 1, 200) };
-        let [writes, failing, dropped] = [[10, 50, 100], [0, 2, 30], [0, 0, 20]].map(|shares| rng.choose(&shares));
+        let write_percent = rng.choose(&[10, 50, 100]);
+        let fail_percent = rng.choose(&[0, 2, 30]);
+        let drop_percent = rng.choose(&[0, 0, 20]);
         let mut call = |_| Call {
-            is_write: rng.below(100) < writes,
-            fails: rng.below(100) < failing,
-            dropped_after: (rng.below(100) < dropped).then(|| round_trip * rng.choose(&[1, 3, 5]) / 2),
+            is_write: rng.below(100) < write_percent,
+            fails: rng.below(100) < fail_percent,
+            dropped_after: (rng.below(100) < drop_percent).then(|| round_trip * rng.choose(&[1, 3, 5]) / 2),
         };
         let rounds = (0..rounds).map(|_| (0..calls).map(&mut call).collect()).collect();
         Self { round_trip, jitter, request_timeout, spacing, rounds }
@@ -156,7 +160,7 @@ impl Conditions {
 }
 
 /// Makes all calls. Returns how long that took, and what the callers that waited have seen.
-async fn run(feature: Feature, way: Way, seed: u64) -> (Duration, Vec<Seen>) {
+async fn run(feature: Feature, mode: Mode, seed: u64) -> (Duration, Vec<CallResult>) {
     let Conditions { round_trip, jitter, request_timeout, spacing, rounds } = Conditions::draw(seed);
     let cluster = Cluster::new();
     let builder = zk_tokio::builder("cluster").unwrap();
@@ -164,18 +168,18 @@ async fn run(feature: Feature, way: Way, seed: u64) -> (Duration, Vec<Seen>) {
     let client = cluster.connect_with(builder).await.unwrap();
     client.create("/log", b"").await.unwrap();
     client.create("/number", b"1").await.unwrap();
-    // The first request with several reads is a trial, which other requests wait for.
+    // The first `multiRead` probes for server support, and other requests wait for it.
     client.multi_read().get_data("/number").await.unwrap();
     let network = tokio::spawn(vary_latency(cluster.clone(), round_trip, jitter, Rng::new(seed)));
-    let caller = feature(client, way);
+    let caller = feature(client, mode);
     let began = Instant::now();
     let mut seen = Vec::new();
     for round in rounds {
         let mut tasks = Vec::new();
         for call in round {
-            let made = caller(call);
+            let call_spec = caller(call);
             let limit = call.dropped_after.unwrap_or(Duration::from_secs(3_600));
-            tasks.push((call, tokio::spawn(timeout(limit, made))));
+            tasks.push((call, tokio::spawn(timeout(limit, call_spec))));
             if !spacing.is_zero() {
                 sleep(spacing).await;
             }
@@ -197,17 +201,17 @@ async fn vary_latency(cluster: Cluster, round_trip: Duration, jitter: Duration, 
 }
 
 /// Checks that writes took effect in the order of the calls, and returns the results without their
-/// places, which depend on the dropped writes.
-fn in_order(seen: Vec<Seen>, seed: u64) -> Vec<Result<bool, String>> {
-    let places: Vec<_> = seen.iter().flatten().flatten().collect();
-    assert!(places.is_sorted_by(|earlier, later| earlier < later), "seed {seed}: {places:?}");
-    seen.into_iter().map(|seen| seen.map(|place| place.is_some())).collect()
+/// positions, which depend on the dropped writes.
+fn in_order(seen: Vec<CallResult>, seed: u64) -> Vec<Result<bool, String>> {
+    let positions: Vec<_> = seen.iter().flatten().flatten().collect();
+    assert!(positions.is_sorted_by(|earlier, later| earlier < later), "seed {seed}: {positions:?}");
+    seen.into_iter().map(|seen| seen.map(|position| position.is_some())).collect()
 }
 
 async fn compare_with_plain_calls(feature: Feature) {
     for seed in 0..sized(4, 24) {
-        let (plain_time, plain) = run(feature, Way::Plain, seed).await;
-        let (time, combined) = run(feature, Way::Combined, seed).await;
+        let (plain_time, plain) = run(feature, Mode::Plain, seed).await;
+        let (time, combined) = run(feature, Mode::Combined, seed).await;
 
         assert_eq!(in_order(combined, seed), in_order(plain, seed), "seed {seed}");
         assert!(time <= plain_time * 6 / 5, "seed {seed}: {time:?} instead of {plain_time:?}");

@@ -1,4 +1,7 @@
 //! Which runs `explore` makes, and what each fault does.
+//!
+//! A run's name says where its fault is injected: `c1r2-cut` cuts the connection of client 1 at its
+//! request 2. In place of `r`, `e` counts watch events and `i` idle periods.
 
 use std::{cell::RefCell, collections::BTreeSet, time::Duration};
 
@@ -13,32 +16,34 @@ use zk_tokio::{
     record::Acl,
 };
 
-use crate::explore::{Outcome, count, ensure, pass, prepare, retry, with_only};
+use crate::explore::{Outcome, child_count, ensure_node, explorer_with_only, prepare, retry, sleep_secs};
 
-/// The first run, and its repetition.
+/// The runs without a fault: the first run, and its repetition.
 const WITHOUT_FAULTS: usize = 2;
 
-async fn creates(cluster: Cluster, nodes: usize) -> Outcome {
+async fn create_nodes(cluster: Cluster, nodes: usize) -> Outcome {
     let client = cluster.connect().await?;
     for number in 0..nodes {
-        ensure(&client, &format!("/n{number}")).await?;
+        ensure_node(&client, &format!("/n{number}")).await?;
     }
-    assert_eq!(count(&cluster, "/"), nodes + 1);
+    assert_eq!(child_count(&cluster, "/"), nodes + 1);
     Ok(())
 }
 
 #[test]
-fn each_write_meets_ten_faults_unless_some_are_left_out() {
-    let summary = Explorer::new().run(|cluster| creates(cluster, 3));
-    assert_eq!((summary.runs, summary.skipped, summary.differing), (WITHOUT_FAULTS + 30, 0, 0));
+fn each_write_gets_ten_faults_unless_some_are_excluded() {
+    let summary = Explorer::new().run(|cluster| create_nodes(cluster, 3));
+    assert_eq!(summary.runs, WITHOUT_FAULTS + 30);
+    assert_eq!(summary.skipped, 0);
+    assert_eq!(summary.differing, 0);
 
     let explorer = Explorer::new().without(Fault::Throttled).without(Fault::Slow);
-    assert_eq!(explorer.run(|cluster| creates(cluster, 1)).runs, WITHOUT_FAULTS + 7);
+    assert_eq!(explorer.run(|cluster| create_nodes(cluster, 1)).runs, WITHOUT_FAULTS + 7);
 }
 
 #[test]
 fn an_exploration_without_a_fault_fails() {
-    let reliable = Explorer::new().try_run(|cluster: Cluster| creates(cluster.reliable(), 3));
+    let reliable = Explorer::new().try_run(|cluster: Cluster| create_nodes(cluster.reliable(), 3));
     let unconnected = Explorer::new().try_run(async |_| {});
     let unused = Explorer::new().try_run(async |cluster: Cluster| _ = cluster.connect().await.unwrap().close().await);
 
@@ -50,7 +55,7 @@ fn an_exploration_without_a_fault_fails() {
 
 #[test]
 fn an_exploration_fails_when_all_its_faults_are_left_out() {
-    let failure = with_only(Fault::Crashed).try_run(|cluster| creates(cluster, 1)).unwrap_err();
+    let failure = explorer_with_only(Fault::Crashed).try_run(|cluster| create_nodes(cluster, 1)).unwrap_err();
 
     assert!(failure.to_string().contains("Explorer::without leaves out each one"), "{failure}");
 }
@@ -61,7 +66,7 @@ fn a_process_without_a_client_of_its_own_fails() {
         let captured = cluster.connect().await?;
         let installer = cluster.process("installer", move |_| {
             let client = captured.clone();
-            async move { ensure(&client, "/app").await }
+            async move { ensure_node(&client, "/app").await }
         });
         Ok(installer.await??)
     });
@@ -107,9 +112,12 @@ fn a_budget_limits_the_runs_and_spreads_them_over_the_test() {
             }
         });
 
-        assert_eq!((runs, summary.runs), (budget, budget));
+        assert_eq!(runs, budget);
+        assert_eq!(summary.runs, budget);
         if budget == 30 {
-            assert_eq!((summary.skipped, hit.into_inner().len()), (200 - 28, 4));
+            // 20 writes with 10 faults each, of which 28 fit into the budget.
+            assert_eq!(summary.skipped, 200 - 28);
+            assert_eq!(hit.into_inner().len(), 4);
         }
     }
 }
@@ -134,10 +142,10 @@ fn pairs_find_what_single_faults_do_not() {
 
 #[test]
 fn a_loop_may_poll_through_the_outage_of_another_client() {
-    with_only(Fault::Isolated).run(async |cluster: Cluster| -> Outcome {
+    explorer_with_only(Fault::Isolated).run(async |cluster: Cluster| -> Outcome {
         let poller = prepare(&cluster, &[]).await?;
         let client = cluster.connect().await?;
-        tokio::spawn(async move { ensure(&client, "/ready").await });
+        tokio::spawn(async move { ensure_node(&client, "/ready").await });
         while poller.exists("/ready").await?.is_none() {}
         Ok(())
     });
@@ -148,7 +156,7 @@ fn polls_do_not_count_while_a_fault_lasts() {
     Explorer::new().only("c2r1-isolated").run(async |cluster: Cluster| -> Outcome {
         let poller = prepare(&cluster, &[]).await?;
         let client = cluster.connect().await?;
-        tokio::spawn(async move { ensure(&client, "/ready").await });
+        tokio::spawn(async move { ensure_node(&client, "/ready").await });
         let mut polls = 0;
         while poller.exists("/ready").await?.is_none() {
             polls += 1;
@@ -164,8 +172,8 @@ fn a_second_cluster_is_explored_with_the_first() {
     let summary = Explorer::new().run(async |north: Cluster| -> Outcome {
         let source = north.connect().await?;
         let target = Cluster::new().connect().await?;
-        ensure(&source, "/a").await?;
-        Ok(ensure(&target, "/a").await?)
+        ensure_node(&source, "/a").await?;
+        Ok(ensure_node(&target, "/a").await?)
     });
 
     assert_eq!(summary.runs, WITHOUT_FAULTS + 20);
@@ -176,9 +184,9 @@ fn the_names_that_recipes_make_are_the_same_in_each_run() {
     let names = RefCell::new(BTreeSet::new());
 
     Explorer::new().run(async |cluster: Cluster| -> Outcome {
-        let held = Lock::new(&cluster.reliable().connect().await?, "/lock")?.acquire().await?;
-        names.borrow_mut().insert(held.path().to_owned());
-        Ok(ensure(&cluster.connect().await?, "/a").await?)
+        let guard = Lock::new(&cluster.reliable().connect().await?, "/lock")?.acquire().await?;
+        names.borrow_mut().insert(guard.path().to_owned());
+        Ok(ensure_node(&cluster.connect().await?, "/a").await?)
     });
 
     assert_eq!(names.into_inner().len(), 1);
@@ -187,8 +195,8 @@ fn the_names_that_recipes_make_are_the_same_in_each_run() {
 #[test]
 fn a_test_may_sleep_for_a_day_unless_it_has_a_shorter_limit() {
     let sleeps = async |cluster: Cluster| -> Outcome {
-        ensure(&cluster.connect().await?, "/a").await?;
-        pass(86_400).await;
+        ensure_node(&cluster.connect().await?, "/a").await?;
+        sleep_secs(86_400).await;
         Ok(())
     };
 
@@ -204,50 +212,140 @@ async fn exploring_inside_a_runtime_says_what_to_do() {
     explore(async |_| {});
 }
 
-fn run<F: Future<Output = Outcome>>(name: &str, test: impl FnMut(Cluster) -> F) {
+fn run_only<F: Future<Output = Outcome>>(name: &str, test: impl FnMut(Cluster) -> F) {
     Explorer::new().only(name).run(test);
 }
 
 #[test]
-fn each_fault_has_its_effect_on_a_write_and_then_heals() {
-    // The fault; the result and its second; whether the node and the old session's node are seen
-    // next; the earliest second of that.
-    let table = [
-        ("cut", Err(Error::Lost), 0, (false, true), 0),
-        ("lost", Err(Error::Lost), 0, (true, true), 0),
-        ("expired", Err(Error::Lost), 0, (false, false), 12),
-        ("paused", Ok(()), 20, (true, false), 20),
-        ("throttled", Err(Error::Server(ErrorCode::ThrottledOp)), 0, (false, true), 0),
-        ("isolated", Err(Error::Lost), 6, (false, false), 40),
-        ("isolated-after", Err(Error::Lost), 6, (true, false), 40),
-        ("slow", Ok(()), 6, (true, true), 6),
-        ("slow-after", Ok(()), 6, (true, true), 6),
-        ("late-commit", Err(Error::Lost), 0, (false, true), 0),
-        ("leftover", Err(Error::Lost), 0, (false, true), 12),
+fn write_outcome_and_recovery_time_per_fault() {
+    struct Case {
+        fault: &'static str,
+        result: Result<(), Error>,
+        returns_after_secs: u64,
+        /// Whether the next successful read shows the written node.
+        write_visible: bool,
+        /// Whether it shows the first session's ephemeral node.
+        ephemeral_visible: bool,
+        /// The earliest time of that read.
+        recovers_after_secs: u64,
+    }
+    let cases = [
+        Case {
+            fault: "cut",
+            result: Err(Error::Lost),
+            returns_after_secs: 0,
+            write_visible: false,
+            ephemeral_visible: true,
+            recovers_after_secs: 0,
+        },
+        Case {
+            fault: "lost",
+            result: Err(Error::Lost),
+            returns_after_secs: 0,
+            write_visible: true,
+            ephemeral_visible: true,
+            recovers_after_secs: 0,
+        },
+        Case {
+            fault: "expired",
+            result: Err(Error::Lost),
+            returns_after_secs: 0,
+            write_visible: false,
+            ephemeral_visible: false,
+            recovers_after_secs: 12,
+        },
+        Case {
+            fault: "paused",
+            result: Ok(()),
+            returns_after_secs: 20,
+            write_visible: true,
+            ephemeral_visible: false,
+            recovers_after_secs: 20,
+        },
+        Case {
+            fault: "throttled",
+            result: Err(Error::Server(ErrorCode::ThrottledOp)),
+            returns_after_secs: 0,
+            write_visible: false,
+            ephemeral_visible: true,
+            recovers_after_secs: 0,
+        },
+        Case {
+            fault: "isolated",
+            result: Err(Error::Lost),
+            returns_after_secs: 6,
+            write_visible: false,
+            ephemeral_visible: false,
+            recovers_after_secs: 40,
+        },
+        Case {
+            fault: "isolated-after",
+            result: Err(Error::Lost),
+            returns_after_secs: 6,
+            write_visible: true,
+            ephemeral_visible: false,
+            recovers_after_secs: 40,
+        },
+        Case {
+            fault: "slow",
+            result: Ok(()),
+            returns_after_secs: 6,
+            write_visible: true,
+            ephemeral_visible: true,
+            recovers_after_secs: 6,
+        },
+        Case {
+            fault: "slow-after",
+            result: Ok(()),
+            returns_after_secs: 6,
+            write_visible: true,
+            ephemeral_visible: true,
+            recovers_after_secs: 6,
+        },
+        Case {
+            fault: "late-commit",
+            result: Err(Error::Lost),
+            returns_after_secs: 0,
+            write_visible: false,
+            ephemeral_visible: true,
+            recovers_after_secs: 0,
+        },
+        Case {
+            fault: "leftover",
+            result: Err(Error::Lost),
+            returns_after_secs: 0,
+            write_visible: false,
+            ephemeral_visible: true,
+            recovers_after_secs: 12,
+        },
     ];
-    for (fault, result, answered, seen, healed) in table {
-        run(&format!("c1r2-{fault}"), async |cluster: Cluster| {
+    for case in cases {
+        let fault = case.fault;
+        run_only(&format!("c1r2-{fault}"), async |cluster: Cluster| {
             let client = cluster.connect().await?;
             let start = Instant::now();
             client.create("/mine", b"").ephemeral().await?;
 
             let created = client.create("/node", b"").await.map(drop);
-            assert_eq!((&created, start.elapsed().as_secs()), (&result, answered));
+            assert_eq!(created, case.result, "{fault}");
+            assert_eq!(start.elapsed().as_secs(), case.returns_after_secs, "{fault}");
 
             let (names, _) = retry(|| client.get_children("/")).await?;
             let has = |wanted| names.iter().any(|name| name == wanted);
-            assert_eq!((has("node"), has("mine")), seen);
-            assert!((healed..healed + 10).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+            assert_eq!(has("node"), case.write_visible, "{fault}");
+            assert_eq!(has("mine"), case.ephemeral_visible, "{fault}");
+            let recovery = case.recovers_after_secs..case.recovers_after_secs + 10;
+            assert!(recovery.contains(&start.elapsed().as_secs()), "{fault}: {:?}", start.elapsed());
             Ok(())
         });
     }
 }
 
 #[test]
-fn a_session_ends_only_after_its_timeout_and_then_it_does() {
+fn a_session_expires_after_its_timeout_and_not_before() {
     let faults = ["r2-expired", "r2-paused", "r2-isolated", "i1-expired", "i1-leftover", "e1-expired", "e1-isolated"];
     for fault in faults {
-        run(&format!("c1{fault}"), async |cluster: Cluster| {
+        run_only(&format!("c1{fault}"), async |cluster: Cluster| {
             let client = cluster.connect().await?;
             let other = cluster.reliable().connect().await?;
             client.create("/mine", b"").ephemeral().await?;
@@ -255,7 +353,7 @@ fn a_session_ends_only_after_its_timeout_and_then_it_does() {
             tokio::spawn(async move { watching.exists("/news").watch().await.ok()?.1.changed().await.ok() });
             let (_, mut gone) = other.exists("/mine").watch().await?;
             let start = Instant::now();
-            pass(5).await;
+            sleep_secs(5).await;
             other.create("/news", b"").await?;
 
             gone.changed().await?;
@@ -267,19 +365,19 @@ fn a_session_ends_only_after_its_timeout_and_then_it_does() {
 }
 
 #[test]
-fn a_slow_event_costs_no_connection() {
-    run("c2e1-slow", async |cluster: Cluster| {
+fn a_slow_event_causes_no_disconnect() {
+    run_only("c2e1-slow", async |cluster: Cluster| {
         let writer = prepare(&cluster, &[]).await?;
         let client = cluster.connect().await?;
         let (_, mut watcher) = client.exists("/news").watch().await?;
-        pass(103).await;
+        sleep_secs(103).await;
 
         let start = Instant::now();
         writer.create("/news", b"").await?;
         watcher.changed().await?;
 
         assert!(start.elapsed() > Duration::from_secs(2));
-        pass(60).await;
+        sleep_secs(60).await;
         assert_eq!(client.metrics().links_lost, 0);
         Ok(())
     });
@@ -287,19 +385,20 @@ fn a_slow_event_costs_no_connection() {
 
 #[test]
 fn a_slow_request_is_lost_with_its_connection() {
-    run("c2r2-slow,c2e1-isolated", async |cluster: Cluster| {
+    run_only("c2r2-slow,c2e1-isolated", async |cluster: Cluster| {
         let writer = prepare(&cluster, &[]).await?;
         let client = cluster.connect().await?;
         let _watcher = client.exists("/news").watch().await?;
 
         let (slow, news) = tokio::join!(async { client.create("/slow", b"").await }, async {
-            pass(1).await;
+            sleep_secs(1).await;
             writer.create("/news", b"").await
         });
 
         news?;
-        pass(60).await;
-        assert_eq!((slow.err(), cluster.get("/slow")), (Some(Error::Lost), None));
+        sleep_secs(60).await;
+        assert_eq!(slow.err(), Some(Error::Lost));
+        assert_eq!(cluster.get("/slow"), None);
         Ok(())
     });
 }
@@ -308,7 +407,7 @@ fn a_slow_request_is_lost_with_its_connection() {
 fn a_lagging_server_lacks_all_recent_changes_or_only_the_newest() {
     let mut versions = Vec::new();
 
-    with_only(Fault::Lagging).run(|cluster: Cluster| {
+    explorer_with_only(Fault::Lagging).run(|cluster: Cluster| {
         let (sender, version) = std::sync::mpsc::channel();
         versions.push(version);
         async move {
@@ -326,8 +425,8 @@ fn a_lagging_server_lacks_all_recent_changes_or_only_the_newest() {
 
 #[test]
 fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
-    for (way, seconds) in [("sync", 0), ("write", 0), ("wait", 3)] {
-        run("c2r2-lagging", async |cluster: Cluster| {
+    for (trigger, seconds) in [("sync", 0), ("write", 0), ("wait", 3)] {
+        run_only("c2r2-lagging", async |cluster: Cluster| {
             let writer = prepare(&cluster, &[("/a", "1")]).await?;
             let client = cluster.connect().await?;
             let mut earlier = client.add_watch("/b", AddWatchMode::Persistent).await?;
@@ -338,7 +437,7 @@ fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
             assert_eq!(data, "1");
             writer.create("/b", b"").await?;
             assert_eq!(client.exists("/b").await?, None);
-            match way {
+            match trigger {
                 "sync" => client.sync("/").await?,
                 "write" => _ = client.create("/c", b"").await?,
                 _ => {}
@@ -346,7 +445,8 @@ fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
 
             assert_eq!(later.changed().await?.kind, WatchedEventKind::NodeDataChanged);
             assert_eq!(earlier.changed().await?.kind, WatchedEventKind::NodeCreated);
-            assert_eq!((client.get_data("/a").await?.0, start.elapsed().as_secs()), ("2".into(), seconds));
+            assert_eq!(client.get_data("/a").await?.0, "2");
+            assert_eq!(start.elapsed().as_secs(), seconds);
             writer.delete("/b").await?;
             assert_eq!(earlier.changed().await?.kind, WatchedEventKind::NodeDeleted);
             Ok(())
@@ -355,7 +455,7 @@ fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
 }
 
 #[test]
-fn no_fault_hides_from_a_client_what_it_has_written_or_heard_of() {
+fn a_client_reads_its_own_writes_and_notified_changes_under_any_fault() {
     Explorer::new().run(async |cluster: Cluster| -> Outcome {
         let writer = prepare(&cluster, &[("/old", "")]).await?;
         let client = cluster.connect().await?;
@@ -363,10 +463,10 @@ fn no_fault_hides_from_a_client_what_it_has_written_or_heard_of() {
         retry(|| client.set_data("/old", b"mine")).await?;
         let (_, mut watcher) = retry(|| client.exists("/news").watch()).await?;
         writer.create("/news", b"").await?;
-        let has_heard = watcher.changed().await.is_ok();
+        let was_notified = watcher.changed().await.is_ok();
         writer.create("/later", b"").await?;
 
-        assert!(retry(|| client.exists("/news")).await?.is_some() || !has_heard);
+        assert!(retry(|| client.exists("/news")).await?.is_some() || !was_notified);
         assert_eq!(retry(|| client.get_data("/old")).await?.0, "mine");
         Ok(())
     });
@@ -374,16 +474,21 @@ fn no_fault_hides_from_a_client_what_it_has_written_or_heard_of() {
 
 #[test]
 fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
-    // The fault; the seconds at which the process starts or its task ticks; the sessions at 9
-    // and 19 s.
-    let table = [
-        ("none", vec![0, 8, 16, 24], [2, 2]),
-        ("c1i1-paused", vec![0, 22], [2, 0]),
-        ("c1i1-crashed", vec![0, 3, 11, 19, 27], [4, 2]),
-        ("c1r1-crashed-after", vec![0, 1, 9, 17, 25], [4, 2]),
+    struct Case {
+        run: &'static str,
+        /// The seconds at which the process starts or its task ticks.
+        ticks: Vec<u64>,
+        sessions_at_9s: usize,
+        sessions_at_19s: usize,
+    }
+    let cases = [
+        Case { run: "none", ticks: vec![0, 8, 16, 24], sessions_at_9s: 2, sessions_at_19s: 2 },
+        Case { run: "c1i1-paused", ticks: vec![0, 22], sessions_at_9s: 2, sessions_at_19s: 0 },
+        Case { run: "c1i1-crashed", ticks: vec![0, 3, 11, 19, 27], sessions_at_9s: 4, sessions_at_19s: 2 },
+        Case { run: "c1r1-crashed-after", ticks: vec![0, 1, 9, 17, 25], sessions_at_9s: 4, sessions_at_19s: 2 },
     ];
-    for (name, expected, sessions) in table {
-        run(name, async |cluster: Cluster| {
+    for case in cases {
+        run_only(case.run, async |cluster: Cluster| {
             let start = Instant::now();
             let (log, mut logged) = mpsc::unbounded_channel();
             let outer = cluster.clone();
@@ -394,7 +499,7 @@ fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
                     let clients = [process.connect().await?, outer.connect().await?];
                     let ticks = process.spawn(async move {
                         while log.send(start.elapsed().as_secs()).is_ok() {
-                            pass(8).await;
+                            sleep_secs(8).await;
                         }
                     });
                     sleep(Duration::from_millis(1)).await;
@@ -403,25 +508,32 @@ fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
                 }
             });
 
-            pass(9).await;
-            assert_eq!(cluster.sessions().len(), sessions[0]);
-            pass(10).await;
-            assert_eq!(cluster.sessions().len(), sessions[1]);
-            pass(11).await;
+            sleep_secs(9).await;
+            assert_eq!(cluster.sessions().len(), case.sessions_at_9s, "{}", case.run);
+            sleep_secs(10).await;
+            assert_eq!(cluster.sessions().len(), case.sessions_at_19s, "{}", case.run);
+            sleep_secs(11).await;
             worker.abort();
-            pass(30).await;
+            sleep_secs(30).await;
 
-            assert_eq!(Vec::from_iter(std::iter::from_fn(|| logged.try_recv().ok())), expected);
+            assert_eq!(Vec::from_iter(std::iter::from_fn(|| logged.try_recv().ok())), case.ticks, "{}", case.run);
             assert_eq!(cluster.sessions().len(), 0);
             Ok(())
         });
     }
 }
 
+/// Whether recipes check for withheld events. A `Cluster` lets them once an ACL denies a read.
+#[derive(Clone, Copy, PartialEq)]
+enum Checks {
+    On,
+    Off,
+}
+
 /// Two registered workers wait for items, and each holds a lock.
-async fn idle_workers(cluster: Cluster, has_checks: bool, seconds: u64) -> Outcome {
+async fn idle_workers(cluster: Cluster, checks: Checks, seconds: u64) -> Outcome {
     let admin = prepare(&cluster, &[("/app/workers", ""), ("/app/jobs/entries", ""), ("/app/jobs/taken", "")]).await?;
-    if has_checks {
+    if checks == Checks::On {
         admin.create("/secret", b"").acl(&Acl::parse_list("world:anyone:a")?).await?;
         assert!(admin.get_data("/secret").await.is_err());
     }
@@ -432,28 +544,29 @@ async fn idle_workers(cluster: Cluster, has_checks: bool, seconds: u64) -> Outco
         let queue = WorkQueue::new(&client, "/jobs")?;
         tokio::spawn(async move { (kept, lock.acquire().await, queue.take().await) });
     }
-    pass(seconds).await;
-    assert_eq!(count(&cluster, "/app/workers"), 2);
+    sleep_secs(seconds).await;
+    assert_eq!(child_count(&cluster, "/app/workers"), 2);
     Ok(())
 }
 
 #[test]
-fn the_periodic_requests_of_idle_recipes_are_no_moments() {
-    let explore = |runs, has_checks, seconds| {
-        let summary = with_only(Fault::Isolated).budget(runs).run(|cluster| idle_workers(cluster, has_checks, seconds));
+fn periodic_checks_are_not_injection_points() {
+    let possible_runs = |runs, checks, seconds| {
+        let summary =
+            explorer_with_only(Fault::Isolated).budget(runs).run(|cluster| idle_workers(cluster, checks, seconds));
         summary.runs + summary.skipped
     };
 
-    assert_eq!(explore(usize::MAX, true, 60), explore(3, false, 600));
-    Explorer::new().budget(40).run(|cluster| idle_workers(cluster, false, 60));
+    assert_eq!(possible_runs(usize::MAX, Checks::On, 60), possible_runs(3, Checks::Off, 600));
+    Explorer::new().budget(40).run(|cluster| idle_workers(cluster, Checks::Off, 60));
 }
 
 #[test]
-fn a_programs_own_polls_are_moments() {
-    let summary = with_only(Fault::Throttled).run(async |cluster: Cluster| {
+fn a_programs_own_polls_are_injection_points() {
+    let summary = explorer_with_only(Fault::Throttled).run(async |cluster: Cluster| {
         let client = cluster.connect().await.unwrap();
         for _ in 0..5 {
-            _ = tokio::join!(client.exists("/a"), client.sync("/"), pass(2));
+            _ = tokio::join!(client.exists("/a"), client.sync("/"), sleep_secs(2));
         }
     });
 

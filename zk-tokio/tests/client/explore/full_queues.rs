@@ -10,7 +10,7 @@ use zk_tokio::{
     record::Acl,
 };
 
-use crate::explore::{Outcome, ROUND_TRIP, connected, count, explore_some, pass};
+use crate::explore::{Outcome, ROUND_TRIP, child_count, connected, explore_some, sleep_secs};
 
 fn limited(client: &Client, limit: usize) -> WorkQueue {
     WorkQueue::new(client, "/q").unwrap().limit(limit, WhenFull::Wait)
@@ -43,14 +43,14 @@ async fn waiting_producers_do_not_list_the_queue_for_each_item() {
             clients.push(client);
         }
         cluster.delay_replies(ROUND_TRIP);
-        pass(1).await;
+        sleep_secs(1).await;
         let received = || clients.iter().map(|client| client.metrics().bytes_received).sum::<u64>();
         let before = received();
 
         for _ in 0..20 {
             consume(&queue).await;
-            pass(1).await;
-            assert!((limit..limit + 10).contains(&count(&cluster, "/q/entries")));
+            sleep_secs(1).await;
+            assert!((limit..limit + 10).contains(&child_count(&cluster, "/q/entries")));
         }
 
         costs.push((received() - before) / 20);
@@ -60,7 +60,7 @@ async fn waiting_producers_do_not_list_the_queue_for_each_item() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn foreign_children_take_no_room() {
+async fn children_that_are_not_items_do_not_count_towards_the_limit() {
     for version in [Version::V3_5, Version::V3_8, Version::V3_9] {
         let cluster = Cluster::from_builder(TestServer::builder().version(version)).unwrap();
         let client = cluster.connect().await.unwrap();
@@ -70,24 +70,25 @@ async fn foreign_children_take_no_room() {
 
         for foreign in ["/q/entries/a", "/q/entries/b"] {
             client.create(foreign, b"").await.unwrap();
-            assert_eq!((put().await, put().await), (Some(Ok(Put::Done)), None), "{version:?}");
+            assert_eq!(put().await, Some(Ok(Put::Done)), "{version:?}");
+            assert_eq!(put().await, None, "{version:?}");
             consume(&queue).await;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiting_producer_finds_room_that_was_made_unseen() {
+async fn a_waiting_producer_finds_room_although_an_acl_hid_the_event() {
     let (cluster, client) = connected().await;
     filled(&client, 30).await;
     let producer = limited(&client, 30);
     let put = tokio::spawn(async move { producer.put(b"x").await });
-    pass(1).await;
-    let permit = async |list| client.set_acl("/q/entries", &Acl::parse_list(list).unwrap()).await.unwrap();
+    sleep_secs(1).await;
+    let set_acl = async |acl| client.set_acl("/q/entries", &Acl::parse_list(acl).unwrap()).await.unwrap();
 
-    permit("world:anyone:da").await;
+    set_acl("world:anyone:da").await;
     client.delete(&format!("/q/entries/{}", cluster.children("/q/entries").unwrap()[0])).await.unwrap();
-    permit("world:anyone:cdrwa").await;
+    set_acl("world:anyone:cdrwa").await;
 
     assert_eq!(timeout(Duration::from_secs(5), put).await.unwrap().unwrap(), Ok(Put::Done));
 }
@@ -98,7 +99,7 @@ fn a_producer_waits_through_any_fault() {
         let queue = filled(&cluster.reliable().connect().await?, 30).await;
         let producer = limited(&cluster.connect().await?, 30).put_again();
         let put = tokio::spawn(async move { producer.put(b"x").await });
-        pass(10).await;
+        sleep_secs(10).await;
         assert!(!put.is_finished());
 
         consume(&queue).await;

@@ -22,7 +22,7 @@ use zk_tokio::{
     record::Acl,
 };
 
-use crate::explore::{ROUND_TRIP, distant_cluster, requests};
+use crate::explore::{ROUND_TRIP, distant_cluster, request_count};
 
 const WORKERS: [usize; 4] = [1, 5, 20, 100];
 
@@ -43,8 +43,14 @@ impl Tally {
     }
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Sessions {
+    PerWorker,
+    Shared,
+}
+
 /// Measures each number of [`WORKERS`], with a session for each or one for all.
-async fn throughputs<F>(shares_session: bool, work: impl Fn(Client, Tally) -> F) -> Vec<Throughput>
+async fn throughputs<F>(sessions: Sessions, work: impl Fn(Client, Tally) -> F) -> Vec<Throughput>
 where
     F: Future<Output = ()> + Send + 'static,
 {
@@ -54,33 +60,45 @@ where
         let tally = Tally::default();
         let mut clients = vec![cluster.connect().await.unwrap()];
         while clients.len() < workers {
-            clients.push(if shares_session { clients[0].clone() } else { cluster.connect().await.unwrap() });
+            clients.push(if sessions == Sessions::Shared {
+                clients[0].clone()
+            } else {
+                cluster.connect().await.unwrap()
+            });
         }
         cluster.delay_replies(ROUND_TRIP);
         let _running: JoinSet<()> = clients.into_iter().map(|client| work(client, tally.clone())).collect();
         // Half a round trip more, so that no count is taken at the instant of a reply.
         sleep(ROUND_TRIP * 40 + ROUND_TRIP / 2).await;
         tally.0.store(0, Ordering::Relaxed);
-        let before = requests(&cluster);
+        let before = request_count(&cluster);
         sleep(ROUND_TRIP * 60).await;
         let operations = tally.0.load(Ordering::Relaxed);
-        measured.push(Throughput { operations, requests: requests(&cluster) - before });
+        measured.push(Throughput { operations, requests: request_count(&cluster) - before });
     }
     measured
 }
 
 /// Checks the operations for each number of workers, and the most requests for one operation.
 #[track_caller]
-fn assert_throughputs(measured: &[Throughput], operations: [u64; 4], most_requests: u64) {
+fn assert_throughputs(measured: &[Throughput], operations: [u64; 4], max_requests: u64) {
     assert_eq!(measured.iter().map(|one| one.operations).collect::<Vec<_>>(), operations, "{measured:?}");
     assert!(operations.is_sorted(), "more workers must not get less done");
-    assert!(measured.iter().all(|one| one.requests <= one.operations * most_requests), "{measured:?}");
+    assert!(measured.iter().all(|one| one.requests <= one.operations * max_requests), "{measured:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_passed_on_in_two_round_trips_by_default_and_in_one_for_a_request_more() {
-    for (is_fast, operations, most_requests) in [(false, [30, 30, 30, 30], 6), (true, [30, 60, 60, 60], 7)] {
-        let measured = throughputs(false, |client, tally| async move {
+async fn lock_handover_takes_two_round_trips_and_fast_handover_one() {
+    struct Case {
+        is_fast: bool,
+        operations: [u64; 4],
+        max_requests: u64,
+    }
+    for Case { is_fast, operations, max_requests } in [
+        Case { is_fast: false, operations: [30, 30, 30, 30], max_requests: 6 },
+        Case { is_fast: true, operations: [30, 60, 60, 60], max_requests: 7 },
+    ] {
+        let measured = throughputs(Sessions::PerWorker, |client, tally| async move {
             let lock = Lock::new(&client, "/lock").unwrap();
             let lock = if is_fast { lock.fast_handover() } else { lock };
             loop {
@@ -90,13 +108,14 @@ async fn a_lock_is_passed_on_in_two_round_trips_by_default_and_in_one_for_a_requ
             }
         });
 
-        assert_throughputs(&measured.await, operations, most_requests);
+        println!("fast hand-over: {is_fast}");
+        assert_throughputs(&measured.await, operations, max_requests);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leadership_is_passed_on_in_one_round_trip_for_seven_requests() {
-    let measured = throughputs(false, async |client, tally| {
+    let measured = throughputs(Sessions::PerWorker, async |client, tally| {
         let candidate = LeaderLatch::new(&client, "/election").unwrap().fast_handover().campaign();
         loop {
             let term = candidate.gained().await.unwrap();
@@ -110,7 +129,7 @@ async fn a_leadership_is_passed_on_in_one_round_trip_for_seven_requests() {
 
 #[tokio::test(start_paused = true)]
 async fn a_semaphore_grants_a_lease_in_two_round_trips() {
-    let measured = throughputs(false, async |client, tally| {
+    let measured = throughputs(Sessions::PerWorker, async |client, tally| {
         let semaphore = Semaphore::new(&client, "/semaphore", 5).unwrap().fast_handover();
         loop {
             let lease = semaphore.acquire().await.unwrap();
@@ -124,7 +143,7 @@ async fn a_semaphore_grants_a_lease_in_two_round_trips() {
 
 #[tokio::test(start_paused = true)]
 async fn all_tasks_of_a_client_add_to_a_number_in_two_round_trips() {
-    let measured = throughputs(true, async |client, tally| {
+    let measured = throughputs(Sessions::Shared, async |client, tally| {
         let number = AtomicNumber::new(&client, "/number").unwrap();
         loop {
             assert!(number.add(1).await.unwrap().applied().is_some());
@@ -155,6 +174,7 @@ impl Waiter {
         let acquiring = tokio::spawn(async move { lock.acquire().await });
         sleep(ROUND_TRIP * 3).await;
         let names = cluster.children("/lock").unwrap();
+        // A name ends with its 10-digit sequence number.
         let last = names.iter().max_by_key(|name| &name[name.len() - 10..]).unwrap();
         Self { client, node: format!("/lock/{last}"), acquiring }
     }
@@ -176,23 +196,33 @@ async fn held_lock() -> (Cluster, Client, LockGuard) {
 }
 
 /// Takes the permission to read a node from all clients.
-async fn hide(client: &Client, path: &str) {
+async fn deny_reads(client: &Client, path: &str) {
     client.set_acl(path, &[Acl::new(Perms::ADMIN, "world", "anyone")]).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_next_holder_reads_its_node_again_only_after_a_long_wait() {
-    for (wait, expected) in [(Duration::ZERO, (1, 1)), (ROUND_TRIP * 15, (1, 1)), (ROUND_TRIP * 20, (2, 2))] {
+    struct Case {
+        wait: Duration,
+        round_trips: u128,
+        requests: u64,
+    }
+    for case in [
+        Case { wait: Duration::ZERO, round_trips: 1, requests: 1 },
+        Case { wait: ROUND_TRIP * 15, round_trips: 1, requests: 1 },
+        Case { wait: ROUND_TRIP * 20, round_trips: 2, requests: 2 },
+    ] {
         let (cluster, _client, guard) = held_lock().await;
         let waiter = Waiter::join(&cluster).await;
-        sleep(wait).await;
-        let before = requests(&cluster);
+        sleep(case.wait).await;
+        let before = request_count(&cluster);
 
         let (released, (_guard, round_trips)) = tokio::join!(guard.release(), waiter.acquired());
 
         released.unwrap();
         sleep(ROUND_TRIP * 5).await;
-        assert_eq!((round_trips, requests(&cluster) - before), expected, "after {wait:?}");
+        assert_eq!(round_trips, case.round_trips, "after {:?}", case.wait);
+        assert_eq!(request_count(&cluster) - before, case.requests, "after {:?}", case.wait);
     }
 }
 
@@ -238,12 +268,13 @@ async fn a_waiter_whose_node_was_deleted_goes_to_the_end_of_the_queue() {
         let evicted = Waiter::join(&cluster).await;
         let behind = Waiter::join(&cluster).await;
         if is_hidden {
-            hide(&client, &evicted.node).await;
+            deny_reads(&client, &evicted.node).await;
             sleep(ROUND_TRIP * 20).await;
         }
 
         let (deleted, released) = tokio::join!(client.delete(&evicted.node).into_future(), guard.release());
-        assert_eq!((deleted, released), (Ok(()), Ok(())));
+        assert_eq!(deleted, Ok(()));
+        assert_eq!(released, Ok(()));
         let (guard, _) = behind.acquired().await;
 
         sleep(Duration::from_secs(1)).await;
@@ -279,7 +310,7 @@ async fn waiters_that_withdraw_pass_no_lock_on() {
 async fn a_waiter_that_may_not_read_the_second_node_ahead_watches_the_first() {
     let (cluster, client, guard) = held_lock().await;
     let predecessor = Waiter::join(&cluster).await;
-    hide(&client, guard.path()).await;
+    deny_reads(&client, guard.path()).await;
     let last = Waiter::join(&cluster).await;
     client.set_acl(guard.path(), &Acl::open()).await.unwrap();
 

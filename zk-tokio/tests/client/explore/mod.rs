@@ -1,4 +1,5 @@
-//! `zk_testing::tokio`, as a user sees it: clusters in virtual time, and `explore`.
+//! Tests in virtual time on a `Cluster`, the in-memory server of `zk_testing::tokio`, and their
+//! helpers. Many use `explore`, which reruns a test with a fault injected at each request.
 
 mod busy_queues;
 mod classics;
@@ -25,27 +26,32 @@ type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 
+/// Which version of a program under test to run.
 #[derive(Clone, Copy, PartialEq)]
 enum Version {
     Buggy,
     Corrected,
 }
 
-/// Returns an explorer of one fault.
-fn with_only(fault: Fault) -> Explorer {
+/// Returns an explorer that injects only this fault.
+fn explorer_with_only(fault: Fault) -> Explorer {
     use Fault::{Crashed, Cut, Expired, Isolated, Lagging, LateCommit, Leftover, Lost, Paused, Slow, Throttled};
     let all = [Cut, Lost, Expired, Paused, Throttled, Isolated, Slow, LateCommit, Lagging, Leftover, Crashed];
     all.into_iter().filter(|other| *other != fault).fold(Explorer::new(), Explorer::without)
 }
 
-/// Checks that this fault exposes a bug by this message, that the failing run repeats, and that the
-/// corrected twin passes all faults.
-fn check<F: Future<Output = Outcome>>(test: impl Fn(Cluster, Version) -> F, fault: Fault, message: &str) {
+/// Asserts that `fault` makes the buggy version fail with `message`, that the failure is
+/// reproducible, and that the corrected version passes with all faults.
+fn assert_fault_finds_bug<F: Future<Output = Outcome>>(
+    test: impl Fn(Cluster, Version) -> F,
+    fault: Fault,
+    message: &str,
+) {
     let buggy = |cluster| test(cluster, Version::Buggy);
-    let failure = with_only(fault).try_run(buggy).expect_err(message);
+    let failure = explorer_with_only(fault).try_run(buggy).expect_err(message);
     assert!(failure.name() != "none" && failure.to_string().contains(message), "{failure}");
     let again = Explorer::new().only(failure.name()).try_run(buggy);
-    assert!(again.expect_err("the run repeats").to_string().contains(message));
+    assert!(again.expect_err("the failure is reproducible").to_string().contains(message));
 
     explore_some(usize::MAX, |cluster| test(cluster, Version::Corrected));
 }
@@ -59,7 +65,7 @@ fn explore_some<F: Future<Output = Outcome>>(runs: usize, test: impl FnMut(Clust
 }
 
 /// Lets virtual time pass.
-async fn pass(seconds: u64) {
+async fn sleep_secs(seconds: u64) {
     tokio::time::sleep(Duration::from_secs(seconds)).await;
 }
 
@@ -70,7 +76,7 @@ fn is_fault(error: &zk_tokio::Error) -> bool {
         || error.code() == Some(ErrorCode::ThrottledOp)
 }
 
-/// Repeats a call until it meets no fault.
+/// Retries a call for as long as it fails because of a fault.
 async fn retry<T, F>(mut call: impl FnMut() -> F) -> Result<T, zk_tokio::Error>
 where
     F: IntoFuture<Output = Result<T, zk_tokio::Error>>,
@@ -84,7 +90,7 @@ where
 }
 
 /// Returns the children that a node has now, including those of this client's lost writes.
-async fn list_now(client: &Client, path: &str) -> Result<Vec<String>, zk_tokio::Error> {
+async fn sync_and_list(client: &Client, path: &str) -> Result<Vec<String>, zk_tokio::Error> {
     let list = async || {
         client.sync(path).await?;
         client.get_children(path).await
@@ -92,15 +98,15 @@ async fn list_now(client: &Client, path: &str) -> Result<Vec<String>, zk_tokio::
     Ok(retry(list).await?.0.iter().map(str::to_owned).collect())
 }
 
-/// Creates a node unless it exists, whatever happens.
-async fn ensure(client: &Client, path: &str) -> Result<(), zk_tokio::Error> {
+/// Creates a node unless it exists. Retries after faults.
+async fn ensure_node(client: &Client, path: &str) -> Result<(), zk_tokio::Error> {
     match retry(|| client.create(path, b"")).await {
         Err(error) if error.code() != Some(ErrorCode::NodeExists) => Err(error),
         Ok(_) | Err(_) => Ok(()),
     }
 }
 
-/// Creates nodes by a client that meets no faults, and returns it.
+/// Creates nodes with a client that gets no injected faults, and returns that client.
 async fn prepare(cluster: &Cluster, nodes: &[(&str, &str)]) -> Outcome<Client> {
     let client = cluster.reliable().connect().await?;
     for (path, data) in nodes {
@@ -110,11 +116,11 @@ async fn prepare(cluster: &Cluster, nodes: &[(&str, &str)]) -> Outcome<Client> {
 }
 
 /// Returns the data of a node as text.
-fn text(cluster: &Cluster, path: &str) -> Option<String> {
+fn node_text(cluster: &Cluster, path: &str) -> Option<String> {
     cluster.get(path).map(|(data, _)| String::from_utf8_lossy(&data.unwrap_or_default()).into_owned())
 }
 
-fn count(cluster: &Cluster, path: &str) -> usize {
+fn child_count(cluster: &Cluster, path: &str) -> usize {
     cluster.children(path).map_or(0, |names| names.len())
 }
 
@@ -132,6 +138,6 @@ fn distant_cluster() -> Cluster {
 }
 
 /// Returns the number of requests so far, without heartbeats.
-fn requests(cluster: &Cluster) -> u64 {
+fn request_count(cluster: &Cluster) -> u64 {
     cluster.requests().into_iter().filter(|(op, _)| *op != OpCode::Ping).map(|(_, count)| count).sum()
 }

@@ -6,10 +6,10 @@ use tokio::time::timeout;
 use zk_testing::tokio::{Cluster, Explorer, Fault, explore};
 use zk_tokio::recipes::KeptNode;
 
-use crate::explore::{Outcome, Version, count, pass, prepare, retry};
+use crate::explore::{Outcome, Version, child_count, prepare, retry, sleep_secs};
 
-/// Checks that only an outage exposes a bug, that its run repeats, and that the corrected twin
-/// passes. Returns the report.
+/// Checks that only an outage exposes a bug, that the failure is reproducible, and that the
+/// corrected version passes. Returns the report.
 fn found_by_outage<F: Future<Output = Outcome>>(test: impl Fn(Cluster, Version) -> F) -> String {
     let buggy = |cluster| test(cluster, Version::Buggy);
     let explorer = Explorer::new().with(Fault::Outage);
@@ -53,13 +53,14 @@ fn a_balancer_divides_by_zero_when_all_sessions_have_expired() {
             members.push(member);
         }
         for _ in 0..12 {
-            pass(5).await;
+            sleep_secs(5).await;
             let members = balancer.get_children("/members").await?.0.len();
             if members > 0 || version == Version::Buggy {
                 assert!(12 / members >= 6);
             }
         }
-        assert_eq!((count(&cluster, "/members"), balancer.session()), (2, session));
+        assert_eq!(child_count(&cluster, "/members"), 2);
+        assert_eq!(balancer.session(), session);
         Ok(())
     });
 

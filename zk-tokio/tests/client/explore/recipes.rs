@@ -1,4 +1,4 @@
-//! Calls of recipes whose answer a server that is behind must not change. The tests of `zk-proto`
+//! Recipe calls that must give the right result even on a lagging server. The tests of `zk-proto`
 //! try the other faults on every recipe.
 
 use zk_testing::tokio::{Cluster, explore};
@@ -7,16 +7,16 @@ use zk_tokio::recipes::{Lock, delete_recursive};
 use crate::explore::{Outcome, prepare};
 
 #[test]
-fn a_try_for_a_held_lock_returns_none() {
+fn try_acquire_of_a_held_lock_returns_none() {
     explore(async |cluster: Cluster| -> Outcome {
-        let _held = Lock::new(&prepare(&cluster, &[]).await?, "/a")?.acquire().await?;
+        let _guard = Lock::new(&prepare(&cluster, &[]).await?, "/a")?.acquire().await?;
         assert!(Lock::new(&cluster.connect().await?, "/a")?.try_acquire().await?.is_none());
         Ok(())
     });
 }
 
 #[test]
-fn a_deleted_tree_is_gone_however_new_it_was() {
+fn delete_recursive_deletes_a_tree_that_was_just_created() {
     explore(async |cluster: Cluster| -> Outcome {
         let client = cluster.connect().await?;
         prepare(&cluster, &[("/a", "")]).await?;

@@ -1,5 +1,5 @@
 //! Twelve bugs that applications have reported on GitHub, each rebuilt as a small program with a
-//! corrected twin.
+//! corrected version.
 
 use std::{
     future::pending,
@@ -18,30 +18,96 @@ use zk_tokio::{
 use crate::explore::{
     Outcome,
     Version::{self, Buggy, Corrected},
-    check, ensure, is_fault, list_now, pass, prepare, retry, text,
+    assert_fault_finds_bug, ensure_node, is_fault, node_text, prepare, retry, sleep_secs, sync_and_list,
 };
 
 type Test = fn(Cluster, Version) -> Pin<Box<dyn Future<Output = Outcome>>>;
 
 #[test]
-fn a_single_fault_finds_each_bug_and_none_fails_its_twin() {
-    let table: [(&str, Test, Fault, &str); 12] = [
-        ("pinterest/memq#55", |c, v| Box::pin(registers_once(c, v)), Fault::Expired, "not registered"),
-        ("apache/dubbo#5135", |c, v| Box::pin(ignores_node_exists(c, v)), Fault::Leftover, "not registered"),
-        ("apache/pulsar#913", |c, v| Box::pin(trusts_its_old_node(c, v)), Fault::Crashed, "not registered"),
-        ("apache/flink#15393", |c, v| Box::pin(creates_and_then_fills(c, v)), Fault::Crashed, "unreadable status"),
-        ("pravega/pravega#3985", |c, v| Box::pin(sweeps_without_sync(c, v)), Fault::Lagging, "a task is forgotten"),
-        ("line/armeria#839", |c, v| Box::pin(reads_each_child(c, v)), Fault::Slow, "no such node"),
-        ("TencentBlueKing/bk-bcs#227", |c, v| Box::pin(checks_and_then_creates(c, v)), Fault::Slow, "exists"),
-        ("yandex/pgconsul#22", |c, v| Box::pin(ignores_a_timeout(c, v)), Fault::Slow, "not stored"),
-        ("ClickHouse/ClickHouse#2939", |c, v| Box::pin(undoes_a_lost_write(c, v)), Fault::Lost, "part is missing"),
-        ("allegro/hermes#652", |c, v| Box::pin(retries_twice(c, v)), Fault::Isolated, "no reply in time"),
-        ("apache/curator#980", |c, v| Box::pin(counts_from_suspension(c, v)), Fault::Isolated, "two leaders"),
-        ("apache/kafka#5101", |c, v| Box::pin(writes_without_a_fence(c, v)), Fault::Paused, "an old leader"),
+fn a_single_fault_finds_each_bug_and_each_fix_passes() {
+    struct Case {
+        report: &'static str,
+        test: Test,
+        fault: Fault,
+        message: &'static str,
+    }
+    let cases = [
+        Case {
+            report: "pinterest/memq#55",
+            test: |cluster, version| Box::pin(registers_once(cluster, version)),
+            fault: Fault::Expired,
+            message: "not registered",
+        },
+        Case {
+            report: "apache/dubbo#5135",
+            test: |cluster, version| Box::pin(ignores_node_exists(cluster, version)),
+            fault: Fault::Leftover,
+            message: "not registered",
+        },
+        Case {
+            report: "apache/pulsar#913",
+            test: |cluster, version| Box::pin(trusts_its_old_node(cluster, version)),
+            fault: Fault::Crashed,
+            message: "not registered",
+        },
+        Case {
+            report: "apache/flink#15393",
+            test: |cluster, version| Box::pin(creates_and_then_fills(cluster, version)),
+            fault: Fault::Crashed,
+            message: "unreadable status",
+        },
+        Case {
+            report: "pravega/pravega#3985",
+            test: |cluster, version| Box::pin(sweeps_without_sync(cluster, version)),
+            fault: Fault::Lagging,
+            message: "a task is forgotten",
+        },
+        Case {
+            report: "line/armeria#839",
+            test: |cluster, version| Box::pin(reads_each_child(cluster, version)),
+            fault: Fault::Slow,
+            message: "no such node",
+        },
+        Case {
+            report: "TencentBlueKing/bk-bcs#227",
+            test: |cluster, version| Box::pin(checks_and_then_creates(cluster, version)),
+            fault: Fault::Slow,
+            message: "exists",
+        },
+        Case {
+            report: "yandex/pgconsul#22",
+            test: |cluster, version| Box::pin(ignores_a_timeout(cluster, version)),
+            fault: Fault::Slow,
+            message: "not stored",
+        },
+        Case {
+            report: "ClickHouse/ClickHouse#2939",
+            test: |cluster, version| Box::pin(undoes_a_lost_write(cluster, version)),
+            fault: Fault::Lost,
+            message: "part is missing",
+        },
+        Case {
+            report: "allegro/hermes#652",
+            test: |cluster, version| Box::pin(retries_twice(cluster, version)),
+            fault: Fault::Isolated,
+            message: "no reply in time",
+        },
+        Case {
+            report: "apache/curator#980",
+            test: |cluster, version| Box::pin(counts_from_suspension(cluster, version)),
+            fault: Fault::Isolated,
+            message: "two leaders",
+        },
+        Case {
+            report: "apache/kafka#5101",
+            test: |cluster, version| Box::pin(writes_without_a_fence(cluster, version)),
+            fault: Fault::Paused,
+            message: "an old leader",
+        },
     ];
-    for (report, test, fault, message) in table {
+    for Case { report, test, fault, message } in cases {
         println!("{report}");
-        check(test, fault, message);
+        assert_fault_finds_bug(test, fault, message);
     }
 }
 
@@ -50,13 +116,13 @@ async fn keep_registered(client: &Client) -> Result<(), Error> {
     pending().await
 }
 
-/// Runs a broker, and checks that it has its node when all faults have healed.
+/// Runs a broker, and checks that it has its node when all faults have ended.
 async fn check_broker<F>(cluster: Cluster, broker: impl FnOnce(Client) -> F + Copy + Send + 'static) -> Outcome
 where
     F: Future<Output = Result<(), Error>> + Send,
 {
     cluster.process("broker", move |process| async move { broker(process.connect().await.unwrap()).await.unwrap() });
-    pass(150).await;
+    sleep_secs(150).await;
     assert!(cluster.get("/broker").is_some(), "not registered");
     Ok(())
 }
@@ -108,7 +174,7 @@ async fn creates_and_then_fills(cluster: Cluster, version: Version) -> Outcome {
         if let Ok((status, _)) = retry(|| client.get_data("/job")).await {
             assert_eq!(status, "running", "unreadable status");
         } else if version == Buggy {
-            ensure(&client, "/job").await?;
+            ensure_node(&client, "/job").await?;
             retry(|| client.set_data("/job", b"running")).await?;
         } else {
             _ = retry(|| client.create("/job", b"running")).await;
@@ -116,11 +182,12 @@ async fn creates_and_then_fills(cluster: Cluster, version: Version) -> Outcome {
         Ok::<_, Error>(())
     });
     manager.await??;
-    assert_eq!(text(&cluster, "/job").as_deref(), Some("running"));
+    assert_eq!(node_text(&cluster, "/job").as_deref(), Some("running"));
     Ok(())
 }
 
-/// A controller takes over the tasks of a failed host, of which it has heard in another way.
+/// A controller takes over the tasks of a failed host, after it has learned of them outside
+/// ZooKeeper.
 async fn sweeps_without_sync(cluster: Cluster, version: Version) -> Outcome {
     let host = prepare(&cluster, &[("/host", "")]).await?;
     let sweeper = cluster.connect().await?;
@@ -128,7 +195,7 @@ async fn sweeps_without_sync(cluster: Cluster, version: Version) -> Outcome {
 
     let tasks = match version {
         Buggy => retry(|| sweeper.get_children("/host")).await?.0.len(),
-        Corrected => list_now(&sweeper, "/host").await?.len(),
+        Corrected => sync_and_list(&sweeper, "/host").await?.len(),
     };
     assert_eq!(tasks, 1, "a task is forgotten");
     Ok(())
@@ -139,7 +206,7 @@ async fn reads_each_child(cluster: Cluster, version: Version) -> Outcome {
     let endpoint = prepare(&cluster, &[("/web/a", "")]).await?;
     let client = cluster.connect().await?;
     tokio::spawn(async move {
-        pass(1).await;
+        sleep_secs(1).await;
         endpoint.delete("/web/a").await
     });
 
@@ -157,18 +224,18 @@ async fn reads_each_child(cluster: Cluster, version: Version) -> Outcome {
 async fn checks_and_then_creates(cluster: Cluster, version: Version) -> Outcome {
     let deploy = async |delay| {
         let client = cluster.connect().await?;
-        pass(delay).await;
+        sleep_secs(delay).await;
         match retry(|| client.exists("/namespace")).await? {
             Some(_) => Ok(()),
             None if version == Buggy => client.create("/namespace", b"").await.map(drop),
-            None => ensure(&client, "/namespace").await,
+            None => ensure_node(&client, "/namespace").await,
         }
     };
     tokio::try_join!(deploy(0), deploy(1))?;
     Ok(())
 }
 
-/// A database manager waits a second for a write, and goes on as if it had succeeded.
+/// A database manager waits a second for a write, and continues as if it had succeeded.
 async fn ignores_a_timeout(cluster: Cluster, version: Version) -> Outcome {
     prepare(&cluster, &[("/timeline", "1")]).await?;
     let client = cluster.connect().await?;
@@ -178,7 +245,7 @@ async fn ignores_a_timeout(cluster: Cluster, version: Version) -> Outcome {
             break;
         }
     }
-    assert_eq!(text(&cluster, "/timeline").as_deref(), Some("2"), "not stored");
+    assert_eq!(node_text(&cluster, "/timeline").as_deref(), Some("2"), "not stored");
     Ok(())
 }
 
@@ -190,7 +257,7 @@ async fn undoes_a_lost_write(cluster: Cluster, version: Version) -> Outcome {
     let has_files = match client.create("/parts/17", b"").await {
         Ok(_) => true,
         Err(error) if version == Buggy || error.is_certainly_not_applied() => false,
-        Err(_) => !list_now(&client, "/parts").await?.is_empty(),
+        Err(_) => !sync_and_list(&client, "/parts").await?.is_empty(),
     };
     assert_eq!(cluster.get("/parts/17").is_some(), has_files, "an announced part is missing");
     Ok(())
@@ -218,21 +285,21 @@ async fn counts_from_suspension(cluster: Cluster, version: Version) -> Outcome {
         let terms = terms.clone();
         async move {
             let lock = Lock::new(&client, "/leader")?;
-            let held = retry(|| lock.acquire()).await?;
+            let guard = retry(|| lock.acquire()).await?;
             let mut connected = Instant::now();
             for _ in 0..20 {
-                if matches!(client.state(), State::Connected { session, .. } if session == held.session()) {
+                if matches!(client.state(), State::Connected { session, .. } if session == guard.session()) {
                     connected = Instant::now();
                 }
                 let end = match version {
                     Buggy => Some(connected + Duration::from_secs(10)),
-                    Corrected => held.valid_until().and_then(|end| client.to_clock(end)),
+                    Corrected => guard.valid_until().and_then(|end| client.to_clock(end)),
                 };
                 if end.is_none_or(|end| end <= Instant::now()) {
                     break;
                 }
-                terms.lock().unwrap().push(held.fencing_token());
-                pass(1).await;
+                terms.lock().unwrap().push(guard.fencing_token());
+                sleep_secs(1).await;
             }
             Ok::<_, Error>(())
         }
@@ -250,9 +317,9 @@ async fn counts_from_suspension(cluster: Cluster, version: Version) -> Outcome {
 async fn writes_without_a_fence(cluster: Cluster, version: Version) -> Outcome {
     let control = async |client: Client| {
         let lock = Lock::new(&client, "/controller")?;
-        let held = retry(|| lock.acquire()).await?;
-        let token = held.fencing_token();
-        let transaction = if version == Buggy { client.multi() } else { held.transaction() };
+        let guard = retry(|| lock.acquire()).await?;
+        let token = guard.fencing_token();
+        let transaction = if version == Buggy { client.multi() } else { guard.transaction() };
         retry(|| client.get_data("/state")).await?;
         if let Err(error) = transaction.set_data("/state", token.to_string(), None).await {
             assert!(is_fault(&error) || error.code() == Some(ErrorCode::NoNode), "{error}");
@@ -265,7 +332,7 @@ async fn writes_without_a_fence(cluster: Cluster, version: Version) -> Outcome {
     let second = cluster.reliable().connect().await?;
 
     let (first, second) = tokio::try_join!(control(first), control(second))?;
-    let written: i64 = text(&cluster, "/state").unwrap_or_default().parse()?;
+    let written: i64 = node_text(&cluster, "/state").unwrap_or_default().parse()?;
     let newest: i64 = first.max(second).ok_or("the second controller writes")?.to_string().parse()?;
     assert!(written >= newest, "an old leader has written behind a new one");
     Ok(())

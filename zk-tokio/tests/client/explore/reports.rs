@@ -1,4 +1,6 @@
 //! What counts as a failure, and how `explore` reports it.
+//!
+//! A run's name, such as `c1r2-lost`, gives the client, the request and the injected fault.
 
 use std::{
     env,
@@ -12,8 +14,9 @@ use tokio::time::{sleep, timeout};
 use zk_testing::tokio::{Cluster, Explorer, Outcome as TestOutcome, explore};
 use zk_tokio::{AuthInfo, recipes::Lock};
 
-use crate::explore::{Outcome, count, ensure, pass, prepare, retry};
+use crate::explore::{Outcome, child_count, ensure_node, prepare, retry, sleep_secs};
 
+/// Explores a test that must fail, and returns the report.
 fn report<F: Future<Output: TestOutcome>>(test: impl FnMut(Cluster) -> F) -> String {
     let report = Explorer::new().try_run(test).expect_err("a run fails").to_string();
     println!("{report}");
@@ -22,9 +25,9 @@ fn report<F: Future<Output: TestOutcome>>(test: impl FnMut(Cluster) -> F) -> Str
 
 async fn submits_twice(cluster: Cluster) -> Outcome {
     let client = cluster.connect().await?;
-    ensure(&client, "/jobs").await?;
+    ensure_node(&client, "/jobs").await?;
     retry(|| client.create("/jobs/a", b"").sequential()).await?;
-    assert_eq!(count(&cluster, "/jobs"), 1);
+    assert_eq!(child_count(&cluster, "/jobs"), 1);
     Ok(())
 }
 
@@ -53,7 +56,7 @@ fn explore_panics_with_the_report() {
 }
 
 #[test]
-fn the_variable_chooses_the_only_run() {
+fn zk_explore_selects_a_single_run() {
     let run = |name: &str| {
         let mut test = Command::new(env::current_exe().unwrap());
         test.args(["--exact", "explore::reports::explore_panics_with_the_report", "--nocapture"])
@@ -96,7 +99,7 @@ fn a_panic_in_a_task_that_is_not_awaited_is_a_failure() {
     let in_a_task = report(async |cluster: Cluster| {
         let client = cluster.connect().await.unwrap();
         tokio::spawn(async move { client.create("/a", b"").await.expect("creating") });
-        pass(60).await;
+        sleep_secs(60).await;
     });
     let on_a_thread = report(async |_| _ = tokio::task::spawn_blocking(|| panic!("blocking")).await);
 
@@ -124,7 +127,7 @@ fn a_report_names_the_process() {
         let installer = cluster.process("installer", move |process| {
             starts += 1;
             async move {
-                ensure(&process.connect().await?, "/app").await?;
+                ensure_node(&process.connect().await?, "/app").await?;
                 assert_eq!(starts, 1);
                 Ok::<_, zk_tokio::Error>(())
             }
@@ -200,7 +203,7 @@ fn a_run_that_differs_before_its_fault_is_reported_or_counted() {
     let mut runs = 0;
     let mut changes_its_path = |cluster: Cluster| {
         runs += 1;
-        async move { ensure(&cluster.connect().await?, &format!("/run-{runs}")).await }
+        async move { ensure_node(&cluster.connect().await?, &format!("/run-{runs}")).await }
     };
 
     let report = report(&mut changes_its_path);
@@ -209,16 +212,25 @@ fn a_run_that_differs_before_its_fault_is_reported_or_counted() {
     let start = "run 2 of 12 differs from the first run, so the test is not repeatable\n  request 1 of client 1\n    \
                  before: create /run-1\n    now:    create /run-2\n";
     assert!(report.starts_with(start));
-    assert_eq!((summary.runs, summary.differing), (12, 11));
+    assert_eq!(summary.runs, 12);
+    assert_eq!(summary.differing, 11);
 }
 
 #[test]
 fn runs_with_fewer_or_more_requests_than_the_first_are_reported() {
-    for (first, later, expected) in [(2, 1, "now:    there was none"), (1, 2, "before: there was none")] {
-        let mut requests = first;
+    struct Case {
+        first_requests: u32,
+        later_requests: u32,
+        expected: &'static str,
+    }
+    for Case { first_requests, later_requests, expected } in [
+        Case { first_requests: 2, later_requests: 1, expected: "now:    there was none" },
+        Case { first_requests: 1, later_requests: 2, expected: "before: there was none" },
+    ] {
+        let mut requests = first_requests;
 
         let report = report(|cluster: Cluster| {
-            let requests = std::mem::replace(&mut requests, later);
+            let requests = std::mem::replace(&mut requests, later_requests);
             async move {
                 let client = cluster.connect().await.unwrap();
                 for _ in 0..requests {
@@ -227,7 +239,7 @@ fn runs_with_fewer_or_more_requests_than_the_first_are_reported() {
             }
         });
 
-        assert!(report.contains("  request 2 of client 1\n") && report.contains(expected));
+        assert!(report.contains("  request 2 of client 1\n") && report.contains(expected), "{expected}");
     }
 }
 
@@ -252,7 +264,7 @@ fn a_long_report_is_cut_around_the_fault_and_has_no_secrets() {
         for _ in 0..100 {
             client.get_data("/password").await?;
         }
-        let _held = Lock::new(&client, "/lock")?.acquire().await?;
+        let _guard = Lock::new(&client, "/lock")?.acquire().await?;
         cluster.connect().await?.set_data("/password", b"hunter2").await?;
         Ok(())
     });
@@ -263,10 +275,18 @@ fn a_long_report_is_cut_around_the_fault_and_has_no_secrets() {
 }
 
 #[test]
-fn a_test_that_ends_before_its_fault_is_told_how_long_to_wait() {
-    for (name, fault, left) in
-        [("expired", "Expired", 11), ("paused", "Paused", 19), ("isolated", "Isolated", 39), ("slow", "Slow", 5)]
-    {
+fn the_report_says_how_long_to_wait_if_a_test_ends_during_its_fault() {
+    struct Case {
+        name: &'static str,
+        fault: &'static str,
+        secs_left: u64,
+    }
+    for Case { name, fault, secs_left } in [
+        Case { name: "expired", fault: "Expired", secs_left: 11 },
+        Case { name: "paused", fault: "Paused", secs_left: 19 },
+        Case { name: "isolated", fault: "Isolated", secs_left: 39 },
+        Case { name: "slow", fault: "Slow", secs_left: 5 },
+    ] {
         for is_timeout in [true, false] {
             let run = |seconds| {
                 Explorer::new().only(&format!("c1r1-{name}")).try_run(async |cluster: Cluster| -> Outcome {
@@ -287,7 +307,7 @@ fn a_test_that_ends_before_its_fault_is_told_how_long_to_wait() {
             let report = run(1).unwrap_err().to_string();
 
             assert!(
-                report.contains(&format!("at 1.000 s, while the fault still lasted, for up to {left}.000 s")),
+                report.contains(&format!("at 1.000 s, while the fault still lasted, for up to {secs_left}.000 s")),
                 "{report}"
             );
             assert!(report.contains(&format!("without(Fault::{fault})")), "{report}");

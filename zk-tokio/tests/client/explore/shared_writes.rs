@@ -22,7 +22,7 @@ use zk_tokio::{
     request::{Op, OpResult},
 };
 
-use crate::explore::{ROUND_TRIP, count, distant_cluster, pass, text};
+use crate::explore::{ROUND_TRIP, child_count, distant_cluster, node_text, sleep_secs};
 
 type Added = Result<Outcome<Counted>, NumberError>;
 
@@ -39,7 +39,7 @@ async fn number_with(data: &str) -> (Cluster, Client, AtomicNumber) {
     (cluster, client, number)
 }
 
-fn start(number: &AtomicNumber, delta: i64) -> JoinHandle<Added> {
+fn spawn_add(number: &AtomicNumber, delta: i64) -> JoinHandle<Added> {
     let number = number.clone();
     tokio::spawn(async move { number.add(delta).await })
 }
@@ -52,7 +52,7 @@ fn applied(before: i64, after: i64) -> Added {
     Ok(Outcome::Applied(Counted { before, after }))
 }
 
-fn writes(cluster: &Cluster, path: &str) -> i32 {
+fn write_count(cluster: &Cluster, path: &str) -> i32 {
     cluster.get(path).unwrap().1.version
 }
 
@@ -60,14 +60,14 @@ fn writes(cluster: &Cluster, path: &str) -> i32 {
 async fn an_addition_joins_a_read_in_flight_and_waits_for_a_write_in_flight() {
     let (cluster, _, number) = number_with("0").await;
 
-    let first = start(&number, 1);
+    let first = spawn_add(&number, 1);
     sleep(ROUND_TRIP / 2).await;
-    let second = start(&number, -2);
+    let second = spawn_add(&number, -2);
     sleep(ROUND_TRIP).await;
 
     assert_eq!(number.add(4).await, applied(-1, 3));
     assert_eq!([first.await.unwrap(), second.await.unwrap()], [applied(0, 1), applied(1, -1)]);
-    assert_eq!(writes(&cluster, "/n"), 2);
+    assert_eq!(write_count(&cluster, "/n"), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -75,8 +75,8 @@ async fn a_dropped_addition_affects_no_other() {
     // It is dropped during the read, and during the write.
     for (wait, before) in [(ROUND_TRIP / 2, 0), (ROUND_TRIP * 3 / 2, 1)] {
         let (_cluster, _, number) = number_with("0").await;
-        let dropped = start(&number, 1);
-        let kept = start(&number, 2);
+        let dropped = spawn_add(&number, 1);
+        let kept = spawn_add(&number, 2);
         sleep(wait).await;
 
         dropped.abort();
@@ -99,14 +99,15 @@ async fn an_addition_that_is_not_polled_delays_no_other() {
 #[tokio::test(start_paused = true)]
 async fn dropped_additions_are_not_written_later_and_keep_no_session_open() {
     let (cluster, client, number) = number_with("0").await;
-    let adding = [start(&number, 1), start(&number, 2)];
+    let adding = [spawn_add(&number, 1), spawn_add(&number, 2)];
     sleep(ROUND_TRIP / 2).await;
 
     adding.iter().for_each(JoinHandle::abort);
     drop((client, number));
 
     sleep(ROUND_TRIP * 5).await;
-    assert_eq!((writes(&cluster, "/n"), cluster.sessions().len()), (0, 0));
+    assert_eq!(write_count(&cluster, "/n"), 0);
+    assert_eq!(cluster.sessions().len(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -130,15 +131,20 @@ async fn all_callers_learn_of_a_corrupt_node_and_of_a_refusal() {
     for added in add_three(&number, [1, 2, 3]).await {
         assert!(matches!(added, Err(NumberError::Client(error)) if error.code() == Some(ErrorCode::NoAuth)));
     }
-    assert_eq!(text(&cluster, "/n").unwrap(), "0");
+    assert_eq!(node_text(&cluster, "/n").unwrap(), "0");
 }
 
 #[tokio::test(start_paused = true)]
 async fn after_a_lost_reply_all_callers_have_the_outcome_of_their_effect() {
-    for (effect, expected, total) in [
-        (Effect::AtMostOnce, [const { Ok(Outcome::Unknown) }; 3], 7),
-        (Effect::ExactlyOnce, [applied(0, 1), applied(1, 3), applied(3, 7)], 7),
-        (Effect::AtLeastOnce, [applied(7, 8), applied(8, 10), applied(10, 14)], 14),
+    struct Case {
+        effect: Effect,
+        expected: [Added; 3],
+        total: i64,
+    }
+    for Case { effect, expected, total } in [
+        Case { effect: Effect::AtMostOnce, expected: [const { Ok(Outcome::Unknown) }; 3], total: 7 },
+        Case { effect: Effect::ExactlyOnce, expected: [applied(0, 1), applied(1, 3), applied(3, 7)], total: 7 },
+        Case { effect: Effect::AtLeastOnce, expected: [applied(7, 8), applied(8, 10), applied(10, 14)], total: 14 },
     ] {
         let (cluster, client, number) = number_with("0").await;
         client.create("/n-ops", b"").await.unwrap();
@@ -154,7 +160,7 @@ async fn an_addition_that_comes_after_a_failed_attempt_has_attempts_of_its_own()
     let (cluster, _, number) = number_with("0").await;
     let number = number.retry(RetryPolicy::never());
     let rival = cluster.connect().await.unwrap();
-    let first = start(&number, 1);
+    let first = spawn_add(&number, 1);
     sleep(ROUND_TRIP / 2).await;
     rival.set_data("/n", b"50").await.unwrap();
 
@@ -173,7 +179,7 @@ async fn additions_keep_their_own_node_and_settings() {
 
     assert_eq!([ours, theirs], [applied(0, 1), applied(0, 2)]);
     assert!(matches!(misread, Err(NumberError::Corrupt(_))), "{misread:?}");
-    assert_eq!([text(&cluster, "/n").unwrap(), text(&cluster, "/app/n").unwrap()], ["1", "2"]);
+    assert_eq!([node_text(&cluster, "/n").unwrap(), node_text(&cluster, "/app/n").unwrap()], ["1", "2"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -181,9 +187,9 @@ async fn each_addition_has_its_whole_deadline_and_no_more() {
     let (cluster, _, number) = number_with("0").await;
     let number = number.retry(RetryPolicy::default().deadline(Duration::from_secs(2)));
     cluster.pause();
-    let first = start(&number, 1);
+    let first = spawn_add(&number, 1);
     sleep(Duration::from_secs(1)).await;
-    let second = start(&number, 2);
+    let second = spawn_add(&number, 2);
 
     sleep(Duration::from_millis(1_500)).await;
     cluster.resume();
@@ -193,20 +199,20 @@ async fn each_addition_has_its_whole_deadline_and_no_more() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_addition_that_times_out_leaves_the_others_of_its_write_their_result() {
+async fn a_timed_out_addition_does_not_affect_others_in_the_same_write() {
     let cluster = distant_cluster();
     let builder = zk_tokio::builder("cluster").unwrap().request_timeout(Duration::from_secs(2));
     let client = cluster.connect_with(builder).await.unwrap();
     client.create("/n", b"0").await.unwrap();
     let number = decimal(&client, "/n");
     assert_eq!(add_three(&number, [1, 1, 1]).await.map(|added| added.unwrap().applied().is_some()), [true; 3]);
-    assert_eq!(writes(&cluster, "/n"), 1);
+    assert_eq!(write_count(&cluster, "/n"), 1);
 
     // The read is answered when the first addition has less than a round trip left.
     cluster.pause();
-    let first = start(&number, 1);
+    let first = spawn_add(&number, 1);
     sleep(Duration::from_secs(2) - ROUND_TRIP * 3 / 2).await;
-    let second = start(&number, 10);
+    let second = spawn_add(&number, 10);
     cluster.resume();
 
     assert_eq!([first.await.unwrap(), second.await.unwrap()], [Ok(Outcome::Unknown), applied(4, 14)]);
@@ -215,9 +221,9 @@ async fn an_addition_that_times_out_leaves_the_others_of_its_write_their_result(
 #[tokio::test(start_paused = true)]
 async fn closing_the_client_completes_the_write_in_flight_and_refuses_the_next() {
     let (cluster, client, number) = number_with("0").await;
-    let written = start(&number, 1);
+    let written = spawn_add(&number, 1);
     sleep(ROUND_TRIP * 5 / 4).await;
-    let waiting = start(&number, 2);
+    let waiting = spawn_add(&number, 2);
     sleep(ROUND_TRIP / 4).await;
 
     client.close().await;
@@ -226,7 +232,7 @@ async fn closing_the_client_completes_the_write_in_flight_and_refuses_the_next()
     for refused in [waiting.await.unwrap(), number.add(4).await] {
         assert!(matches!(refused, Err(NumberError::Client(Error::Ended { .. }))), "{refused:?}");
     }
-    assert_eq!(text(&cluster, "/n").unwrap(), "1");
+    assert_eq!(node_text(&cluster, "/n").unwrap(), "1");
 }
 
 type Written = Result<OpResult, Error>;
@@ -239,12 +245,12 @@ async fn with_batcher() -> (Cluster, Client, WriteBatcher) {
     (cluster, client, batcher)
 }
 
-fn transactions(cluster: &Cluster) -> u64 {
+fn transaction_count(cluster: &Cluster) -> u64 {
     cluster.requests().get(&OpCode::Multi).copied().unwrap_or(0)
 }
 
-/// Polls a write once, which gives it its place.
-fn begin<'a>(batcher: &'a WriteBatcher, op: Op<'a>) -> Pin<Box<impl Future<Output = Written> + 'a>> {
+/// Polls a write once, which fixes its position in the order of writes.
+fn enqueue<'a>(batcher: &'a WriteBatcher, op: Op<'a>) -> Pin<Box<impl Future<Output = Written> + 'a>> {
     let mut write = Box::pin(batcher.write(op));
     assert!(write.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     write
@@ -259,7 +265,8 @@ async fn a_lone_write_takes_one_round_trip() {
         batcher.write(Op::set_data("/a", b"", None)).await.unwrap();
     }
 
-    assert_eq!((began.elapsed(), transactions(&cluster)), (ROUND_TRIP * 10, 10));
+    assert_eq!(began.elapsed(), ROUND_TRIP * 10);
+    assert_eq!(transaction_count(&cluster), 10);
 }
 
 #[tokio::test(start_paused = true)]
@@ -281,8 +288,8 @@ async fn tasks_that_keep_writing_share_one_transaction_a_round_trip() {
         task.await.unwrap();
     }
 
-    assert_eq!(count(&cluster, "/a"), 5_000);
-    assert!(transactions(&cluster) <= 11, "{}", transactions(&cluster));
+    assert_eq!(child_count(&cluster, "/a"), 5_000);
+    assert!(transaction_count(&cluster) <= 11, "{}", transaction_count(&cluster));
     assert!(began.elapsed() <= ROUND_TRIP * 11, "{:?}", began.elapsed());
 }
 
@@ -292,7 +299,7 @@ async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
     cluster.throttle_request(OpCode::Multi);
 
     let path = |number| if number == 40 { "/missing" } else { "/a" };
-    let writes: Vec<_> = (0..100).map(|number| begin(&batcher, Op::set_data(path(number), b"", None))).collect();
+    let writes: Vec<_> = (0..100).map(|number| enqueue(&batcher, Op::set_data(path(number), b"", None))).collect();
     let invalid = batcher.write(Op::delete("invalid", None)).await;
     let mut versions = Vec::new();
     for write in writes.into_iter().rev() {
@@ -304,7 +311,7 @@ async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
 
     assert!(matches!(invalid, Err(Error::Invalid(_))));
     assert_eq!(versions, (1..100).rev().collect::<Vec<_>>());
-    assert_eq!(transactions(&cluster), 2 + 100);
+    assert_eq!(transaction_count(&cluster), 2 + 100);
 }
 
 #[tokio::test(start_paused = true)]
@@ -313,7 +320,7 @@ async fn writes_whose_reply_is_lost_are_not_sent_again_and_the_others_follow() {
     cluster.delay_replies(Duration::ZERO);
     cluster.cut_after(OpCode::Multi);
 
-    let writes: Vec<_> = (0..1_002).map(|_| begin(&batcher, Op::set_data("/a", b"", None))).collect();
+    let writes: Vec<_> = (0..1_002).map(|_| enqueue(&batcher, Op::set_data("/a", b"", None))).collect();
     let mut lost = Vec::new();
     for write in writes {
         lost.push(write.await == Err(Error::Lost));
@@ -324,31 +331,41 @@ async fn writes_whose_reply_is_lost_are_not_sent_again_and_the_others_follow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn writes_are_as_fast_as_single_ones_after_a_loss_or_failure_and_then_share_again() {
+async fn batching_pauses_after_a_failure_or_disconnect_and_then_resumes() {
     let (cluster, _client, batcher) = with_batcher().await;
-    // Returns the round trips and the requests of a hundred writes.
+    #[derive(Debug, PartialEq)]
+    struct Cost {
+        round_trips: u32,
+        requests: u64,
+    }
+    // Makes a hundred writes, the first of them to this path.
     let round = async |first: &str| {
         let began = Instant::now();
-        let before = transactions(&cluster);
+        let before = transaction_count(&cluster);
         let paths = [first].into_iter().chain(["/a"; 99]);
-        for write in paths.map(|path| begin(&batcher, Op::set_data(path, b"", None))).collect::<Vec<_>>() {
+        for write in paths.map(|path| enqueue(&batcher, Op::set_data(path, b"", None))).collect::<Vec<_>>() {
             _ = write.await;
         }
-        (began.elapsed().div_duration_f64(ROUND_TRIP).round() as u32, transactions(&cluster) - before)
+        let round_trips = began.elapsed().div_duration_f64(ROUND_TRIP).round() as u32;
+        Cost { round_trips, requests: transaction_count(&cluster) - before }
     };
 
-    assert_eq!(round("/missing").await, (2, 101), "the transaction fails, and the single writes follow");
+    assert_eq!(
+        round("/missing").await,
+        Cost { round_trips: 2, requests: 101 },
+        "the transaction fails, and the single writes follow"
+    );
     for _ in 0..4 {
-        assert_eq!(round("/a").await, (1, 100));
+        assert_eq!(round("/a").await, Cost { round_trips: 1, requests: 100 });
     }
-    assert_eq!(round("/a").await, (1, 1));
+    assert_eq!(round("/a").await, Cost { round_trips: 1, requests: 1 });
 
     cluster.cut_after(OpCode::Multi);
     round("/a").await;
-    pass(10).await;
-    assert_eq!(round("/a").await, (1, 100), "the floor admits all of them");
-    pass(60).await;
-    assert_eq!(round("/a").await, (1, 1));
+    sleep_secs(10).await;
+    assert_eq!(round("/a").await, Cost { round_trips: 1, requests: 100 }, "the minimum window admits all of them");
+    sleep_secs(60).await;
+    assert_eq!(round("/a").await, Cost { round_trips: 1, requests: 1 });
 }
 
 #[tokio::test(start_paused = true)]
@@ -356,11 +373,11 @@ async fn callers_that_drop_or_neglect_their_futures_hold_up_no_other() {
     let (cluster, _client, batcher) = with_batcher().await;
     let create = |name| Op::create(format!("/a/{name}"), b"");
 
-    let dropped_in_flight = begin(&batcher, create("1"));
-    let _neglected = begin(&batcher, create("2"));
+    let dropped_in_flight = enqueue(&batcher, create("1"));
+    let _neglected = enqueue(&batcher, create("2"));
     sleep(ROUND_TRIP / 2).await;
-    let withdrawn = begin(&batcher, create("3"));
-    let last = begin(&batcher, create("4"));
+    let withdrawn = enqueue(&batcher, create("3"));
+    let last = enqueue(&batcher, create("4"));
     drop((dropped_in_flight, withdrawn));
 
     timeout(ROUND_TRIP * 2, last).await.unwrap().unwrap();
@@ -373,10 +390,10 @@ async fn a_throttled_write_is_not_retried_after_its_caller_has_given_up() {
     (0..20).for_each(|_| cluster.throttle_request(OpCode::Multi));
 
     timeout(ROUND_TRIP * 10, batcher.write(Op::create("/a/b", b""))).await.unwrap_err();
-    let sent = transactions(&cluster);
-    pass(60).await;
+    let sent = transaction_count(&cluster);
+    sleep_secs(60).await;
 
-    assert_eq!(transactions(&cluster), sent);
+    assert_eq!(transaction_count(&cluster), sent);
 }
 
 #[test]
@@ -387,7 +404,7 @@ fn large_writes_wait_without_a_copy_and_go_in_small_transactions() {
     let op = || Op::SetData(zk_tokio::request::SetData { path: "/a", data: (&data[..]).into(), version: None.into() });
 
     let mut writes = Vec::new();
-    let used = allocation_counter::measure(|| writes.extend((0..50).map(|_| begin(&batcher, op()))));
+    let used = allocation_counter::measure(|| writes.extend((0..50).map(|_| enqueue(&batcher, op()))));
 
     assert!(used.bytes_max < 2_300_000, "{used:?}");
     // One that was admitted, and one that was not.
@@ -401,7 +418,7 @@ fn large_writes_wait_without_a_copy_and_go_in_small_transactions() {
 #[tokio::test(start_paused = true)]
 async fn closing_finishes_the_writes_that_have_begun_and_refuses_new_ones() {
     let (cluster, client, batcher) = with_batcher().await;
-    let begun = begin(&batcher, Op::create("/a/begun", b""));
+    let begun = enqueue(&batcher, Op::create("/a/begun", b""));
 
     let closed = client.close();
     let late = batcher.write(Op::create("/a/late", b"")).await;
@@ -415,9 +432,9 @@ async fn closing_finishes_the_writes_that_have_begun_and_refuses_new_ones() {
 #[tokio::test(start_paused = true)]
 async fn when_the_client_ends_each_caller_learns_whether_its_write_was_sent() {
     let (_cluster, client, batcher) = with_batcher().await;
-    let sent = begin(&batcher, Op::create("/a/sent", b""));
+    let sent = enqueue(&batcher, Op::create("/a/sent", b""));
     sleep(ROUND_TRIP / 2).await;
-    let waiting = begin(&batcher, Op::create("/a/waiting", b""));
+    let waiting = enqueue(&batcher, Op::create("/a/waiting", b""));
 
     client.detach();
 

@@ -5,6 +5,7 @@
 
 mod outages;
 
+// Cargo cannot link a test against examples, so this includes their source.
 #[path = "../../../../examples"]
 mod examples {
     pub(super) mod dashboard;
@@ -38,19 +39,19 @@ use tokio::{
 use zk_testing::tokio::{Cluster, explore};
 use zk_tokio::recipes::{Group, Lock, Put, WorkQueue};
 
-use crate::explore::{Outcome, count, explore_some, is_fault, pass, prepare, retry, text};
+use crate::explore::{Outcome, child_count, explore_some, is_fault, node_text, prepare, retry, sleep_secs};
 
 #[test]
-fn a_subtree_is_made_whole_and_removed_whole() {
+fn a_subtree_is_created_and_removed_completely() {
     explore(async |cluster: Cluster| -> Outcome {
         let operator = cluster.connect().await?;
 
         retry(|| subtree::prepare(&operator, "orders")).await?;
-        assert_eq!(count(&cluster, "/clusters/orders"), 3);
+        assert_eq!(child_count(&cluster, "/clusters/orders"), 3);
 
         prepare(&cluster, &[("/clusters/orders/brokers/1", "")]).await?;
         retry(|| subtree::remove(&operator, "orders")).await?;
-        assert_eq!(count(&cluster, "/clusters"), 0);
+        assert_eq!(child_count(&cluster, "/clusters"), 0);
         Ok(())
     });
 }
@@ -109,7 +110,7 @@ fn the_metadata_store_loses_no_change() {
                 columns.push(column.to_owned());
                 match store.put("orders", columns, version).await {
                     Ok(Some(_)) => return Ok(()),
-                    Ok(None) => assert!(!text(&cluster, "/documents/orders").unwrap_or_default().contains(column)),
+                    Ok(None) => assert!(!node_text(&cluster, "/documents/orders").unwrap_or_default().contains(column)),
                     Err(error) => assert!(is_fault(&error), "{error}"),
                 }
             }
@@ -117,7 +118,7 @@ fn the_metadata_store_loses_no_change() {
 
         tokio::try_join!(add("price"), add("date"))?;
 
-        let stored = text(&cluster, "/documents/orders").unwrap_or_default();
+        let stored = node_text(&cluster, "/documents/orders").unwrap_or_default();
         assert!([r#"["price","date"]"#, r#"["date","price"]"#].contains(&stored.as_str()), "{stored}");
         Ok(())
     });
@@ -127,26 +128,27 @@ fn the_metadata_store_loses_no_change() {
 fn withdrawals_under_a_fenced_lock_do_not_overwrite_each_other() {
     explore(async |cluster: Cluster| -> Outcome {
         prepare(&cluster, &[("/balance", "100"), ("/lock", "")]).await?;
-        // Returns the least and the most that it has withdrawn, and its token.
+        // Returns the amounts that it may have withdrawn, and its fencing token.
         let withdraw = async |amount| -> Outcome<_> {
             let client = cluster.connect().await?;
             let lock = Lock::new(&client, "/lock")?;
-            let held = retry(|| lock.acquire()).await?;
-            let (least, most) = match fenced_lock::withdraw(&client, &held, amount).await {
+            let guard = retry(|| lock.acquire()).await?;
+            let (least, most) = match fenced_lock::withdraw(&client, &guard, amount).await {
                 Ok(()) => (amount, amount),
                 Err(error) if error.downcast_ref::<zk_tokio::Error>().unwrap().is_certainly_not_applied() => (0, 0),
                 Err(_) => (0, amount),
             };
-            Ok((least, most, held.fencing_token()))
+            Ok(([least, most], guard.fencing_token()))
         };
 
-        let (first, second) = tokio::try_join!(withdraw(30), withdraw(5))?;
+        let ((first_amounts, first_token), (second_amounts, second_token)) =
+            tokio::try_join!(withdraw(30), withdraw(5))?;
 
-        let withdrawn = 100 - text(&cluster, "/balance").unwrap_or_default().parse::<i64>()?;
-        assert!([first.0, first.1].iter().any(|one| [second.0, second.1].contains(&(withdrawn - one))), "{withdrawn}");
+        let withdrawn = 100 - node_text(&cluster, "/balance").unwrap_or_default().parse::<i64>()?;
+        assert!(first_amounts.iter().any(|one| second_amounts.contains(&(withdrawn - one))), "{withdrawn}");
         let mut disk = fenced_lock::Disk::default();
-        disk.write("later", first.2.max(second.2))?;
-        assert!(disk.write("earlier", first.2.min(second.2)).is_err());
+        disk.write("later", first_token.max(second_token))?;
+        assert!(disk.write("earlier", first_token.min(second_token)).is_err());
         Ok(())
     });
 }
@@ -192,7 +194,7 @@ fn elected_workers_do_each_piece() {
 
         tokio::try_join!(leader_worker::work("anna", &anna, done.clone()), leader_worker::work("bert", &bert, done))?;
 
-        assert_eq!(count(&cluster, "/done"), leader_worker::PIECES);
+        assert_eq!(child_count(&cluster, "/done"), leader_worker::PIECES);
         Ok(())
     });
 }
@@ -208,11 +210,11 @@ fn live_settings_follow_each_change() {
         let (sender, mut settings) = tokio::sync::watch::channel(Settings::default());
         tokio::spawn(async move { follow(&client, sender).await.unwrap() });
 
-        pass(120).await;
+        sleep_secs(120).await;
         operator.create("/search/settings", br#"{"requests_per_second": 250}"#).await?;
         settings.wait_for(|settings| settings.requests_per_second == 250).await?;
         operator.set_data("/search/settings", b"invalid").await?;
-        pass(120).await;
+        sleep_secs(120).await;
         assert_eq!(settings.borrow().requests_per_second, 250);
         operator.delete("/search/settings").await?;
         settings.wait_for(|settings| *settings == Settings::default()).await?;
@@ -238,10 +240,10 @@ fn a_registry_lists_the_instances_that_are_registered() {
             return Ok(());
         };
 
-        pass(120).await;
+        sleep_secs(120).await;
         assert_eq!(Vec::from_iter(picked(&provider)), ["north", "south"]);
         registration.unregister().await?;
-        pass(120).await;
+        sleep_secs(120).await;
         assert_eq!(Vec::from_iter(picked(&provider)), ["south"]);
         Ok(())
     });
@@ -259,10 +261,10 @@ fn a_copy_in_another_ensemble_follows_its_source() {
         let tree =
             |cluster: &Cluster| Vec::from_iter(cluster.dump("/app").into_iter().map(|node| (node.path, node.data)));
 
-        pass(120).await;
+        sleep_secs(120).await;
         assert_eq!(tree(&south), tree(&north));
         writer.set_data("/app/hosts/db", b"10.0.0.8").await?;
-        pass(120).await;
+        sleep_secs(120).await;
         assert_eq!(tree(&south), tree(&north));
         Ok(())
     });
@@ -279,11 +281,12 @@ fn a_graceful_shutdown_answers_every_request() {
             answers.push(answered);
         }
 
-        graceful_shutdown::serve(cluster.connect().await?, requests, pass(1)).await?;
+        graceful_shutdown::serve(cluster.connect().await?, requests, sleep_secs(1)).await?;
 
-        // If a fault outlasts the limits of the shutdown, the node goes when its session expires.
-        pass(120).await;
-        assert_eq!(count(&cluster, "/services/orders"), 0);
+        // If a fault outlasts the limits of the shutdown, the node is deleted when its session
+        // expires.
+        sleep_secs(120).await;
+        assert_eq!(child_count(&cluster, "/services/orders"), 0);
         for answered in answers {
             answered.await?;
         }
@@ -322,7 +325,7 @@ fn a_dashboard_sees_its_members_come_and_go() {
 
         assert!(workers.join_all().await.iter().all(|left| left.as_ref().err().is_none_or(is_fault)));
 
-        pass(120).await;
+        sleep_secs(120).await;
         assert!(members.synced().await?.is_empty());
         Ok(())
     });

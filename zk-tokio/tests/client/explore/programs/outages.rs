@@ -1,5 +1,5 @@
-//! The examples with the servers gone, at any moment of their work. A function must end in time. A
-//! service must outlast the outage, and stop in time when it is told to.
+//! The examples during an outage that begins at any step of their work. A function must return in
+//! time. A service must outlast the outage, and still shut down in time.
 
 use std::{fs, pin::pin, time::Duration};
 
@@ -15,18 +15,18 @@ use zk_tokio::{
 };
 
 use super::examples::*;
-use crate::explore::{Outcome, connected, count, pass, prepare};
+use crate::explore::{Outcome, child_count, connected, prepare, sleep_secs};
 
 /// How long each reply takes, so that an outage can begin between any two.
-const REPLY: Duration = Duration::from_millis(10);
+const REPLY_DELAY: Duration = Duration::from_millis(10);
 
 /// The longest close: `close_timeout` for background tasks, and again for the server.
-const CLOSE: Duration = Duration::from_secs(4);
+const MAX_CLOSE_TIME: Duration = Duration::from_secs(4);
 
 /// The longest that a function may take: three requests of 30 s, and the close.
 const LIMIT: Duration = Duration::from_secs(94);
 
-/// How the servers are gone.
+/// Whether the servers refuse connections, or stop answering.
 #[derive(Clone, Copy, Debug)]
 enum Outage {
     Down,
@@ -62,10 +62,10 @@ async fn assert_ends(request_timeout: Option<Duration>, function: impl AsyncFn(&
             let cluster = Cluster::new();
             prepare(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/balance", "100")]).await.unwrap();
             let client = connect(&cluster, request_timeout).await;
-            cluster.delay_replies(REPLY);
+            cluster.delay_replies(REPLY_DELAY);
             let mut running = pin!(function(&client));
 
-            if let Ok(outcome) = time::timeout(REPLY * replies, &mut running).await {
+            if let Ok(outcome) = time::timeout(REPLY_DELAY * replies, &mut running).await {
                 outcome.unwrap();
                 assert!(replies > 0, "no outage was tested");
                 break;
@@ -86,18 +86,18 @@ async fn assert_outlasts_and_stops(service: impl AsyncFn(&Client) -> Outcome) {
             let operator = prepare(&cluster, &[("/app/hosts/db", "10.0.0.7"), ("/done", "")]).await.unwrap();
             _ = WorkQueue::new(&operator, "/queues/orders").unwrap().put(b"order").await.unwrap();
             let client = connect(&cluster, None).await;
-            cluster.delay_replies(REPLY);
+            cluster.delay_replies(REPLY_DELAY);
 
             tokio::select! {
                 outcome = service(&client) => panic!("{outage:?} after {replies} replies: {outcome:?}"),
                 () = async {
-                    time::sleep(REPLY * replies).await;
+                    time::sleep(REPLY_DELAY * replies).await;
                     outage.begin(&cluster);
-                    pass(120).await;
+                    sleep_secs(120).await;
                 } => {}
             }
 
-            time::timeout(CLOSE, client.close()).await.expect("the client closes");
+            time::timeout(MAX_CLOSE_TIME, client.close()).await.expect("the client closes");
         }
     }
 }
@@ -117,7 +117,7 @@ async fn graceful_shutdown_answers_and_stops_in_time() {
         // Before the service is registered, after that, and when the signal comes.
         for begin in [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(60)] {
             let (cluster, client) = connected().await;
-            cluster.delay_replies(REPLY);
+            cluster.delay_replies(REPLY_DELAY);
             let (sender, requests) = mpsc::channel(1);
             let (stop, stopped) = oneshot::channel::<()>();
             let service = tokio::spawn(graceful_shutdown::serve(client, requests, stopped));
@@ -129,7 +129,7 @@ async fn graceful_shutdown_answers_and_stops_in_time() {
             sender.send((1, answer)).await.unwrap();
             drop(stop);
 
-            let outcome = time::timeout(graceful_shutdown::LEAVE + CLOSE + REPLY, service).await;
+            let outcome = time::timeout(graceful_shutdown::LEAVE + MAX_CLOSE_TIME + REPLY_DELAY, service).await;
             assert!(matches!(outcome, Ok(Ok(Ok(())))), "{outage:?} after {begin:?}: {outcome:?}");
             assert_eq!(answered.await.unwrap(), "order 1 is placed");
         }
@@ -141,15 +141,16 @@ async fn graceful_shutdown_waits_for_no_limit_while_the_servers_answer() {
     let cluster = Cluster::new();
     let (_sender, requests) = mpsc::channel(1);
     let stop = async {
-        pass(1).await;
-        assert_eq!(count(&cluster, "/services/orders"), 1);
+        sleep_secs(1).await;
+        assert_eq!(child_count(&cluster, "/services/orders"), 1);
     };
     let client = connect(&cluster, None).await;
     let begin = Instant::now();
 
     graceful_shutdown::serve(client, requests, stop).await.unwrap();
 
-    assert_eq!((count(&cluster, "/services/orders"), begin.elapsed().as_secs()), (0, 1));
+    assert_eq!(child_count(&cluster, "/services/orders"), 0);
+    assert_eq!(begin.elapsed().as_secs(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -159,7 +160,7 @@ async fn dashboard_members_end() {
         for begin in [0, 1] {
             let cluster = Cluster::new();
             let member = tokio::spawn(dashboard::work("anna", 0, connect(&cluster, None).await));
-            pass(begin).await;
+            sleep_secs(begin).await;
 
             outage.begin(&cluster);
 
@@ -176,9 +177,9 @@ async fn export_tree_ends() {
 #[tokio::test(start_paused = true)]
 async fn fenced_lock_holders_end() {
     assert_ends(Some(fenced_lock::TIMEOUT), async |client| {
-        let held = client.timeout(fenced_lock::TIMEOUT, Lock::new(client, "/lock")?.acquire()).await??;
-        fenced_lock::withdraw(client, &held, 30).await?;
-        Ok(held.release().await?)
+        let guard = client.timeout(fenced_lock::TIMEOUT, Lock::new(client, "/lock")?.acquire()).await??;
+        fenced_lock::withdraw(client, &guard, 30).await?;
+        Ok(guard.release().await?)
     })
     .await;
 }
@@ -205,7 +206,7 @@ async fn shared_metrics_show_which_client_has_the_outage() {
         let (_other_cluster, healthy) = connected().await;
 
         outage.begin(&cluster);
-        pass(60).await;
+        sleep_secs(60).await;
 
         let mut page = PrometheusPage::new();
         page.add(&[("client", "cut off")], cut_off.metrics()).unwrap();
@@ -221,7 +222,7 @@ async fn metrics_show_the_outage() {
         let (cluster, client) = connected().await;
 
         outage.begin(&cluster);
-        pass(60).await;
+        sleep_secs(60).await;
 
         assert!(client.metrics().to_prometheus().contains("\nzk_connected 0\n"), "{outage:?}");
     }
@@ -246,7 +247,7 @@ async fn registry_calls_end_and_a_provider_keeps_its_instances() {
         let provider = find(&client).await.unwrap();
 
         outage.begin(&cluster);
-        pass(120).await;
+        sleep_secs(120).await;
 
         assert_eq!(Vec::from_iter(picked(&provider)), ["north"], "{outage:?}");
     }

@@ -1,5 +1,6 @@
-//! Reads of small nodes share requests: the same results, and far fewer requests. Driver and caller
-//! share a thread here, so the numbers of requests do not depend on timing.
+//! Batched reads (`with_small_nodes`) give the same results as single reads, with far fewer
+//! requests. Driver and caller share a thread here, so the numbers of requests do not depend on
+//! timing.
 
 use std::io;
 
@@ -32,13 +33,13 @@ async fn read(client: &Client, paths: &[String]) -> Vec<Result<(Bytes, Stat), Er
 }
 
 /// Returns how many requests the server has read.
-fn received(server: &Server) -> io::Result<u64> {
-    let told = server.four_letter("srvr")?;
-    let count = told.lines().find_map(|line| line.strip_prefix("Received: ")).and_then(|count| count.parse().ok());
-    Ok(count.unwrap_or_else(|| panic!("no count in {told}")))
+fn requests_received(server: &Server) -> io::Result<u64> {
+    let output = server.four_letter("srvr")?;
+    let count = output.lines().find_map(|line| line.strip_prefix("Received: ")).and_then(|count| count.parse().ok());
+    Ok(count.unwrap_or_else(|| panic!("no count in {output}")))
 }
 
-/// Makes nodes of all sorts, among them some that are missing, empty, large, or not to be read.
+/// Creates nodes and returns their paths. Some are missing, empty, large or unreadable.
 async fn fill(server: &Server) -> Vec<String> {
     let owner = connect(&server.connect_string()).await;
     owner.add_auth(AuthInfo::digest("owner", "secret")).await.unwrap();
@@ -66,14 +67,14 @@ async fn a_real_server_gives_the_same_results_in_far_fewer_requests() {
     let paths = fill(&server).await;
     let client = connect(&server.connect_string()).await;
 
-    let before = received(&server).unwrap();
+    let before = requests_received(&server).unwrap();
     let single = read(&client, &paths).await;
-    let between = received(&server).unwrap();
-    let bundled = read(&client.with_small_nodes(20_000), &paths).await;
-    let after = received(&server).unwrap();
+    let between = requests_received(&server).unwrap();
+    let batched = read(&client.with_small_nodes(20_000), &paths).await;
+    let after = requests_received(&server).unwrap();
 
-    assert!(single == bundled, "a caller can tell the difference");
-    // 52 reads fit a request. The server also counts heartbeats and the questions for its count.
+    assert!(single == batched, "a caller can tell the difference");
+    // 52 reads fit a request. The server also counts heartbeats and the `srvr` commands.
     assert!(between - before >= 1000 && after - between < 30, "{before}, {between}, {after}");
 }
 
@@ -81,7 +82,8 @@ fn with_large_buffers() -> Cluster {
     Cluster::from_builder(TestServer::builder().jute_max_buffer(8 << 20)).unwrap()
 }
 
-/// Returns a client for small nodes that has sent a bundle, so that the next one is no trial.
+/// Returns a client that batches reads. It has already sent its first batch, which probes whether
+/// the server supports `multiRead`.
 async fn client_with_reply_limit(server: &Cluster, bytes: usize) -> Client {
     let mut limits = Limits::default();
     limits.receive_frame_bytes = bytes;
@@ -91,7 +93,7 @@ async fn client_with_reply_limit(server: &Cluster, bytes: usize) -> Client {
     client
 }
 
-/// Creates a node of each size below `/t`, by a client that may write large ones.
+/// Creates a node of each size below `/t`, with a client that may write large ones.
 async fn create(server: &Cluster, sizes: &[usize]) -> Vec<String> {
     let mut limits = Limits::default();
     limits.send_frame_bytes = usize::MAX;
@@ -111,7 +113,7 @@ fn sizes(results: &[Result<(Bytes, Stat), Error>]) -> Vec<Result<usize, Error>> 
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_reads_of_one_node_that_has_grown_bring_it_once_a_request() {
+async fn a_reply_contains_a_large_node_only_once_however_often_it_is_read() {
     let server = Cluster::new();
     let paths = create(&server, &[700_000]).await;
     let client = server.connect().await.unwrap().with_small_nodes(100);
@@ -124,7 +126,20 @@ async fn many_reads_of_one_node_that_has_grown_bring_it_once_a_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leaf_costs_one_read_and_reads_share_requests_only_with_the_promise() {
+async fn a_leaf_costs_one_read_and_only_with_small_nodes_batches_reads() {
+    /// The number of requests of each kind.
+    #[derive(Clone, Copy, Debug, Default)]
+    struct Reads {
+        get_data: u64,
+        get_children: u64,
+        get_children2: u64,
+        multi_read: u64,
+    }
+    struct Case<'a> {
+        reader: &'a str,
+        client: &'a Client,
+        expected: Reads,
+    }
     const NODES: usize = 1 + 10 + 10 * 30;
     let server = Cluster::new();
     let parents = create(&server, &[4; 10]).await;
@@ -137,32 +152,43 @@ async fn a_leaf_costs_one_read_and_reads_share_requests_only_with_the_promise() 
 
     let small = plain.with_small_nodes(4);
     let larger = plain.with_small_nodes(5_000);
-    // The root's data and list are alone, and 310 reads of data fill three bundles.
-    let table = [
-        ("walk", &plain, [311, 11, 0, 0]),
-        ("cache", &plain, [311, 11, 0, 0]),
-        ("paths", &plain, [0, 0, 311, 0]),
-        ("stats", &larger, [0, 0, 311, 0]),
-        ("walk", &small, [1, 1, 0, 5]),
-        ("cache", &small, [1, 1, 0, 5]),
-        ("paths", &small, [1, 1, 0, 5]),
-        ("stats", &small, [1, 1, 0, 5]),
+    // The root's data and child list are read singly, and 310 data reads fill three batches.
+    let batched = Reads { get_data: 1, get_children: 1, get_children2: 0, multi_read: 5 };
+    let cases = [
+        Case {
+            reader: "walk",
+            client: &plain,
+            expected: Reads { get_data: 311, get_children: 11, ..Reads::default() },
+        },
+        Case {
+            reader: "cache",
+            client: &plain,
+            expected: Reads { get_data: 311, get_children: 11, ..Reads::default() },
+        },
+        Case { reader: "paths", client: &plain, expected: Reads { get_children2: 311, ..Reads::default() } },
+        Case { reader: "stats", client: &larger, expected: Reads { get_children2: 311, ..Reads::default() } },
+        Case { reader: "walk", client: &small, expected: batched },
+        Case { reader: "cache", client: &small, expected: batched },
+        Case { reader: "paths", client: &small, expected: batched },
+        Case { reader: "stats", client: &small, expected: batched },
     ];
-    for (reader, client, expected) in table {
+    for Case { reader, client, expected } in cases {
         let before = reads();
         let walk = TreeWalk::new(client, "/t").unwrap();
         let nodes = match reader {
-            "walk" => walked(walk).await,
-            "paths" => walked(walk.paths_only()).await,
-            "stats" => walked(walk.stats_only()).await,
+            "walk" => count_nodes(walk).await,
+            "paths" => count_nodes(walk.paths_only()).await,
+            "stats" => count_nodes(walk.stats_only()).await,
             _ => TreeCache::new(client, "/t").unwrap().synced().await.unwrap().len(),
         };
         let requests: Vec<_> = reads().iter().zip(before).map(|(after, before)| after - before).collect();
-        assert_eq!((nodes, requests), (NODES, expected.to_vec()), "{reader}");
+        assert_eq!(nodes, NODES, "{reader}");
+        let Reads { get_data, get_children, get_children2, multi_read } = expected;
+        assert_eq!(requests, [get_data, get_children, get_children2, multi_read], "{reader}: {expected:?}");
     }
 }
 
-async fn walked<N>(mut walk: TreeWalk<N>) -> usize {
+async fn count_nodes<N>(mut walk: TreeWalk<N>) -> usize {
     let mut nodes = 0;
     while let Some(walked) = walk.next().await {
         nodes += usize::from(walked.unwrap().node.is_ok());
@@ -171,7 +197,7 @@ async fn walked<N>(mut walk: TreeWalk<N>) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_lists_have_a_reply_each() {
+async fn long_child_lists_are_not_batched() {
     const NAMES: usize = 65;
     let server = Cluster::new();
     let parents = create(&server, &[0; 3]).await;
@@ -181,8 +207,8 @@ async fn long_lists_have_a_reply_each() {
         create.await.unwrap();
     }
 
-    walked(TreeWalk::new(&client, "/t").unwrap()).await;
-    walked(TreeWalk::new(&client, "/t").unwrap().paths_only()).await;
+    count_nodes(TreeWalk::new(&client, "/t").unwrap()).await;
+    count_nodes(TreeWalk::new(&client, "/t").unwrap().paths_only()).await;
     let cached = TreeCache::new(&client, "/t").unwrap().synced().await.unwrap().len();
 
     assert_eq!(cached, 4 + 3 * NAMES);
@@ -190,17 +216,18 @@ async fn long_lists_have_a_reply_each() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_names_do_not_break_the_promise_about_data() {
+async fn long_child_names_do_not_count_as_oversized_data() {
     let server = Cluster::new();
     let paths = create(&server, &[0; 2]).await;
     let client = server.connect().await.unwrap().with_small_nodes(0);
     client.create(&format!("{}/{:020000}", paths[0], 1), b"").await.unwrap();
-    walked(TreeWalk::new(&client, "/t").unwrap()).await;
+    count_nodes(TreeWalk::new(&client, "/t").unwrap()).await;
     let before = server.requests()[&OpCode::MultiRead];
 
     read(&client, &paths).await;
 
-    assert_eq!((server.requests()[&OpCode::MultiRead] - before, client.metrics().oversized_node_bytes), (1, 0));
+    assert_eq!(server.requests()[&OpCode::MultiRead] - before, 1);
+    assert_eq!(client.metrics().oversized_node_bytes, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -226,13 +253,13 @@ async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
             results.push(read.await);
             delete.await.unwrap();
         }
-        assert_eq!(sizes(&results), expected);
+        assert_eq!(sizes(&results), expected, "{nodes:?}");
         assert_eq!(client.metrics().links_lost, 0);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_above_the_limit_of_a_whole_bundle_fails_alone_if_nothing_follows() {
+async fn a_node_above_the_batch_reply_limit_fails_alone_if_nothing_follows() {
     const LIMIT: usize = 2 << 20;
     let server = with_large_buffers();
     let paths = create(&server, &[1, 5_000_000]).await;
