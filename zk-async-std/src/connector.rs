@@ -1,4 +1,4 @@
-//! Connections that a function of the caller's opens.
+//! Connections that the caller opens, such as through a proxy.
 
 use std::{
     future::Future,
@@ -35,8 +35,7 @@ use crate::{AsyncStd, AsyncStdIo, io::read_into};
 /// # }
 /// ```
 ///
-/// Small requests leave late when the socket waits to fill packets: set `TCP_NODELAY` where there
-/// is one.
+/// Set `TCP_NODELAY` on TCP sockets. Otherwise the system delays small requests.
 ///
 /// With [`dedicated_thread`](crate::embedding::Builder::dedicated_thread), the function and its
 /// streams run in the client's thread.
@@ -44,7 +43,7 @@ use crate::{AsyncStd, AsyncStdIo, io::read_into};
 pub struct Connector<C>(C);
 
 impl<C> Connector<C> {
-    /// Opens connections by this function.
+    /// Creates a runtime that opens connections with `connect`.
     pub fn new<F, S>(connect: C) -> Self
     where
         C: Fn(String, u16) -> F + Clone + Send + Sync + 'static,

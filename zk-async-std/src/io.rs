@@ -29,7 +29,7 @@ use zk_proto::{
 };
 
 /// The maximum number of bytes in a read.
-const MOST_BYTES_A_READ: usize = 64 * 1024;
+const MAX_READ_BYTES: usize = 64 * 1024;
 
 thread_local! {
     /// A buffer for reads, because async-std only reads into initialised memory. Zeroing this
@@ -171,7 +171,7 @@ pub(crate) fn read_into(
     cx: &mut Context<'_>,
     input: &mut BytesMut,
 ) -> Poll<io::Result<usize>> {
-    let room = (input.capacity() - input.len()).min(MOST_BYTES_A_READ);
+    let room = (input.capacity() - input.len()).min(MAX_READ_BYTES);
     let mut scratch = SCRATCH.take();
     if scratch.len() < room {
         scratch.resize(room, 0);
@@ -234,10 +234,12 @@ mod tests {
             let mut input = BytesMut::with_capacity(7);
             input.put_slice(b"...");
             let capacity = input.capacity();
-            let place = input.as_ptr();
+            let pointer = input.as_ptr();
 
             assert_eq!(read(&io, &mut stream, &mut input).await.unwrap(), capacity - 3);
-            assert_eq!((&input[..7], input.capacity(), input.as_ptr()), (&b"...abcd"[..], capacity, place));
+            assert_eq!(&input[..7], &b"...abcd"[..]);
+            assert_eq!(input.capacity(), capacity);
+            assert_eq!(input.as_ptr(), pointer);
 
             input.reserve(100);
             assert_eq!(read(&io, &mut stream, &mut input).await.unwrap(), 13 - capacity);
@@ -264,13 +266,14 @@ mod tests {
     #[test]
     fn a_large_frame_is_read_into_the_input_buffer() {
         let mut input = BytesMut::with_capacity(10 * 64 * 1024 + 1);
-        let place = input.as_ptr();
+        let pointer = input.as_ptr();
         let capacity = input.capacity();
 
         let frame = task::block_on(receive_large(&mut input));
 
         assert!(input == frame);
-        assert_eq!((input.as_ptr(), input.capacity()), (place, capacity));
+        assert_eq!(input.as_ptr(), pointer);
+        assert_eq!(input.capacity(), capacity);
     }
 
     #[test]
@@ -294,7 +297,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn the_system_tells_whether_the_other_end_has_acknowledged_everything() {
+    fn delivery_reports_when_the_peer_has_acknowledged_all_bytes() {
         task::block_on(async {
             let io = AsyncStdIo::new();
             let (_peer, mut stream) = connection(&io).await;
@@ -306,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn all_chunks_leave_in_one_write() {
+    fn all_chunks_are_sent_in_one_write() {
         task::block_on(async {
             let io = AsyncStdIo::new();
             let (_peer, mut stream) = connection(&io).await;

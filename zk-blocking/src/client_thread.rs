@@ -1,14 +1,15 @@
 //! The driver of a client, and the threads that take turns at driving it.
 //!
-//! One thread at a time *leads*: it owns the driver and its mio poll, turns the driver, and sleeps
-//! in the poll. Each client has a background thread that leads while the program does other things,
-//! so heartbeats and watches never depend on the program. But if a thread [waits](crate::Wait) for
-//! the only missing reply, the background thread would have to wake it for each of its requests,
-//! and two switches between threads cost several times as much as a request. So such a thread leads
-//! itself: it writes, sleeps and reads like a program with a single thread.
+//! One thread at a time *leads*: it owns the driver and its mio poll, [turns](MioDriver::turn) the
+//! driver (lets it do all pending work), and sleeps in the poll. Each client has a background
+//! thread that leads while the program does other things, so heartbeats and watches never depend on
+//! the program. But if a thread [waits](crate::Wait) for the only outstanding reply, the background
+//! thread would have to wake it for each of its requests, and two switches between threads cost
+//! several times as much as a request. So such a thread leads itself: it writes, sleeps and reads
+//! like a program with a single thread.
 //!
 //! When that thread has its reply, it probably sends another request soon. So the background thread
-//! takes over again only after [`PAUSE`], or at once when other replies are missing.
+//! takes over again only after [`TAKEOVER_DELAY`], or at once when other replies are outstanding.
 //!
 //! A thread that has had the client to itself for a while sleeps in a read instead of the poll,
 //! which saves a system call. Other threads cannot interrupt that read, so the thread goes back to
@@ -43,9 +44,9 @@ const WAKER: Token = Token(0);
 const SOCKETS: std::ops::Range<usize> = 1..2;
 
 /// How long the background thread waits before it takes over from a thread that has led.
-const PAUSE: Duration = Duration::from_millis(2);
+const TAKEOVER_DELAY: Duration = Duration::from_millis(2);
 
-/// After this many turns in a row, the leader looks for events and may give up the lead, although
+/// After this many turns in a row, the leader polls for events and may give up the lead, although
 /// the driver has more to do. The next leader begins with a turn.
 const TURNS_PER_POLL: u32 = 8;
 
@@ -57,7 +58,7 @@ mod leader {
     /// The leader turns the driver, or is about to.
     pub(super) const AWAKE: u8 = 0;
     /// The leader has to turn the driver once more.
-    pub(super) const CALLED: u8 = 1;
+    pub(super) const NOTIFIED: u8 = 1;
     /// The leader sleeps in the poll, or is about to.
     pub(super) const ASLEEP: u8 = 2;
     /// No thread leads at the moment.
@@ -68,6 +69,7 @@ mod leader {
 pub(crate) struct ClientThread {
     /// The thread that holds the lock leads. `None` when the client has ended.
     event_loop: Mutex<Option<EventLoop>>,
+    /// One of the constants in [`leader`].
     leader: AtomicU8,
     /// Whether a caller has led since the background thread last checked.
     has_caller_led: AtomicBool,
@@ -77,6 +79,7 @@ pub(crate) struct ClientThread {
     waiting: AtomicUsize,
     /// How often callers have slept since a thread interrupted a leader, or a read found nothing.
     undisturbed_sleeps: AtomicU32,
+    /// Returns the number of outstanding replies.
     unanswered: Box<dyn Fn() -> usize + Send + Sync>,
     poll_waker: mio::Waker,
     background: OnceLock<Thread>,
@@ -154,7 +157,7 @@ impl ClientThread {
         *self.lead() = Some(event_loop);
         loop {
             while self.has_caller_led.swap(false, SeqCst) || self.waiting.load(SeqCst) > 0 {
-                thread::park_timeout(PAUSE);
+                thread::park_timeout(TAKEOVER_DELAY);
             }
             let Some(mut event_loop) = self.lead_in_background() else {
                 thread::park();
@@ -167,32 +170,32 @@ impl ClientThread {
         }
     }
 
-    /// Leads until `is_done` returns true, or replies for other callers are missing. Another leader
-    /// gives up the lead if the caller waits for the only missing reply.
+    /// Leads until `is_done` returns true, or replies for other callers are outstanding. Another
+    /// leader gives up the lead if the caller waits for the only outstanding reply.
     pub(crate) fn lead_until(&self, is_done: impl Fn() -> bool, deadline: Option<Instant>) {
-        // The leader will send the request, because it was called or has started to lead since.
+        // The leader will send the request, because it was notified or has started to lead since.
         if self.leader.load(SeqCst) != leader::NONE && (is_done() || !self.seems_alone()) {
             return;
         }
-        let is_over = || is_done() || (self.unanswered)() != 1;
+        let should_stop = || is_done() || (self.unanswered)() != 1;
         self.waiting.fetch_add(1, SeqCst);
         self.interrupt();
         let mut event_loop = self.lead();
         self.waiting.fetch_sub(1, SeqCst);
         self.has_caller_led.store(true, SeqCst);
-        self.turn_until(&mut event_loop, Leader::Caller { deadline }, is_over);
-        // The background thread may have looked meanwhile.
+        self.turn_until(&mut event_loop, Leader::Caller { deadline }, should_stop);
+        // The background thread may have cleared the flag meanwhile.
         self.has_caller_led.store(true, SeqCst);
         drop(event_loop);
         let is_parked = self.is_background_parked.swap(false, SeqCst);
         if !is_done() || (self.unanswered)() > 0 {
-            self.call_background();
+            self.hand_over_to_background();
         } else if is_parked {
             self.unpark_background();
         }
     }
 
-    /// Returns whether a caller's request is probably the only one. It is mostly not sent yet: on
+    /// Returns whether a caller's request is probably the only one. It is usually not sent yet: on
     /// another core, the leader takes longer to wake up than the caller to get here.
     fn seems_alone(&self) -> bool {
         match (self.unanswered)() {
@@ -213,23 +216,24 @@ impl ClientThread {
             self.leader.store(leader::AWAKE, SeqCst);
             // Only a caller's waker can panic here. The panic ends the client, but not the thread
             // that happens to lead.
-            if catch_unwind(AssertUnwindSafe(|| driver.turn())).unwrap_or(Some(End::Closed)).is_some() {
+            let end = catch_unwind(AssertUnwindSafe(|| driver.turn())).unwrap_or(Some(End::Closed));
+            if end.is_some() {
                 *event_loop = None;
                 return;
             }
-            let is_called = self.leader.swap(leader::ASLEEP, SeqCst) == leader::CALLED;
+            let is_notified = self.leader.swap(leader::ASLEEP, SeqCst) == leader::NOTIFIED;
             turns += 1;
-            if is_called && turns < TURNS_PER_POLL {
+            if is_notified && turns < TURNS_PER_POLL {
                 continue;
             }
             turns = 0;
             // A caller that is notified after this check finds the leader asleep, and wakes it.
-            let is_over = is_done() || self.waiting.load(SeqCst) > 0;
-            if is_over && self.leader.compare_exchange(leader::ASLEEP, leader::NONE, SeqCst, SeqCst).is_ok() {
+            let should_stop = is_done() || self.waiting.load(SeqCst) > 0;
+            if should_stop && self.leader.compare_exchange(leader::ASLEEP, leader::NONE, SeqCst, SeqCst).is_ok() {
                 return;
             }
             let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-            let timeout = [driver.timeout(), left, is_called.then_some(Duration::ZERO)].into_iter().flatten().min();
+            let timeout = [driver.timeout(), left, is_notified.then_some(Duration::ZERO)].into_iter().flatten().min();
             if is_caller && timeout.is_none_or(|timeout| timeout > LONGEST_READ_AHEAD) && self.is_undisturbed() {
                 if !driver.read_ahead() {
                     self.undisturbed_sleeps.store(0, Relaxed);
@@ -252,10 +256,10 @@ impl ClientThread {
     }
 
     /// Makes a thread turn the driver: the leader, if there is one.
-    pub(crate) fn call(&self) {
-        match self.leader.swap(leader::CALLED, SeqCst) {
+    pub(crate) fn notify(&self) {
+        match self.leader.swap(leader::NOTIFIED, SeqCst) {
             leader::ASLEEP => self.wake_poll(),
-            leader::NONE => self.call_background(),
+            leader::NONE => self.hand_over_to_background(),
             _ => {}
         }
     }
@@ -274,7 +278,7 @@ impl ClientThread {
     }
 
     /// Makes the background thread lead as soon as no other thread does.
-    fn call_background(&self) {
+    fn hand_over_to_background(&self) {
         self.has_caller_led.store(false, SeqCst);
         self.unpark_background();
     }
@@ -287,13 +291,14 @@ impl ClientThread {
 }
 
 thread_local! {
-    /// The client that the polled future of a waiting thread has called.
-    static CALLED: Cell<Option<Arc<ClientThread>>> = const { Cell::new(None) };
+    /// The client that the polled future of a waiting thread has woken, by queueing a request, for
+    /// example.
+    static WOKEN_CLIENT: Cell<Option<Arc<ClientThread>>> = const { Cell::new(None) };
 }
 
-/// Returns the client that the future has called, which this thread now drives itself.
-pub(crate) fn take_called() -> Option<Arc<ClientThread>> {
-    CALLED.try_with(Cell::take).unwrap_or(None)
+/// Returns the client that the future has woken, which this thread now drives itself.
+pub(crate) fn take_woken_client() -> Option<Arc<ClientThread>> {
+    WOKEN_CLIENT.try_with(Cell::take).unwrap_or(None)
 }
 
 impl Wake for ClientThread {
@@ -302,12 +307,14 @@ impl Wake for ClientThread {
         // When no thread leads, the one that waits will. If its future prevents that, the
         // background thread soon does.
         if !is_waiting || self.leader.load(SeqCst) != leader::NONE {
-            self.call();
+            self.notify();
         }
         if is_waiting {
             // A thread can only drive one client.
-            let other = CALLED.try_with(|called| called.replace(Some(self))).unwrap_or(None);
-            other.into_iter().for_each(|other| other.call());
+            let other = WOKEN_CLIENT.try_with(|woken| woken.replace(Some(self))).unwrap_or(None);
+            if let Some(other) = other {
+                other.notify();
+            }
         }
     }
 }

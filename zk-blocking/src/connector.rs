@@ -1,4 +1,4 @@
-//! Connections that a function of the caller's opens.
+//! Connections that the caller opens, such as through a proxy.
 
 use std::{fmt, io, net::TcpStream, sync::Arc};
 
@@ -35,7 +35,7 @@ pub(crate) type Connect = dyn Fn(&str, u16) -> io::Result<TcpStream> + Send + Sy
 pub struct Connector(Arc<Connect>);
 
 impl Connector {
-    /// Opens connections by this function.
+    /// Creates a runtime that opens connections with `connect`.
     pub fn new(connect: impl Fn(&str, u16) -> io::Result<TcpStream> + Send + Sync + 'static) -> Self {
         Self(Arc::new(connect))
     }

@@ -44,14 +44,15 @@ use crate::threads::{in_thread, resolve};
 /// };
 ///
 /// fn main() -> Result<(), Box<dyn std::error::Error>> {
-///     let server = zk_testing::TestServer::start()?; // a server in memory
+///     let server = zk_testing::TestServer::start()?; // an in-memory server
 ///     let connect: ConnectString = server.connect_string().parse()?;
 ///     let mut session: Session<u32> = Session::new(Config::from(connect), Blocking.seed());
 ///     let timeout = Some(Duration::from_secs(10));
 ///     let options = SubmitOptions { resend: true, timeout, ..SubmitOptions::default() };
 ///     session.submit(&GetChildren::new("/"), 7, options)?;
 ///
-///     let (mut pump, mut dialer) = (Pump::default(), Dialer::new());
+///     let mut pump = Pump::default();
+///     let mut dialer = Dialer::new();
 ///     let began = std::time::Instant::now();
 ///     loop {
 ///         while let Some(event) = session.poll_event() {

@@ -1,4 +1,6 @@
-//! mio's sockets, the system's resolver, and a timer that the loop waits for.
+//! The driver's [`Io`] on mio: sockets, the system's resolver, and a timer that the loop waits for.
+//!
+//! A *turn* is one call of [`MioDriver::turn`](crate::MioDriver::turn), which polls the driver.
 
 use std::{
     future::poll_fn,
@@ -31,11 +33,11 @@ const LONG_PAUSE: Duration = Duration::from_millis(10);
 
 /// Whether the socket is empty after a read that did not fill the buffer. On other systems, the
 /// poll only reports new bytes after a read that returned none.
-const IS_SHORT_READ_LAST: bool = cfg!(unix);
+const SHORT_READ_DRAINS_SOCKET: bool = cfg!(unix);
 
 /// What a driver shares with the loop that polls for it: events go in, and a deadline comes out.
 ///
-/// After any event, the loop turns the driver, which checks all its sockets. There is mostly one,
+/// After any event, the loop turns the driver, which checks all its sockets. There is usually one,
 /// so all have the same token, and an event counts for all.
 #[derive(Debug)]
 pub(crate) struct Reactor {
@@ -51,7 +53,7 @@ struct State {
     events: u64,
     /// The number of the last event that announced the end of a stream. The poll announces it only
     /// once, perhaps together with the last bytes.
-    last_end: u64,
+    last_close_event: u64,
     /// The time at which the driver's turn began.
     now: Instant,
     /// When the driver has to be turned next.
@@ -89,7 +91,7 @@ impl Reactor {
             let mut state = self.state();
             state.events += 1;
             if event.is_read_closed() || event.is_error() {
-                state.last_end = state.events;
+                state.last_close_event = state.events;
             }
         }
         is_own
@@ -114,7 +116,7 @@ impl Reactor {
     }
 
     /// Clears the deadline, because the driver sets a new one when it is polled.
-    pub(crate) fn forget_deadline(&self) {
+    pub(crate) fn clear_deadline(&self) {
         self.state().deadline = None;
     }
 }
@@ -125,10 +127,10 @@ pub(crate) struct Connection {
     reactor: Arc<Reactor>,
     socket: Arc<Socket>,
     /// [`State::events`] when the socket was last found empty.
-    checked: u64,
+    drained_at: u64,
     /// Whether the last read filled a large buffer. If that completed a frame, the session has made
     /// room for another one of this size.
-    has_filled: bool,
+    has_filled_buffer: bool,
 }
 
 impl Drop for Connection {
@@ -145,7 +147,7 @@ impl Drop for Connection {
 pub(crate) struct MioIo<const BY_NAME: bool = false> {
     reactor: Arc<Reactor>,
     connect: Option<Arc<Connect>>,
-    /// Asked for SRV records instead of the system's.
+    /// The DNS server to ask for SRV records, instead of the system's.
     #[cfg(feature = "dns-srv")]
     pub(crate) name_server: Option<SocketAddr>,
 }
@@ -165,18 +167,18 @@ impl<const BY_NAME: bool> MioIo<BY_NAME> {
         MioIo::new(self.reactor, Some(connect))
     }
 
-    /// Registers a connection, and waits until it is open: by the steps that [`TcpStream::connect`]
-    /// names.
+    /// Registers a connection, and waits until it is open, as the docs of [`TcpStream::connect`]
+    /// prescribe.
     async fn open(&self, mut stream: TcpStream) -> io::Result<Connection> {
         let Reactor { registry, tokens, .. } = &*self.reactor;
         let token = tokens.clone().next().ok_or_else(|| io::Error::other("there is no token for the socket"))?;
-        let checked = self.reactor.state().events;
+        let drained_at = self.reactor.state().events;
         registry.register(&mut stream, Token(token), Interest::READABLE | Interest::WRITABLE)?;
         let socket = Arc::new(Socket::new(stream));
         self.reactor.state().sockets.push(socket.clone());
-        let connection = Connection { reactor: self.reactor.clone(), socket, checked, has_filled: false };
+        let connection = Connection { reactor: self.reactor.clone(), socket, drained_at, has_filled_buffer: false };
         poll_fn(|_| {
-            if self.reactor.state().events == checked {
+            if self.reactor.state().events == drained_at {
                 return Poll::Pending;
             }
             if let Some(error) = connection.socket.stream.take_error()? {
@@ -254,24 +256,27 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         if let Some(read) = connection.socket.take_ahead(input) {
             return Poll::Ready(read);
         }
-        let State { events, last_end, .. } = *self.reactor.state();
-        if connection.checked == events {
+        let State { events, last_close_event, .. } = *self.reactor.state();
+        if connection.drained_at == events {
             return Poll::Pending;
         }
-        let is_large = cfg!(unix) && (input.len() >= READ_BYTES || (input.is_empty() && connection.has_filled));
+        // A large frame is read into all spare capacity, which `Socket::read` need not zero.
+        let is_large = cfg!(unix) && (input.len() >= READ_BYTES || (input.is_empty() && connection.has_filled_buffer));
         let spare = input.capacity() - input.len();
         let room = if is_large { spare } else { spare.min(READ_BYTES) };
-        let polled = unless_blocked(connection.socket.read(input, room));
+        let polled = pending_if_would_block(connection.socket.read(input, room));
         if polled.is_ready() {
-            connection.has_filled = input.len() > READ_BYTES && input.len() == input.capacity();
+            connection.has_filled_buffer = input.len() > READ_BYTES && input.len() == input.capacity();
         }
         let is_empty = match polled {
-            Poll::Ready(Ok(count)) => IS_SHORT_READ_LAST && count < room && last_end <= connection.checked,
+            Poll::Ready(Ok(count)) => {
+                SHORT_READ_DRAINS_SOCKET && count < room && last_close_event <= connection.drained_at
+            }
             Poll::Ready(Err(_)) => false,
             Poll::Pending => true,
         };
         if is_empty {
-            connection.checked = events;
+            connection.drained_at = events;
         }
         polled
     }
@@ -282,7 +287,7 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         _: &mut Context<'_>,
         chunks: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let polled = unless_blocked(connection.socket.write(chunks));
+        let polled = pending_if_would_block(connection.socket.write(chunks));
         self.reactor.state().is_write_blocked = polled.is_pending();
         polled
     }
@@ -299,7 +304,7 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
     }
 }
 
-fn unless_blocked(result: io::Result<usize>) -> Poll<io::Result<usize>> {
+fn pending_if_would_block(result: io::Result<usize>) -> Poll<io::Result<usize>> {
     match result {
         Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
         result => Poll::Ready(result),
@@ -320,13 +325,13 @@ mod tests {
     use super::*;
 
     /// Sockets with a poll that the test calls, and a listener to connect to.
-    struct Bench {
+    struct Harness {
         io: MioIo,
         poll: mio::Poll,
         listener: TcpListener,
     }
 
-    impl Bench {
+    impl Harness {
         fn new() -> Self {
             let poll = mio::Poll::new().unwrap();
             let reactor = Reactor::new(poll.registry().try_clone().unwrap(), 1..2);
@@ -372,27 +377,27 @@ mod tests {
 
     #[test]
     fn an_empty_socket_is_read_again_after_an_event_or_some_time() {
-        let mut bench = Bench::new();
-        let (mut connection, mut peer) = bench.connect();
-        assert_eq!(bench.read_at(&mut connection, 100), None);
+        let mut harness = Harness::new();
+        let (mut connection, mut peer) = harness.connect();
+        assert_eq!(harness.read_at(&mut connection, 100), None);
         peer.write_all(b"bytes").unwrap();
         while connection.socket.stream.peek(&mut [0]).is_err() {}
 
-        assert_eq!(bench.read_at(&mut connection, 105), None, "there was no event yet");
-        assert_eq!(bench.read_at(&mut connection, 5000), Some(b"bytes".to_vec()), "as after a process was stopped");
+        assert_eq!(harness.read_at(&mut connection, 105), None, "there was no event yet");
+        assert_eq!(harness.read_at(&mut connection, 5000), Some(b"bytes".to_vec()), "as after a process was stopped");
     }
 
     #[test]
     fn the_end_of_a_stream_is_not_missed_when_it_comes_with_the_last_bytes() {
-        let mut bench = Bench::new();
-        let (mut connection, mut peer) = bench.connect();
+        let mut harness = Harness::new();
+        let (mut connection, mut peer) = harness.connect();
         peer.write_all(b"bytes").unwrap();
         peer.shutdown(Shutdown::Both).unwrap();
 
         let mut read = Vec::new();
         loop {
-            bench.poll();
-            while let Some(bytes) = bench.read_at(&mut connection, 1) {
+            harness.poll();
+            while let Some(bytes) = harness.read_at(&mut connection, 1) {
                 if bytes.is_empty() {
                     assert_eq!(read, b"bytes");
                     return;
@@ -405,16 +410,16 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn bytes_that_were_read_ahead_come_first_and_the_rest_needs_no_event() {
-        let mut bench = Bench::new();
-        let (mut connection, mut peer) = bench.connect();
+        let mut harness = Harness::new();
+        let (mut connection, mut peer) = harness.connect();
         let sent: Vec<u8> = (0..10_000).map(|index| (index % 251) as u8).collect();
         peer.write_all(&sent).unwrap();
         while connection.socket.stream.peek(&mut [0; 10_000]).ok() != Some(sent.len()) {}
 
-        assert!(bench.io.reactor.read_ahead());
-        assert!(!bench.io.reactor.read_ahead(), "the driver has not taken the first bytes yet");
+        assert!(harness.io.reactor.read_ahead());
+        assert!(!harness.io.reactor.read_ahead(), "the driver has not taken the first bytes yet");
 
-        let read: Vec<u8> = std::iter::from_fn(|| bench.read_at(&mut connection, 1)).flatten().collect();
+        let read: Vec<u8> = std::iter::from_fn(|| harness.read_at(&mut connection, 1)).flatten().collect();
         assert_eq!(read, sent);
     }
 
@@ -422,15 +427,15 @@ mod tests {
     #[test]
     fn a_read_ahead_passes_on_the_end_of_the_stream_and_its_error() {
         for is_reset in [false, true] {
-            let mut bench = Bench::new();
-            let (mut connection, peer) = bench.connect();
+            let mut harness = Harness::new();
+            let (mut connection, peer) = harness.connect();
             rustix::net::sockopt::set_socket_linger(&peer, is_reset.then_some(Duration::ZERO)).unwrap();
             drop(peer);
 
-            while !bench.io.reactor.read_ahead() {}
+            while !harness.io.reactor.read_ahead() {}
 
             let mut input = BytesMut::with_capacity(1024);
-            let read = bench.io.poll_read(&mut connection, &mut Context::from_waker(Waker::noop()), &mut input);
+            let read = harness.io.poll_read(&mut connection, &mut Context::from_waker(Waker::noop()), &mut input);
             let expected = if is_reset { Err(ErrorKind::ConnectionReset) } else { Ok(0) };
             assert_eq!(read.map_err(|error| error.kind()), Poll::Ready(expected));
         }
@@ -438,42 +443,42 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn nothing_is_read_ahead_from_a_silent_peer_beside_another_socket_or_behind_a_blocked_write() {
-        let mut bench = Bench::new();
-        let (mut connection, mut peer) = bench.connect();
-        assert!(!bench.io.reactor.read_ahead(), "the peer is silent");
+    fn read_ahead_needs_bytes_a_single_socket_and_no_blocked_write() {
+        let mut harness = Harness::new();
+        let (mut connection, mut peer) = harness.connect();
+        assert!(!harness.io.reactor.read_ahead(), "the peer is silent");
 
-        let other = bench.connect();
+        let other = harness.connect();
         peer.write_all(b"bytes").unwrap();
         while connection.socket.stream.peek(&mut [0]).is_err() {}
-        assert!(!bench.io.reactor.read_ahead(), "there are two sockets");
+        assert!(!harness.io.reactor.read_ahead(), "there are two sockets");
         drop(other);
-        assert!(bench.io.reactor.read_ahead());
-        assert_eq!(bench.read_at(&mut connection, 1), Some(b"bytes".to_vec()));
+        assert!(harness.io.reactor.read_ahead());
+        assert_eq!(harness.read_at(&mut connection, 1), Some(b"bytes".to_vec()));
 
         let mut cx = Context::from_waker(Waker::noop());
         let chunk = vec![0; 1 << 20];
-        while bench.io.poll_write(&mut connection, &mut cx, &[IoSlice::new(&chunk)]).is_ready() {}
+        while harness.io.poll_write(&mut connection, &mut cx, &[IoSlice::new(&chunk)]).is_ready() {}
         peer.write_all(b"more").unwrap();
         while connection.socket.stream.peek(&mut [0]).is_err() {}
-        assert!(!bench.io.reactor.read_ahead(), "the driver waits for room to write");
+        assert!(!harness.io.reactor.read_ahead(), "the driver waits for room to write");
     }
 
     #[cfg(target_os = "linux")]
     #[test]
     fn a_read_ahead_does_not_take_the_error_of_an_attempt_to_connect() {
-        let mut bench = Bench::new();
+        let mut harness = Harness::new();
         // Bound but not listening: the port refuses connections, and no other test can take it.
         let refusing = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
         rustix::net::bind(&refusing, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let address = rustix::net::getsockname(&refusing).unwrap().try_into().unwrap();
-        let io = MioIo::<false>::new(bench.io.reactor.clone(), None);
+        let io = MioIo::<false>::new(harness.io.reactor.clone(), None);
         let mut connecting = pin!(io.connect(address));
         let mut cx = Context::from_waker(Waker::noop());
         assert!(connecting.as_mut().poll(&mut cx).is_pending());
-        bench.poll();
+        harness.poll();
 
-        assert!(!bench.io.reactor.read_ahead());
+        assert!(!harness.io.reactor.read_ahead());
 
         let connected = connecting.poll(&mut cx).map_ok(drop).map_err(|error| error.kind());
         assert_eq!(connected, Poll::Ready(Err(ErrorKind::ConnectionRefused)));
@@ -483,13 +488,13 @@ mod tests {
     #[test]
     fn a_write_to_a_closed_connection_raises_no_signal() {
         let mut signals = signal_hook::iterator::Signals::new([signal_hook::consts::SIGPIPE]).unwrap();
-        let mut bench = Bench::new();
-        let (mut connection, _peer) = bench.connect();
+        let mut harness = Harness::new();
+        let (mut connection, _peer) = harness.connect();
         connection.socket.stream.shutdown(Shutdown::Write).unwrap();
 
         for count in [1, 2] {
             let chunks = vec![IoSlice::new(b"request"); count];
-            let written = bench.io.poll_write(&mut connection, &mut Context::from_waker(Waker::noop()), &chunks);
+            let written = harness.io.poll_write(&mut connection, &mut Context::from_waker(Waker::noop()), &chunks);
 
             assert_eq!(written.map_err(|error| error.kind()), Poll::Ready(Err(ErrorKind::BrokenPipe)));
             assert_eq!(signals.pending().count(), 0, "{count} chunks");
@@ -498,13 +503,13 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn the_system_tells_whether_the_other_end_has_acknowledged_everything() {
-        let mut bench = Bench::new();
-        let (mut connection, _peer) = bench.connect();
+    fn delivery_reports_when_the_peer_has_acknowledged_all_bytes() {
+        let mut harness = Harness::new();
+        let (mut connection, _peer) = harness.connect();
         let mut cx = Context::from_waker(Waker::noop());
-        assert!(bench.io.poll_write(&mut connection, &mut cx, &[IoSlice::new(b"heartbeat")]).is_ready());
+        assert!(harness.io.poll_write(&mut connection, &mut cx, &[IoSlice::new(b"heartbeat")]).is_ready());
 
         // An acknowledgement may wait for some milliseconds.
-        while bench.io.delivery(&connection).unwrap().unacknowledged > 0 {}
+        while harness.io.delivery(&connection).unwrap().unacknowledged > 0 {}
     }
 }

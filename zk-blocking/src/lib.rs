@@ -68,10 +68,10 @@ mod client_thread;
 mod connector;
 mod dialer;
 #[cfg(all(test, feature = "dns-srv"))]
-mod dns_srv;
+mod dns_srv_tests;
 mod io;
 #[cfg(test)]
-mod io_faults;
+mod io_fault_tests;
 mod mio_driver;
 mod socket;
 mod threads;

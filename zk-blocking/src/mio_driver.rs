@@ -84,7 +84,7 @@ impl MioDriver {
         Self::driven_by(driver, registry, tokens, waker, |driver, io| Box::pin(drive(driver, io)))
     }
 
-    /// Creates a driver from a function that drives on an `Io`.
+    /// As [`new`](Self::new), but `drive` creates the future, and may wrap the `Io`.
     pub(crate) fn driven_by(
         mut driver: Driver,
         registry: &Registry,
@@ -115,7 +115,7 @@ impl MioDriver {
     /// Call this after events, after the waker was called, and when the [`timeout`](Self::timeout)
     /// has passed. Further calls are harmless.
     pub fn turn(&mut self) -> Option<End> {
-        self.reactor.forget_deadline();
+        self.reactor.clear_deadline();
         // If a waker panics here, the driver is dropped, and its clients end.
         let Some(mut driving) = self.driving.take() else { return self.end.or(Some(End::Closed)) };
         let _role = Role::Drives.begin();

@@ -1,7 +1,7 @@
 //! The system calls on a connection's socket.
 //!
-//! Only [`Socket::read_ahead`] waits. For its sake, sockets on Linux are in blocking mode, and
-//! every other call has the flag `MSG_DONTWAIT`. Not all systems heed that flag for writes.
+//! Only [`Socket::read_ahead`] waits. To allow that, sockets on Linux are in blocking mode, and
+//! every other call has the flag `MSG_DONTWAIT`. Not all systems honour that flag for writes.
 
 use std::{
     io::{self, ErrorKind, IoSlice},
@@ -31,11 +31,11 @@ pub(crate) const LONGEST_READ_AHEAD: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(crate) struct Socket {
     pub(crate) stream: TcpStream,
-    ahead: Mutex<Ahead>,
+    ahead: Mutex<ReadAheadBuffer>,
 }
 
 #[derive(Debug, Default)]
-struct Ahead {
+struct ReadAheadBuffer {
     /// Until the socket has connected, a read would take the error of the attempt.
     is_open: bool,
     bytes: Vec<u8>,
@@ -59,7 +59,7 @@ impl Socket {
         Self { stream, ahead: Mutex::default() }
     }
 
-    fn ahead(&self) -> MutexGuard<'_, Ahead> {
+    fn ahead(&self) -> MutexGuard<'_, ReadAheadBuffer> {
         self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

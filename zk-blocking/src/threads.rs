@@ -9,21 +9,21 @@ use std::{
     thread,
 };
 
-/// Runs a function that waits in a thread of its own: it may take long, and cannot be given up.
+/// Runs a blocking function in a new thread, because it may take long and cannot be cancelled.
 pub(crate) async fn in_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let (sender, receiver) = mpsc::channel();
     let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
     thread::Builder::new().name("zk-resolve".into()).spawn(move || {
-        // This fails if the attempt was given up.
+        // This fails if the future was dropped.
         _ = sender.send(work());
         waker.wake();
     })?;
     poll_fn(move |_| receiver.try_recv().map_or(Poll::Pending, Poll::Ready)).await
 }
 
-/// Looks up a host by the system's resolver, unless it is an address.
+/// Looks up a host with the system's resolver, unless it is an address.
 pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(address, port)]);

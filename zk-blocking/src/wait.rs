@@ -1,4 +1,5 @@
-//! Waits for futures in a thread.
+//! Blocks a thread on a future. Meanwhile, the thread may drive the client itself, which
+//! [`crate::client_thread`] calls *leading*.
 
 use std::{
     fmt,
@@ -19,7 +20,7 @@ use zk_proto::{
 };
 
 use crate::{
-    client_thread::{ClientThread, take_called},
+    client_thread::{ClientThread, take_woken_client},
     mio_driver::Role,
 };
 
@@ -151,21 +152,21 @@ struct Parker {
     thread: Thread,
     is_notified: AtomicBool,
     /// The client that the thread drives meanwhile.
-    led: Mutex<Option<Arc<ClientThread>>>,
+    led_client: Mutex<Option<Arc<ClientThread>>>,
 }
 
 impl Parker {
-    fn led(&self) -> MutexGuard<'_, Option<Arc<ClientThread>>> {
-        self.led.lock().unwrap_or_else(PoisonError::into_inner)
+    fn led_client(&self) -> MutexGuard<'_, Option<Arc<ClientThread>>> {
+        self.led_client.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Drives a client until this thread is notified or the time is up, or until it should leave
     /// that to another thread.
     fn lead(&self, client_thread: Arc<ClientThread>, deadline: Option<Instant>) {
-        *self.led() = Some(client_thread.clone());
-        let is_late = || deadline.is_some_and(|deadline| deadline <= Instant::now());
-        client_thread.lead_until(|| self.is_notified.load(SeqCst) || is_late(), deadline);
-        *self.led() = None;
+        *self.led_client() = Some(client_thread.clone());
+        let has_timed_out = || deadline.is_some_and(|deadline| deadline <= Instant::now());
+        client_thread.lead_until(|| self.is_notified.load(SeqCst) || has_timed_out(), deadline);
+        *self.led_client() = None;
     }
 
     /// Sleeps until this thread is notified.
@@ -186,7 +187,7 @@ impl Wake for Parker {
         if self.is_notified.swap(true, SeqCst) {
             return;
         }
-        match &*self.led() {
+        match &*self.led_client() {
             Some(client_thread) => client_thread.interrupt(),
             None => self.thread.unpark(),
         }
@@ -197,26 +198,35 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
     let is_driving = Role::current() == Role::Drives;
     assert!(!is_driving, "a thread cannot wait for a client while it drives one: it would wait for itself");
     // If a future waits inside of another one, it may depend on a request of that one.
-    take_called().into_iter().for_each(|client_thread| client_thread.call());
-    let parker =
-        Arc::new(Parker { thread: thread::current(), is_notified: AtomicBool::new(false), led: Mutex::new(None) });
+    if let Some(client_thread) = take_woken_client() {
+        client_thread.notify();
+    }
+    let parker = Arc::new(Parker {
+        thread: thread::current(),
+        is_notified: AtomicBool::new(false),
+        led_client: Mutex::new(None),
+    });
     let waker = Waker::from(parker.clone());
     let mut future = pin!(future);
     loop {
-        let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
+        let has_timed_out = deadline.is_some_and(|deadline| deadline <= Instant::now());
         parker.is_notified.store(false, SeqCst);
         let polled = {
             let _role = Role::Waits.begin();
             future.as_mut().poll(&mut Context::from_waker(&waker))
         };
-        let called = take_called();
+        let woken = take_woken_client();
         if let Poll::Ready(output) = polled {
-            called.into_iter().for_each(|client_thread| client_thread.call());
+            if let Some(client_thread) = woken {
+                client_thread.notify();
+            }
             return Ok(output);
         }
-        called.into_iter().for_each(|client_thread| parker.lead(client_thread, deadline));
+        if let Some(client_thread) = woken {
+            parker.lead(client_thread, deadline);
+        }
         // A future that wakes itself never lets the thread park.
-        if is_late {
+        if has_timed_out {
             return Err(Elapsed);
         }
         parker.park(deadline)?;

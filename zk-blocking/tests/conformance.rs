@@ -1,4 +1,4 @@
-//! The suite that every adapter must pass, on threads that wait.
+//! The suite that every adapter must pass, on blocking threads.
 
 use std::{future::Future, pin::Pin, process::ExitCode, sync::Arc, thread};
 

@@ -1,4 +1,4 @@
-//! Connections that a function opens.
+//! `Connector`, which opens connections with the caller's function.
 
 use std::{
     io::{self, IoSlice},
@@ -51,13 +51,14 @@ impl Write for Buffered {
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 #[test]
-fn names_are_left_to_the_function_and_buffered_streams_are_flushed() -> Outcome {
+fn a_connector_gets_unresolved_names_and_its_stream_is_flushed() -> Outcome {
     let server = TestServer::start()?;
     let address = server.connect_string();
     let connector = Connector::new(move |host, port| {
         let address = address.clone();
         async move {
-            assert_eq!((host.as_str(), port), ("zk1.not-known-here", 2181));
+            assert_eq!(host.as_str(), "zk1.not-known-here");
+            assert_eq!(port, 2181);
             let input = TcpStream::connect(address).await?;
             Ok(Buffered { output: BufWriter::new(input.clone()), input })
         }
@@ -72,7 +73,7 @@ fn names_are_left_to_the_function_and_buffered_streams_are_flushed() -> Outcome 
 }
 
 #[test]
-fn the_error_of_the_function_is_named() -> Outcome {
+fn connect_error_includes_the_connector_error() -> Outcome {
     let connector = Connector::new(|_, _| async { Err::<TcpStream, _>(io::Error::other("the proxy says no")) });
     let builder = zk_async_std::builder("zk1.not-known-here")?.connect_timeout(std::time::Duration::from_millis(100));
 

@@ -18,9 +18,9 @@ fn a_client_with_its_own_thread_keeps_its_session_while_all_workers_are_blocked(
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
     let builder = || zk_async_std::builder(&server.connect_string()).unwrap().session_timeout(SESSION_TIMEOUT);
     block_on(async {
-        let apart = builder().dedicated_thread().connect().await.unwrap();
-        let among_tasks = builder().on_expiry(OnExpiry::End).connect().await.unwrap();
-        let session = apart.session();
+        let dedicated = builder().dedicated_thread().connect().await.unwrap();
+        let on_runtime = builder().on_expiry(OnExpiry::End).connect().await.unwrap();
+        let session = dedicated.session();
 
         let end = Instant::now() + 2 * SESSION_TIMEOUT;
         let block = move || thread::sleep(end.saturating_duration_since(Instant::now()));
@@ -30,9 +30,9 @@ fn a_client_with_its_own_thread_keeps_its_session_while_all_workers_are_blocked(
             task.await;
         }
 
-        apart.sync("/").await.unwrap();
-        assert_eq!(apart.session(), session);
-        let error = among_tasks.sync("/").await.unwrap_err();
+        dedicated.sync("/").await.unwrap();
+        assert_eq!(dedicated.session(), session);
+        let error = on_runtime.sync("/").await.unwrap_err();
         assert!(matches!(error, Error::Ended { end: End::Expired, .. }), "{error}");
     });
 }

@@ -8,11 +8,12 @@ use zk_testing::TestServer;
 
 use under_smol::OnSmol;
 
+// Cargo cannot link a test against an example, so this includes its source.
 #[path = "../../examples/under_smol.rs"]
 #[expect(dead_code, reason = "the tests call what `main` calls")]
 mod under_smol;
 
-/// Starts a server in memory, and connects to it with a driver on this executor.
+/// Starts an in-memory server, and connects to it with a driver on this executor.
 async fn connect(executor: &Arc<Executor<'static>>) -> (TestServer, Client) {
     let server = TestServer::start().unwrap();
     let builder = zk_async_std::builder(&server.connect_string()).unwrap();
@@ -31,7 +32,7 @@ fn the_example_runs_and_leaves_no_session_and_no_node() {
 }
 
 #[test]
-fn a_cut_connection_is_made_anew_by_smols_executor() {
+fn the_client_reconnects_on_smols_executor() {
     let executor = Arc::new(Executor::new());
     smol::block_on(executor.run(async {
         let (server, client) = connect(&executor).await;
@@ -47,7 +48,7 @@ fn a_cut_connection_is_made_anew_by_smols_executor() {
 }
 
 #[test]
-fn nothing_moves_while_smols_executor_stands_still() {
+fn no_request_is_sent_while_smols_executor_is_not_running() {
     let executor = Arc::new(Executor::new());
     let (server, client) = smol::block_on(executor.run(connect(&executor)));
     let creating = client.create("/a", b"").send();
@@ -64,7 +65,7 @@ fn nothing_moves_while_smols_executor_stands_still() {
 }
 
 #[test]
-fn a_client_without_its_executor_reports_that() {
+fn dropping_the_executor_ends_the_client() {
     let executor = Arc::new(Executor::new());
     let (server, client) = smol::block_on(executor.run(connect(&executor)));
 

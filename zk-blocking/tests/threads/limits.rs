@@ -1,62 +1,62 @@
 //! Timeouts that must end calls in time, and limits of the system.
 
-use crate::{ask, connected, prelude::*, soon};
+use crate::{connected, in_time, prelude::*, send_requests};
 
 const LIMIT: Duration = Duration::from_millis(50);
 
 /// How much later a timeout may end a call on a busy machine.
 const GRACE: Duration = Duration::from_millis(400);
 
-fn assert_in_time(begin: Instant, limit: Duration) {
+fn assert_elapsed(begin: Instant, limit: Duration) {
     let elapsed = begin.elapsed();
     assert!(limit <= elapsed && elapsed < limit + GRACE, "{elapsed:?} for a limit of {limit:?}");
 }
 
 #[test]
-fn a_limit_strikes_for_a_thread_that_waits_for_bytes() {
+fn a_timeout_fires_while_the_caller_blocks_on_the_socket() {
     let (server, client) = connected();
     // By now this thread sends and receives itself.
-    ask(&client, 100);
+    send_requests(&client, 100);
     server.pause();
 
     for limit in [LIMIT, Duration::from_millis(3)] {
         let begin = Instant::now();
         let error = client.exists("/").timeout(limit).wait().unwrap_err();
         assert_eq!(error, Error::TimedOut { sent: Sent::Perhaps });
-        assert_in_time(begin, limit);
+        assert_elapsed(begin, limit);
         let begin = Instant::now();
         assert_eq!(client.exists("/").wait_timeout(limit), Err(Elapsed));
-        assert_in_time(begin, limit);
+        assert_elapsed(begin, limit);
     }
     server.resume();
-    assert!(soon(client.exists("/")).is_ok());
+    assert!(in_time(client.exists("/")).is_ok());
 }
 
 #[test]
-fn a_limit_strikes_while_another_thread_waits_for_bytes() {
+fn a_timeout_fires_while_another_thread_blocks_on_the_socket() {
     let (server, client) = connected();
-    ask(&client, 100);
+    send_requests(&client, 100);
     server.pause();
     let (sender, receiver) = mpsc::channel();
 
     thread::scope(|scope| {
         scope.spawn(|| {
             sender.send(()).unwrap();
-            soon(client.exists("/")).unwrap();
+            in_time(client.exists("/")).unwrap();
         });
         receiver.recv().unwrap();
         for limit in [Duration::from_millis(1), LIMIT] {
             let begin = Instant::now();
-            let error = soon(client.exists("/").timeout(limit)).unwrap_err();
+            let error = in_time(client.exists("/").timeout(limit)).unwrap_err();
             assert!(matches!(error, Error::TimedOut { .. }), "{error:?}");
-            assert_in_time(begin, limit);
+            assert_elapsed(begin, limit);
         }
         server.resume();
     });
 }
 
 #[test]
-fn a_clients_own_timers_strike_while_a_thread_asks_again_and_again() {
+fn client_timers_fire_while_a_thread_sends_requests_nonstop() {
     let (_server, client) = connected();
     let (sender, receiver) = mpsc::channel();
     let begin = Instant::now();
@@ -65,20 +65,20 @@ fn a_clients_own_timers_strike_while_a_thread_asks_again_and_again() {
         client.sleep(LIMIT).await.unwrap();
         sender.send(Instant::now()).unwrap();
     });
-    let struck = loop {
-        soon(client.exists("/")).unwrap();
-        if let Ok(struck) = receiver.try_recv() {
-            break struck;
+    let fired = loop {
+        in_time(client.exists("/")).unwrap();
+        if let Ok(fired) = receiver.try_recv() {
+            break fired;
         }
     };
 
-    assert!(LIMIT <= struck - begin && struck - begin < LIMIT + GRACE, "{:?}", struck - begin);
+    assert!(LIMIT <= fired - begin && fired - begin < LIMIT + GRACE, "{:?}", fired - begin);
 }
 
 #[test]
-fn a_limit_strikes_when_the_server_reads_nothing() {
+fn a_timeout_fires_when_the_server_reads_nothing() {
     let (server, client) = connected();
-    soon(client.create("/a", b"")).unwrap();
+    in_time(client.create("/a", b"")).unwrap();
     server.pause();
 
     // More than the socket buffers of both sides hold.
@@ -87,21 +87,21 @@ fn a_limit_strikes_when_the_server_reads_nothing() {
     let last = stuck.pop().unwrap();
     let begin = Instant::now();
     assert!(last.wait_timeout(LIMIT).is_err());
-    assert_in_time(begin, LIMIT);
+    assert_elapsed(begin, LIMIT);
     let begin = Instant::now();
     assert!(matches!(client.exists("/").timeout(LIMIT).wait(), Err(Error::TimedOut { .. })));
-    assert_in_time(begin, LIMIT);
+    assert_elapsed(begin, LIMIT);
 
     server.resume();
     for (written, version) in stuck.into_iter().zip(1..) {
-        assert_eq!(soon(written).unwrap().version, version);
+        assert_eq!(in_time(written).unwrap().version, version);
     }
 }
 
 /// Runs again in a process of its own, which uses up its file descriptors.
 #[cfg(unix)]
 #[test]
-fn connect_fails_with_the_error_of_the_system_without_file_descriptors() {
+fn connect_reports_the_os_error_without_file_descriptors() {
     if !crate::is_own_process("without_file_descriptors", "ulimit -n 64") {
         return;
     }

@@ -1,12 +1,12 @@
-//! Clients in plain threads, on servers in memory: behaviour of this adapter alone.
+//! Behaviour that is specific to the blocking adapter, tested on in-memory servers.
 //!
 //! A heartbeat would hide a lost wake-up. So sessions have long timeouts, and every test must end
 //! before the next heartbeat.
 
-mod in_a_loop;
-mod leaving;
+mod leaks;
 mod limits;
-mod lost;
+mod lost_connections;
+mod mio_driver;
 mod nested;
 mod prelude;
 mod sharing;
@@ -22,7 +22,7 @@ use std::{
 use zk_blocking::{Backoff, Builder, Client, Wait};
 use zk_testing::TestServer;
 
-/// The limit for everything: less than the time to the next heartbeat, which would wake all
+/// The timeout of every wait: less than the time to the next heartbeat, which would wake all
 /// threads.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -35,7 +35,7 @@ fn builder(servers: &str) -> Builder {
 }
 
 fn connect(server: &TestServer) -> Client {
-    soon(builder(&server.connect_string()).connect()).unwrap()
+    in_time(builder(&server.connect_string()).connect()).unwrap()
 }
 
 fn connected() -> (TestServer, Client) {
@@ -45,39 +45,39 @@ fn connected() -> (TestServer, Client) {
 }
 
 /// Makes requests one by one. After enough of them, this thread sends and receives itself.
-fn ask(client: &Client, times: usize) {
+fn send_requests(client: &Client, times: usize) {
     for _ in 0..times {
-        soon(client.exists("/")).unwrap();
+        in_time(client.exists("/")).unwrap();
     }
 }
 
-struct Panics;
+struct PanickingWaker;
 
-impl Wake for Panics {
+impl Wake for PanickingWaker {
     fn wake(self: Arc<Self>) {
         panic!("this is a test");
     }
 }
 
-/// Waits for a future that must end soon.
+/// Waits for a future, and panics after [`TIMEOUT`].
 #[track_caller]
-fn soon<F: IntoFuture>(future: F) -> F::Output {
-    future.wait_timeout(TIMEOUT).expect("it comes soon")
+fn in_time<F: IntoFuture>(future: F) -> F::Output {
+    future.wait_timeout(TIMEOUT).expect("timed out")
 }
 
 /// Waits for a condition that only the server shows.
 #[track_caller]
-fn eventually(is_so: impl Fn() -> bool) {
+fn eventually(condition: impl Fn() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "it comes soon");
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out");
         // Inspecting the server delays its thread, which must make progress.
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-/// Returns whether this process is only for the calling test. If it is not, runs the test in one
-/// that is, after a command of the shell.
+/// Returns true in the child process. In the parent, runs the shell command `prepare` and then the
+/// test in a child process, asserts that it passes, and returns false.
 #[cfg(unix)]
 fn is_own_process(test: &str, prepare: &str) -> bool {
     const CHILD: &str = "ZK_TEST_OWN_PROCESS";

@@ -1,23 +1,23 @@
-//! Waiting in unusual places.
+//! Blocking waits inside futures, background tasks and thread-local destructors.
 
 use std::{future::poll_fn, sync::Mutex, task::Poll};
 
-use crate::{Panics, ask, connect, connected, eventually, prelude::*, soon};
+use crate::{PanickingWaker, connect, connected, eventually, in_time, prelude::*, send_requests};
 
 #[test]
-fn a_future_that_is_waited_for_may_wait_itself() {
+fn waits_can_be_nested() {
     let (_server, client) = connected();
 
     // Also when it has queued a request before, which no thread has sent yet.
     for round in 0..100 {
         let path = format!("/{round}");
-        let (created, found) = soon(async {
+        let (created, found) = in_time(async {
             let created = client.create(&path, b"").send();
-            let found = soon(client.exists(&path)).unwrap();
+            let found = in_time(client.exists(&path)).unwrap();
             (created.await, found)
         });
         assert_eq!(created.unwrap().0, path);
-        assert!(found.is_some(), "it was asked for behind");
+        assert!(found.is_some(), "the read was queued after the create");
     }
 }
 
@@ -28,19 +28,19 @@ fn requests_of_a_future_are_sent_while_it_does_other_work() {
     // In the first round, this thread has not driven the client for long, and in later ones it has.
     for round in 0..100 {
         let path = format!("/{round}");
-        soon(async {
+        in_time(async {
             let created = client.create(&path, b"").send();
             // Nothing is awaited here: this thread is busy, and cannot send the request itself.
             eventually(|| server.get(&path).is_some());
             created.await
         })
         .unwrap();
-        soon(client.exists("/")).unwrap();
+        in_time(client.exists("/")).unwrap();
     }
 }
 
 #[test]
-fn others_are_not_kept_waiting_by_a_future_that_does_something_else() {
+fn a_future_that_blocks_delays_no_other_thread() {
     let (_server, client) = connected();
     let (is_busy, busy) = mpsc::channel();
     let (is_done, done) = mpsc::channel();
@@ -48,8 +48,8 @@ fn others_are_not_kept_waiting_by_a_future_that_does_something_else() {
     thread::scope(|scope| {
         let client = &client;
         scope.spawn(move || {
-            ask(client, 20);
-            soon(async {
+            send_requests(client, 20);
+            in_time(async {
                 // This call takes over the driver.
                 let sent = client.exists("/").send();
                 is_busy.send(()).unwrap();
@@ -59,20 +59,20 @@ fn others_are_not_kept_waiting_by_a_future_that_does_something_else() {
             .unwrap();
         });
         busy.recv().unwrap();
-        assert!(soon(client.exists("/")).is_ok());
+        assert!(in_time(client.exists("/")).is_ok());
         is_done.send(()).unwrap();
     });
 }
 
 #[test]
-fn two_clients_are_waited_for_by_one_thread_at_once() {
+fn one_thread_can_wait_for_two_clients_at_once() {
     let servers = [TestServer::start().unwrap(), TestServer::start().unwrap()];
     let clients = servers.each_ref().map(connect);
 
     for round in 0..500 {
         let path = format!("/{round}");
         let mut creates: Vec<_> = clients.iter().map(|one| Box::pin(one.create(&path, b"").into_future())).collect();
-        soon(poll_fn(|cx| {
+        in_time(poll_fn(|cx| {
             creates.retain_mut(|one| one.as_mut().poll(cx).map(|made| assert_eq!(made.unwrap().0, path)).is_pending());
             if creates.is_empty() { Poll::Ready(()) } else { Poll::Pending }
         }));
@@ -80,7 +80,7 @@ fn two_clients_are_waited_for_by_one_thread_at_once() {
 }
 
 #[test]
-fn a_future_goes_on_when_another_thread_calls_it_during_a_wait_for_bytes() {
+fn a_wake_from_another_thread_interrupts_a_wait_on_the_socket() {
     let (server, client) = connected();
     server.pause();
     let (sender, receiver) = mpsc::channel();
@@ -93,7 +93,7 @@ fn a_future_goes_on_when_another_thread_calls_it_during_a_wait_for_bytes() {
             waker.lock().unwrap().take().unwrap().wake();
         });
         let mut request = pin!(client.exists("/").send());
-        soon(poll_fn(|cx| {
+        in_time(poll_fn(|cx| {
             assert!(request.as_mut().poll(cx).is_pending());
             *waker.lock().unwrap() = Some(cx.waker().clone());
             receiver.try_recv().map_or(Poll::Pending, Poll::Ready)
@@ -103,7 +103,7 @@ fn a_future_goes_on_when_another_thread_calls_it_during_a_wait_for_bytes() {
 }
 
 #[test]
-fn work_in_the_background_cannot_wait_and_is_told_so() {
+fn wait_panics_in_a_background_task() {
     let (server, client) = connected();
     let (sender, receiver) = mpsc::channel();
 
@@ -117,11 +117,11 @@ fn work_in_the_background_cannot_wait_and_is_told_so() {
     let message = receiver.recv().unwrap();
     assert!(message.starts_with("a thread cannot wait for a client while it drives one"), "{message}");
     eventually(|| server.get("/went-on").is_some());
-    assert!(soon(client.exists("/")).is_ok());
+    assert!(in_time(client.exists("/")).is_ok());
 }
 
 #[test]
-fn work_in_the_background_goes_on_while_a_thread_does_the_drivers_work() {
+fn background_tasks_run_while_a_caller_drives_the_client() {
     let (server, client) = connected();
     let (sender, receiver) = mpsc::channel();
 
@@ -132,7 +132,7 @@ fn work_in_the_background_goes_on_while_a_thread_does_the_drivers_work() {
         sender.send(()).unwrap();
     });
     while receiver.try_recv().is_err() {
-        soon(client.exists("/")).unwrap();
+        in_time(client.exists("/")).unwrap();
     }
 
     assert_eq!(server.children("/").unwrap().len(), 201);
@@ -160,44 +160,44 @@ fn a_waker_that_panics_ends_its_client_and_no_thread() {
     let (server, client) = connected();
     let mut states = client.states();
     server.pause();
-    let mut spoilt = client.exists("/").send();
-    let waker = Waker::from(Arc::new(Panics));
-    assert!(Pin::new(&mut spoilt).poll(&mut Context::from_waker(&waker)).is_pending());
+    let mut request = client.exists("/").send();
+    let waker = Waker::from(Arc::new(PanickingWaker));
+    assert!(Pin::new(&mut request).poll(&mut Context::from_waker(&waker)).is_pending());
 
     server.resume();
-    while soon(states.next()).is_some() {}
+    while in_time(states.next()).is_some() {}
 
-    assert!(matches!(soon(client.exists("/")), Err(Error::Ended { end: End::Closed, .. })));
+    assert!(matches!(in_time(client.exists("/")), Err(Error::Ended { end: End::Closed, .. })));
     eventually(|| server.connections() == 0);
 }
 
 thread_local! {
-    static KEPT: std::cell::RefCell<Option<LastWords>> = const { std::cell::RefCell::new(None) };
+    static KEPT: std::cell::RefCell<Option<CreateOnDrop>> = const { std::cell::RefCell::new(None) };
 }
 
-struct LastWords(Client);
+struct CreateOnDrop(Client);
 
-impl Drop for LastWords {
+impl Drop for CreateOnDrop {
     fn drop(&mut self) {
-        soon(self.0.create("/last-words", b"")).unwrap();
+        in_time(self.0.create("/last-words", b"")).unwrap();
     }
 }
 
 #[test]
-fn a_thread_that_ends_may_still_wait_and_drop_clients() {
+fn a_thread_local_destructor_can_wait_and_drop_clients() {
     let (server, client) = connected();
 
     let kept = client.clone();
     let ending = thread::spawn(move || {
         // Destroyed after the thread-local state of waiting, because it was created before.
-        KEPT.set(Some(LastWords(kept.clone())));
-        soon(kept.exists("/")).unwrap();
+        KEPT.set(Some(CreateOnDrop(kept.clone())));
+        in_time(kept.exists("/")).unwrap();
     });
     ending.join().unwrap();
     let mut states = client.states();
     assert!(server.get("/last-words").is_some());
     drop(client);
-    while soon(states.next()).is_some() {}
+    while in_time(states.next()).is_some() {}
 
     assert!(server.sessions().is_empty());
 }

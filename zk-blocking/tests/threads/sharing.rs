@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
 };
 
-use crate::{ask, connect, connected, eventually, prelude::*, soon};
+use crate::{connect, connected, eventually, in_time, prelude::*, send_requests};
 
 #[test]
 fn many_threads_share_a_client_and_each_gets_its_own_replies() {
@@ -13,7 +13,7 @@ fn many_threads_share_a_client_and_each_gets_its_own_replies() {
     const REQUESTS: usize = 1000;
     let (server, client) = connected();
     for thread in 0..THREADS {
-        soon(client.create(&format!("/{thread}"), format!("data of {thread}").as_bytes())).unwrap();
+        in_time(client.create(&format!("/{thread}"), format!("data of {thread}").as_bytes())).unwrap();
     }
     let barrier = Barrier::new(THREADS);
 
@@ -26,9 +26,9 @@ fn many_threads_share_a_client_and_each_gets_its_own_replies() {
                 let expected = format!("data of {thread}");
                 barrier.wait();
                 for version in 0..REQUESTS / 2 {
-                    let (data, stat) = soon(client.get_data(&path)).unwrap();
+                    let (data, stat) = in_time(client.get_data(&path)).unwrap();
                     assert!(data == expected && stat.version == version as i32, "{data:?} {stat:?}");
-                    let stat = soon(client.set_data(&path, expected.as_bytes())).unwrap();
+                    let stat = in_time(client.set_data(&path, expected.as_bytes())).unwrap();
                     assert_eq!(stat.version, version as i32 + 1);
                 }
             });
@@ -39,18 +39,18 @@ fn many_threads_share_a_client_and_each_gets_its_own_replies() {
 }
 
 #[test]
-fn a_lone_thread_and_one_that_comes_and_goes_do_not_keep_each_other_waiting() {
+fn a_busy_thread_and_an_occasional_one_do_not_block_each_other() {
     let (_server, client) = connected();
-    soon(client.create("/a", b"")).unwrap();
-    let is_over = AtomicBool::new(false);
+    in_time(client.create("/a", b"")).unwrap();
+    let is_done = AtomicBool::new(false);
 
     // One thread drives the client nearly all the time. The other one meets it while it does, and
     // in the moments between.
     let alone = thread::scope(|scope| {
         let alone = scope.spawn(|| {
             let mut count = 0;
-            while !is_over.load(SeqCst) {
-                soon(client.exists("/")).unwrap();
+            while !is_done.load(SeqCst) {
+                in_time(client.exists("/")).unwrap();
                 count += 1;
             }
             count
@@ -61,10 +61,10 @@ fn a_lone_thread_and_one_that_comes_and_goes_do_not_keep_each_other_waiting() {
             if round % 3 == 0 {
                 thread::yield_now();
             }
-            assert_eq!(soon(set).unwrap().version, round + 1);
-            assert_eq!(soon(read).unwrap().1.version, round + 1);
+            assert_eq!(in_time(set).unwrap().version, round + 1);
+            assert_eq!(in_time(read).unwrap().1.version, round + 1);
         }
-        is_over.store(true, SeqCst);
+        is_done.store(true, SeqCst);
         alone.join().unwrap()
     });
 
@@ -74,50 +74,50 @@ fn a_lone_thread_and_one_that_comes_and_goes_do_not_keep_each_other_waiting() {
 #[test]
 fn events_reach_a_thread_that_listens_while_another_one_receives() {
     let (_server, client) = connected();
-    let mut tree = soon(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
-    let heard = AtomicUsize::new(0);
+    let mut tree = in_time(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
+    let received = AtomicUsize::new(0);
 
     thread::scope(|scope| {
         scope.spawn(|| {
             for _ in 0..500 {
                 let event = tree.next_timeout(crate::TIMEOUT).unwrap().unwrap().unwrap();
                 assert_eq!(event.kind, WatchedEventKind::NodeCreated);
-                heard.fetch_add(1, SeqCst);
+                received.fetch_add(1, SeqCst);
             }
         });
         for round in 0..500 {
-            soon(client.create(&format!("/{round}"), b"")).unwrap();
+            in_time(client.create(&format!("/{round}"), b"")).unwrap();
             // The thread that receives stops, and no other thread makes a request.
             if round % 100 == 0 {
-                eventually(|| heard.load(SeqCst) == round + 1);
+                eventually(|| received.load(SeqCst) == round + 1);
             }
         }
     });
 }
 
 #[test]
-fn an_event_after_the_last_reply_is_not_left_lying() {
+fn an_event_after_the_last_reply_is_delivered() {
     let server = TestServer::start().unwrap();
     let client = connect(&server);
     let other = connect(&server);
-    soon(client.create("/a", b"")).unwrap();
+    in_time(client.create("/a", b"")).unwrap();
 
     for _ in 0..20 {
         // By now, this thread sleeps in its reads instead of the poll.
-        ask(&client, 100);
-        let (_, _, mut watcher) = soon(client.get_data("/a").watch()).unwrap();
-        soon(other.set_data("/a", b"")).unwrap();
-        assert_eq!(soon(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
+        send_requests(&client, 100);
+        let (_, _, mut watcher) = in_time(client.get_data("/a").watch()).unwrap();
+        in_time(other.set_data("/a", b"")).unwrap();
+        assert_eq!(in_time(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
     }
 }
 
 #[test]
 fn the_background_thread_takes_over_again_after_a_slow_reply() {
     let (server, client) = connected();
-    ask(&client, 10);
-    // Meanwhile, the background thread finds that this thread leads, and stops looking.
+    send_requests(&client, 10);
+    // Meanwhile, the background thread finds that this thread drives the client, and parks.
     server.delay_replies(Duration::from_millis(50));
-    soon(client.exists("/")).unwrap();
+    in_time(client.exists("/")).unwrap();
 
     server.cut_connections();
 
@@ -135,7 +135,7 @@ fn closing_reaches_a_thread_that_waits() {
             let client = client.clone();
             thread::spawn(move || {
                 loop {
-                    match soon(client.exists("/")) {
+                    match in_time(client.exists("/")) {
                         Ok(_) => _ = sender.send(()),
                         Err(error) => return error,
                     }
@@ -143,18 +143,18 @@ fn closing_reaches_a_thread_that_waits() {
             })
         };
         receiver.recv().unwrap();
-        soon(client.close());
+        in_time(client.close());
         assert!(matches!(waiting.join().unwrap(), Error::Ended { end: End::Closed, .. }));
     }
 
-    assert_eq!(server.sessions().len(), 1, "but for one");
+    assert_eq!(server.sessions().len(), 1, "only the first client's session is left");
     drop(client);
 }
 
 #[test]
-fn a_request_that_is_waited_for_by_hand_and_one_that_is_awaited_elsewhere_go_together() {
+fn blocking_and_async_callers_share_a_client() {
     let (server, client) = connected();
-    let is_over = AtomicBool::new(false);
+    let is_done = AtomicBool::new(false);
 
     // An executor's thread does not drive the client. The background thread does, beside the thread
     // that waits.
@@ -165,11 +165,11 @@ fn a_request_that_is_waited_for_by_hand_and_one_that_is_awaited_elsewhere_go_tog
                     client.create(&format!("/awaited-{round}"), b"").await.unwrap();
                 }
             });
-            is_over.store(true, SeqCst);
+            is_done.store(true, SeqCst);
         });
         let mut count = 0;
-        while !is_over.load(SeqCst) {
-            soon(client.create(&format!("/waited-{count}"), b"")).unwrap();
+        while !is_done.load(SeqCst) {
+            in_time(client.create(&format!("/waited-{count}"), b"")).unwrap();
             count += 1;
         }
         awaiting.join().unwrap();

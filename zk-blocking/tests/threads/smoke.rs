@@ -1,74 +1,75 @@
-//! What only this adapter offers, each feature once.
+//! One basic test for each feature that only the blocking adapter has.
 
 use std::{env, io, net::TcpStream, process::Command};
 
 use zk_blocking::{Connector, WatchEnd};
 
-use crate::{connected, prelude::*, soon};
+use crate::{connected, in_time, prelude::*};
 
 #[test]
-fn the_next_event_is_waited_for_but_not_for_ever() {
+fn next_timeout_returns_the_next_event_or_times_out() {
     let server = TestServer::start().unwrap();
     let client = zk_blocking::connect(&server.connect_string()).unwrap();
-    let mut watcher = soon(client.add_watch("/a", AddWatchMode::Persistent)).unwrap();
+    let mut watcher = in_time(client.add_watch("/a", AddWatchMode::Persistent)).unwrap();
 
     assert_eq!(watcher.next_timeout(Duration::from_millis(20)), Err(Elapsed));
-    soon(client.create("/a", b"")).unwrap();
+    in_time(client.create("/a", b"")).unwrap();
 
     let event = watcher.next_timeout(Duration::from_secs(10)).unwrap().unwrap().unwrap();
-    assert_eq!((event.kind, &event.path[..]), (WatchedEventKind::NodeCreated, "/a"));
+    assert_eq!(event.kind, WatchedEventKind::NodeCreated);
+    assert_eq!(&event.path[..], "/a");
     assert_eq!(watcher.next_timeout(Duration::ZERO), Err(Elapsed));
 }
 
 #[test]
-fn events_are_iterated_over_until_the_watch_is_over() {
+fn the_event_iterator_ends_with_the_watch() {
     let (_server, client) = connected();
-    let mut tree = soon(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
+    let mut tree = in_time(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
 
-    let heard = thread::scope(|scope| {
-        let heard = scope.spawn(|| tree.events().collect::<Vec<_>>());
+    let received = thread::scope(|scope| {
+        let received = scope.spawn(|| tree.events().collect::<Vec<_>>());
         for path in ["/a", "/b", "/c"] {
-            soon(client.create(path, b"")).unwrap();
+            in_time(client.create(path, b"")).unwrap();
         }
-        soon(client.close());
-        heard.join().unwrap()
+        in_time(client.close());
+        received.join().unwrap()
     });
 
-    let (last, events) = heard.split_last().unwrap();
+    let (last, events) = received.split_last().unwrap();
     let paths: Vec<_> = events.iter().map(|event| event.as_ref().unwrap().path.to_string()).collect();
     assert_eq!(paths, ["/a", "/b", "/c"]);
     assert_eq!(*last, Err(WatchEnd::Session(End::Closed)));
 }
 
 #[test]
-fn large_data_goes_there_and_back() {
+fn large_data_round_trips() {
     let (_server, client) = connected();
     let data: Vec<u8> = (0..1_000_000_u32).map(|index| index.to_le_bytes()[index as usize % 4]).collect();
-    soon(client.create("/large", &data)).unwrap();
+    in_time(client.create("/large", &data)).unwrap();
 
     // One by one, so that this thread receives the replies itself, and then all at once.
     for _ in 0..20 {
-        assert!(soon(client.get_data("/large")).unwrap().0 == data, "byte for byte");
+        assert!(in_time(client.get_data("/large")).unwrap().0 == data, "byte for byte");
     }
     let reads = [(); 8].map(|()| client.get_data("/large").send());
     for read in reads {
-        assert!(soon(read).unwrap().0 == data, "byte for byte");
+        assert!(in_time(read).unwrap().0 == data, "byte for byte");
     }
 }
 
 #[test]
-fn a_reply_as_large_as_any_may_be_is_received() {
+fn a_reply_near_the_size_limit_is_received() {
     let (_server, client) = connected();
-    soon(client.create("/list", b"")).unwrap();
+    in_time(client.create("/list", b"")).unwrap();
     let name = "n".repeat(200);
-    // The limit is 4 MiB.
+    // The limit is 4 MiB. Each name also has a 10-digit sequence number and a 4-byte length.
     let children = 4_100_000 / (name.len() + 10 + 4);
     let created: Vec<_> =
         (0..children).map(|_| client.create(&format!("/list/{name}"), b"").sequential().send()).collect();
-    created.into_iter().for_each(|created| drop(soon(created).unwrap()));
+    created.into_iter().for_each(|created| drop(in_time(created).unwrap()));
 
     for _ in 0..3 {
-        assert_eq!(soon(client.get_children("/list")).unwrap().0.len(), children);
+        assert_eq!(in_time(client.get_children("/list")).unwrap().0.len(), children);
     }
 }
 
@@ -95,7 +96,8 @@ fn a_connector_gets_names_unresolved() -> Outcome {
     let server = TestServer::start()?;
     let address = server.connect_string();
     let connector = Connector::new(move |host, port| {
-        assert_eq!((host, port), ("zk1.not-known-here", 2181));
+        assert_eq!(host, "zk1.not-known-here");
+        assert_eq!(port, 2181);
         TcpStream::connect(&address)
     });
 
@@ -107,7 +109,7 @@ fn a_connector_gets_names_unresolved() -> Outcome {
 }
 
 #[test]
-fn the_error_of_a_connector_is_named() -> Outcome {
+fn connect_error_includes_the_connector_error() -> Outcome {
     let connector = Connector::new(|_, _| Err(io::Error::other("the proxy says no")));
     let builder = zk_blocking::builder("zk1.not-known-here")?.connect_timeout(Duration::from_millis(100));
 

@@ -10,6 +10,7 @@ use std::{
 
 use zk_testing::{TestServer, ensemble::skip};
 
+// Cargo cannot link a test against an example, so this includes its source.
 #[path = "../../examples/ping_pong.rs"]
 #[expect(dead_code, reason = "the test calls what `main` calls")]
 mod ping_pong;
@@ -18,7 +19,7 @@ const REQUESTS: usize = 10_000;
 
 /// The shortest interval at which the background thread checks whether it must drive the client
 /// again. A check is one system call.
-const LOOK_SECONDS: f64 = 0.002;
+const TAKEOVER_CHECK_SECONDS: f64 = 0.002;
 
 /// The number of calls of each system call, and the seconds in which they were made.
 #[derive(Debug, Default)]
@@ -27,7 +28,7 @@ struct Calls {
     seconds: f64,
 }
 
-/// Names the server to this program when it runs under strace.
+/// The variable that passes the server's address to the child process under strace.
 const SERVERS: &str = "ZK_BLOCKING_TRACED";
 
 /// How often to measure. On a busy machine, threads may be interrupted in the middle of a request,
@@ -39,32 +40,34 @@ fn a_request_of_a_lone_thread_is_one_write_and_one_read() {
     if skip::without_program("strace") {
         return;
     }
-    let attempts: Vec<_> = (0..ATTEMPTS).map(|_| trace_ping_pong()).take_while(|calls| !is_plain(calls)).collect();
+    let attempts: Vec<_> =
+        (0..ATTEMPTS).map(|_| trace_ping_pong()).take_while(|calls| !has_no_overhead(calls)).collect();
 
     assert!(attempts.len() < ATTEMPTS, "{REQUESTS} requests cost {attempts:?}");
 }
 
 /// Returns whether nearly all calls were for writing requests, waiting for replies and reading
 /// them, so that no thread had to wake another, and whether most requests needed no poll.
-fn is_plain(calls: &Calls) -> bool {
+fn has_no_overhead(calls: &Calls) -> bool {
     let [writes, polls, reads] =
         ["sendto", "epoll_wait", "recvfrom"].map(|name| calls.counts.get(name).copied().unwrap_or_default());
     let others = calls.counts.values().sum::<usize>().saturating_sub(2 * REQUESTS + polls);
     // On a slower machine, there are more of these checks for each request.
-    let looks = (calls.seconds / LOOK_SECONDS) as usize;
+    let takeover_checks = (calls.seconds / TAKEOVER_CHECK_SECONDS) as usize;
     // The thread polls for a while after each reply that was late. There may be a few heartbeats.
-    writes >= REQUESTS && reads >= REQUESTS && polls <= REQUESTS / 2 && others <= looks + REQUESTS / 50
+    writes >= REQUESTS && reads >= REQUESTS && polls <= REQUESTS / 2 && others <= takeover_checks + REQUESTS / 50
 }
 
 #[test]
-#[ignore = "is what the other test runs under strace"]
+#[ignore = "the other test runs this under strace"]
 fn the_example() {
     if let Ok(servers) = env::var(SERVERS) {
         ping_pong::ping_pong(&servers, REQUESTS as u32).unwrap();
     }
 }
 
-/// Runs the example under strace, and counts the system calls of all its threads between its marks.
+/// Runs the example under strace, and counts the system calls of all its threads between the lines
+/// `begin` and `end`.
 fn trace_ping_pong() -> Calls {
     let server = TestServer::start().unwrap();
     let trace = env::temp_dir().join(format!("zk-blocking-system-calls-{}", process::id()));

@@ -1,4 +1,4 @@
-//! A client in a mio loop of the program.
+//! `MioDriver`, which drives a client in the program's own mio loop.
 
 #![cfg(unix)]
 
@@ -9,6 +9,7 @@ use zk_blocking::{Blocking, MioDriver, Runtime, mio_waker};
 
 use crate::prelude::*;
 
+// Cargo cannot link a test against an example, so this includes its source.
 #[path = "../../examples/own_loop.rs"]
 #[expect(dead_code, reason = "the tests call what `main` calls")]
 mod own_loop;
@@ -17,7 +18,7 @@ mod own_loop;
 struct Loop {
     poll: Poll,
     waker: Waker,
-    link: MioDriver,
+    driver: MioDriver,
 }
 
 impl Loop {
@@ -27,18 +28,18 @@ impl Loop {
         let waker = mio_waker(Arc::new(mio::Waker::new(poll.registry(), Token(0)).unwrap()));
         let builder = zk_blocking::builder(&server.connect_string()).unwrap();
         let (client, driver) = builder.session_timeout(Duration::from_secs(60)).build(Blocking.seed());
-        let link = MioDriver::new(driver, poll.registry(), 10..20, waker.clone()).unwrap();
-        (server, Self { poll, waker, link }, client)
+        let driver = MioDriver::new(driver, poll.registry(), 10..20, waker.clone()).unwrap();
+        (server, Self { poll, waker, driver }, client)
     }
 
     /// Runs the client, then waits for events and passes them on.
     fn step(&mut self) -> Option<End> {
-        let end = self.link.turn();
+        let end = self.driver.turn();
         if end.is_none() {
             let mut events = Events::with_capacity(8);
-            self.poll.poll(&mut events, self.link.timeout()).unwrap();
+            self.poll.poll(&mut events, self.driver.timeout()).unwrap();
             for event in &events {
-                assert_eq!(self.link.handle(event), event.token() != Token(0));
+                assert_eq!(self.driver.handle(event), event.token() != Token(0));
             }
         }
         end
@@ -84,7 +85,7 @@ fn other_threads_wait_for_a_client_that_one_thread_drives() {
 }
 
 #[test]
-fn a_link_that_has_ended_says_so_again_and_asks_for_nothing() {
+fn an_ended_driver_keeps_returning_its_end_and_has_no_timeout() {
     let (_server, mut service, client) = Loop::start();
     service.run_until(client.connected()).unwrap();
 
@@ -95,23 +96,25 @@ fn a_link_that_has_ended_says_so_again_and_asks_for_nothing() {
         }
     };
 
-    assert_eq!((end, service.link.turn(), service.link.timeout()), (End::Closed, Some(End::Closed), None));
+    assert_eq!(end, End::Closed);
+    assert_eq!(service.driver.turn(), Some(End::Closed));
+    assert_eq!(service.driver.timeout(), None);
 }
 
 #[test]
-fn turning_without_a_reason_does_no_harm() {
+fn spurious_turns_are_harmless() {
     let (_server, mut service, client) = Loop::start();
 
     for round in 0..20 {
         let path = format!("/{round}");
         let creating = client.create(&path, b"").send();
-        (0..50).for_each(|_| assert_eq!(service.link.turn(), None));
+        (0..50).for_each(|_| assert_eq!(service.driver.turn(), None));
         assert_eq!(service.run_until(creating).unwrap().0, path);
     }
 }
 
 #[test]
-fn a_link_that_is_dropped_ends_its_clients_and_leaves_the_session() {
+fn dropping_the_driver_ends_its_clients_but_keeps_the_session() {
     let (server, mut service, client) = Loop::start();
     service.run_until(client.connected()).unwrap();
     let mut states = client.states();
@@ -125,7 +128,7 @@ fn a_link_that_is_dropped_ends_its_clients_and_leaves_the_session() {
 }
 
 #[test]
-fn work_in_the_background_cannot_wait_for_the_loop_that_it_runs_in() {
+fn wait_panics_in_a_background_task_of_the_loop() {
     let (_server, mut service, client) = Loop::start();
     let (sender, receiver) = mpsc::channel();
 
@@ -140,15 +143,16 @@ fn work_in_the_background_cannot_wait_for_the_loop_that_it_runs_in() {
 }
 
 #[test]
-fn a_waker_that_panics_in_a_turn_ends_the_client_and_the_link_says_so() {
+fn a_panicking_waker_ends_the_client_and_the_driver() {
     let (_server, mut service, client) = Loop::start();
     service.run_until(client.connected()).unwrap();
-    let mut spoilt = client.exists("/").send();
-    let waker = Waker::from(Arc::new(crate::Panics));
-    assert!(Pin::new(&mut spoilt).poll(&mut Context::from_waker(&waker)).is_pending());
+    let mut request = client.exists("/").send();
+    let waker = Waker::from(Arc::new(crate::PanickingWaker));
+    assert!(Pin::new(&mut request).poll(&mut Context::from_waker(&waker)).is_pending());
 
     catch_unwind(AssertUnwindSafe(|| while service.step().is_none() {})).unwrap_err();
 
-    assert_eq!((service.link.turn(), service.link.timeout()), (Some(End::Closed), None));
+    assert_eq!(service.driver.turn(), Some(End::Closed));
+    assert_eq!(service.driver.timeout(), None);
     assert!(matches!(client.exists("/").wait(), Err(Error::Ended { .. })));
 }

@@ -11,7 +11,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Resources of the process that a client could leave behind.
 #[derive(Debug, PartialEq, Eq)]
-struct Left {
+struct Resources {
     /// The names of the threads of clients.
     threads: Vec<String>,
     descriptors: usize,
@@ -19,7 +19,7 @@ struct Left {
     connections: usize,
 }
 
-impl Left {
+impl Resources {
     fn now(server: &TestServer) -> Self {
         let tasks = fs::read_dir("/proc/self/task").unwrap();
         // A thread may end during this loop.
@@ -34,13 +34,14 @@ impl Left {
 }
 
 /// Runs a function that creates clients and drops them, and waits until nothing of them is left.
-fn leaves_nothing(what: &str, server: &TestServer, act: impl FnOnce()) {
-    let before = Left::now(server);
-    assert_eq!((&before.threads[..], before.sessions), (&[][..], 0), "before {what}");
+fn assert_no_leak(what: &str, server: &TestServer, act: impl FnOnce()) {
+    let before = Resources::now(server);
+    assert_eq!(before.threads, [""; 0], "before {what}");
+    assert_eq!(before.sessions, 0, "before {what}");
     act();
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let left = Left::now(server);
+        let left = Resources::now(server);
         if left == before {
             return;
         }
@@ -58,16 +59,16 @@ fn clients_that_are_dropped_leave_nothing() {
     let server = TestServer::start().unwrap();
     let servers = server.connect_string();
 
-    leaves_nothing("an idle client", &server, || {
+    assert_no_leak("an idle client", &server, || {
         let client = connect(&server);
-        assert_eq!(Left::now(&server).threads, ["zk-client\n"]);
+        assert_eq!(Resources::now(&server).threads, ["zk-client\n"]);
         drop(client);
     });
-    leaves_nothing("a client that was busy a moment ago", &server, || {
+    assert_no_leak("a client that was busy a moment ago", &server, || {
         let client = connect(&server);
         assert!((0..200).all(|_| client.exists("/").wait().is_ok()));
     });
-    leaves_nothing("a client that is dropped by a future that is waited for", &server, || {
+    assert_no_leak("a client that is dropped by a future that is waited for", &server, || {
         let client = connect(&server);
         async move {
             client.exists("/").await.unwrap();
@@ -75,14 +76,14 @@ fn clients_that_are_dropped_leave_nothing() {
         }
         .wait();
     });
-    leaves_nothing("a client that is dropped by its own work in the background", &server, || {
+    assert_no_leak("a client that is dropped by a background task", &server, || {
         let client = connect(&server);
         let last = client.clone();
         let kept = connect(&server);
         kept.spawn(|_| async move { drop(last) });
         drop((client, kept));
     });
-    leaves_nothing("a client that is dropped by a thread while another one waits", &server, || {
+    assert_no_leak("a client that is dropped by a thread while another one waits", &server, || {
         let client = connect(&server);
         server.pause();
         thread::scope(|scope| {
@@ -92,25 +93,25 @@ fn clients_that_are_dropped_leave_nothing() {
         });
         server.resume();
     });
-    leaves_nothing("a client that is closed", &server, || connect(&server).close().wait());
-    leaves_nothing("a client whose session has expired", &server, || {
+    assert_no_leak("a client that is closed", &server, || connect(&server).close().wait());
+    assert_no_leak("a client whose session has expired", &server, || {
         let client = connect(&server);
         let mut states = client.states();
         server.expire_sessions();
         while !matches!(states.next().wait(), Some(State::Ended(_))) {}
     });
-    leaves_nothing("a client that never had a server", &server, || {
+    assert_no_leak("a client that never had a server", &server, || {
         let nowhere = builder("127.0.0.1:1").connect_timeout(Duration::from_millis(50));
         nowhere.connect().wait().unwrap_err();
         drop(builder("127.0.0.1:1").connect_lazy());
     });
-    leaves_nothing("a client that looks up a name", &server, || {
+    assert_no_leak("a client that looks up a name", &server, || {
         drop(builder(&format!("localhost:{}", server.port())).connect_lazy());
         drop(builder("no-such-host.invalid").connect_lazy());
     });
-    leaves_nothing("a client that is handed over", &server, || {
+    assert_no_leak("a client that is handed over", &server, || {
         let credentials = connect(&server).detach().unwrap();
-        let heir = builder(&servers).resume(credentials).connect().wait().unwrap();
-        heir.close().wait();
+        let resumed = builder(&servers).resume(credentials).connect().wait().unwrap();
+        resumed.close().wait();
     });
 }

@@ -5,30 +5,30 @@ use std::{
     net::TcpListener,
 };
 
-use crate::{TIMEOUT, ask, connected, prelude::*, soon};
+use crate::{TIMEOUT, connected, in_time, prelude::*, send_requests};
 
 #[test]
-fn a_link_that_is_cut_is_noticed_by_the_thread_that_waits_for_its_bytes() {
+fn a_thread_blocked_on_the_socket_notices_a_disconnect() {
     let (server, client) = connected();
 
     for round in 0..50 {
         // In some rounds the poll watches the socket, and in others it does not.
-        ask(&client, round);
+        send_requests(&client, round);
         server.pause();
         thread::scope(|scope| {
-            let waiting = scope.spawn(|| soon(client.exists("/")));
+            let waiting = scope.spawn(|| in_time(client.exists("/")));
             server.cut_connections();
             // Whether the request was sent before the cut or not, it is sent on the next
             // connection, without waiting for a heartbeat.
             server.resume();
             waiting.join().unwrap().unwrap();
         });
-        assert!(matches!(soon(client.exists("/")), Ok(Some(_))));
+        assert!(matches!(in_time(client.exists("/")), Ok(Some(_))));
     }
 }
 
 #[test]
-fn a_server_that_answers_and_hangs_up_at_once_is_noticed_at_once() {
+fn a_close_right_after_the_handshake_is_noticed_at_once() {
     // Sends only a connect response, so that bytes and the end of the stream arrive together.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let servers = listener.local_addr().unwrap().to_string();
@@ -40,6 +40,7 @@ fn a_server_that_answers_and_hangs_up_at_once_is_noticed_at_once() {
             let mut length = [0; 4];
             stream.read_exact(&mut length).unwrap();
             stream.read_exact(&mut vec![0; u32::from_be_bytes(length) as usize]).unwrap();
+            // Length 37, protocol version 0, timeout 60 s, session id 1, a password of 16 zeros.
             let mut response = vec![0, 0, 0, 37, 0, 0, 0, 0, 0, 0, 0xea, 0x60, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 16];
             response.resize(4 + 37, 0);
             stream.write_all(&response).unwrap();
@@ -54,7 +55,7 @@ fn a_server_that_answers_and_hangs_up_at_once_is_noticed_at_once() {
     let begin = Instant::now();
     for _ in 0..5 {
         receiver.recv_timeout(TIMEOUT).unwrap();
-        while !matches!(soon(states.next()), Some(State::Suspended { .. })) {}
+        while !matches!(in_time(states.next()), Some(State::Suspended { .. })) {}
     }
 
     assert!(begin.elapsed() < TIMEOUT);
@@ -62,15 +63,15 @@ fn a_server_that_answers_and_hangs_up_at_once_is_noticed_at_once() {
 }
 
 #[test]
-fn a_restarted_server_is_found_again_by_threads_that_wait() {
+fn waiting_threads_reconnect_to_a_restarted_server() {
     let (server, client) = connected();
 
     thread::scope(|scope| {
-        let workers: Vec<_> = (0..8).map(|_| scope.spawn(|| ask(&client, 200))).collect();
+        let workers: Vec<_> = (0..8).map(|_| scope.spawn(|| send_requests(&client, 200))).collect();
         while workers.iter().any(|worker| !worker.is_finished()) {
             server.restart();
             // Waits until a request succeeds again.
-            soon(client.exists("/").resend()).unwrap();
+            in_time(client.exists("/").resend()).unwrap();
         }
     });
 

@@ -1,5 +1,6 @@
 //! The scenarios of the conformance suite that inject faults into the adapter's `Io`: names that
-//! resolve to several addresses, and reads of one byte.
+//! resolve to several addresses, and reads of one byte. They are unit tests because that `Io` is
+//! private.
 
 use std::{future::Future, pin::Pin, thread};
 

@@ -1,5 +1,7 @@
-//! Connecting to the servers that DNS SRV records list.
+//! Tests connecting through DNS SRV records. It is a unit test because it sets the name server of
+//! the private `MioIo`.
 
+// Shares the test server of `zk-dns`, which no crate exports.
 #[path = "../../zk-dns/tests/support/mod.rs"]
 mod support;
 
@@ -10,9 +12,9 @@ use zk_testing::TestServer;
 use crate::{Blocking, Driver, Runtime, Wait, client_thread::ClientThread};
 
 /// Starts clients that ask a DNS server of the test.
-struct AsksTestServer(DnsServer);
+struct WithTestDns(DnsServer);
 
-impl Runtime for AsksTestServer {
+impl Runtime for WithTestDns {
     fn seed(&self) -> [u8; 32] {
         Blocking.seed()
     }
@@ -28,11 +30,11 @@ impl Runtime for AsksTestServer {
 #[test]
 fn a_client_connects_to_a_server_of_the_records() -> Result<(), Box<dyn std::error::Error>> {
     let server = TestServer::start()?;
-    let names = DnsServer::start("_zookeeper._tcp.example.com")?;
-    names.list(&[("localhost", server.port())]);
+    let dns = DnsServer::start("_zookeeper._tcp.example.com")?;
+    dns.list(&[("localhost", server.port())]);
 
     let builder = crate::builder("dns-srv://_zookeeper._tcp.example.com")?;
-    let client = builder.with_runtime(AsksTestServer(names)).connect().wait()?;
+    let client = builder.with_runtime(WithTestDns(dns)).connect().wait()?;
 
     client.create("/a", b"1").wait()?;
     assert_eq!(client.servers().to_string(), format!("localhost:{}", server.port()));
