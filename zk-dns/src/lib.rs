@@ -108,6 +108,7 @@ fn is_usable(target: &Server) -> bool {
     &*target.host != "." && Servers::new([target.clone()]).is_ok()
 }
 
+// Shares the DNS server of the integration tests.
 #[cfg(test)]
 #[path = "../tests/support/mod.rs"]
 mod support;
@@ -120,7 +121,7 @@ mod tests {
     /// As in a pod of Kubernetes.
     const POD: &str = "search apps.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n";
 
-    fn found(server: &DnsServer, name: &str, resolv_conf: &str) -> io::Result<Vec<String>> {
+    fn servers(server: &DnsServer, name: &str, resolv_conf: &str) -> io::Result<Vec<String>> {
         Ok(look_up_with(name, Some(server.address), resolv_conf)?.iter().map(ToString::to_string).collect())
     }
 
@@ -136,7 +137,7 @@ mod tests {
 
         for resolv_conf in [POD, "domain svc.cluster.local", "lookup file bind\r\nsearch a.test svc.cluster.local.\r\n"]
         {
-            assert_eq!(found(&server, "_client._tcp.zk.data", resolv_conf).unwrap(), ["zk1.example.com:2181"]);
+            assert_eq!(servers(&server, "_client._tcp.zk.data", resolv_conf).unwrap(), ["zk1.example.com:2181"]);
         }
     }
 
@@ -144,22 +145,35 @@ mod tests {
     fn a_full_name_is_found_beside_search_domains() {
         let server = serving("zk.example.com");
 
-        assert_eq!(found(&server, "zk.example.com", POD).unwrap(), ["zk1.example.com:2181"]);
+        assert_eq!(servers(&server, "zk.example.com", POD).unwrap(), ["zk1.example.com:2181"]);
     }
 
     #[test]
     fn the_dots_of_a_name_decide_the_order_of_the_search() {
         let server = serving("other.test");
 
-        for (name, resolv_conf, tried) in [
-            ("zk", "search a.test b.test", " (tried zk.a.test, zk.b.test, zk)"),
-            ("zk.data", "search a.test b.test", " (tried zk.data, zk.data.a.test, zk.data.b.test)"),
-            ("zk.data", "search a.test\noptions ndots:2", " (tried zk.data.a.test, zk.data)"),
-            ("other.", "search test", ""),
-            ("zk", "", ""),
+        struct Case {
+            name: &'static str,
+            resolv_conf: &'static str,
+            tried: &'static str,
+        }
+        for Case { name, resolv_conf, tried } in [
+            Case { name: "zk", resolv_conf: "search a.test b.test", tried: " (tried zk.a.test, zk.b.test, zk)" },
+            Case {
+                name: "zk.data",
+                resolv_conf: "search a.test b.test",
+                tried: " (tried zk.data, zk.data.a.test, zk.data.b.test)",
+            },
+            Case {
+                name: "zk.data",
+                resolv_conf: "search a.test\noptions ndots:2",
+                tried: " (tried zk.data.a.test, zk.data)",
+            },
+            Case { name: "other.", resolv_conf: "search test", tried: "" },
+            Case { name: "zk", resolv_conf: "", tried: "" },
         ] {
-            let error = found(&server, name, resolv_conf).unwrap_err();
-            assert_eq!(error.to_string(), format!("the name does not exist{tried}"));
+            let error = servers(&server, name, resolv_conf).unwrap_err();
+            assert_eq!(error.to_string(), format!("the name does not exist{tried}"), "{name} with {resolv_conf:?}");
         }
     }
 }

@@ -8,7 +8,7 @@ use support::DnsServer;
 
 const NAME: &str = "_zookeeper._tcp.example.com";
 
-fn found(server: &DnsServer, name: &str) -> std::io::Result<Vec<String>> {
+fn servers(server: &DnsServer, name: &str) -> std::io::Result<Vec<String>> {
     let servers = zk_dns::look_up(name, Some(server.address))?;
     Ok(servers.iter().map(ToString::to_string).collect())
 }
@@ -18,26 +18,26 @@ fn every_target_is_a_server_with_the_port_of_its_record() {
     let server = DnsServer::start(NAME).unwrap();
     server.list(&[("zk1.example.com", 2181), ("zk2.example.com", 2281)]);
 
-    assert_eq!(found(&server, NAME).unwrap(), ["zk1.example.com:2181", "zk2.example.com:2281"]);
-    assert_eq!(found(&server, &format!("{NAME}.")).unwrap().len(), 2, "a final dot changes nothing");
+    assert_eq!(servers(&server, NAME).unwrap(), ["zk1.example.com:2181", "zk2.example.com:2281"]);
+    assert_eq!(servers(&server, &format!("{NAME}.")).unwrap().len(), 2, "a final dot changes nothing");
 }
 
 #[test]
-fn a_list_that_is_too_long_for_a_datagram_comes_whole() {
+fn a_response_too_long_for_udp_arrives_complete() {
     let server = DnsServer::start(NAME).unwrap();
     let hosts: Vec<_> = (0..60).map(|number| format!("zookeeper-{number}.example.com")).collect();
     server.list(&hosts.iter().map(|host| (host.as_str(), 2181)).collect::<Vec<_>>());
 
-    assert_eq!(found(&server, NAME).unwrap().len(), 60);
+    assert_eq!(servers(&server, NAME).unwrap().len(), 60);
 }
 
 #[test]
 fn a_service_that_is_not_available_has_no_servers() {
     let server = DnsServer::start(NAME).unwrap();
-    assert_eq!(found(&server, NAME).unwrap(), [""; 0]);
+    assert_eq!(servers(&server, NAME).unwrap(), [""; 0]);
 
     server.list(&[(".", 0)]);
-    assert_eq!(found(&server, NAME).unwrap(), [""; 0]);
+    assert_eq!(servers(&server, NAME).unwrap(), [""; 0]);
 }
 
 #[test]
@@ -45,16 +45,17 @@ fn unusable_records_do_not_hide_the_others() {
     let server = DnsServer::start(NAME).unwrap();
     server.list(&[("zk1.example.com", 0), ("zk2.example.com", 2181), ("zk,3.example.com", 2181), (".", 2181)]);
 
-    assert_eq!(found(&server, NAME).unwrap(), ["zk2.example.com:2181"]);
+    assert_eq!(servers(&server, NAME).unwrap(), ["zk2.example.com:2181"]);
 }
 
 #[test]
 fn errors_say_what_is_wrong_with_the_name() {
     let server = DnsServer::start(NAME).unwrap();
 
-    let error = found(&server, "other.example.com.").unwrap_err();
-    assert_eq!((error.kind(), error.to_string().as_str()), (ErrorKind::NotFound, "the name does not exist"));
+    let error = servers(&server, "other.example.com.").unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::NotFound);
+    assert_eq!(error.to_string().as_str(), "the name does not exist");
 
-    let error = found(&server, "a..b").unwrap_err();
+    let error = servers(&server, "a..b").unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
 }

@@ -1,4 +1,5 @@
-//! A SASL exchange on a link: establishes the security context, then declines a security layer.
+//! A SASL exchange on one connection: establishes the security context, then declines a security
+//! layer.
 
 use std::{
     fmt,
@@ -22,7 +23,7 @@ use crate::{
 
 /// The maximum number of rounds. No mechanism needs so many, and a server must not continue for
 /// ever.
-const ROUNDS: u32 = 16;
+const MAX_ROUNDS: u32 = 16;
 
 /// The mechanism. Passes the server's tokens to a thread, and returns the thread's results.
 pub(crate) struct Exchange {
@@ -80,24 +81,24 @@ enum Stage {
     /// Both sides are authenticated. The server's offer of security layers follows.
     Offer(ClientCtx),
     /// The exchange has succeeded or failed.
-    Over,
+    Done,
 }
 
 impl ExchangeState {
-    /// Processes the server's token, and returns the next step. Blocks while key servers are asked.
+    /// Processes the server's token, and returns the next step. May block on the KDC.
     fn step(&mut self, token: Option<&[u8]>) -> Step {
         self.rounds += 1;
-        let stage = std::mem::replace(&mut self.stage, Stage::Over);
+        let stage = std::mem::replace(&mut self.stage, Stage::Done);
         let gets_ticket = matches!((&stage, token), (Stage::Beginning, None));
         let outcome = match (stage, token) {
             (Stage::Beginning, None) => self.begin(),
-            (Stage::Context(_), Some(_)) if self.rounds > ROUNDS => {
-                Err(Failure::Ours("too many rounds: the server does not finish the exchange"))
+            (Stage::Context(_), Some(_)) if self.rounds > MAX_ROUNDS => {
+                Err(Failure::Other("too many rounds: the server does not finish the exchange"))
             }
             (Stage::Context(context), Some(token)) => advance(context, token),
             (Stage::Offer(context), Some(token)) => finish(context, token),
-            (Stage::Beginning, Some(_)) | (Stage::Context(_) | Stage::Offer(_), None) | (Stage::Over, _) => {
-                Err(Failure::Ours("unexpected token from the server"))
+            (Stage::Beginning, Some(_)) | (Stage::Context(_) | Stage::Offer(_), None) | (Stage::Done, _) => {
+                Err(Failure::Other("unexpected token from the server"))
             }
         };
         match outcome {
@@ -108,10 +109,10 @@ impl ExchangeState {
             }
             Err(failure) => {
                 let has_just_expired = failure.is_context_expiry();
-                let (failure, retries) =
+                let (failure, should_retry) =
                     if gets_ticket { self.login.tickets.diagnose(failure) } else { (failure, has_just_expired) };
-                let failure = SaslFailure(escaped(&format!("GSSAPI: {failure}{}", Context(&self.login))));
-                if retries { Step::Abort(failure) } else { Step::Fail(failure) }
+                let failure = SaslFailure(escaped(&format!("GSSAPI: {failure}{}", LoginDetails(&self.login))));
+                if should_retry { Step::Abort(failure) } else { Step::Fail(failure) }
             }
         }
     }
@@ -124,13 +125,13 @@ impl ExchangeState {
 }
 
 fn advance(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), Failure> {
-    let answer = context.step(Some(token), None).map_err(Failure::of_context)?;
+    let answer = context.step(Some(token), None).map_err(Failure::from_context_error)?;
     after_context_step(context, answer)
 }
 
 /// Returns a property of a context, or false if the library cannot tell. Fails if it has expired.
 fn inquire(property: Result<bool, Error>) -> Result<bool, Failure> {
-    match property.map_err(Failure::of_context) {
+    match property.map_err(Failure::from_context_error) {
         Err(failure) if !failure.is_context_expiry() => Ok(false),
         outcome => outcome,
     }
@@ -142,12 +143,12 @@ fn after_context_step(context: ClientCtx, answer: Option<Buf>) -> Result<(Step, 
     if !is_established {
         return match answer {
             Some(answer) => Ok((Step::Send(answer), Stage::Context(context))),
-            None => Err(Failure::Ours("the library returned no token, but has not finished")),
+            None => Err(Failure::Other("the library returned no token, but has not finished")),
         };
     }
     let is_mutual = inquire(context.flags().map(|flags| flags.contains(CtxFlags::GSS_C_MUTUAL_FLAG)))?;
     if !is_mutual {
-        return Err(Failure::Ours("the server did not prove its identity"));
+        return Err(Failure::Other("the server did not prove its identity"));
     }
     // The client has to answer in any case. An empty token lets the server continue.
     Ok((Step::Send(answer.unwrap_or_default()), Stage::Offer(context)))
@@ -155,13 +156,13 @@ fn after_context_step(context: ClientCtx, answer: Option<Buf>) -> Result<(Step, 
 
 fn finish(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), Failure> {
     let offer = context.unwrap(token).map_err(|error| Failure::Library("the offer of security layers", error))?;
-    let choice = choose_layer(&offer).map_err(Failure::Ours)?;
+    let choice = choose_layer(&offer).map_err(Failure::Other)?;
     let wrapped = context.wrap(false, &choice).map_err(|error| Failure::Library("the choice of a layer", error))?;
     // The server ends with a null token.
-    Ok((Step::SendLast(Bytes::copy_from_slice(&wrapped)), Stage::Over))
+    Ok((Step::SendLast(Bytes::copy_from_slice(&wrapped)), Stage::Done))
 }
 
-/// Escapes control characters. Messages repeat names from settings and from the key server.
+/// Escapes control characters. Messages repeat names from settings and from the KDC.
 fn escaped(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {
@@ -175,9 +176,9 @@ fn escaped(text: &str) -> String {
 }
 
 /// Formats the principals and a named ticket cache for the end of a message.
-struct Context<'a>(&'a Login);
+struct LoginDetails<'a>(&'a Login);
 
-impl fmt::Display for Context<'_> {
+impl fmt::Display for LoginDetails<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Login { target, tickets, .. } = self.0;
         write!(f, " (as {}", tickets.principal.as_deref().unwrap_or("the default principal"))?;
@@ -221,8 +222,8 @@ mod tests {
             (&[1, 0, 0], false),
             (&[1, 0, 0, 0, 0], false),
         ];
-        for (offer, is_taken) in table {
-            assert_eq!(choose_layer(offer).ok(), is_taken.then_some([1, 0, 0, 0]), "{offer:?}");
+        for (offer, is_accepted) in table {
+            assert_eq!(choose_layer(offer).ok(), is_accepted.then_some([1, 0, 0, 0]), "{offer:?}");
         }
     }
 }

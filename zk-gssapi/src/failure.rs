@@ -1,24 +1,25 @@
-//! Why an exchange failed.
+//! Why a GSSAPI exchange failed.
 
 use std::{fmt, io, path::PathBuf};
 
 use libgssapi::error::{Error, MajorFlags};
 
-/// The library's numbers of `KRB5_REALM_CANT_RESOLVE`, `KRB5_KDC_UNREACH` and
+/// The minor status codes `KRB5_REALM_CANT_RESOLVE`, `KRB5_KDC_UNREACH` and
 /// `KRB5KDC_ERR_SVC_UNAVAILABLE`.
 const OUTAGE: [i32; 3] = [-1_765_328_164, -1_765_328_228, -1_765_328_355];
 
-/// Those of `KRB5KDC_ERR_C_PRINCIPAL_UNKNOWN`, `KRB5KDC_ERR_CLIENT_REVOKED`,
+/// The minor status codes `KRB5KDC_ERR_C_PRINCIPAL_UNKNOWN`, `KRB5KDC_ERR_CLIENT_REVOKED`,
 /// `KRB5KDC_ERR_PREAUTH_FAILED` and `KRB5KRB_AP_ERR_BAD_INTEGRITY`.
 const REFUSED: [i32; 4] = [-1_765_328_378, -1_765_328_366, -1_765_328_360, -1_765_328_353];
 
-/// That of `KRB5KRB_AP_ERR_TKT_EXPIRED`.
+/// The minor status code `KRB5KRB_AP_ERR_TKT_EXPIRED`.
 const EXPIRED: i32 = -1_765_328_352;
 
 pub(crate) enum Failure {
     /// An error of the library, and the failed operation.
     Library(&'static str, Error),
-    Ours(&'static str),
+    /// A failure that this crate detects, and its message.
+    Other(&'static str),
     UnreadableKeytab(PathBuf, io::Error),
     /// The keytab has no key for the principal.
     NoKey(PathBuf),
@@ -27,7 +28,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    pub(crate) fn of_context(error: Error) -> Self {
+    pub(crate) fn from_context_error(error: Error) -> Self {
         Self::Library("no security context", error)
     }
 
@@ -36,12 +37,12 @@ impl Failure {
         matches!(self, Self::Library(_, error) if error.major.bits() == MajorFlags::GSS_S_CONTEXT_EXPIRED.bits())
     }
 
-    /// Returns whether no key server is available.
+    /// Returns whether no KDC is available.
     pub(crate) fn is_outage(&self) -> bool {
         matches!(self, Self::Library(_, error) if OUTAGE.contains(&(error.minor as i32)))
     }
 
-    /// Returns whether the key server has refused the client's principal or key.
+    /// Returns whether the KDC has refused the client's principal or key.
     pub(crate) fn is_refusal(&self) -> bool {
         matches!(self, Self::Library(_, error) if REFUSED.contains(&(error.minor as i32)))
     }
@@ -56,7 +57,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Library(what, error) => write!(f, "{what}: {error}"),
-            Self::Ours(what) => f.write_str(what),
+            Self::Other(what) => f.write_str(what),
             Self::UnreadableKeytab(path, error) => write!(f, "cannot read the keytab {}: {error}", path.display()),
             Self::NoKey(path) => write!(f, "{} is not a keytab with a key of the principal", path.display()),
             Self::MissingVariables(assignments) => {

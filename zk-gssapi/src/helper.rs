@@ -1,4 +1,4 @@
-//! Runs blocking calls of the library in a separate thread.
+//! Runs blocking calls of the system's GSS library in a separate thread.
 
 use std::{
     collections::VecDeque,
@@ -16,11 +16,11 @@ type Job = Box<dyn FnOnce() + Send>;
 /// Runs jobs one after the other in a thread, which exists as long as there are jobs.
 #[derive(Default)]
 pub(crate) struct Helper {
-    work: Mutex<Work>,
+    work: Mutex<JobQueue>,
 }
 
 #[derive(Default)]
-struct Work {
+struct JobQueue {
     jobs: VecDeque<Job>,
     is_running: bool,
 }
@@ -28,14 +28,14 @@ struct Work {
 impl Helper {
     /// Queues `job`, and returns a future of its result: `None` when no thread could be created, or
     /// the job has panicked. Dropping the future before the job has started cancels the job.
-    pub(crate) fn run<T: Send + 'static>(self: &Arc<Self>, job: impl FnOnce() -> T + Send + 'static) -> Outcome<T> {
-        let cell = Arc::new(Cell(Mutex::new(State::Pending(None))));
-        let promise = Promise(cell.clone());
+    pub(crate) fn run<T: Send + 'static>(self: &Arc<Self>, job: impl FnOnce() -> T + Send + 'static) -> JobFuture<T> {
+        let slot = Arc::new(Slot(Mutex::new(State::Pending(None))));
+        let promise = Promise(slot.clone());
         let mut work = lock(&self.work);
         work.jobs.push_back(Box::new(move || {
             // The future holds the other reference, unless it was dropped.
             if Arc::strong_count(&promise.0) > 1 {
-                promise.keep(job());
+                promise.fulfil(job());
             }
         }));
         if !work.is_running {
@@ -48,7 +48,7 @@ impl Helper {
             drop(work);
             drop(jobs);
         }
-        Outcome(cell)
+        JobFuture(slot)
     }
 
     fn work(&self) {
@@ -65,17 +65,17 @@ impl Helper {
     }
 }
 
-struct Cell<T>(Mutex<State<T>>);
+struct Slot<T>(Mutex<State<T>>);
 
 enum State<T> {
     Pending(Option<Waker>),
-    Over(Option<T>),
+    Done(Option<T>),
 }
 
 /// A future of a job's result.
-pub(crate) struct Outcome<T>(Arc<Cell<T>>);
+pub(crate) struct JobFuture<T>(Arc<Slot<T>>);
 
-impl<T> Future for Outcome<T> {
+impl<T> Future for JobFuture<T> {
     type Output = Option<T>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
@@ -84,16 +84,16 @@ impl<T> Future for Outcome<T> {
                 *waker = Some(cx.waker().clone());
                 Poll::Pending
             }
-            State::Over(result) => Poll::Ready(result.take()),
+            State::Done(result) => Poll::Ready(result.take()),
         }
     }
 }
 
 /// Completes the future: with the job's result, or with `None` when it is dropped.
-struct Promise<T>(Arc<Cell<T>>);
+struct Promise<T>(Arc<Slot<T>>);
 
 impl<T> Promise<T> {
-    fn keep(&self, result: T) {
+    fn fulfil(&self, result: T) {
         self.complete(Some(result));
     }
 
@@ -101,7 +101,7 @@ impl<T> Promise<T> {
         let mut state = lock(&self.0.0);
         if let State::Pending(waker) = &mut *state {
             let waker = waker.take();
-            *state = State::Over(result);
+            *state = State::Done(result);
             drop(state);
             waker.into_iter().for_each(Waker::wake);
         }
@@ -133,7 +133,7 @@ mod tests {
         }
     }
 
-    fn wait<T>(mut outcome: Outcome<T>) -> Option<T> {
+    fn wait<T>(mut outcome: JobFuture<T>) -> Option<T> {
         let waker = Waker::from(Arc::new(Unpark(thread::current())));
         loop {
             match Pin::new(&mut outcome).poll(&mut Context::from_waker(&waker)) {
@@ -151,16 +151,18 @@ mod tests {
         let first = helper.run(move || receiver.recv().unwrap());
         let second = helper.run(move || thread::current().id() != here);
         sender.send(7).unwrap();
-        assert_eq!((wait(first), wait(second)), (Some(7), Some(true)));
-        assert_eq!(wait(helper.run(|| 8)), Some(8), "and there is a thread again");
+        assert_eq!(wait(first), Some(7));
+        assert_eq!(wait(second), Some(true));
+        assert_eq!(wait(helper.run(|| 8)), Some(8), "a later job gets a thread too");
     }
 
     #[test]
-    fn a_job_that_panics_has_no_result_and_the_next_one_has() {
+    fn a_panicking_job_returns_none_and_the_next_job_runs() {
         let helper = Arc::new(Helper::default());
-        let broken: Outcome<u32> = helper.run(|| panic!("as the test wants it"));
-        let whole = helper.run(|| 1);
-        assert_eq!((wait(broken), wait(whole)), (None, Some(1)));
+        let panicking: JobFuture<u32> = helper.run(|| panic!("deliberate panic"));
+        let next = helper.run(|| 1);
+        assert_eq!(wait(panicking), None);
+        assert_eq!(wait(next), Some(1));
     }
 
     #[test]

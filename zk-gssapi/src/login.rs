@@ -1,12 +1,12 @@
 //! The first step of a login, which gets the ticket for a server.
 //!
 //! Once tickets from a keytab have passed half of their lifetime, MIT Kerberos refreshes them
-//! whenever a program acquires credentials, and blocks while the key servers are silent. It does not
-//! refresh the tickets of a handle that the program already has. So a login reuses the handle of the
-//! previous one, and acquires a new handle in the background.
+//! whenever a program acquires credentials, and blocks while the KDCs are silent. It does
+//! not refresh the tickets of a handle that the program already has. So a login reuses the handle
+//! of the previous one, and acquires a new handle in the background.
 //!
-//! Each server principal has its own handle and thread. The library locks a handle while it asks for
-//! a ticket, and a server without a ticket must not delay a server with one.
+//! Each server principal has its own handle and thread. The library locks a handle while it asks
+//! for a ticket, and a server without a ticket must not delay a server with one.
 
 use std::{
     collections::HashMap,
@@ -64,7 +64,7 @@ impl Logins {
         let mut logins = lock(&self.0);
         logins.retain(|_, login| Arc::strong_count(login) > 1 || login.valid_credentials().is_some());
         let login = logins.entry(target.clone()).or_insert_with(|| {
-            Arc::new(Login { target, tickets: tickets.clone(), helper: Arc::default(), kept: Mutex::default() })
+            Arc::new(Login { target, tickets: tickets.clone(), helper: Arc::default(), cached: Mutex::default() })
         });
         login.clone()
     }
@@ -81,18 +81,18 @@ pub(crate) struct Login {
     pub(crate) target: Target,
     pub(crate) tickets: Tickets,
     pub(crate) helper: Arc<Helper>,
-    kept: Mutex<Option<Kept>>,
+    cached: Mutex<Option<CachedCredentials>>,
 }
 
 /// Credentials that have given a ticket for the server. Tickets expire by the wall clock.
-struct Kept {
+struct CachedCredentials {
     credentials: Credentials,
     expires_at: SystemTime,
     /// A login starts a refresh if the remaining lifetime is below this.
     refresh_below: Duration,
 }
 
-impl Kept {
+impl CachedCredentials {
     fn remaining(&self) -> Duration {
         self.expires_at.duration_since(SystemTime::now()).unwrap_or_default()
     }
@@ -106,12 +106,12 @@ pub(crate) struct FirstStep {
 }
 
 impl Login {
-    /// Starts a security context. Blocks while key servers are asked for a missing ticket.
+    /// Starts a security context. Blocks while KDCs are asked for a missing ticket.
     pub(crate) fn begin(self: &Arc<Self>) -> Result<FirstStep, Failure> {
         // The library would cut the name there, and use another principal.
         let names = [Some(self.target.as_str()), self.tickets.principal.as_deref()];
         if names.into_iter().flatten().any(|name| name.contains('\0')) {
-            return Err(Failure::Ours("a principal's name contains NUL"));
+            return Err(Failure::Other("a principal's name contains NUL"));
         }
         // Without a keytab, there is no refresh to avoid. A new handle also follows a `kinit` as
         // another principal.
@@ -126,7 +126,7 @@ impl Login {
                 }
                 Err(failure) if failure.is_outage() => return Err(failure),
                 // For example, the cache was emptied, or now belongs to another principal.
-                Err(_) => *lock(&self.kept) = None,
+                Err(_) => *lock(&self.cached) = None,
             }
         }
         self.acquire_and_begin()
@@ -135,15 +135,15 @@ impl Login {
     /// Forgets credentials whose ticket the server has refused. Returns whether the ticket may have
     /// been an old one, and the next login gets a new one.
     pub(crate) fn discard(&self, refused: &Credentials) -> bool {
-        *lock(&self.kept) = None;
+        *lock(&self.cached) = None;
         let Some(cache) = &refused.own_cache else { return false };
         self.tickets.discard(cache);
         !refused.is_new
     }
 
     fn valid_credentials(&self) -> Option<Credentials> {
-        let kept = lock(&self.kept);
-        let valid = kept.as_ref().filter(|kept| !kept.remaining().is_zero())?;
+        let cached = lock(&self.cached);
+        let valid = cached.as_ref().filter(|cached| !cached.remaining().is_zero())?;
         Some(Credentials { is_new: false, ..valid.credentials.clone() })
     }
 
@@ -153,7 +153,7 @@ impl Login {
         let _filling = lock(&self.tickets.filling);
         let step = first_step(self.target.import()?, self.tickets.acquire()?)?;
         let lifetime = step.credentials.handle.lifetime().unwrap_or_default();
-        *lock(&self.kept) = SystemTime::now().checked_add(lifetime).map(|expires_at| Kept {
+        *lock(&self.cached) = SystemTime::now().checked_add(lifetime).map(|expires_at| CachedCredentials {
             credentials: step.credentials.clone(),
             expires_at,
             refresh_below: lifetime / 2,
@@ -163,11 +163,12 @@ impl Login {
 
     /// Starts a refresh each time the remaining lifetime has halved.
     fn refresh_if_due(self: &Arc<Self>) {
-        let mut kept = lock(&self.kept);
-        let Some(kept) = kept.as_mut().filter(|kept| kept.remaining() < kept.refresh_below) else { return };
-        kept.refresh_below = kept.remaining() / 2;
+        let mut cached = lock(&self.cached);
+        let Some(cached) = cached.as_mut().filter(|cached| cached.remaining() < cached.refresh_below) else { return };
+        cached.refresh_below = cached.remaining() / 2;
         let login = self.clone();
-        // After a failure, the old tickets stay. The first login after their expiry reports the cause.
+        // After a failure, the old tickets stay. The first login after their expiry reports the
+        // cause.
         _ = thread::Builder::new().name("zk-gssapi".to_owned()).spawn(move || drop(login.acquire_and_begin()));
     }
 }
@@ -175,6 +176,6 @@ impl Login {
 fn first_step(target: Name, credentials: Credentials) -> Result<FirstStep, Failure> {
     let flags = CtxFlags::GSS_C_MUTUAL_FLAG | CtxFlags::GSS_C_INTEG_FLAG | CtxFlags::GSS_C_SEQUENCE_FLAG;
     let mut context = ClientCtx::new(Some(credentials.handle.clone()), target, flags, Some(GSS_MECH_KRB5));
-    let token = context.step(None, None).map_err(Failure::of_context)?;
+    let token = context.step(None, None).map_err(Failure::from_context_error)?;
     Ok(FirstStep { context, token, credentials })
 }

@@ -23,7 +23,7 @@ use libgssapi::{
 
 use crate::{failure::Failure, ffi::CredentialStore, helper::lock};
 
-/// The library's number of the error `KRB5_FCC_NOFILE`. It reports an empty cache by this error,
+/// The minor status code `KRB5_FCC_NOFILE`. The library reports an empty cache with this code,
 /// also when the cause is that the keytab cannot fill it.
 const NO_CACHE: i32 = -1_765_328_189;
 
@@ -53,7 +53,7 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    fn of_users_cache(handle: Cred) -> Self {
+    fn from_users_cache(handle: Cred) -> Self {
         Self { handle, own_cache: None, is_new: false }
     }
 }
@@ -61,7 +61,7 @@ impl Credentials {
 impl Tickets {
     /// Returns the cause of a failure to get a ticket, and whether to try again.
     ///
-    /// A login that has never worked is set up wrongly, unless the key servers are away. One that
+    /// A login that has never worked is set up wrongly, unless the KDCs are unavailable. One that
     /// has worked waits for new tickets, but not with a refused key, which could lock the account.
     pub(crate) fn diagnose(&self, mut failure: Failure) -> (Failure, bool) {
         // The library hides why a keytab could not replace expired tickets. With an empty cache, it
@@ -72,8 +72,8 @@ impl Tickets {
             let cause = empty.acquire_from(store, keytab.as_deref(), None).err();
             failure = cause.filter(|cause| cause.is_outage() || cause.is_refusal()).unwrap_or(failure);
         }
-        let retries = failure.is_outage() || (self.has_worked.load(Ordering::Relaxed) && !failure.is_refusal());
-        (failure, retries)
+        let should_retry = failure.is_outage() || (self.has_worked.load(Ordering::Relaxed) && !failure.is_refusal());
+        (failure, should_retry)
     }
 
     /// Returns whether the library can refresh the tickets itself.
@@ -81,7 +81,7 @@ impl Tickets {
         self.keytab.is_some() || CredentialStore::get().is_some_and(CredentialStore::has_default_keytab)
     }
 
-    /// Returns the tickets. Blocks while key servers are asked.
+    /// Returns the tickets. May block on the KDC.
     pub(crate) fn acquire(&self) -> Result<Credentials, Failure> {
         if self.keytab.is_none() && self.cache.is_none() {
             return self.acquire_default();
@@ -100,7 +100,7 @@ impl Tickets {
         let principal = principal.transpose().map_err(|error| Failure::Library("our principal", error))?;
         OidSet::singleton(GSS_MECH_KRB5)
             .and_then(|kerberos| Cred::acquire(principal.as_ref(), None, CredUsage::Initiate, Some(&kerberos)))
-            .map(Credentials::of_users_cache)
+            .map(Credentials::from_users_cache)
             .map_err(|error| Failure::Library("no tickets", error))
     }
 
@@ -115,7 +115,7 @@ impl Tickets {
             outcome.map_err(|error| Failure::Library("no tickets", error))
         };
         if let Some(cache) = cache {
-            return acquire(cache).map(Credentials::of_users_cache);
+            return acquire(cache).map(Credentials::from_users_cache);
         }
         let acquire_own = |cache: Arc<MemoryCache>| {
             let is_new = cache.is_unused();
@@ -157,7 +157,7 @@ impl Tickets {
         if missing.is_empty() { Ok(()) } else { Err(Failure::MissingVariables(missing)) }
     }
 
-    /// Names the keytab if it caused the failure, which the library does not.
+    /// Adds the keytab's name if it caused the failure. The library's message omits it.
     fn explain(&self, failure: Failure) -> Failure {
         let (Failure::Library(_, error), Some(path)) = (&failure, self.keytab.as_ref().and_then(StoreName::path))
         else {
@@ -176,7 +176,8 @@ impl Tickets {
 pub(crate) struct StoreName(OsString);
 
 impl StoreName {
-    /// Adds the type to a path, whose colons the library would otherwise take for the end of one.
+    /// Adds the type to a path, whose colons the library would otherwise read as the end of a type
+    /// prefix.
     pub(crate) fn new(name: &OsStr) -> Self {
         let has_type = name.as_bytes().iter().find(|byte| !byte.is_ascii_alphabetic()) == Some(&b':');
         let mut full = OsString::from(if has_type { "" } else { "FILE:" });
@@ -194,7 +195,7 @@ impl StoreName {
     }
 
     fn to_c(&self, if_nul: &'static str) -> Result<CString, Failure> {
-        CString::new(self.0.as_bytes()).map_err(|_| Failure::Ours(if_nul))
+        CString::new(self.0.as_bytes()).map_err(|_| Failure::Other(if_nul))
     }
 }
 
@@ -238,9 +239,9 @@ impl Drop for MemoryCache {
 mod tests {
     use super::*;
 
-    /// The tests with a key server use MIT Kerberos, which needs no variables.
+    /// The tests with a KDC use MIT Kerberos, which needs no variables.
     #[test]
-    fn without_the_function_the_variables_must_name_the_same_files() {
+    fn without_acquire_cred_from_the_variables_must_name_the_same_files() {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
         let same_file = concat!("FILE:", env!("CARGO_MANIFEST_DIR"), "/src/../Cargo.toml");
         let [keytab, cache] = [file, "KCM:7"].map(|name| Some(StoreName::new(name.as_ref())));

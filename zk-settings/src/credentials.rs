@@ -16,7 +16,7 @@ use crate::{
 /// Several lines would become one identity that no server knows.
 const SEVERAL_LINES: &str = "expected one identity, but there are several lines";
 
-/// The password of a key or a store. In a file of settings: `"secret"`, or
+/// The password of a key or a store. In a settings file: `"secret"`, or
 /// `{ file = "/run/secrets/zookeeper" }`.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]

@@ -1,4 +1,4 @@
-//! Settings in the variables that `zk` documents.
+//! Reads settings from the `ZK_*` environment variables, which the `zk` command also uses.
 
 use std::{env, ffi::OsString, fmt::Display, path::PathBuf};
 
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl Settings {
-    /// Reads the environment. Final line breaks are no part of a value, and an empty variable
+    /// Reads the environment. Final line breaks are not part of a value, and an empty variable
     /// counts as not set.
     ///
     /// | variable | setting |
@@ -49,8 +49,8 @@ impl Settings {
         Self::from_variables(|name| env::var_os(name))?.check_unknown_variables(|_| false)
     }
 
-    /// Reads the variables of [`from_env`](Self::from_env) by a function, for example to give them
-    /// a prefix.
+    /// Reads the variables of [`from_env`](Self::from_env) through a function, for example to give
+    /// them a prefix.
     ///
     /// # Errors
     ///
@@ -87,6 +87,7 @@ impl Settings {
     }
 }
 
+/// Typed access to variables, through a function that looks them up by name.
 struct Variables<'a>(&'a dyn Fn(&str) -> Option<OsString>);
 
 impl Variables<'_> {

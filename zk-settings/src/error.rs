@@ -1,4 +1,4 @@
-//! The error of all readers.
+//! The error type of all settings sources, and helpers that make names safe to print.
 
 use std::{error::Error, fmt};
 
@@ -60,7 +60,7 @@ pub(crate) fn escaped(text: &str) -> String {
 }
 
 /// Prepares a name for a message: escaped, and of a limited length.
-pub(crate) fn shown(name: &str) -> String {
+pub(crate) fn display_name(name: &str) -> String {
     match name.char_indices().nth(MAX_NAME_CHARS) {
         Some((end, _)) => escaped(&name[..end]) + "…",
         None => escaped(name),
@@ -69,10 +69,10 @@ pub(crate) fn shown(name: &str) -> String {
 
 /// Prepares an unknown key for a message. A key has swallowed its value if the separator is missing
 /// or mistyped, so this leaves out what follows the word "password".
-pub(crate) fn shown_key(key: &str) -> String {
+pub(crate) fn display_key(key: &str) -> String {
     const WORD: &str = "password";
     match key.to_ascii_lowercase().find(WORD).map(|start| start + WORD.len()) {
-        Some(end) if end < key.len() => shown(&key[..end]) + "…",
-        _ => shown(key),
+        Some(end) if end < key.len() => display_name(&key[..end]) + "…",
+        _ => display_name(key),
     }
 }

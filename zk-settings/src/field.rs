@@ -16,7 +16,7 @@ use crate::{
     value,
 };
 
-/// What a format has in the place of a field. `T` is read from a table.
+/// A field's value of any type. `T` is read from a table.
 enum FieldValue<T = de::IgnoredAny> {
     Null,
     Text(String),
@@ -28,11 +28,11 @@ enum FieldValue<T = de::IgnoredAny> {
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for FieldValue<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Anything(PhantomData))
+        deserializer.deserialize_any(FieldVisitor(PhantomData))
     }
 }
 
-struct Anything<T>(PhantomData<T>);
+struct FieldVisitor<T>(PhantomData<T>);
 
 macro_rules! unquoted {
     ($($method:ident($type:ty)),*) => {$(
@@ -42,7 +42,7 @@ macro_rules! unquoted {
     )*};
 }
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for Anything<T> {
+impl<'de, T: Deserialize<'de>> Visitor<'de> for FieldVisitor<T> {
     type Value = FieldValue<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use zk_proto::{Utf16, system};
 
-use crate::error::{SettingsError, shown};
+use crate::error::{SettingsError, display_name};
 
 /// The largest file or text that is read: 1 MiB.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
@@ -14,7 +14,7 @@ const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The encoding of a text that is not UTF-16 and has no byte-order mark.
 #[derive(Clone, Copy)]
-pub(crate) enum Unmarked {
+pub(crate) enum DefaultEncoding {
     Latin1,
     /// Invalid bytes become U+FFFD, so that they do no harm in a comment.
     Utf8,
@@ -27,7 +27,7 @@ pub(crate) fn name_of(path: &Path) -> String {
     if name.contains(['\n', '=', '{']) && !path.exists() {
         return "the text given as the name of a file".into();
     }
-    shown(&name)
+    display_name(&name)
 }
 
 /// Reads a file, and returns its name for messages and its contents. [`decode`] checks their size.
@@ -39,17 +39,17 @@ pub(crate) fn read(path: &Path, timeout: Option<Duration>) -> Result<(String, Ve
     }
 }
 
-/// Decodes a text, and ends all its lines by LF.
-pub(crate) fn decode(name: &str, bytes: &[u8], unmarked: Unmarked) -> Result<String, SettingsError> {
+/// Decodes a text, and ends all its lines with LF.
+pub(crate) fn decode(name: &str, bytes: &[u8], default_encoding: DefaultEncoding) -> Result<String, SettingsError> {
     if bytes.len() > MAX_FILE_BYTES {
         return Err(SettingsError::new(name, format_args!("it is larger than the limit of {MAX_FILE_BYTES} bytes")));
     }
-    let text = match (Utf16::detect(bytes), bytes, unmarked) {
+    let text = match (Utf16::detect(bytes), bytes, default_encoding) {
         (Some(encoding), ..) => encoding.decode(bytes),
-        (None, [0xef, 0xbb, 0xbf, text @ ..], _) | (None, text, Unmarked::Utf8) => {
+        (None, [0xef, 0xbb, 0xbf, text @ ..], _) | (None, text, DefaultEncoding::Utf8) => {
             Some(String::from_utf8_lossy(text).into_owned())
         }
-        (None, text, Unmarked::Latin1) => Some(text.iter().copied().map(char::from).collect()),
+        (None, text, DefaultEncoding::Latin1) => Some(text.iter().copied().map(char::from).collect()),
     };
     match text {
         Some(text) if !text.contains('\0') => Ok(text.replace("\r\n", "\n").replace('\r', "\n")),

@@ -94,7 +94,7 @@ mod with_library {
     };
 
     use super::{KerberosLogin, KerberosSettings};
-    use crate::error::shown;
+    use crate::error::display_name;
 
     /// Names each server's principal as the Java client does.
     #[derive(Debug)]
@@ -153,7 +153,7 @@ mod with_library {
         // Opening a pipe would block.
         let open = |found: fs::Metadata| found.is_file().then(|| File::open(keytab)).transpose();
         let error = fs::metadata(keytab).and_then(open).err()?;
-        Some(format!("cannot read the keytab {}: {error}", shown(keytab)))
+        Some(format!("cannot read the keytab {}: {error}", display_name(keytab)))
     }
 
     /// An exchange with the user's tickets instead of the keytab. Its failure names the keytab too.

@@ -25,9 +25,9 @@
 //! A security setting that this client, or this build of it, does not support is an error that
 //! names the setting. No error and no `Debug` output contains a password or a key. A file may have
 //! at most [`MAX_FILE_BYTES`], and may be UTF-16, begin with a byte-order mark, and end its lines
-//! by LF, CR LF or CR. A pipe must end within [`Settings::connect_timeout`], or 10 s if that is not
-//! set. Relative names of files start at the working directory, as in Java. Final line breaks are
-//! no part of a secret.
+//! with LF, CR LF or CR. A pipe must end within [`Settings::connect_timeout`], or 10 s if that is
+//! not set. Relative names of files start at the working directory, as in Java. Final line breaks
+//! are not part of a secret.
 //!
 //! # Features
 //!

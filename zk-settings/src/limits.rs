@@ -1,4 +1,4 @@
-//! The table `limits`.
+//! The `[limits]` table of a settings file.
 
 use serde::Deserialize;
 use zk_proto::Limits;

@@ -109,7 +109,7 @@ pub struct Settings {
     pub(crate) is_tls_over_plain: bool,
     /// Whether `default_acl` comes from `zookeeper.set.acl`.
     #[serde(skip)]
-    pub(crate) is_acl_of_kafka: bool,
+    pub(crate) is_kafka_acl: bool,
     #[serde(skip)]
     pub(crate) warnings: Vec<SettingsError>,
 }
@@ -139,12 +139,12 @@ impl Settings {
         if self.jaas.is_some() || self.jaas_section.is_some() {
             lower.sasl = None;
         }
-        if self.jaas.is_some() || self.asking_for_login().is_some() {
+        if self.jaas.is_some() || self.setting_that_needs_login().is_some() {
             lower.jaas_enabled = None;
         }
-        let is_lost = lower.is_tls_over_plain || (self.tls.is_enabled() && lower.has_only_plain_servers());
+        let is_tls_unused = lower.is_tls_over_plain || (self.tls.is_enabled() && lower.has_only_plain_servers());
         Self {
-            is_tls_over_plain: self.is_tls_over_plain || (self.servers.is_none() && is_lost),
+            is_tls_over_plain: self.is_tls_over_plain || (self.servers.is_none() && is_tls_unused),
             servers: self.servers.or(lower.servers),
             session_timeout: self.session_timeout.or(lower.session_timeout),
             connect_timeout: self.connect_timeout.or(lower.connect_timeout),
@@ -155,7 +155,7 @@ impl Settings {
             fail_fast: self.fail_fast.or(lower.fail_fast),
             read_only: self.read_only.or(lower.read_only),
             container_ancestors: self.container_ancestors.or(lower.container_ancestors),
-            is_acl_of_kafka: if self.default_acl.is_some() { self.is_acl_of_kafka } else { lower.is_acl_of_kafka },
+            is_kafka_acl: if self.default_acl.is_some() { self.is_kafka_acl } else { lower.is_kafka_acl },
             default_acl: self.default_acl.or(lower.default_acl),
             auth: if self.auth.is_empty() { lower.auth } else { self.auth },
             sasl: self.sasl.or(lower.sasl),
@@ -177,10 +177,10 @@ impl Settings {
         &self.warnings
     }
 
-    /// Returns whether the default list is Kafka's, which does not apply to its secrets. For `zk`.
+    /// Returns whether the default ACL is Kafka's, which does not apply to its secrets. For `zk`.
     #[doc(hidden)]
     pub fn has_acl_of_kafka(&self) -> bool {
-        self.is_acl_of_kafka && self.default_acl == Some(Acl::creator_all_others_read())
+        self.is_kafka_acl && self.default_acl == Some(Acl::creator_all_others_read())
     }
 
     fn has_only_plain_servers(&self) -> bool {
@@ -188,7 +188,7 @@ impl Settings {
     }
 
     /// Returns the name of a setting that has no effect without a SASL login.
-    fn asking_for_login(&self) -> Option<&'static str> {
+    fn setting_that_needs_login(&self) -> Option<&'static str> {
         let KerberosSettings { service, server_principal, server_realm, canonicalize_host } = &self.kerberos;
         let settings = [
             (self.jaas_section.is_some(), "jaas_section or zookeeper.sasl.clientconfig"),
@@ -215,9 +215,9 @@ impl Settings {
             let reason = "an entry of the scheme digest needs USER:HASH, not a password: \"zk digest\" prints that id";
             return Err(SettingsError::new("default_acl (ZK_DEFAULT_ACL)", reason));
         }
-        let asking = self.asking_for_login();
+        let needs_login = self.setting_that_needs_login();
         let section = self.jaas_section.take();
-        match (self.jaas.take(), &self.sasl, asking) {
+        match (self.jaas.take(), &self.sasl, needs_login) {
             (Some(_), Some(_), _) => {
                 return Err(SettingsError::new("SASL", "set either sasl (ZK_SASL) or jaas (ZK_JAAS), not both"));
             }
@@ -242,12 +242,12 @@ impl Settings {
         let Some(path) = self.client_config.take() else { return Ok(self) };
         let (name, bytes) = file::read(&path, self.connect_timeout)?;
         let from_java = java::client_config::parse(&name, &bytes, is_tls_decided)?;
-        Ok(self.or(from_java.map_or_else(|| Self::of_file_without_settings(&path, &bytes), Ok)?))
+        Ok(self.or(from_java.map_or_else(|| Self::from_file_without_settings(&path, &bytes), Ok)?))
     }
 
     /// Warns of a file that sets nothing on purpose. Refuses a blank one, which may have lost its
     /// settings to a failed writer.
-    pub(crate) fn of_file_without_settings(path: &Path, bytes: &[u8]) -> Result<Self, SettingsError> {
+    pub(crate) fn from_file_without_settings(path: &Path, bytes: &[u8]) -> Result<Self, SettingsError> {
         let name = file::name_of(path);
         if bytes.iter().any(u8::is_ascii_graphic) || path == Path::new("/dev/null") {
             return Ok(Self { warnings: vec![SettingsError::new(name, "it has no settings")], ..Self::default() });
@@ -348,8 +348,8 @@ impl fmt::Debug for Settings {
 /// Returns whether an entry of the scheme `digest` has something else than a hash, such as a
 /// password. Servers accept that, and show it.
 pub fn lacks_hash(entry: &Acl) -> bool {
-    /// The digits in Base64 of MD5, SHA-1, SHA-2 and SHA-3, of which a server's `digestAlg` names
-    /// one.
+    /// The unpadded Base64 lengths of MD5, SHA-1, SHA-2 and SHA-3 hashes. A server's `digestAlg`
+    /// selects one of them.
     const LENGTHS: [usize; 6] = [22, 27, 38, 43, 64, 86];
     let hash = entry.id.id.as_deref().and_then(|id| id.split_once(':')).map_or("", |(_, hash)| hash);
     let digits = hash.trim_end_matches('=');

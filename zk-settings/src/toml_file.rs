@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use crate::{
-    error::{SettingsError, escaped, shown_key},
-    file::{self, Unmarked},
+    error::{SettingsError, display_key, escaped},
+    file::{self, DefaultEncoding},
     settings::Settings,
 };
 
@@ -18,7 +18,7 @@ impl Settings {
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SettingsError> {
         let (name, bytes) = file::read(path.as_ref(), None)?;
         let settings = parse(&name, &bytes)?;
-        if settings == Self::default() { Self::of_file_without_settings(path.as_ref(), &bytes) } else { Ok(settings) }
+        if settings == Self::default() { Self::from_file_without_settings(path.as_ref(), &bytes) } else { Ok(settings) }
     }
 
     /// Parses the contents of a file in TOML.
@@ -32,7 +32,7 @@ impl Settings {
 }
 
 fn parse(name: &str, bytes: &[u8]) -> Result<Settings, SettingsError> {
-    let text = file::decode(name, bytes, Unmarked::Utf8)?;
+    let text = file::decode(name, bytes, DefaultEncoding::Utf8)?;
     let at = |offset, reason: &str| {
         let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         SettingsError::at_line(name, line, reason)
@@ -47,7 +47,7 @@ fn parse(name: &str, bytes: &[u8]) -> Result<Settings, SettingsError> {
 /// Makes a message of the parser safe to show.
 fn reason(message: &str) -> String {
     match message.strip_prefix("unknown field `").and_then(|rest| rest.rsplit_once("`, expected ")) {
-        Some((key, known)) => format!("unknown key `{}`, expected {known}", shown_key(key)),
+        Some((key, known)) => format!("unknown key `{}`, expected {known}", display_key(key)),
         None => escaped(message),
     }
 }

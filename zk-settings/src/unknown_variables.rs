@@ -1,9 +1,9 @@
-//! Tells a misnamed security setting in the environment from another program's variable.
+//! Distinguishes a misnamed security setting in the environment from another program's variable.
 
 use std::{cell::RefCell, env};
 
 use crate::{
-    error::{SettingsError, shown},
+    error::{SettingsError, display_name},
     settings::Settings,
 };
 
@@ -37,23 +37,26 @@ impl Settings {
     #[doc(hidden)]
     pub fn check_unknown_variables(mut self, is_replaced: impl Fn(&str) -> bool) -> Result<Self, SettingsError> {
         let known = RefCell::new(Vec::new());
-        // Without values, this asks for every name.
+        // Collects the known names: when no variable is set, `from_variables` looks up each one.
         Self::from_variables(|name| {
             known.borrow_mut().push(name.to_owned());
             None
         })?;
         let known = known.into_inner();
-        let set = env::vars_os().filter(|(_, value)| !value.is_empty());
-        let set: Vec<_> = set.map(|(name, _)| name.to_string_lossy().into_owned()).collect();
+        let present = env::vars_os().filter(|(_, value)| !value.is_empty());
+        let present: Vec<_> = present.map(|(name, _)| name.to_string_lossy().into_owned()).collect();
         let mut refused = Vec::new();
-        for name in set.iter().filter(|name| !known.contains(name) && !is_replaced(name) && is_for_security(name, &set))
+        for name in present
+            .iter()
+            .filter(|name| !known.contains(name) && !is_replaced(name) && is_security_setting(name, &present))
         {
-            if !is_of_another_program(name) && !self.fulfils(name) {
-                refused.push(shown(name));
+            if !belongs_to_another_program(name) && !self.is_redundant_switch(name) {
+                refused.push(display_name(name));
                 continue;
             }
             let advice = if name.contains("_ACL") { "; ZK_DEFAULT_ACL sets the list of new nodes" } else { "" };
-            self.warnings.push(SettingsError::new(shown(name), format_args!("unknown variable, ignored{advice}")));
+            self.warnings
+                .push(SettingsError::new(display_name(name), format_args!("unknown variable, ignored{advice}")));
         }
         if refused.is_empty() {
             return Ok(self);
@@ -62,8 +65,8 @@ impl Settings {
         Err(SettingsError::new(refused.join(", "), reason))
     }
 
-    /// Returns whether a variable only turns on what is on.
-    fn fulfils(&self, name: &str) -> bool {
+    /// Returns whether a variable only enables something that these settings already enable.
+    fn is_redundant_switch(&self, name: &str) -> bool {
         let has_login = self.sasl.is_some() || self.jaas.is_some();
         let is_on = |word| match word {
             "TLS" | "SSL" | "SECURE" => self.tls.is_enabled(),
@@ -79,23 +82,27 @@ fn has_value(name: &str, values: &[&str]) -> bool {
     env::var(name).is_ok_and(|text| values.iter().any(|value| text.trim().eq_ignore_ascii_case(value)))
 }
 
-/// Returns whether a name is only about lists or authorization, for which tools and servers have
+/// Returns whether a name is only about ACLs or authorization, for which tools and servers have
 /// variables of their own.
-fn is_of_another_program(name: &str) -> bool {
+fn belongs_to_another_program(name: &str) -> bool {
     let rest = name.replace("_ACL", "").replace("_AUTHOR", "");
     !name.contains("_DEFAULT_ACL") && !SECURITY_WORDS.iter().any(|word| rest.contains(word))
 }
 
-/// Returns whether an unknown variable asks for protection. `set` has all variables.
-fn is_for_security(name: &str, set: &[String]) -> bool {
+/// Returns whether an unknown variable asks for protection. `present` names all non-empty
+/// variables.
+fn is_security_setting(name: &str, present: &[String]) -> bool {
     let has_any = |words: &[&str]| words.iter().any(|word| name.contains(word));
     if !name.starts_with("ZK_") || !has_any(&SECURITY_WORDS) {
         return false;
     }
     let is_off = has_value(name, &["false", "0", "no", "off", "none"]) && !has_any(&NEGATIONS);
-    // For a service `zk-tls`: `ZK_TLS_SERVICE_HOST`, `ZK_TLS_PORT_2281_TCP_ADDR` and the like.
-    let is_of_service = name.ends_with("_SERVICE_HOST") || name.split('_').any(|word| matches!(word, "PORT" | "ENV"));
+    // Kubernetes and Docker set these for a service `zk-tls`: `ZK_TLS_SERVICE_HOST`,
+    // `ZK_TLS_PORT_2281_TCP_ADDR` and the like.
+    let is_container_variable =
+        name.ends_with("_SERVICE_HOST") || name.split('_').any(|word| matches!(word, "PORT" | "ENV"));
+    // A script may build `ZK_SASL` from parts such as `ZK_SASL_PASSWORD`.
     let is_composed = |whole: &String| matches!(&**whole, "ZK_AUTH" | "ZK_SASL") && name.starts_with(whole);
-    let is_part = set.iter().any(is_composed) && !name.ends_with("_FILE");
-    !is_off && !is_of_service && !is_part
+    let is_part = present.iter().any(is_composed) && !name.ends_with("_FILE");
+    !is_off && !is_container_variable && !is_part
 }

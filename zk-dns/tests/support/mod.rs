@@ -12,7 +12,7 @@ use std::{
 const UDP_BYTES: usize = 512;
 
 /// The bytes of a message's header.
-const HEADER: usize = 12;
+const HEADER_BYTES: usize = 12;
 
 type Records = Arc<Mutex<Vec<(String, u16)>>>;
 
@@ -24,37 +24,38 @@ pub(crate) struct DnsServer {
 impl DnsServer {
     /// Starts a server that knows this name. It runs until the test ends.
     pub(crate) fn start(name: &str) -> io::Result<Self> {
-        let by_tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let address = by_tcp.local_addr()?;
-        let by_udp = UdpSocket::bind(address)?;
+        let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let address = tcp.local_addr()?;
+        let udp = UdpSocket::bind(address)?;
         let records = Records::default();
 
-        let known = wire_name(name);
+        let known_name = wire_name(name);
         let listed = records.clone();
         thread::spawn(move || -> io::Result<()> {
             let mut query = [0; UDP_BYTES];
             loop {
-                let (length, client) = by_udp.recv_from(&mut query)?;
-                let mut answer = answer(&query[..length], &known, &listed.lock().unwrap());
+                let (length, client) = udp.recv_from(&mut query)?;
+                let mut answer = answer(&query[..length], &known_name, &listed.lock().unwrap());
                 if answer.len() > UDP_BYTES {
-                    // The client asks again by TCP.
+                    // Sets the truncation flag and an answer count of 0, so the client retries over
+                    // TCP.
                     answer.truncate(question_end(&answer));
                     answer[2] |= 0b10;
                     answer[7] = 0;
                 }
-                by_udp.send_to(&answer, client)?;
+                udp.send_to(&answer, client)?;
             }
         });
-        let known = wire_name(name);
+        let known_name = wire_name(name);
         let listed = records.clone();
         thread::spawn(move || -> io::Result<()> {
-            for client in by_tcp.incoming() {
+            for client in tcp.incoming() {
                 let mut client = client?;
                 let mut length = [0; 2];
                 while client.read_exact(&mut length).is_ok() {
                     let mut query = vec![0; u16::from_be_bytes(length).into()];
                     client.read_exact(&mut query)?;
-                    let answer = answer(&query, &known, &listed.lock().unwrap());
+                    let answer = answer(&query, &known_name, &listed.lock().unwrap());
                     client.write_all(&u16::try_from(answer.len()).unwrap().to_be_bytes())?;
                     client.write_all(&answer)?;
                 }
@@ -71,37 +72,30 @@ impl DnsServer {
 }
 
 fn question_end(message: &[u8]) -> usize {
-    let mut at = HEADER;
+    let mut at = HEADER_BYTES;
     while message[at] != 0 {
         at += 1 + usize::from(message[at]);
     }
-    // Behind the name stand its type and class.
+    // The name's final zero, and two bytes each for type and class.
     at + 5
 }
 
-fn answer(query: &[u8], known: &[u8], records: &[(String, u16)]) -> Vec<u8> {
-    let question = &query[HEADER..question_end(query)];
-    let is_known = question[..question.len() - 4].eq_ignore_ascii_case(known);
+/// Builds the response to a query.
+fn answer(query: &[u8], known_name: &[u8], records: &[(String, u16)]) -> Vec<u8> {
+    let question = &query[HEADER_BYTES..question_end(query)];
+    let is_known = question[..question.len() - 4].eq_ignore_ascii_case(known_name);
     let records = if is_known { records } else { &[] };
     let mut answer = query[..2].to_vec();
-    // A response to a query that wanted recursion, which is available; 3 says that there is no such
-    // name.
-    answer.extend([
-        0x81,
-        if is_known { 0x80 } else { 0x83 },
-        0,
-        1,
-        0,
-        u8::try_from(records.len()).unwrap(),
-        0,
-        0,
-        0,
-        0,
-    ]);
+    // Flags: a response, recursion desired and available. The response code 3 is NXDOMAIN.
+    answer.extend([0x81, if is_known { 0x80 } else { 0x83 }]);
+    // The counts of questions, answers, authority records and additional records.
+    for count in [1, u8::try_from(records.len()).unwrap(), 0, 0] {
+        answer.extend([0, count]);
+    }
     answer.extend(question);
     for (host, port) in records {
         let target = wire_name(host);
-        // The name of the question, type SRV, class IN, and a minute to live.
+        // A pointer to the question's name, type SRV, class IN, a TTL of 60 s, and the data length.
         answer.extend([0xc0, 0x0c, 0, 33, 0, 1, 0, 0, 0, 60, 0, u8::try_from(target.len() + 6).unwrap()]);
         // Priority and weight.
         answer.extend([0, 10, 0, 5]);
@@ -111,6 +105,7 @@ fn answer(query: &[u8], known: &[u8], records: &[(String, u16)]) -> Vec<u8> {
     answer
 }
 
+/// Encodes a name as length-prefixed labels.
 fn wire_name(name: &str) -> Vec<u8> {
     let mut wire = Vec::new();
     for label in name.split('.').filter(|label| !label.is_empty()) {

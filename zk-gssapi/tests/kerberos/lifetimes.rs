@@ -1,4 +1,4 @@
-//! The scenarios in which tickets expire and the key server is away.
+//! The scenarios in which tickets expire and the KDC is unavailable.
 
 use std::{fs, net::TcpListener, sync::Arc, time::Duration};
 
@@ -7,12 +7,12 @@ use zk_proto::client::{Builder, Client, Error};
 
 use crate::{
     Adapter,
-    realm::{ClosedPort, MINUTE, Realm, SHORTLY, replace_key_server},
-    scenarios::{failure, proxy},
+    realm::{ClosedPort, MINUTE, Realm, SHORT_LIFETIME, replace_kdc},
+    scenarios::{start_proxy, wait_for_auth_failure},
 };
 
 /// Waits until several connections have failed, none of which may end the session.
-pub(crate) async fn retries(client: &Client) {
+pub(crate) async fn wait_for_retries(client: &Client) {
     let before = client.metrics().links_failed;
     let failed = async {
         while client.metrics().links_failed < before + 2 {
@@ -37,7 +37,7 @@ pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapt
         ]
     };
     renew();
-    let (proxy, servers) = proxy(realm);
+    let (proxy, servers) = start_proxy(realm);
     realm.fill_default_keytab();
     let mut clients = Vec::new();
     for gssapi in logins() {
@@ -45,13 +45,13 @@ pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapt
     }
     let configuration = realm.directory.join("krb5.conf");
     let closed = ClosedPort::new();
-    let with_key_server = closed.replace_key_server(&configuration);
+    let original_config = closed.replace_kdc(&configuration);
 
     clients[0].sleep(MINUTE + Duration::from_secs(2)).await.unwrap();
     proxy.cut();
 
     for client in &clients {
-        retries(client).await;
+        wait_for_retries(client).await;
     }
     // A program that starts now waits too, if it has a keytab.
     for gssapi in logins().into_iter().skip(1) {
@@ -59,7 +59,7 @@ pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapt
         let error = builder.sasl(Arc::new(gssapi)).connect().await.unwrap_err();
         assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("Cannot contact any KDC"), "{error}");
     }
-    fs::write(&configuration, with_key_server).unwrap();
+    fs::write(&configuration, original_config).unwrap();
     renew();
     for client in &clients {
         client.exists("/").resend().timeout(MINUTE).await.unwrap();
@@ -70,18 +70,19 @@ pub(crate) async fn a_refused_key_ends_the_session(adapter: impl Adapter, realm:
     let keytab = realm.directory.join("keytab");
     let mut keys = fs::read(&realm.keytab).unwrap();
     fs::write(&keytab, &keys).unwrap();
-    let (proxy, servers) = proxy(realm);
+    let (proxy, servers) = start_proxy(realm);
     let gssapi = Gssapi::new().keytab(&keytab).principal("short@EXAMPLE.COM").ticket_cache(realm.users_cache());
     let client = adapter.connect(&servers, gssapi).await.unwrap();
 
-    // An entry has the name, 13 bytes of its type, date, version, cipher and length, and the key.
+    // Corrupts the keys of `short`. An entry has the name, 13 bytes of its type, date, version,
+    // cipher and length, and the key.
     let names: Vec<_> = (0..keys.len()).filter(|at| keys[*at..].starts_with(b"short")).collect();
     names.into_iter().for_each(|at| keys[at + "short".len() + 13] ^= 1);
     fs::write(&keytab, &keys).unwrap();
-    client.sleep(SHORTLY + Duration::from_secs(1)).await.unwrap();
+    client.sleep(SHORT_LIFETIME + Duration::from_secs(1)).await.unwrap();
     proxy.cut();
 
-    let text = client.timeout(MINUTE, failure(&client)).await.unwrap();
+    let text = client.timeout(MINUTE, wait_for_auth_failure(&client)).await.unwrap();
     assert!(text.contains("no tickets") && !text.contains("expired"), "{text}");
 }
 
@@ -92,7 +93,7 @@ fn keytab_logins(realm: &Realm) -> [Gssapi; 3] {
     [named(), named().ticket_cache(realm.directory.join("filled")), Gssapi::new()]
 }
 
-/// Connects with each login, in less time than the library waits for a silent key server.
+/// Connects with each login, in less time than the library waits for a silent KDC.
 async fn connect_each(adapter: impl Adapter, realm: &Realm, logins: &[Gssapi]) -> Vec<Client> {
     let mut clients = Vec::new();
     for gssapi in logins {
@@ -103,11 +104,11 @@ async fn connect_each(adapter: impl Adapter, realm: &Realm, logins: &[Gssapi]) -
     clients
 }
 
-pub(crate) async fn silent_key_servers_do_not_delay_a_login_with_valid_tickets(adapter: impl Adapter, realm: &Realm) {
+pub(crate) async fn silent_kdcs_do_not_delay_a_login_with_valid_tickets(adapter: impl Adapter, realm: &Realm) {
     let logins = keytab_logins(realm);
     let clients = connect_each(adapter, realm, &logins).await;
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
-    replace_key_server(&realm.directory.join("krb5.conf"), silent.local_addr().unwrap());
+    replace_kdc(&realm.directory.join("krb5.conf"), silent.local_addr().unwrap());
     clients[0].sleep(MINUTE * 3 / 5).await.unwrap();
 
     // A login at another server of the ensemble has no ticket, and blocks in the library.
@@ -128,10 +129,10 @@ pub(crate) async fn a_login_refreshes_old_tickets_in_the_background(adapter: imp
 
     connect_each(adapter, realm, &logins).await;
 
-    // The first tickets expire, and no key server is left to replace them.
+    // The first tickets expire, and no KDC is left to replace them.
     clients[0].sleep(MINUTE / 4).await.unwrap();
     let closed = ClosedPort::new();
-    closed.replace_key_server(&realm.directory.join("krb5.conf"));
+    closed.replace_kdc(&realm.directory.join("krb5.conf"));
     clients[0].sleep(MINUTE / 4).await.unwrap();
     connect_each(adapter, realm, &logins).await;
 }

@@ -1,4 +1,4 @@
-//! Tests with a real Kerberos realm: a key server, a ZooKeeper server, and clients on every
+//! Tests with a real Kerberos realm: a KDC, a ZooKeeper server, and clients on every
 //! adapter.
 //!
 //! The environment determines the tickets, so each scenario runs in a separate process: this
@@ -23,7 +23,7 @@ use zk_proto::client::{Builder, Client, Error, Runtime};
 trait Adapter: Runtime + Copy + Send + 'static {
     fn block_on<T>(self, future: impl Future<Output = T>) -> T;
 
-    /// Connects by Kerberos.
+    /// Connects with Kerberos.
     async fn connect(self, servers: &str, gssapi: Gssapi) -> Result<Client, Error> {
         Builder::new(servers).unwrap().with_runtime(self).sasl(Arc::new(gssapi)).connect().await
     }
@@ -59,7 +59,7 @@ macro_rules! scenarios {
         #[test]
         #[ignore = "the other tests run this in a separate process"]
         fn a_process_of_its_own() {
-            let realm = Realm::of_the_environment();
+            let realm = Realm::from_env();
             match (&*realm.adapter, &*realm.scenario) {
                 $(
                     ("tokio", stringify!($name)) => zk_tokio::Tokio.block_on(scenarios::$name(zk_tokio::Tokio, &realm)),
@@ -78,25 +78,25 @@ macro_rules! scenarios {
 
 scenarios! {
     a_ticket_authenticates_every_connection: Tickets::Cache,
-    a_keytab_is_as_good_as_a_ticket_and_the_principal_picks_the_key: Tickets::Keytab,
+    the_principal_selects_the_key_of_a_keytab: Tickets::Keytab,
     a_keytab_outlives_its_tickets: Tickets::Keytab,
     without_a_ticket_the_session_ends_and_says_so: Tickets::Cache,
     an_expired_ticket_ends_only_a_first_login: Tickets::Cache,
-    a_principal_that_is_none_is_named: Tickets::Cache,
-    a_server_with_another_key_is_not_taken_for_the_one_asked_for: Tickets::Cache,
-    without_a_key_server_the_client_goes_on_trying: Tickets::Cache,
-    a_server_without_sasl_is_not_taken_for_one_with: Tickets::Cache,
+    the_error_names_an_unknown_principal: Tickets::Cache,
+    a_server_with_another_principals_key_fails_the_login: Tickets::Cache,
+    without_a_kdc_the_client_keeps_retrying: Tickets::Cache,
+    a_server_without_sasl_fails_the_login: Tickets::Cache,
     two_principals_share_a_process_and_leave_the_users_cache_alone: Tickets::Named,
     a_named_cache_is_read_and_a_keytab_fills_it: Tickets::Named,
     a_login_follows_a_kinit_as_another_principal: Tickets::Named,
     reconnects_reuse_the_tickets_of_a_named_keytab: Tickets::Named,
-    a_named_keytab_outlives_its_tickets_and_an_outage_of_the_key_server: Tickets::Named,
+    a_named_keytab_outlives_its_tickets_and_a_kdc_outage: Tickets::Named,
     every_login_outlives_tickets_of_a_minute_and_an_outage: Tickets::Named,
-    silent_key_servers_do_not_delay_a_login_with_valid_tickets: Tickets::Named,
+    silent_kdcs_do_not_delay_a_login_with_valid_tickets: Tickets::Named,
     a_login_refreshes_old_tickets_in_the_background: Tickets::Named,
     a_refused_ticket_is_replaced_once_and_only_in_the_clients_own_cache: Tickets::Named,
     a_refused_key_ends_the_session: Tickets::Named,
-    an_unusable_keytab_is_named: Tickets::Named,
+    the_error_names_an_unusable_keytab: Tickets::Named,
     nul_in_a_name_is_an_error: Tickets::Named,
     jaas_names_the_keytab_or_the_cache: Tickets::Named,
     jaas_with_both_sources_falls_back_to_the_users_cache: Tickets::Named,

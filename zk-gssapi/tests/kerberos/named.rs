@@ -1,6 +1,6 @@
 //! The scenarios with keytabs and caches that only the program or its `jaas.conf` names.
 
-use std::{fs, process::Command, sync::Arc};
+use std::{fs, path::Path, process::Command, sync::Arc};
 
 use zk_gssapi::Gssapi;
 use zk_proto::client::{Builder, Client, Error};
@@ -8,8 +8,8 @@ use zk_settings::Settings;
 
 use crate::{
     Adapter,
-    realm::{ClosedPort, Realm, SHORTLY},
-    scenarios::{proxy, refused, resumed},
+    realm::{ClosedPort, Realm, SHORT_LIFETIME},
+    scenarios::{auth_failure_message, start_proxy, wait_until_resumed},
 };
 
 const BOB: &str = "bob@EXAMPLE.COM";
@@ -26,8 +26,8 @@ async fn principal_of(client: &Client) -> String {
     sasl.unwrap().user.unwrap().to_string()
 }
 
-/// Connects by a `jaas.conf` with these options of the Kerberos module.
-async fn by_jaas(adapter: impl Adapter, realm: &Realm, options: &str) -> Result<Client, Error> {
+/// Connects with a `jaas.conf` with these options of the Kerberos module.
+async fn connect_with_jaas(adapter: impl Adapter, realm: &Realm, options: &str) -> Result<Client, Error> {
     let jaas = realm.directory.join("jaas.conf");
     let text = format!("Client {{ com.sun.security.auth.module.Krb5LoginModule required {options}; }};");
     fs::write(&jaas, text).unwrap();
@@ -53,14 +53,14 @@ pub(crate) async fn two_principals_share_a_process_and_leave_the_users_cache_alo
     assert_eq!(principal(adapter.connect(&realm.servers, first_in_keytab.clone()).await).await, BOB);
     assert!(fs::read(realm.users_cache()).unwrap() == users_tickets);
     let other_keytab = first_in_keytab.keytab(realm.directory.join("missing"));
-    refused(adapter.connect(&realm.servers, other_keytab).await);
+    auth_failure_message(adapter.connect(&realm.servers, other_keytab).await);
 }
 
 pub(crate) async fn a_named_cache_is_read_and_a_keytab_fills_it(adapter: impl Adapter, realm: &Realm) {
     realm.kinit("bob");
     let cache = realm.directory.join("with:colon");
     let by_cache = Gssapi::new().ticket_cache(&cache);
-    let text = refused(adapter.connect(&realm.servers, by_cache.clone()).await);
+    let text = auth_failure_message(adapter.connect(&realm.servers, by_cache.clone()).await);
     assert!(text.contains("with:colon"), "{text}");
 
     adapter.connect(&realm.servers, by_cache.clone().keytab(&realm.keytab).principal(ANN)).await.unwrap();
@@ -68,7 +68,7 @@ pub(crate) async fn a_named_cache_is_read_and_a_keytab_fills_it(adapter: impl Ad
     assert_eq!(principal(adapter.connect(&realm.servers, by_cache.clone()).await).await, ANN);
     let with_type = Gssapi::new().ticket_cache(format!("FILE:{}", cache.display()));
     assert_eq!(principal(adapter.connect(&realm.servers, with_type).await).await, ANN);
-    let text = refused(adapter.connect(&realm.servers, by_cache.principal(BOB)).await);
+    let text = auth_failure_message(adapter.connect(&realm.servers, by_cache.principal(BOB)).await);
     assert!(text.contains("does not match"), "{text}");
 }
 
@@ -88,7 +88,7 @@ pub(crate) async fn a_login_follows_a_kinit_as_another_principal(adapter: impl A
 pub(crate) async fn reconnects_reuse_the_tickets_of_a_named_keytab(adapter: impl Adapter, realm: &Realm) {
     let keytab = realm.directory.join("keytab");
     fs::copy(&realm.keytab, &keytab).unwrap();
-    let (proxy, servers) = proxy(realm);
+    let (proxy, servers) = start_proxy(realm);
     let client = adapter.connect(&servers, Gssapi::new().keytab(&keytab).principal(ANN)).await.unwrap();
     let mut states = client.states();
 
@@ -96,55 +96,57 @@ pub(crate) async fn reconnects_reuse_the_tickets_of_a_named_keytab(adapter: impl
     fs::remove_file(&keytab).unwrap();
     proxy.cut();
 
-    resumed(&mut states).await;
+    wait_until_resumed(&mut states).await;
     assert_eq!(principal_of(&client).await, ANN);
 }
 
-pub(crate) async fn a_named_keytab_outlives_its_tickets_and_an_outage_of_the_key_server(
-    adapter: impl Adapter,
-    realm: &Realm,
-) {
+pub(crate) async fn a_named_keytab_outlives_its_tickets_and_a_kdc_outage(adapter: impl Adapter, realm: &Realm) {
     let short = || Gssapi::new().keytab(&realm.keytab).principal("short@EXAMPLE.COM");
     let [during_outage, after_outage] = [short(), short()];
     adapter.connect(&realm.servers, during_outage.clone()).await.unwrap();
     let client = adapter.connect(&realm.servers, after_outage.clone()).await.unwrap();
     let configuration = realm.directory.join("krb5.conf");
     let closed = ClosedPort::new();
-    let with_key_server = closed.replace_key_server(&configuration);
-    client.sleep(SHORTLY + SHORTLY / 4).await.unwrap();
+    let original_config = closed.replace_kdc(&configuration);
+    client.sleep(SHORT_LIFETIME + SHORT_LIFETIME / 4).await.unwrap();
 
     let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter).fail_fast();
     let error = builder.sasl(Arc::new(during_outage.clone())).connect().await.unwrap_err();
 
     assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("Cannot contact any KDC"), "{error}");
-    fs::write(&configuration, with_key_server).unwrap();
+    fs::write(&configuration, original_config).unwrap();
     for gssapi in [during_outage, after_outage] {
         adapter.connect(&realm.servers, gssapi).await.unwrap();
     }
 }
 
-pub(crate) async fn an_unusable_keytab_is_named(adapter: impl Adapter, realm: &Realm) {
+pub(crate) async fn the_error_names_an_unusable_keytab(adapter: impl Adapter, realm: &Realm) {
     realm.kinit("bob");
     let missing = realm.directory.join("missing");
     let other_format = realm.directory.join("krb5.conf");
 
-    for (keytab, principal, cause) in [
-        (&missing, None, "No such file"),
-        (&missing, Some(BOB), "No such file"),
-        (&realm.directory, Some(BOB), "Is a directory"),
-        (&other_format, None, "is not a keytab with a key"),
-        (&realm.keytab, Some("eve@EXAMPLE.COM"), "is not a keytab with a key"),
+    struct Case<'a> {
+        keytab: &'a Path,
+        principal: Option<&'a str>,
+        cause: &'a str,
+    }
+    for Case { keytab, principal, cause } in [
+        Case { keytab: &missing, principal: None, cause: "No such file" },
+        Case { keytab: &missing, principal: Some(BOB), cause: "No such file" },
+        Case { keytab: &realm.directory, principal: Some(BOB), cause: "Is a directory" },
+        Case { keytab: &other_format, principal: None, cause: "is not a keytab with a key" },
+        Case { keytab: &realm.keytab, principal: Some("eve@EXAMPLE.COM"), cause: "is not a keytab with a key" },
     ] {
         let gssapi = principal.into_iter().fold(Gssapi::new().keytab(keytab), Gssapi::principal);
-        let text = refused(adapter.connect(&realm.servers, gssapi).await);
-        assert!(text.contains(keytab.to_str().unwrap()) && text.contains(cause), "{text}");
+        let text = auth_failure_message(adapter.connect(&realm.servers, gssapi).await);
+        assert!(text.contains(keytab.to_str().unwrap()) && text.contains(cause), "{keytab:?} as {principal:?}: {text}");
     }
 }
 
 pub(crate) async fn nul_in_a_name_is_an_error(adapter: impl Adapter, realm: &Realm) {
     realm.kinit("bob");
 
-    // Each name would work without its end.
+    // Each name would be valid if it were cut at the NUL.
     for gssapi in [
         Gssapi::new().keytab(format!("{}\0x", realm.keytab.display())),
         Gssapi::new().ticket_cache(format!("{}\0x", realm.users_cache().display())),
@@ -152,7 +154,7 @@ pub(crate) async fn nul_in_a_name_is_an_error(adapter: impl Adapter, realm: &Rea
         Gssapi::new().service_principal("zookeeper/localhost@EXAMPLE.COM\0x"),
         Gssapi::new().host("localhost\0x"),
     ] {
-        let text = refused(adapter.connect(&realm.servers, gssapi).await);
+        let text = auth_failure_message(adapter.connect(&realm.servers, gssapi).await);
         assert!(text.contains("name contains NUL") && !text.contains('\0'), "{text:?}");
     }
 }
@@ -167,22 +169,23 @@ pub(crate) async fn jaas_names_the_keytab_or_the_cache(adapter: impl Adapter, re
         format!("useKeyTab=true keyTab={:?} principal={ANN:?}", realm.keytab),
         format!("useTicketCache=true ticketCache={cache:?}"),
     ] {
-        assert_eq!(principal(by_jaas(adapter, realm, &options).await).await, ANN, "{options}");
+        assert_eq!(principal(connect_with_jaas(adapter, realm, &options).await).await, ANN, "{options}");
     }
     let missing = realm.directory.join("missing");
-    let text = refused(by_jaas(adapter, realm, &format!("useKeyTab=true keyTab={missing:?}")).await);
+    let text =
+        auth_failure_message(connect_with_jaas(adapter, realm, &format!("useKeyTab=true keyTab={missing:?}")).await);
     assert!(text.contains(&format!("cannot read the keytab {}", missing.display())), "{text}");
 }
 
 pub(crate) async fn jaas_with_both_sources_falls_back_to_the_users_cache(adapter: impl Adapter, realm: &Realm) {
     let keytab = realm.directory.join("keytab");
     let options = format!("useKeyTab=true useTicketCache=true keyTab={keytab:?}");
-    let text = refused(by_jaas(adapter, realm, &options).await);
+    let text = auth_failure_message(connect_with_jaas(adapter, realm, &options).await);
     assert!(text.contains("no tickets") && text.contains(keytab.to_str().unwrap()), "{text}");
 
     realm.kinit("ann");
-    assert_eq!(principal(by_jaas(adapter, realm, &options).await).await, ANN);
+    assert_eq!(principal(connect_with_jaas(adapter, realm, &options).await).await, ANN);
 
     fs::copy(&realm.keytab, &keytab).unwrap();
-    assert_eq!(principal(by_jaas(adapter, realm, &options).await).await, BOB);
+    assert_eq!(principal(connect_with_jaas(adapter, realm, &options).await).await, BOB);
 }

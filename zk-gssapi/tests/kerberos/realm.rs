@@ -17,8 +17,8 @@ use zk_testing::ensemble::{Builder, Kdc, Server};
 /// Principals: two users, three with short-lived tickets, the server, and a service without a
 /// server.
 const USERS: [&str; 2] = ["bob", "ann"];
-const SHORT: &str = "short";
-const FOR_A_MINUTE: [&str; 2] = ["minute", "keyed"];
+const SHORT_LIVED_USER: &str = "short";
+const ONE_MINUTE_USERS: [&str; 2] = ["minute", "keyed"];
 pub(crate) const SERVICE: &str = "zookeeper/localhost";
 const OTHER_SERVICE: &str = "zookeeper/elsewhere";
 
@@ -28,7 +28,7 @@ const DEFAULT_KEYTAB: &str = "default-keytab";
 pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 /// The lifetime of the tickets of `short`.
-pub(crate) const SHORTLY: Duration = Duration::from_secs(4);
+pub(crate) const SHORT_LIFETIME: Duration = Duration::from_secs(4);
 
 /// The source of a scenario's tickets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub(crate) struct Realm {
 }
 
 impl Realm {
-    pub(crate) fn of_the_environment() -> Self {
+    pub(crate) fn from_env() -> Self {
         let value = |name| env::var(name).unwrap_or_else(|_| panic!("the variable {name} is not set"));
         Self {
             adapter: value("ZK_GSSAPI_ADAPTER"),
@@ -109,14 +109,14 @@ impl ClosedPort {
         }
     }
 
-    /// Makes this port the key server in a `krb5.conf`, and returns the file's previous text.
-    pub(crate) fn replace_key_server(&self, configuration: &Path) -> String {
-        replace_key_server(configuration, self.udp.local_addr().unwrap())
+    /// Makes this port the KDC in a `krb5.conf`, and returns the file's previous text.
+    pub(crate) fn replace_kdc(&self, configuration: &Path) -> String {
+        replace_kdc(configuration, self.udp.local_addr().unwrap())
     }
 }
 
-/// Makes an address the key server in a `krb5.conf`, and returns the file's previous text.
-pub(crate) fn replace_key_server(configuration: &Path, address: SocketAddr) -> String {
+/// Makes an address the KDC in a `krb5.conf`, and returns the file's previous text.
+pub(crate) fn replace_kdc(configuration: &Path, address: SocketAddr) -> String {
     let before = fs::read_to_string(configuration).unwrap();
     let new = format!("  kdc = {address}");
     let lines: Vec<_> = before.lines().map(|line| if line.contains(" kdc = ") { &new } else { line }).collect();
@@ -137,11 +137,11 @@ fn shared() -> &'static Shared {
     SHARED.get_or_init(|| {
         let kdc = Kdc::start().unwrap();
         USERS.into_iter().chain([SERVICE, OTHER_SERVICE]).for_each(|principal| kdc.add(principal, HOUR).unwrap());
-        kdc.add(SHORT, SHORTLY).unwrap();
-        FOR_A_MINUTE.into_iter().for_each(|principal| kdc.add(principal, MINUTE).unwrap());
-        kdc.keytab("keyed.keytab", &FOR_A_MINUTE[1..]).unwrap();
+        kdc.add(SHORT_LIVED_USER, SHORT_LIFETIME).unwrap();
+        ONE_MINUTE_USERS.into_iter().for_each(|principal| kdc.add(principal, MINUTE).unwrap());
+        kdc.keytab("keyed.keytab", &ONE_MINUTE_USERS[1..]).unwrap();
         let server_keys = kdc.keytab("server.keytab", &[SERVICE]).unwrap();
-        let keytab = kdc.keytab("client.keytab", &[USERS[0], USERS[1], SHORT, FOR_A_MINUTE[0]]).unwrap();
+        let keytab = kdc.keytab("client.keytab", &[USERS[0], USERS[1], SHORT_LIVED_USER, ONE_MINUTE_USERS[0]]).unwrap();
         let server = Builder::new().kerberos(&kdc, SERVICE, &server_keys).required_sasl().start().unwrap();
         Shared { kdc, server, plain: Server::start().unwrap(), keytab }
     })

@@ -1,4 +1,4 @@
-//! The scenario in which the server gets a new key. It starts its own key server and server.
+//! The scenario in which the server gets a new key. It starts its own KDC and server.
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
@@ -9,7 +9,7 @@ use zk_testing::ensemble::{self, Kdc};
 use crate::{
     Adapter,
     realm::{HOUR, MINUTE, Realm, SERVICE},
-    scenarios::failure,
+    scenarios::wait_for_auth_failure,
 };
 
 pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_own_cache(
@@ -42,14 +42,14 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
     running.exists("/").resend().timeout(MINUTE).await.unwrap();
     assert_eq!(running.metrics().sessions, 1);
     adapter.connect(&servers, reused).await.unwrap();
-    running.timeout(MINUTE, failure(&with_users_cache)).await.unwrap();
+    running.timeout(MINUTE, wait_for_auth_failure(&with_users_cache)).await.unwrap();
     assert!(fs::read(realm.users_cache()).unwrap() == users_tickets);
 
     // The server does not get this key, so it refuses new tickets too.
     change_server_key(&kdc, &realm.directory.join("undelivered.keytab"));
     for (gssapi, dials) in [(refused_twice, 2), (login(), 1)] {
         let client = Builder::new(&servers).unwrap().with_runtime(adapter).sasl(Arc::new(gssapi)).connect_lazy();
-        running.timeout(MINUTE, failure(&client)).await.unwrap();
+        running.timeout(MINUTE, wait_for_auth_failure(&client)).await.unwrap();
         assert_eq!(client.metrics().dials, dials);
     }
 }

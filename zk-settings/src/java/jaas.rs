@@ -13,7 +13,7 @@ pub(super) struct Module {
     pub(super) options: BTreeMap<String, String>,
 }
 
-/// Parses a text whose lines end by LF, and returns the modules of each section.
+/// Parses a text whose lines end with LF, and returns the modules of each section.
 pub(super) fn parse(name: &str, text: &str) -> Result<BTreeMap<String, Vec<Module>>, SettingsError> {
     let mut parser = Parser { name, tokens: Tokens { rest: text.chars().peekable(), line: 1 }, next: Token::End };
     parser.advance();
@@ -36,13 +36,13 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     fn modules(&mut self) -> Result<Vec<Module>, SettingsError> {
-        self.sign('{', "{ after the name of a section")?;
+        self.symbol('{', "{ after the name of a section")?;
         let mut modules = Vec::new();
-        while self.next != Token::Sign('}') {
+        while self.next != Token::Symbol('}') {
             modules.push(self.module()?);
         }
         self.advance();
-        self.sign(';', "; after the } of a section")?;
+        self.symbol(';', "; after the } of a section")?;
         Ok(modules)
     }
 
@@ -55,9 +55,9 @@ impl Parser<'_> {
         }
         self.advance();
         let mut options = BTreeMap::new();
-        while self.next != Token::Sign(';') {
+        while self.next != Token::Symbol(';') {
             let key = self.text("an option, or ; after the last one")?;
-            self.sign('=', "= after the name of an option")?;
+            self.symbol('=', "= after the name of an option")?;
             options.insert(key, self.text("a value in double quotes")?);
         }
         self.advance();
@@ -75,8 +75,8 @@ impl Parser<'_> {
         Ok(text)
     }
 
-    fn sign(&mut self, sign: char, what: &str) -> Result<(), SettingsError> {
-        if self.next != Token::Sign(sign) {
+    fn symbol(&mut self, symbol: char, what: &str) -> Result<(), SettingsError> {
+        if self.next != Token::Symbol(symbol) {
             return Err(self.expected(what));
         }
         self.advance();
@@ -86,7 +86,7 @@ impl Parser<'_> {
     fn expected(&self, what: &str) -> SettingsError {
         let hint = match self.next {
             Token::End => ", but the file ends",
-            Token::Sign('#') => "; a comment begins with //",
+            Token::Symbol('#') => "; a comment begins with //",
             _ => "",
         };
         SettingsError::at_line(self.name, self.tokens.line, format_args!("expected {what}{hint}"))
@@ -95,10 +95,10 @@ impl Parser<'_> {
 
 #[derive(PartialEq, Eq)]
 enum Token {
-    /// A word, or what stands between double quotes.
+    /// A word, or the text between double quotes.
     Text(String),
     /// Any other character. Java accepts neither numbers nor single quotes as values.
-    Sign(char),
+    Symbol(char),
     End,
 }
 
@@ -116,7 +116,7 @@ impl Tokens<'_> {
                 Some('/') => self.skip_comment(),
                 Some('"') => return Token::Text(self.quoted()),
                 Some(first) if begins_word(first) => return Token::Text(self.word(first)),
-                Some(sign) => return Token::Sign(sign),
+                Some(symbol) => return Token::Symbol(symbol),
             }
         }
     }

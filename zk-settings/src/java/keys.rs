@@ -1,12 +1,13 @@
-//! Finds the value of a property in either spelling, and the properties that nothing has asked for.
+//! Looks up Java properties in ZooKeeper's or Kafka's spelling, and rejects security settings that
+//! would otherwise be ignored: unknown, misspelled, or hidden in another property's value.
 
 use std::{collections::BTreeMap, fmt::Display};
 
 use super::properties::{self, Property};
-use crate::error::{SettingsError, shown_key};
+use crate::error::{SettingsError, display_key};
 
 /// ZooKeeper's names, and Kafka's for the same properties.
-const KAFKA: [(&str, &str); 11] = [
+const KAFKA_ALIASES: [(&str, &str); 11] = [
     ("zookeeper.client.secure", "zookeeper.ssl.client.enable"),
     ("zookeeper.ssl.keyStore.location", "zookeeper.ssl.keystore.location"),
     ("zookeeper.ssl.keyStore.password", "zookeeper.ssl.keystore.password"),
@@ -21,7 +22,7 @@ const KAFKA: [(&str, &str); 11] = [
 ];
 
 /// Properties of TLS that only servers read.
-const OF_SERVERS: [&str; 4] = [
+const SERVER_ONLY: [&str; 4] = [
     "zookeeper.ssl.authProvider",
     "zookeeper.ssl.clientAuth",
     "zookeeper.ssl.clientHostnameVerification",
@@ -49,16 +50,16 @@ const SECURITY_WORDS: [&str; 13] = [
 const SECURITY_PREFIXES: [&str; 5] =
     ["javax.net.ssl.", "java.security.", "ssl.keyStore.", "ssl.trustStore.", "client.secure"];
 
-/// A key with so many wrong letters still counts as the one that was meant.
+/// A key with up to this many wrong letters still counts as the one that was meant.
 const MAX_TYPOS: u8 = 2;
 
-/// What stands before a property that was commented out, or copied from a script.
+/// Characters before a property that was commented out, or copied from a script.
 const DECORATION: [char; 6] = ['#', '!', '"', '\'', ' ', '\t'];
 
 /// The properties of a file that have not been taken yet.
 pub(super) struct Keys<'a> {
     file: &'a str,
-    left: BTreeMap<String, Property>,
+    remaining: BTreeMap<String, Property>,
 }
 
 impl<'a> Keys<'a> {
@@ -75,11 +76,11 @@ impl<'a> Keys<'a> {
         }
         let trim = |text: &str| text.trim_matches(|character| character <= ' ').to_owned();
         let entry = |old: Property| (trim(&old.key), Property { key: trim(&old.key), value: trim(&old.value), ..old });
-        Ok(Self { file, left: properties.into_iter().map(entry).collect() })
+        Ok(Self { file, remaining: properties.into_iter().map(entry).collect() })
     }
 
     pub(super) fn len(&self) -> usize {
-        self.left.len()
+        self.remaining.len()
     }
 
     /// Takes a property in either spelling, and parses it.
@@ -88,8 +89,9 @@ impl<'a> Keys<'a> {
         key: &str,
         parse: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<Option<T>, SettingsError> {
-        let kafka = KAFKA.iter().find(|(own, _)| *own == key).and_then(|(_, kafka)| self.left.remove(*kafka));
-        let property = match (self.left.remove(key), kafka) {
+        let kafka =
+            KAFKA_ALIASES.iter().find(|(own, _)| *own == key).and_then(|(_, kafka)| self.remaining.remove(*kafka));
+        let property = match (self.remaining.remove(key), kafka) {
             (Some(own), Some(kafka)) if own.value != kafka.value => {
                 return Err(self.error(&kafka, format_args!("{key} in line {} has another value", own.line)));
             }
@@ -105,14 +107,15 @@ impl<'a> Keys<'a> {
 
     /// Fails if a security setting is left.
     pub(super) fn refuse_unsupported(&self) -> Result<(), SettingsError> {
-        let is_refused = |property: &&Property| is_for_security(&property.key) || is_for_security(&property.whole_key);
-        match self.left.values().filter(is_refused).min_by_key(|property| property.line) {
+        let is_refused =
+            |property: &&Property| is_security_setting(&property.key) || is_security_setting(&property.intended_key);
+        match self.remaining.values().filter(is_refused).min_by_key(|property| property.line) {
             Some(property) => {
                 let reason = "this security setting is unknown or not supported";
                 Err(SettingsError::at_line(
                     self.file,
                     property.line,
-                    format_args!("{}: {reason}", shown_key(&property.key)),
+                    format_args!("{}: {reason}", display_key(&property.key)),
                 ))
             }
             None => Ok(()),
@@ -121,7 +124,7 @@ impl<'a> Keys<'a> {
 
     /// Returns whether any key that is left is ZooKeeper's.
     pub(super) fn mention_zookeeper(&self) -> bool {
-        self.left.keys().any(|key| key.starts_with("zookeeper."))
+        self.remaining.keys().any(|key| key.starts_with("zookeeper."))
     }
 
     fn error(&self, property: &Property, reason: impl Display) -> SettingsError {
@@ -139,51 +142,59 @@ fn swallows_another(property: &Property) -> bool {
         let is_name = key.chars().all(|character| character.is_ascii_alphanumeric() || "._-".contains(character))
             && (key.contains('.') || key.to_ascii_lowercase().contains("password"));
         let is_server = line[key.len()..].starts_with(':') && value.starts_with(|first: char| first.is_ascii_digit());
-        let is_in_list = is_server && !key.to_ascii_lowercase().contains("password");
-        is_name && !value.is_empty() && !is_in_list && (is_ours(&property.key) || is_for_security(key))
+        let continues_server_list = is_server && !key.to_ascii_lowercase().contains("password");
+        is_name
+            && !value.is_empty()
+            && !continues_server_list
+            && (is_client_key(&property.key) || is_security_setting(key))
     })
 }
 
 /// Returns whether a value has a security setting in it, or what may be a secret that messages
 /// about the value would show.
 fn contains_another(property: &Property) -> bool {
-    let is_shown = is_ours(&property.key) && !property.key.to_ascii_lowercase().ends_with("password");
+    let is_shown = is_client_key(&property.key) && !property.key.to_ascii_lowercase().ends_with("password");
     let lower_case = property.value.to_ascii_lowercase();
     let has_password = lower_case.split("password").skip(1).any(|rest| rest.trim_start().starts_with(['=', ':']));
     let mut keys =
-        property.written.split_whitespace().filter_map(|word| word.trim_start_matches(DECORATION).split_once('='));
+        property.raw_value.split_whitespace().filter_map(|word| word.trim_start_matches(DECORATION).split_once('='));
     // A word in front of a setting, as in `export key = value`, makes the setting a value.
     let (first, rest) = properties::split(&property.value);
-    (first.contains('.') && is_for_security(first) && !rest.is_empty() && !property.key.contains('.'))
-        || (is_shown && (has_password || lower_case.contains(".password ")))
-        || keys.any(|(key, _)| (is_shown && key.starts_with("-D")) || (key.contains('.') && is_for_security(key)))
+    let starts_with_setting =
+        first.contains('.') && is_security_setting(first) && !rest.is_empty() && !property.key.contains('.');
+    let would_show_password = is_shown && (has_password || lower_case.contains(".password "));
+    let has_assignment =
+        keys.any(|(key, _)| (is_shown && key.starts_with("-D")) || (key.contains('.') && is_security_setting(key)));
+    starts_with_setting || would_show_password || has_assignment
 }
 
-fn is_ours(key: &str) -> bool {
+fn is_client_key(key: &str) -> bool {
     ["zookeeper.", "java.", "jute."].iter().any(|prefix| key.starts_with(prefix))
 }
 
-/// Returns whether a text becomes `wanted` by inserting, deleting or replacing so many bytes.
-fn is_near(text: &[u8], wanted: &[u8], edits: u8) -> bool {
-    let same = text.iter().zip(wanted).take_while(|(one, other)| one == other).count();
+/// Returns whether a text becomes `wanted` by inserting, deleting or replacing at most `edits`
+/// bytes.
+fn is_within_edit_distance(text: &[u8], wanted: &[u8], edits: u8) -> bool {
+    let common = text.iter().zip(wanted).take_while(|(one, other)| one == other).count();
     let is_near_after = |(one, other): (usize, usize)| {
-        text.get(same + one..)
-            .zip(wanted.get(same + other..))
-            .is_some_and(|(text, wanted)| is_near(text, wanted, edits - 1))
+        text.get(common + one..)
+            .zip(wanted.get(common + other..))
+            .is_some_and(|(text, wanted)| is_within_edit_distance(text, wanted, edits - 1))
     };
+    // An insertion, a deletion and a replacement, as the bytes to skip in `text` and in `wanted`.
     text == wanted || (edits > 0 && [(0, 1), (1, 0), (1, 1)].into_iter().any(is_near_after))
 }
 
 /// Returns whether a key is, or was meant to be, a security setting of a ZooKeeper client.
-fn is_for_security(key: &str) -> bool {
-    if OF_SERVERS.contains(&key) || key.starts_with("zookeeper.ssl.quorum.") {
+fn is_security_setting(key: &str) -> bool {
+    if SERVER_ONLY.contains(&key) || key.starts_with("zookeeper.ssl.quorum.") {
         return false;
     }
     if SECURITY_PREFIXES.iter().any(|prefix| key.trim_start_matches("-D").starts_with(prefix)) {
         return true;
     }
     let key = key.trim_start_matches("-D").to_ascii_lowercase();
-    let resembles = |text: &str, wanted: &str| is_near(text.as_bytes(), wanted.as_bytes(), MAX_TYPOS);
+    let resembles = |text: &str, wanted: &str| is_within_edit_distance(text.as_bytes(), wanted.as_bytes(), MAX_TYPOS);
     if resembles(&key, "zookeeper.client.secure") || resembles(&key, "zookeeper.set.acl") {
         return true;
     }

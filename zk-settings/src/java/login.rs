@@ -1,12 +1,12 @@
-//! The meaning of a section of `jaas.conf`.
+//! Maps a section of `jaas.conf` to a SASL login.
 
 use std::{env, fmt::Display, path::MAIN_SEPARATOR_STR};
 
 use super::jaas::{self, Module};
 use crate::{
     credentials::Sasl,
-    error::{SettingsError, shown, shown_key},
-    file::{self, Unmarked},
+    error::{SettingsError, display_key, display_name},
+    file::{self, DefaultEncoding},
     kerberos::KerberosLogin,
     value,
 };
@@ -20,7 +20,7 @@ const DIGEST_MODULES: [&str; 3] = [
 const KERBEROS_MODULE: &str = "com.sun.security.auth.module.Krb5LoginModule";
 
 /// Options that change neither the client's identity nor what it checks.
-const WITHOUT_EFFECT: [&str; 9] = [
+const IGNORED_OPTIONS: [&str; 9] = [
     "clearPass",
     "client",
     "debug",
@@ -63,15 +63,19 @@ pub(crate) fn parse(
     section: &str,
     warnings: &mut Vec<SettingsError>,
 ) -> Result<Sasl, SettingsError> {
-    let mut sections = jaas::parse(name, &file::decode(name, bytes, Unmarked::Utf8)?)?;
+    let mut sections = jaas::parse(name, &file::decode(name, bytes, DefaultEncoding::Utf8)?)?;
     let mut modules = sections.remove(section).unwrap_or_default().into_iter();
     let Some(module) = modules.next() else {
-        let reason = format!("it has no section {} with a login module", shown(section));
+        let reason = format!("it has no section {} with a login module", display_name(section));
         return Err(SettingsError::new(name, reason + "; jaas_section or zookeeper.sasl.clientconfig chooses another"));
     };
     if let Some(second) = modules.next() {
         let reason = "a second login module in one section is not supported";
-        return Err(SettingsError::at_line(name, second.line, format_args!("{}: {reason}", shown_key(&second.class))));
+        return Err(SettingsError::at_line(
+            name,
+            second.line,
+            format_args!("{}: {reason}", display_key(&second.class)),
+        ));
     }
     let mut options = Options { file: name, module };
     let login = match options.module.class.as_str() {
@@ -81,7 +85,11 @@ pub(crate) fn parse(
         }
         class => return Err(options.error(class, "this login module is not supported")),
     };
-    match options.module.options.keys().find(|key| !WITHOUT_EFFECT.contains(&key.as_str()) && !key.starts_with("user_"))
+    match options
+        .module
+        .options
+        .keys()
+        .find(|key| !IGNORED_OPTIONS.contains(&key.as_str()) && !key.starts_with("user_"))
     {
         Some(key) => Err(options.error(key, "this option is unknown or not supported")),
         None => Ok(login),
@@ -153,7 +161,7 @@ impl Options<'_> {
     }
 
     fn error(&self, key: &str, reason: impl Display) -> SettingsError {
-        SettingsError::at_line(self.file, self.module.line, format_args!("{}: {reason}", shown_key(key)))
+        SettingsError::at_line(self.file, self.module.line, format_args!("{}: {reason}", display_key(key)))
     }
 }
 

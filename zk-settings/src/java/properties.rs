@@ -6,8 +6,8 @@ use crate::error::SettingsError;
 
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
-/// The beginnings of security keys. A line that spells one means it, wherever its blanks are.
-const STEMS: [&str; 7] = [
+/// The prefixes of security keys. They are recognized even with stray blanks in them.
+const SECURITY_PREFIXES: [&str; 7] = [
     "zookeeper.client.secure",
     "zookeeper.set.acl",
     "zookeeper.server.principal",
@@ -22,27 +22,35 @@ pub(super) struct Property {
     pub(super) line: usize,
     pub(super) key: String,
     /// The words that were meant as the key, joined by dots. A stray blank ends `key` earlier.
-    pub(super) whole_key: String,
+    pub(super) intended_key: String,
     pub(super) value: String,
     /// The value with its escapes.
-    pub(super) written: String,
+    pub(super) raw_value: String,
     /// The further lines that backslashes have joined to the first.
     pub(super) continuations: Vec<String>,
 }
 
-/// Parses a text whose lines end by LF.
+/// Parses a text whose lines end with LF.
 pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsError> {
     let property = |(line, mut parts): (usize, Vec<String>)| {
         let text = parts.concat();
-        let (key, written) = split(&text);
+        let (key, raw_value) = split(&text);
+        // Detects a key that a stray blank has cut short, as in `zookeeper.client secure true`.
         let letters = text.replace(BLANKS, "").replace('.', "");
-        let cut = STEMS.into_iter().find(|stem| key.len() < stem.len() && letters.starts_with(&stem.replace('.', "")));
-        let head = cut.unwrap_or_else(|| text.split_once(['=', ':']).map_or(key, |(head, _)| head));
-        let whole_key = head.split_whitespace().collect::<Vec<_>>().join(".");
-        match (unescape(key), unescape(written)) {
-            (Some(key), Some(value)) => {
-                Ok(Property { line, key, whole_key, value, written: written.into(), continuations: parts.split_off(1) })
-            }
+        let broken_prefix = SECURITY_PREFIXES
+            .into_iter()
+            .find(|prefix| key.len() < prefix.len() && letters.starts_with(&prefix.replace('.', "")));
+        let head = broken_prefix.unwrap_or_else(|| text.split_once(['=', ':']).map_or(key, |(head, _)| head));
+        let intended_key = head.split_whitespace().collect::<Vec<_>>().join(".");
+        match (unescape(key), unescape(raw_value)) {
+            (Some(key), Some(value)) => Ok(Property {
+                line,
+                key,
+                intended_key,
+                value,
+                raw_value: raw_value.into(),
+                continuations: parts.split_off(1),
+            }),
             _ => Err(SettingsError::at_line(name, line, r"\u needs four hexadecimal digits; write a backslash as \\")),
         }
     };
@@ -54,7 +62,7 @@ fn logical_lines(text: &str) -> Vec<(usize, Vec<String>)> {
     let mut lines = Vec::new();
     let mut parts = Vec::new();
     let mut first = 0;
-    // The added empty line ends a last line that asks for another one.
+    // The added empty line ends a last line that has a trailing backslash.
     for (number, line) in (1..).zip(text.split('\n').chain([""])) {
         let line = line.trim_start_matches(BLANKS);
         if parts.is_empty() {

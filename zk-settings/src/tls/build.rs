@@ -10,7 +10,7 @@ use zk_proto::tls::{
 use super::TlsSettings;
 use crate::error::SettingsError;
 
-fn unusable(reason: impl Display) -> SettingsError {
+fn tls_error(reason: impl Display) -> SettingsError {
     SettingsError::new("TLS", reason)
 }
 
@@ -30,12 +30,12 @@ impl TlsSettings {
             return Ok(None);
         }
         if self.key_alias.is_some() && self.key_store.is_none() {
-            return Err(unusable(
+            return Err(tls_error(
                 "key_alias needs a key store: set tls.key_store, ZK_TLS_KEY_STORE or --tls-key-store",
             ));
         }
         if self.name.is_some() && self.dangerous_without_name_check == Some(true) {
-            return Err(unusable("set either tls.name or tls.dangerous_without_name_check, not both"));
+            return Err(tls_error("set either tls.name or tls.dangerous_without_name_check, not both"));
         }
         let mut builder = self.with_stores(timeout.into_iter().fold(Tls::builder(), TlsBuilder::pipe_timeout))?;
         if let Some(path) = &self.ca {
@@ -44,12 +44,12 @@ impl TlsSettings {
         match (&self.cert, &self.key, &self.key_store) {
             (None, None, _) => {}
             (Some(cert), Some(key), None) => builder = builder.identity_files(cert, key),
-            (_, _, Some(_)) => return Err(unusable("set either a key store, or a certificate and a key, not both")),
+            (_, _, Some(_)) => return Err(tls_error("set either a key store, or a certificate and a key, not both")),
             (Some(_), None, None) => {
-                return Err(unusable("a certificate needs its key: set tls.key, ZK_TLS_KEY or --tls-key"));
+                return Err(tls_error("a certificate needs its key: set tls.key, ZK_TLS_KEY or --tls-key"));
             }
             (None, Some(_), None) => {
-                return Err(unusable("a key needs its certificate: set tls.cert, ZK_TLS_CERT or --tls-cert"));
+                return Err(tls_error("a key needs its certificate: set tls.cert, ZK_TLS_CERT or --tls-cert"));
             }
         }
         if let Some(path) = &self.crl {
@@ -64,9 +64,9 @@ impl TlsSettings {
         if self.versions.is_some() || self.cipher_suites.is_some() {
             builder = builder.provider(provider(self.versions.as_deref(), self.cipher_suites.as_deref())?);
         }
-        let tls = builder.build().map_err(unusable)?;
+        let tls = builder.build().map_err(tls_error)?;
         match &self.name {
-            Some(name) => tls.server_name(name).map(Some).map_err(unusable),
+            Some(name) => tls.server_name(name).map(Some).map_err(tls_error),
             None => Ok(Some(tls)),
         }
     }
@@ -98,7 +98,7 @@ impl TlsSettings {
 
     #[cfg(not(feature = "tls-stores"))]
     fn with_stores(&self, builder: TlsBuilder) -> Result<TlsBuilder, SettingsError> {
-        let needs_feature = |setting| Err(unusable(format_args!("{setting} needs the feature `tls-stores`")));
+        let needs_feature = |setting| Err(tls_error(format_args!("{setting} needs the feature `tls-stores`")));
         match self {
             Self { trust_store: Some(_), .. } => needs_feature("a trust store"),
             Self { key_store: Some(_), .. } => needs_feature("a key store"),
@@ -111,9 +111,9 @@ impl TlsSettings {
 /// Returns the default provider with only the allowed suites. That limits the versions too, because
 /// rustls offers no version for which it has no suite.
 fn provider(versions: Option<&[String]>, suites: Option<&[String]>) -> Result<Arc<CryptoProvider>, SettingsError> {
-    let mut provider = Arc::unwrap_or_clone(default_provider().map_err(unusable)?);
+    let mut provider = Arc::unwrap_or_clone(default_provider().map_err(tls_error)?);
     if let Some(allowed) = versions {
-        keep(
+        retain_allowed(
             &mut provider.cipher_suites,
             allowed,
             version_of,
@@ -121,7 +121,7 @@ fn provider(versions: Option<&[String]>, suites: Option<&[String]>) -> Result<Ar
         )?;
     }
     if let Some(allowed) = suites {
-        keep(
+        retain_allowed(
             &mut provider.cipher_suites,
             allowed,
             name_of,
@@ -131,7 +131,8 @@ fn provider(versions: Option<&[String]>, suites: Option<&[String]>) -> Result<Ar
     Ok(Arc::new(provider))
 }
 
-fn keep(
+/// Keeps the suites whose `name` is allowed. Fails if none is left.
+fn retain_allowed(
     suites: &mut Vec<SupportedCipherSuite>,
     allowed: &[String],
     name: fn(&SupportedCipherSuite) -> String,
@@ -141,7 +142,7 @@ fn keep(
     supported.dedup();
     suites.retain(|suite| allowed.iter().any(|allowed| allowed.eq_ignore_ascii_case(&name(suite))));
     if suites.is_empty() {
-        return Err(unusable(format_args!(
+        return Err(tls_error(format_args!(
             "none of the {setting} is supported: allow one of {}",
             supported.join(", ")
         )));

@@ -1,4 +1,4 @@
-//! The table `tls`.
+//! The `[tls]` table of a settings file.
 
 #[cfg(feature = "tls")]
 mod build;
@@ -11,8 +11,8 @@ use crate::{credentials::Password, field};
 
 /// Settings for TLS. Stores and encrypted keys need the feature `tls-stores`.
 ///
-/// A file in PEM may be replaced by its text. A password whose key or store is not set has no
-/// effect.
+/// PEM text may be given instead of the name of a PEM file. A password whose key or store is not
+/// set has no effect.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -94,6 +94,7 @@ impl TlsSettings {
         self.enabled.or(needs_tls.then_some(true))
     }
 
+    /// Takes unset fields from `lower`, except those that conflict with a field of `self`.
     pub(crate) fn or(self, mut lower: Self) -> Self {
         let enabled = self.decision().or(lower.enabled);
         if self.ca.is_some() || self.trust_store.is_some() {
@@ -146,7 +147,7 @@ impl TlsSettings {
     }
 }
 
-/// Leaves out the files, because the text of a key may stand in the place of a name.
+/// Leaves out the files, because the text of a key may be given instead of a file name.
 impl fmt::Debug for TlsSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("TlsSettings")

@@ -1,4 +1,4 @@
-//! Random files, read by Java's own classes and by this crate.
+//! Differential tests: Java's own classes and this crate must read random files alike.
 
 use std::process::Command;
 
@@ -38,6 +38,7 @@ fn jaas_is_read_as_java_reads_it() {
     });
 }
 
+/// Returns files with up to eight random `pieces` between `start` and `end`.
 fn random_files([start, end]: [&str; 2], pieces: &[&str]) -> Vec<String> {
     let mut rng = Rng::new(1);
     let mut below = |limit: usize| rng.between(0, limit - 1);
@@ -45,6 +46,7 @@ fn random_files([start, end]: [&str; 2], pieces: &[&str]) -> Vec<String> {
     (0..FILES).map(|_| format!("{start}{}{end}", middle())).collect()
 }
 
+/// Asserts that `read` finds the same password as `Read.java`, which prints it in hex.
 fn compare(format: &str, files: &[String], read: fn(&[u8]) -> Option<String>) {
     let directory = Directory::new(format);
     directory.write("Read.java", include_str!("Read.java"));

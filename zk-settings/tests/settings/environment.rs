@@ -1,4 +1,4 @@
-//! Settings in variables.
+//! Settings from environment variables.
 
 use zk_blocking::Wait;
 use zk_settings::{Settings, SettingsError};
@@ -6,37 +6,42 @@ use zk_testing::TestServer;
 
 use crate::support::{assert_refused, is_own_process, own_process, run, toml};
 
-fn from(variables: &[(&str, &str)]) -> Result<Settings, SettingsError> {
+fn from_variables(variables: &[(&str, &str)]) -> Result<Settings, SettingsError> {
     Settings::from_variables(|wanted| variables.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value.into()))
 }
 
 #[test]
 fn each_variable_sets_its_key() {
-    for (name, value, text) in [
-        ("ZK_SERVERS", "a,b/c", "servers = 'a,b/c'"),
-        ("ZK_SERVERS", "", ""),
-        ("ZK_AUTH", "digest:a:b,c ", "auth = 'digest:a:b,c '"),
-        ("ZK_SASL", "kerberos:bob@A", "sasl = 'kerberos:bob@A'"),
-        ("ZK_DEFAULT_ACL", "auth::cdrwa", "default_acl = 'auth::cdrwa'"),
-        ("ZK_CONTAINER_ANCESTORS", "true", "container_ancestors = true"),
-        ("ZK_JAAS", "a", "jaas = 'a'"),
-        ("ZK_CLIENT_CONFIG", "a", "client_config = 'a'"),
-        ("ZK_TLS", "True", "tls.enabled = true"),
-        ("ZK_TLS_CA", "a", "tls.ca = 'a'"),
-        ("ZK_TLS_CERT", "a", "tls.cert = 'a'"),
-        ("ZK_TLS_KEY", "a", "tls.key = 'a'"),
-        ("ZK_TLS_CRL", "a", "tls.crl = 'a'"),
-        ("ZK_TLS_NAME", "a", "tls.name = 'a'"),
-        ("ZK_TLS_KEY_STORE", "a", "tls.key_store = 'a'"),
-        ("ZK_TLS_KEY_ALIAS", "a", "tls.key_alias = 'a'"),
-        ("ZK_TLS_TRUST_STORE", "a", "tls.trust_store = 'a'"),
-        ("ZK_TLS_ACCEPT_COMMON_NAME", "true", "tls.accept_common_name = true"),
-        ("ZK_TLS_KEY_PASSWORD", "a", "tls.key_password = 'a'"),
-        ("ZK_TLS_KEY_STORE_PASSWORD_FILE", "a", "tls.key_store_password.file = 'a'"),
-        ("ZK_TLS_TRUST_STORE_PASSWORD", "a", "tls.trust_store_password = 'a'"),
+    struct Case {
+        name: &'static str,
+        value: &'static str,
+        as_toml: &'static str,
+    }
+    for Case { name, value, as_toml } in [
+        Case { name: "ZK_SERVERS", value: "a,b/c", as_toml: "servers = 'a,b/c'" },
+        Case { name: "ZK_SERVERS", value: "", as_toml: "" },
+        Case { name: "ZK_AUTH", value: "digest:a:b,c ", as_toml: "auth = 'digest:a:b,c '" },
+        Case { name: "ZK_SASL", value: "kerberos:bob@A", as_toml: "sasl = 'kerberos:bob@A'" },
+        Case { name: "ZK_DEFAULT_ACL", value: "auth::cdrwa", as_toml: "default_acl = 'auth::cdrwa'" },
+        Case { name: "ZK_CONTAINER_ANCESTORS", value: "true", as_toml: "container_ancestors = true" },
+        Case { name: "ZK_JAAS", value: "a", as_toml: "jaas = 'a'" },
+        Case { name: "ZK_CLIENT_CONFIG", value: "a", as_toml: "client_config = 'a'" },
+        Case { name: "ZK_TLS", value: "True", as_toml: "tls.enabled = true" },
+        Case { name: "ZK_TLS_CA", value: "a", as_toml: "tls.ca = 'a'" },
+        Case { name: "ZK_TLS_CERT", value: "a", as_toml: "tls.cert = 'a'" },
+        Case { name: "ZK_TLS_KEY", value: "a", as_toml: "tls.key = 'a'" },
+        Case { name: "ZK_TLS_CRL", value: "a", as_toml: "tls.crl = 'a'" },
+        Case { name: "ZK_TLS_NAME", value: "a", as_toml: "tls.name = 'a'" },
+        Case { name: "ZK_TLS_KEY_STORE", value: "a", as_toml: "tls.key_store = 'a'" },
+        Case { name: "ZK_TLS_KEY_ALIAS", value: "a", as_toml: "tls.key_alias = 'a'" },
+        Case { name: "ZK_TLS_TRUST_STORE", value: "a", as_toml: "tls.trust_store = 'a'" },
+        Case { name: "ZK_TLS_ACCEPT_COMMON_NAME", value: "true", as_toml: "tls.accept_common_name = true" },
+        Case { name: "ZK_TLS_KEY_PASSWORD", value: "a", as_toml: "tls.key_password = 'a'" },
+        Case { name: "ZK_TLS_KEY_STORE_PASSWORD_FILE", value: "a", as_toml: "tls.key_store_password.file = 'a'" },
+        Case { name: "ZK_TLS_TRUST_STORE_PASSWORD", value: "a", as_toml: "tls.trust_store_password = 'a'" },
     ] {
         for end in ["", "\n", "\r\n"] {
-            assert_eq!(from(&[(name, &format!("{value}{end}"))]), Ok(toml(text)), "{name}, {end:?}");
+            assert_eq!(from_variables(&[(name, &format!("{value}{end}"))]), Ok(toml(as_toml)), "{name}, {end:?}");
         }
     }
 }
@@ -44,17 +49,17 @@ fn each_variable_sets_its_key() {
 #[test]
 fn an_invalid_variable_is_named() {
     for name in ["ZK_SERVERS", "ZK_AUTH", "ZK_SASL", "ZK_DEFAULT_ACL", "ZK_TLS"] {
-        assert_eq!(from(&[(name, "a b")]).unwrap_err().place(), name);
+        assert_eq!(from_variables(&[(name, "a b")]).unwrap_err().place(), name);
     }
     for (name, value) in [("ZK_AUTH", "digest:a:b\ndigest:c:d"), ("ZK_SASL", "digest-md5:a:b\rkerberos")] {
-        assert_refused(from(&[(name, value)]), &[name, "several lines"]);
+        assert_refused(from_variables(&[(name, value)]), &[name, "several lines"]);
     }
-    assert_refused(from(&[("ZK_AUTH", "digest:bob:")]), &["ZK_AUTH", "the password is empty"]);
+    assert_refused(from_variables(&[("ZK_AUTH", "digest:bob:")]), &["ZK_AUTH", "the password is empty"]);
     for password in ["secret".into(), "Zz".repeat(14), "0a".repeat(32)] {
-        let with_password = from(&[("ZK_DEFAULT_ACL", &format!("digest:bob:{password}:cdrwa"))]).unwrap();
+        let with_password = from_variables(&[("ZK_DEFAULT_ACL", &format!("digest:bob:{password}:cdrwa"))]).unwrap();
         assert_refused(with_password.resolve(), &["ZK_DEFAULT_ACL", "not a password"]);
     }
-    assert_refused(from(&[("ZK_TLS_KEY_PASSWORD", "a"), ("ZK_TLS_KEY_PASSWORD_FILE", "b")]), &["not both"]);
+    assert_refused(from_variables(&[("ZK_TLS_KEY_PASSWORD", "a"), ("ZK_TLS_KEY_PASSWORD_FILE", "b")]), &["not both"]);
 }
 
 #[test]
@@ -63,7 +68,7 @@ fn each_adapter_reads_the_environment() {
     let mut process = own_process("environment::connects_by_each_adapter");
     process.env("ZK_SERVERS", server.connect_string()).env("ZK_SASL", "digest-md5:bob:secret");
 
-    let of_others = [
+    let tolerated = [
         "ZK_ACL",
         "ZK_NODE",
         "ZK_ORACLE",
@@ -89,12 +94,12 @@ fn each_adapter_reads_the_environment() {
     ];
 
     process.env("ZK_SASL_CLIENT", "false").env("ZK_SSL_ENABLED", "False");
-    run(process.envs(of_others.map(|name| (name, "a"))));
+    run(process.envs(tolerated.map(|name| (name, "a"))));
     let refused = process.envs(unknown.map(|name| (name, "a"))).output().unwrap();
 
     assert_eq!(server.children("/").unwrap(), ["async-std", "blocking", "tokio", "zookeeper"]);
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(said.contains(&format!(": {}: unknown variable: unset it", unknown.join(", "))), "{said}");
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(message.contains(&format!(": {}: unknown variable: unset it", unknown.join(", "))), "{message}");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Settings by serde, how sources combine, and the client that they make.
+//! Settings from TOML and JSON, how sources combine, and their effect on the client.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use zk_blocking::{Acl, AuthInfo, State, Wait, acl::Perms};
 use zk_settings::{MAX_FILE_BYTES, Password, Sasl, Settings};
 use zk_testing::TestServer;
 
-use crate::support::{Directory, as_saved, assert_refused, connect, toml};
+use crate::support::{Directory, assert_refused, connect, editor_variants, toml};
 
 const EXAMPLE: &str = r#"servers = "zk1:2281,zk2:2281/app"
 session_timeout = "20s"
@@ -19,7 +19,7 @@ key_store_password = { file = "password" }
 "#;
 
 #[test]
-fn a_client_has_its_settings() {
+fn settings_apply_to_the_client() {
     let server = TestServer::builder().sasl_user("bob", "a:b").start().unwrap();
     let settings = toml(&format!(
         r#"
@@ -67,8 +67,8 @@ fn times_and_sizes_have_units() {
 }
 
 #[test]
-fn a_mistake_is_named_with_its_line() {
-    for (line, said) in [
+fn an_error_names_the_problem_and_its_line() {
+    for (line, message) in [
         ("sesion_timeout = '1s'", "unknown key `sesion_timeout`"),
         ("tls.keystore = 'a'", "unknown key `keystore`"),
         ("limits.watch = 1", "unknown key `watch`"),
@@ -88,7 +88,7 @@ fn a_mistake_is_named_with_its_line() {
         ("servers = 'zk1:port'", "port"),
         ("servers = zk1", "quoted"),
     ] {
-        assert_refused(Settings::from_toml(format!("# A comment.\n{line}\n").as_bytes()), &["line 2: ", said]);
+        assert_refused(Settings::from_toml(format!("# A comment.\n{line}\n").as_bytes()), &["line 2: ", message]);
     }
 }
 
@@ -105,8 +105,8 @@ fn other_formats_give_the_same_settings() {
 }
 
 #[test]
-fn a_file_is_read_however_it_was_saved() {
-    for contents in as_saved(EXAMPLE) {
+fn encoding_and_line_endings_do_not_matter() {
+    for contents in editor_variants(EXAMPLE) {
         assert_eq!(Settings::from_toml(&contents), Ok(toml(EXAMPLE)), "{contents:?}");
     }
     assert_refused(Settings::from_toml(b"\njaas = 'caf\xe9'"), &["line 2", "not UTF-8"]);
@@ -114,7 +114,7 @@ fn a_file_is_read_however_it_was_saved() {
 }
 
 #[test]
-fn a_file_has_a_limit() {
+fn a_file_has_a_size_limit() {
     let directory = Directory::new("limit");
     let setting = "servers = 'a'";
     let largest = format!("{setting}{}", "#".repeat(MAX_FILE_BYTES - setting.len()));
@@ -178,7 +178,7 @@ fn the_java_files_fill_in_what_is_not_set() {
 
 #[test]
 fn incomplete_settings_make_no_builder() {
-    for (text, said) in [
+    for (text, message) in [
         ("", "ZK_SERVERS"),
         ("servers = 'a'\nsasl = 'kerberos'\njaas = 'a'", "not both"),
         ("servers = 'a'\ntls.cert = 'a'", "needs its key"),
@@ -187,6 +187,6 @@ fn incomplete_settings_make_no_builder() {
         ("servers = 'a'\ntls = { cert = 'a', key = 'a', key_alias = 'a' }", "key_alias needs a key store"),
         ("servers = 'a'\ntls = { name = 'a', dangerous_without_name_check = true }", "tls.name or tls.dangerous"),
     ] {
-        assert_refused(toml(text).builder(), &[said]);
+        assert_refused(toml(text).builder(), &[message]);
     }
 }

@@ -1,13 +1,13 @@
-//! `jaas.conf`.
+//! Parsing SASL logins from `jaas.conf`.
 
 use zk_settings::{Sasl, SettingsError};
 
-use crate::support::{as_saved, assert_refused};
+use crate::support::{assert_refused, editor_variants};
 
 const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 const KERBEROS: &str = "com.sun.security.auth.module.Krb5LoginModule required";
 
-fn client(module: &str, options: &str) -> Result<Sasl, SettingsError> {
+fn parse_client_section(module: &str, options: &str) -> Result<Sasl, SettingsError> {
     Sasl::from_jaas(format!("Client {{\n{module} {options};\n}};").as_bytes(), "Client")
 }
 
@@ -16,7 +16,7 @@ fn bob(password: &str) -> Sasl {
 }
 
 #[test]
-fn a_file_is_read_however_it_was_saved() {
+fn encoding_and_line_endings_do_not_matter() {
     let text = r#"/* For the broker: Client { }; **/
 KafkaServer { a.Module required key="${set.by.the.broker}"; b.Module optional; };
 Client {
@@ -25,7 +25,7 @@ Client {
     password="größe // 1";
 };
 "#;
-    for contents in as_saved(text) {
+    for contents in editor_variants(text) {
         assert_eq!(Sasl::from_jaas(&contents, "Client"), Ok(bob("größe // 1")), "{contents:?}");
     }
 }
@@ -41,13 +41,17 @@ fn values_are_read_as_java_reads_them() {
         (r#""a${/}""#, &format!("a{}", std::path::MAIN_SEPARATOR)),
         ("old password=new", "new"),
     ] {
-        assert_eq!(client(DIGEST, &format!("username=\"bob\" password={written}")), Ok(bob(password)));
+        assert_eq!(
+            parse_client_section(DIGEST, &format!("username=\"bob\" password={written}")),
+            Ok(bob(password)),
+            "{written}"
+        );
     }
 }
 
 #[test]
 fn kerberos_has_a_keytab_or_a_cache() {
-    let login = |options| match client(KERBEROS, options).unwrap() {
+    let login = |options| match parse_client_section(KERBEROS, options).unwrap() {
         Sasl::Kerberos(login) => [login.principal, login.keytab, login.ticket_cache].map(Option::unwrap_or_default),
         other => panic!("{other:?}"),
     };
@@ -60,7 +64,7 @@ fn kerberos_has_a_keytab_or_a_cache() {
 #[test]
 fn a_keytab_needs_the_feature_and_no_variable() {
     let mut settings = crate::support::toml("servers = 'a'");
-    settings.sasl = client(KERBEROS, r#"useKeyTab=true keyTab="/a.keytab""#).ok();
+    settings.sasl = parse_client_section(KERBEROS, r#"useKeyTab=true keyTab="/a.keytab""#).ok();
 
     if cfg!(feature = "kerberos") {
         assert_eq!(settings.builder().err(), None);
@@ -70,28 +74,46 @@ fn a_keytab_needs_the_feature_and_no_variable() {
 }
 
 #[test]
-fn what_is_not_supported_is_named() {
-    for (module, options, said) in [
-        ("com.example.LdapModule required", "", "com.example.LdapModule: this login module"),
-        (DIGEST, "username=a password=b tokenauth=true", "tokenauth: this option"),
-        (DIGEST, "user_bob=secret", "username: this option is missing"),
-        (DIGEST, r#"username=a password="${secret}""#, "password: it has a ${…}"),
-        (DIGEST, "username=a password=b; other.Module optional", "other.Module: a second"),
-        (KERBEROS, "useKeyTab=true useKeytab=true", "useKeytab: this option"),
-        (KERBEROS, "useKeyTab=yes", "useKeyTab: expected true or false"),
-        (KERBEROS, "useKeyTab=true useFirstPass=true", "useFirstPass: only false"),
-        (KERBEROS, "useKeyTab=true isInitiator=false", "isInitiator: only true"),
-        (KERBEROS, "useTicketCache=true keyTab=a", "keyTab: it needs useKeyTab"),
-        (KERBEROS, "useKeyTab=true ticketCache=a", "ticketCache: it needs useTicketCache"),
-        (KERBEROS, "principal=bob", "asking for a password"),
+fn errors_name_unsupported_modules_and_options() {
+    struct Case {
+        module: &'static str,
+        options: &'static str,
+        message: &'static str,
+    }
+    for Case { module, options, message } in [
+        Case {
+            module: "com.example.LdapModule required",
+            options: "",
+            message: "com.example.LdapModule: this login module",
+        },
+        Case { module: DIGEST, options: "username=a password=b tokenauth=true", message: "tokenauth: this option" },
+        Case { module: DIGEST, options: "user_bob=secret", message: "username: this option is missing" },
+        Case { module: DIGEST, options: r#"username=a password="${secret}""#, message: "password: it has a ${…}" },
+        Case {
+            module: DIGEST,
+            options: "username=a password=b; other.Module optional",
+            message: "other.Module: a second",
+        },
+        Case { module: KERBEROS, options: "useKeyTab=true useKeytab=true", message: "useKeytab: this option" },
+        Case { module: KERBEROS, options: "useKeyTab=yes", message: "useKeyTab: expected true or false" },
+        Case { module: KERBEROS, options: "useKeyTab=true useFirstPass=true", message: "useFirstPass: only false" },
+        Case { module: KERBEROS, options: "useKeyTab=true isInitiator=false", message: "isInitiator: only true" },
+        Case { module: KERBEROS, options: "useTicketCache=true keyTab=a", message: "keyTab: it needs useKeyTab" },
+        Case {
+            module: KERBEROS,
+            options: "useKeyTab=true ticketCache=a",
+            message: "ticketCache: it needs useTicketCache",
+        },
+        Case { module: KERBEROS, options: "principal=bob", message: "asking for a password" },
     ] {
-        assert_refused(client(module, options), &["jaas.conf, line 2: ", said]);
+        println!("{module} {options}");
+        assert_refused(parse_client_section(module, options), &["jaas.conf, line 2: ", message]);
     }
 }
 
 #[test]
 fn a_syntax_error_has_its_line() {
-    for (text, said) in [
+    for (text, message) in [
         ("Client {\na required b=\"c\"\n};", "line 3: expected an option, or ;"),
         ("Client {\na required;\n}", "line 3: expected ; after the } of a section, but the file ends"),
         ("Client {\na b=c; };", "line 2: expected required"),
@@ -102,7 +124,7 @@ fn a_syntax_error_has_its_line() {
         ("client { a required; };", "no section Client"),
         ("Client { };", "no section Client"),
     ] {
-        assert_refused(Sasl::from_jaas(text.as_bytes(), "Client"), &[said]);
+        assert_refused(Sasl::from_jaas(text.as_bytes(), "Client"), &[message]);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use zk_settings::{Password, Settings, SettingsError};
 
-use crate::support::{as_saved, assert_refused, toml};
+use crate::support::{assert_refused, editor_variants, toml};
 
 const ZOOKEEPER: &str = "zookeeper.client.secure=true
 zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty
@@ -56,7 +56,7 @@ fn read(text: &str) -> Result<Settings, SettingsError> {
 
 #[test]
 fn both_spellings_mean_the_same_however_they_were_saved() {
-    for contents in [ZOOKEEPER, KAFKA].into_iter().flat_map(as_saved) {
+    for contents in [ZOOKEEPER, KAFKA].into_iter().flat_map(editor_variants) {
         let read = Settings::from_properties(&contents).unwrap();
         assert_eq!([read.tls.accept_common_name, read.tls.dangerous_without_name_check], [Some(true); 2]);
         // An implied setting is not equal to an explicit one.
@@ -115,7 +115,7 @@ fn the_syntax_is_that_of_java() {
         (b"=a\n! comment \\\nzookeeper.ssl.keyStore.pass\\word=b", "b"),
     ] {
         let settings = Settings::from_properties(&[key, rest].concat()).unwrap();
-        assert_eq!(settings.tls.key_store_password, Some(Password::Text(password.into())));
+        assert_eq!(settings.tls.key_store_password, Some(Password::Text(password.into())), "{}", rest.escape_ascii());
     }
     assert_refused(read("\nzookeeper.ssl.keyStore.location=C:\\users"), &["line 2", r"write a backslash as \\"]);
 }
@@ -202,7 +202,7 @@ fn a_stray_backslash_swallows_no_property() {
 }
 
 #[test]
-fn the_default_list_of_kafka_lets_all_read_except_its_secrets() {
+fn kafkas_default_acl_is_world_readable_except_for_secrets() {
     use zk_blocking::{Acl, Wait};
     let server = zk_testing::TestServer::start().unwrap();
     let own = toml(&format!("servers = '{}/kafka'\nauth = 'digest:kafka:pw'", server.connect_string()));

@@ -1,5 +1,6 @@
 //! The example `service`, as a process, beside the Java client.
 
+// Cargo cannot link a test against an example, so this includes its source.
 #[path = "../../../zk-tokio/examples/service.rs"]
 mod example;
 

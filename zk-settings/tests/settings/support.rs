@@ -1,4 +1,4 @@
-//! What the tests share.
+//! Temporary directories, assertions and child processes for the settings tests.
 
 use std::{
     env,
@@ -49,8 +49,8 @@ pub(crate) fn assert_refused(result: Result<impl Debug, SettingsError>, parts: &
     assert!(parts.iter().all(|part| message.contains(part)), "{message:?} lacks one of {parts:?}");
 }
 
-/// Returns a text as different editors save it.
-pub(crate) fn as_saved(text: &str) -> Vec<Vec<u8>> {
+/// Returns a text in several encodings, and with different line endings and white space.
+pub(crate) fn editor_variants(text: &str) -> Vec<Vec<u8>> {
     let utf_16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
     let windows = text.replace('\n', "\r\n");
     let marked = format!("\u{feff}{text}");

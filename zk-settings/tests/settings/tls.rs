@@ -1,4 +1,4 @@
-//! What settings allow of TLS.
+//! TLS versions, cipher suites and host name checks from settings.
 
 use std::net::TcpStream;
 
