@@ -12,21 +12,41 @@ env:
   CARGO_INCREMENTAL: 0
 
 jobs:
-  # All checks that must pass before a change lands: `.ci/run`.
-  all:
+  # Together, these jobs run each default stage of `.ci/run` once. To reproduce one, pass its stages
+  # to that script.
+  check:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { name: lint, stages: format injected-bugs lints scripts core }
+          - { name: docs, stages: guide links docs }
+          - { name: test, stages: tests costs bursts }
+          - { name: examples, stages: examples quickstart }
+          - { name: release, stages: dependencies packages api }
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-        # The check of the API needs the last release.
         with:
-          fetch-depth: 0
+          fetch-depth: 0 # `api` needs the last release
+      - if: matrix.name == 'lint'
+        uses: docker://rhysd/actionlint:1.7.12
       - run: rustup toolchain install stable --profile minimal --component clippy,rustfmt && rustup default stable
-      - run: cargo install --locked cargo-deny
-      - run: .ci/run --strict
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.name }}
+      - if: contains(matrix.stages, 'dependencies')
+        uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-deny
+      # Builds with all features need the Kerberos headers.
+      - run: .ci/install kerberos
+      - run: .ci/run --strict ${{ matrix.stages }}
 
   # Other systems: all tests compile, and those that need no real ZooKeeper run.
-  elsewhere:
+  platforms:
     strategy:
       fail-fast: false
       matrix:
@@ -36,15 +56,17 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install stable --profile minimal && rustup default stable
+      - uses: Swatinem/rust-cache@v2
       - run: cargo test --no-run
       - run: cargo test --lib --test protocol --test client
       - run: cargo test --test conformance -- --skip real
 
-  minimum:
+  msrv:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+      - uses: Swatinem/rust-cache@v2
       - run: .ci/nightly --strict oldest-rust
 
   features:
@@ -54,6 +76,8 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - run: rustup toolchain install nightly --profile minimal
+      - uses: Swatinem/rust-cache@v2
+      - run: .ci/install kerberos
       - run: .ci/nightly features -- each
 
   fuzz:
@@ -62,4 +86,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install nightly --profile minimal
+      # Caches cargo-fuzz and the downloads. The builds change with each nightly compiler.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          cache-targets: false
       - run: FUZZ_TIMEOUT=10 .ci/nightly fuzz -- 20

@@ -1,4 +1,4 @@
-# `.ci/nightly`, with its stages side by side.
+# Runs every stage of `.ci/nightly`, in parallel jobs.
 name: nightly
 on:
   schedule:
@@ -17,6 +17,7 @@ jobs:
           - sessions commands simulator server-memory
           - mistakes interleavings chaos-mistakes
           - blocked-runtime losses soak chaos
+          - bursts prometheus backups
           - fuzz
           - mutants
           - features instructions bench miri oldest-rust platforms newest released mixed-releases api packages dependencies
@@ -26,8 +27,12 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # `released`, `mixed-releases` and `api` need the released commits
-      - run: rustup toolchain install stable --profile minimal && rustup default stable
+      - run: rustup toolchain install stable --profile minimal --component clippy && rustup default stable
       - run: rustup toolchain install nightly --profile minimal
       - if: contains(matrix.stages, 'dependencies')
-        run: cargo install --locked cargo-deny
+        uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-deny
+      # Some stages expect that an earlier one has installed these.
+      - run: .ci/install zookeeper kerberos
       - run: .ci/nightly --strict ${{ matrix.stages }}
