@@ -1,4 +1,4 @@
-# Daily commands; `just` lists them. Each is plain cargo or a script of `.ci`, which do not need just.
+# Daily commands; `just` lists them. Each is plain cargo or a script in `.ci`, so just is optional.
 
 _list:
     @just --list
@@ -7,7 +7,7 @@ _list:
 core *args:
     cargo test --profile dev -p zk-proto --all-features {{args}}
 
-# The client on tokio against the server in memory; a filter narrows it down: `just memory locks`
+# Conformance scenarios on tokio and the in-memory server, with an optional filter: `just memory locks`
 memory filter="":
     cargo test --profile dev -p zk-tests --test conformance memory::{{filter}}
 
@@ -33,7 +33,7 @@ chaos minutes="2":
 fuzz seconds="60":
     .ci/nightly fuzz -- {{seconds}}
 
-# A server in memory to play with
+# An in-memory server for experiments
 serve:
     cargo run -q -p zk-testing --example serve
 
