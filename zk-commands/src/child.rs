@@ -4,11 +4,10 @@
 //! command stays in the process group of `zk`, so that it can read from the terminal, and Ctrl-C
 //! and Ctrl-Z reach both. Otherwise it gets its own group.
 //!
-//! When `zk` ends the command, it also ends the command's [`Descendants`], before it lets the next
-//! client in.
+//! When `zk` ends the command, it also ends the command's [`Descendants`], before it releases the
+//! lock.
 //!
-//! A process only gets signals until it was waited for. After that, another process may have its
-//! id.
+//! `zk` never signals a process after reaping it, because its id may have been reused.
 
 use std::{
     ffi::OsString,
@@ -176,21 +175,22 @@ impl Run {
         }
     }
 
-    /// Makes guards give up `--grace` earlier, because a failing server can use up their usual
-    /// margin. Warns if the session timeout has no room for that.
+    /// Makes lock guards report a presumed loss `--grace` earlier, because a failing server can use
+    /// up their usual margin. Warns if the session timeout is too short for that.
     pub(crate) fn reserve_grace(&self, client: &Client, path: &str) {
         let State::Connected { timeout, .. } = client.state() else { return };
         if !self.is_ended_by_loss() || self.signal == StopSignal::Kill {
             return;
         }
-        client.set_validity_margin(timeout / 4 + self.grace.min(timeout / 4));
-        if self.grace >= timeout / 4 {
+        let usual_margin = timeout / 4;
+        let max_grace = timeout / 4;
+        client.set_validity_margin(usual_margin + self.grace.min(max_grace));
+        if self.grace >= max_grace {
             note(format_args!(
                 "zk: {path}: --grace {:?} is too long for the session timeout of {timeout:?}: after a lost \
                  connection, the command may still run when the next holder begins; use less than {:?}, or a \
                  longer --session-timeout",
-                self.grace,
-                timeout / 4
+                self.grace, max_grace
             ));
         }
     }
@@ -201,8 +201,8 @@ impl Run {
     }
 }
 
-/// Returns a loss that came before the end of the command. When this process continues after a
-/// stop, it may see that end before the client has looked at its clock.
+/// Returns a loss that happened before the command exited, but has not been reported yet. When this
+/// process resumes after a suspension, it may see the exit before the client's timer has fired.
 fn late_loss(client: &Client, lost: Pin<&mut impl Future<Output = String>>) -> Option<String> {
     let valid_until = client.valid_until().and_then(|time| client.to_clock::<Instant>(time));
     let is_valid = valid_until.is_some_and(|time| time > Instant::now());
@@ -252,8 +252,8 @@ fn signal_running(signal: StopSignal) -> bool {
     true
 }
 
-/// Returns the signal that a command got in the place of this process. However the command has
-/// ended, the caller must not start more work then.
+/// Returns the last signal that was forwarded to a command. If there is one, the caller must not
+/// start more work, even if the command succeeded.
 pub(crate) fn forwarded() -> Option<Interrupt> {
     *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -317,6 +317,7 @@ impl Running {
             }
         })?;
         let mut slot = slot();
+        // Blocks until the signal ends this process.
         while let CommandSlot::Interrupted = *slot {
             drop(slot);
             thread::park();

@@ -35,7 +35,7 @@ pub(crate) struct ServerConnection {
 
 enum Stream {
     Plain(TcpStream),
-    TlsOptions(Box<StreamOwned<ClientConnection, TcpStream>>),
+    Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
 
 impl ServerConnection {
@@ -63,17 +63,17 @@ impl ServerConnection {
         let mut stream = StreamOwned::new(connection, socket);
         while stream.conn.is_handshaking() {
             set_timeouts(&stream.sock, self.deadline)?;
-            stream.conn.complete_io(&mut stream.sock).map_err(clear_timeout_error)?;
+            stream.conn.complete_io(&mut stream.sock).map_err(normalize_timeout)?;
         }
         let timings = ConnectTimings { tls: Some(start.elapsed()), ..self.timings };
-        Ok(Self { stream: Stream::TlsOptions(Box::new(stream)), timings, ..self })
+        Ok(Self { stream: Stream::Tls(Box::new(stream)), timings, ..self })
     }
 
     /// Returns the server's certificate chain, its own certificate first. Empty without TLS.
     pub(crate) fn certificates(&self) -> &[CertificateDer<'static>] {
         match &self.stream {
             Stream::Plain(_) => &[],
-            Stream::TlsOptions(stream) => stream.conn.peer_certificates().unwrap_or_default(),
+            Stream::Tls(stream) => stream.conn.peer_certificates().unwrap_or_default(),
         }
     }
 
@@ -96,7 +96,7 @@ impl ServerConnection {
                 Err(error) if matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof) => {
                     return Ok(received);
                 }
-                Err(error) => return Err(clear_timeout_error(error)),
+                Err(error) => return Err(normalize_timeout(error)),
             }
             if received.len() > LIMIT_BYTES {
                 return Err(io::Error::other("the answer is too long"));
@@ -107,14 +107,14 @@ impl ServerConnection {
     fn socket(&self) -> &TcpStream {
         match &self.stream {
             Stream::Plain(socket) => socket,
-            Stream::TlsOptions(stream) => &stream.sock,
+            Stream::Tls(stream) => &stream.sock,
         }
     }
 
     fn stream(&mut self) -> &mut dyn ReadWrite {
         match &mut self.stream {
             Stream::Plain(socket) => socket,
-            Stream::TlsOptions(stream) => stream,
+            Stream::Tls(stream) => stream,
         }
     }
 }
@@ -125,15 +125,15 @@ impl<S: Read + Write> ReadWrite for S {}
 
 /// Connects to the first address that answers, and returns how long that took.
 fn connect(addresses: &[SocketAddr], deadline: Instant) -> io::Result<(TcpStream, Duration)> {
-    let mut last = io::Error::new(ErrorKind::NotFound, "the name has no address");
+    let mut last_error = io::Error::new(ErrorKind::NotFound, "the name has no address");
     for address in addresses {
         let start = Instant::now();
         match TcpStream::connect_timeout(address, time_left(deadline)?) {
             Ok(stream) => return Ok((stream, start.elapsed())),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// Limits the next read and write of a socket to the time until the deadline.
@@ -149,7 +149,7 @@ fn time_left(deadline: Instant) -> io::Result<Duration> {
 }
 
 /// Converts the error `WouldBlock`, which a socket returns after its timeout, to `TimedOut`.
-fn clear_timeout_error(error: io::Error) -> io::Error {
+fn normalize_timeout(error: io::Error) -> io::Error {
     if error.kind() == ErrorKind::WouldBlock { timed_out() } else { error }
 }
 

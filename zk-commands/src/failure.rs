@@ -42,11 +42,11 @@ pub(crate) struct Details {
     subject: Option<String>,
     message: String,
     server: Option<String>,
-    /// Which of two trees the server has.
+    /// For commands with two trees: which one failed, such as "source".
     side: Option<&'static str>,
     /// Whether it comes from the loss of a connection or a session.
     is_caused_by_loss: bool,
-    /// Whether the message has the report on the loss.
+    /// Whether [`Failure::explain_loss`] has appended the cause of the loss.
     is_explained: bool,
 }
 
@@ -132,8 +132,8 @@ impl Failure {
             // A failure that names a server was explained by the client of that server.
             let is_timeout = is_outage && details.exit == Exit::Connection && details.server.is_none();
             if std::mem::take(&mut details.is_caused_by_loss) || is_timeout {
-                if let Some(report) = client.last_loss().filter(|_| !std::mem::replace(&mut details.is_explained, true))
-                {
+                if let Some(report) = client.last_loss().filter(|_| !details.is_explained) {
+                    details.is_explained = true;
                     details.message = format!("{} ({report})", details.message);
                 }
             }
@@ -178,7 +178,7 @@ impl Failure {
     }
 
     /// Replaces the exit code by one that cannot be confused with that of the command to run.
-    pub(crate) fn of_zk_itself(mut self) -> Self {
+    pub(crate) fn with_zk_failed_code(mut self) -> Self {
         if let Self::Details(details) = &mut self {
             if details.exit <= Exit::Connection && details.exit != Exit::Usage {
                 details.exit = Exit::ZkFailed;
@@ -272,9 +272,10 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Returns the result of a command that has `found` a failure and has printed its results. A closed
-/// output does not hide the failure.
-pub(crate) fn keep_finding(printed: Result<(), Failure>, found: Option<Failure>) -> Result<(), Failure> {
+/// Combines the result of printing with a failure that the command has `found`, such as a
+/// difference between two trees. A closed pipe does not hide that failure; other output errors take
+/// priority.
+pub(crate) fn result_after_printing(printed: Result<(), Failure>, found: Option<Failure>) -> Result<(), Failure> {
     match (printed, found) {
         (Ok(()) | Err(Failure::ClosedPipe), Some(found)) => Err(found),
         (printed, _) => printed,

@@ -49,12 +49,12 @@ fn state() -> MutexGuard<'static, State> {
 
 /// Closes the session if a signal arrives while the guard exists, and then lets the signal end the
 /// process.
-pub(crate) fn close_at_signals(client: &Client, json: bool) -> Result<BeforeExit, Failure> {
+pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<BeforeExit, Failure> {
     static HAS_HANDLER: AtomicBool = AtomicBool::new(false);
     let client = client.clone();
-    let open = before_exit(move |_| _ = client.close().wait_timeout(CLOSE_TIMEOUT));
+    let guard = before_exit(move |_| _ = client.close().wait_timeout(CLOSE_TIMEOUT));
     if HAS_HANDLER.swap(true, Ordering::Relaxed) {
-        return Ok(open);
+        return Ok(guard);
     }
     platform::on_interrupt(move |interrupt: Interrupt| {
         let ends_only_command = interrupt.is_ctrl_c() && state().is_shell;
@@ -66,7 +66,9 @@ pub(crate) fn close_at_signals(client: &Client, json: bool) -> Result<BeforeExit
             state.is_command_interrupted = true;
             let waker = state.waker.take();
             drop(state);
-            waker.into_iter().for_each(Waker::wake);
+            if let Some(waker) = waker {
+                waker.wake();
+            }
             return;
         }
         state.is_process_ending = true;
@@ -75,7 +77,7 @@ pub(crate) fn close_at_signals(client: &Client, json: bool) -> Result<BeforeExit
         tasks.into_values().rev().for_each(|task| task(json));
         interrupt.end_process();
     })?;
-    Ok(open)
+    Ok(guard)
 }
 
 /// Runs `task` if a signal ends the process while the guard exists. Its argument says whether
@@ -87,7 +89,7 @@ pub(crate) fn before_exit(task: impl FnOnce(bool) + Send + 'static) -> BeforeExi
     BeforeExit(number)
 }
 
-/// Withdraws a task of [`before_exit`] when it is dropped.
+/// Unregisters a task of [`before_exit`] when it is dropped.
 pub(crate) struct BeforeExit(usize);
 
 impl Drop for BeforeExit {

@@ -83,13 +83,13 @@ pub(crate) fn refuse_stray_help(error: clap::Error, words: &[OsString]) -> clap:
     clap::Error::raw(ErrorKind::UnknownArgument, "-h must stand alone; write data that begins with a dash after --\n")
 }
 
-/// Shortens a misplaced word that looks like credentials or an entry of an access control list.
+/// Redacts a word in a parse error that looks like credentials or an ACL entry.
 pub(crate) fn hide_secrets(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
         let Some(ContextValue::String(word)) = error.get(kind) else { continue };
         let is_scheme = |text: &str| text.starts_with(char::is_alphabetic) && !text.contains('/');
-        if let Some((scheme, _)) = word.split_once(':').filter(|(scheme, rest)| is_scheme(scheme) && rest.contains(':'))
-        {
+        let Some((scheme, rest)) = word.split_once(':') else { continue };
+        if is_scheme(scheme) && rest.contains(':') {
             error.insert(kind, ContextValue::String(format!("{scheme}:…")));
         }
     }

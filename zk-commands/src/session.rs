@@ -78,7 +78,7 @@ impl Session {
     }
 
     /// Adds this session's server and side to a failure.
-    pub(crate) fn locate(&self, failure: Failure) -> Failure {
+    pub(crate) fn add_context(&self, failure: Failure) -> Failure {
         self.failures.with_server(failure)
     }
 
@@ -92,7 +92,7 @@ impl Session {
         let servers = parse(servers)?;
         let connected = connect(options, &servers, OnExpiry::Renew);
         let (without_chroot, builder) = connected.map_err(|failure| failure.at_server(&servers.servers))?;
-        let without_chroot = small_nodes::promise(without_chroot, options);
+        let without_chroot = small_nodes::configure(without_chroot, options);
         let client = without_chroot.chroot(servers.root.as_str())?;
         let failures = NonFatalFailures { client: client.clone(), ..self.failures.clone() };
         Ok(Self {
@@ -136,7 +136,8 @@ impl NonFatalFailures {
         self.count.get()
     }
 
-    /// Ends a command that has reported nodes which it cannot read, before it replaces any.
+    /// Returns the error that stops a command before its first write, because it could not read all
+    /// nodes.
     pub(crate) fn refuse_incomplete(&self) -> Result<(), Failure> {
         let exit = if self.code.get() == Exit::NoAuth as u8 { Exit::NoAuth } else { Exit::Other };
         Err(Failure::new(exit, "not all nodes and lists can be read; nothing was changed"))
@@ -157,7 +158,10 @@ impl NonFatalFailures {
             (None, Some(_)) => failure.at_server(format_args!("{}{chroot}", self.client.servers())),
             (None, None) => failure,
         };
-        self.side.into_iter().fold(failure, Failure::on_side)
+        match self.side {
+            Some(side) => failure.on_side(side),
+            None => failure,
+        }
     }
 
     /// Returns the result of the command: its own failure, or else the first one that did not end
@@ -187,7 +191,7 @@ pub(crate) fn run_with(
         return run_in(options, shared, builder, &servers.root, work).1;
     }
     let (without_chroot, builder) = connect(options, &servers, on_expiry)?;
-    let _open = interrupt::close_at_signals(&without_chroot, options.json)?;
+    let _signal_guard = interrupt::close_on_signal(&without_chroot, options.json)?;
     let (client, outcome) = run_in(options, without_chroot, builder, &servers.root, work);
     // If closing takes too long, the session expires on the server.
     _ = client.close().wait_timeout(CLOSE_TIMEOUT);
@@ -203,7 +207,7 @@ fn run_in(
     chroot: &Chroot,
     work: impl FnOnce(&mut Session) -> Result<(), Failure>,
 ) -> (Client, Result<(), Failure>) {
-    let without_chroot = small_nodes::promise(without_chroot, options);
+    let without_chroot = small_nodes::configure(without_chroot, options);
     let client = match without_chroot.chroot(chroot.as_str()) {
         Ok(client) => client,
         Err(error) => return (without_chroot, Err(error.into())),
@@ -218,7 +222,7 @@ fn run_in(
         builder,
     };
     let outcome = work(&mut session).and_then(|()| session.output.flush());
-    small_nodes::warn_if_broken(options);
+    small_nodes::warn_if_exceeded(options);
     let outcome = session.failures.command_result(outcome).map_err(|failure| session.failures.with_server(failure));
     (session.without_chroot, outcome)
 }
@@ -289,9 +293,9 @@ fn connect(options: &Options, servers: &ConnectString, on_expiry: OnExpiry) -> R
 }
 
 /// How many events `watch` and `mirror` may be behind before they have to read again: a few MB.
-const UNREAD_EVENTS: usize = 65_536;
+const MAX_UNREAD_EVENTS: usize = 65_536;
 
-/// Prepares a session as the options want it.
+/// Returns a client builder that is configured from the options.
 pub(crate) fn builder(options: &Options, servers: &ConnectString, on_expiry: OnExpiry) -> Result<Builder, Failure> {
     let servers = &servers.servers;
     let mut settings = options.settings()?;
@@ -305,5 +309,5 @@ pub(crate) fn builder(options: &Options, servers: &ConnectString, on_expiry: OnE
     // Without the chroot, because some commands also need the nodes above it.
     settings.servers = Some(ConnectString::new(servers.clone(), Chroot::default()));
     settings.close_timeout = Some(CLOSE_TIMEOUT);
-    Ok(settings.builder()?.with_runtime(runtime::adapter()).on_expiry(on_expiry).watcher_queue(UNREAD_EVENTS))
+    Ok(settings.builder()?.with_runtime(runtime::adapter()).on_expiry(on_expiry).watcher_queue(MAX_UNREAD_EVENTS))
 }

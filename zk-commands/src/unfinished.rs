@@ -1,4 +1,5 @@
-//! Says what is done and what is not when an error or a signal ends a command early.
+//! Reports partial progress when an error or a signal ends a command early, as in "40 nodes were
+//! deleted for certain, and the rest of /app may be left".
 
 use std::sync::{
     Arc,
@@ -11,12 +12,13 @@ use crate::{
     note::note,
 };
 
-/// A count of finished nodes that the thread for signals can read.
+/// A count of finished nodes that the signal-handling thread can read.
 #[derive(Clone, Default)]
 pub(crate) struct Done(Arc<AtomicU64>);
 
 impl Done {
-    /// Counts a node. Never returns after a signal, whose message may have the count already.
+    /// Counts a node. Blocks forever if a signal is ending the process, because the count may have
+    /// been printed already.
     pub(crate) fn add_one(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
         interrupt::end_if_interrupted();
@@ -27,7 +29,7 @@ impl Done {
     }
 }
 
-/// As [`report`], for work that counts its nodes in a [`Done`].
+/// Like [`report`], for work that counts its nodes in a [`Done`].
 pub(crate) fn count<T>(
     describe: impl Fn(u64) -> String + Clone + Send + 'static,
     work: impl FnOnce(&Done) -> Result<T, Failure>,
@@ -37,32 +39,36 @@ pub(crate) fn count<T>(
     report(move || shared.count(), describe, || work(&done))
 }
 
-/// Runs `work`. If it ends early, describes the state by the number of nodes that are `done`,
-/// unless it was refused before the first.
+/// Runs `work`, and reports `describe(done())` if it fails or is interrupted.
+///
+/// Omits the report for an error before the first node is done, except for a connection error,
+/// after which a write may have been applied.
 pub(crate) fn report<T>(
     done: impl Fn() -> u64 + Clone + Send + 'static,
     describe: impl Fn(u64) -> String + Clone + Send + 'static,
     work: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let count = done.clone();
-    let state = move || describe(count());
-    let at_signal = state.clone();
-    let _at_signal = interrupt::before_exit(move |_| note(format_args!("zk: interrupted: {}", at_signal())));
+    let progress_message = move || describe(count());
+    let signal_message = progress_message.clone();
+    let _signal_guard = interrupt::before_exit(move |_| note(format_args!("zk: interrupted: {}", signal_message())));
     let outcome = work();
     interrupt::end_if_interrupted();
     outcome.map_err(|failure| match failure {
-        Failure::Details(_) if done() > 0 || failure.code() == Exit::Connection as u8 => failure.with_note(state()),
+        Failure::Details(_) if done() > 0 || failure.code() == Exit::Connection as u8 => {
+            failure.with_note(progress_message())
+        }
         Failure::Silent(_) => {
-            note(format_args!("zk: {}", state()));
+            note(format_args!("zk: {}", progress_message()));
             failure
         }
         Failure::Details(_) | Failure::ClosedPipe => failure,
     })
 }
 
-/// Runs `work`, which sends one transaction.
+/// Runs `work`, which sends one `multi`. On a signal, tells the user that the `multi` is atomic.
 pub(crate) fn transaction<T>(work: impl FnOnce() -> T) -> T {
-    let _at_signal =
+    let _signal_guard =
         interrupt::before_exit(|_| note("zk: interrupted: the transaction is applied as a whole or not at all"));
     work()
 }

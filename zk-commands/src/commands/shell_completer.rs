@@ -1,4 +1,4 @@
-//! Completion in the shell: commands, their options, and nodes.
+//! Tab completion in `zk shell`: commands, their options, and node paths.
 
 use std::time::Duration;
 
@@ -27,37 +27,39 @@ impl Completer for ShellCompleter {
 
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
         let (start, prefix) = last_word(&line[..pos]);
-        let mut known = (self.syntax)();
-        known.build();
-        let mut command = &known;
+        let mut root_command = (self.syntax)();
+        root_command.build();
+        let mut command = &root_command;
         let mut words = line[..start].split_whitespace().filter(|word| *word != "zk").peekable();
-        let is_own = |word: &&str| SHELL_COMMANDS.contains(word) || zkcli::own_names().any(|name| name == *word);
-        let is_own = words.next_if(is_own).is_some();
-        // The words after it are those of a command.
+        let is_shell_only =
+            |word: &&str| SHELL_COMMANDS.contains(word) || zkcli::exclusive_names().any(|name| name == *word);
+        // clap does not know these commands, so their arguments are completed as paths.
+        let has_shell_only_command = words.next_if(is_shell_only).is_some();
+        // Skip `help`, and descend to the subcommand that has been typed so far.
         words.next_if_eq(&"help");
         while let Some(next) = words.peek().and_then(|word| command.find_subcommand(word)) {
             command = next;
             words.next();
         }
-        let found = if is_own {
+        let found = if has_shell_only_command {
             self.nodes(prefix)
         } else if let Some(values) = words.last().and_then(|word| values(command, word)) {
             values
         } else if prefix.starts_with('-') {
             options(command)
         } else if command.has_subcommands() {
-            let own = SHELL_COMMANDS.iter().filter(|_| command.get_name() == known.get_name());
-            names(command).chain(own.map(ToString::to_string)).collect()
+            let own = SHELL_COMMANDS.iter().filter(|_| command.get_name() == root_command.get_name());
+            subcommand_names(command).chain(own.map(ToString::to_string)).collect()
         } else {
             self.nodes(prefix)
         };
         let mut found: Vec<String> = found.into_iter().filter(|word| word.starts_with(prefix)).collect();
-        // Only as a last resort, so that `ge` still becomes `get`.
+        // Offer zkCli's commands only as a last resort, so that `ge` still becomes `get`.
         if found.is_empty() && start == 0 {
-            found.extend(zkcli::own_names().filter(|name| name.starts_with(prefix)).map(String::from));
+            found.extend(zkcli::exclusive_names().filter(|name| name.starts_with(prefix)).map(String::from));
         }
         if let [word] = &mut found[..] {
-            *word = finished(word);
+            *word = final_insertion(word);
         } else {
             found.iter_mut().for_each(|word| *word = quoted(word).into_owned());
         }
@@ -79,7 +81,7 @@ impl ShellCompleter {
 
 /// Returns the text to insert for the only candidate, so that the next word or a child's name can
 /// follow.
-fn finished(word: &str) -> String {
+fn final_insertion(word: &str) -> String {
     let quoted = quoted(word);
     if !word.ends_with('/') {
         return format!("{quoted} ");
@@ -88,7 +90,7 @@ fn finished(word: &str) -> String {
     quoted.strip_suffix(['"', '\'']).unwrap_or(&quoted).to_string()
 }
 
-fn names(command: &Command) -> impl Iterator<Item = String> + use<'_> {
+fn subcommand_names(command: &Command) -> impl Iterator<Item = String> + use<'_> {
     let shown = command.get_subcommands().filter(|command| !command.is_hide_set());
     shown.map(|command| command.get_name().to_string()).filter(|name| name != "shell")
 }

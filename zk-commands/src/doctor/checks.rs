@@ -1,4 +1,4 @@
-//! Finds problems in the reports of all servers. These functions only compute.
+//! Finds problems in the reports of all servers. The checks do no IO.
 
 use std::time::Duration;
 
@@ -47,11 +47,11 @@ pub(crate) enum Severity {
 
 /// A reply that takes this fraction of the session timeout endangers the session, because
 /// Java's client sends a heartbeat in each third.
-const HEARTBEATS_A_TIMEOUT: u32 = 3;
+const HEARTBEATS_PER_TIMEOUT: u32 = 3;
 /// In the same network, servers answer a read in a tenth of this time.
 const SLOW_READ: Duration = Duration::from_millis(100);
 const SLOW_WRITE: Duration = Duration::from_secs(1);
-const SLOW_STEP: Duration = Duration::from_secs(1);
+const SLOW_CONNECT_STEP: Duration = Duration::from_secs(1);
 /// From this lag behind the leader on, reads return noticeably old data.
 const LAG: Duration = Duration::from_millis(250);
 const CLOCKS_APART_MS: i64 = 1_000;
@@ -61,7 +61,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 const CERTIFICATE_URGENT: Duration = DAY.saturating_mul(7);
 const CERTIFICATE_SOON: Duration = DAY.saturating_mul(30);
 /// The percentage of a limit at which it counts as nearly reached.
-const NEAR_LIMIT: i64 = 80;
+const NEAR_LIMIT_PERCENT: i64 = 80;
 const LONG_PAUSE_MS: i64 = 1_000;
 
 /// Returns all findings, the most severe first.
@@ -75,11 +75,11 @@ pub(crate) fn find_problems(reports: &[ServerReport], split: Option<&Split>, cli
         }
         check_timings(report, &mut findings);
         check_limits(report, &mut findings);
-        let end = report.certificate_expiry;
-        findings.extend(end.and_then(|end| certificate(Some(&report.server), end, client.now)));
+        let expiry = report.certificate_expiry;
+        findings.extend(expiry.and_then(|expiry| expiry_finding(Some(&report.server), expiry, client.now)));
         check_history(report, client, &mut findings);
     }
-    findings.extend(client.own_certificate_expiry.and_then(|end| certificate(None, end, client.now)));
+    findings.extend(client.own_certificate_expiry.and_then(|expiry| expiry_finding(None, expiry, client.now)));
     check_clocks(reports, &mut findings);
     check_differences(reports, &mut findings);
     check_connect_string(reports, &mut findings);
@@ -155,7 +155,7 @@ fn check_session(report: &ServerReport, session: &SessionReport, client: &Client
             Some(ShortDuration(Duration::from_millis(report.configuration.as_ref()?.number(name)?.try_into().ok()?)))
         };
         let bounds = match (bound("minSessionTimeout"), bound("maxSessionTimeout")) {
-            (Some(least), Some(most)) => format!("; it allows {least} to {most}"),
+            (Some(min), Some(max)) => format!("; it allows {min} to {max}"),
             _ => String::new(),
         };
         let text = format!(
@@ -167,7 +167,7 @@ fn check_session(report: &ServerReport, session: &SessionReport, client: &Client
         findings.push(finding(Severity::Problem, "session-timeout", server, text, advice));
     }
     match &session.read {
-        Ok(Latencies { longest, .. }) if *longest >= session.timeout / HEARTBEATS_A_TIMEOUT => {
+        Ok(Latencies { longest, .. }) if *longest >= session.timeout / HEARTBEATS_PER_TIMEOUT => {
             let text = format!(
                 "took {} for a read, with a session timeout of {}: sessions can expire",
                 ShortDuration(*longest),
@@ -238,7 +238,7 @@ fn check_lag(report: &ServerReport, session: &SessionReport, findings: &mut Vec<
 fn check_timings(report: &ServerReport, findings: &mut Vec<Finding>) {
     let Some(timings) = &report.timings else { return };
     let mut check = |took: Duration, name, what, advice| {
-        if took >= SLOW_STEP {
+        if took >= SLOW_CONNECT_STEP {
             let text = format!("takes {} for {what}", ShortDuration(took));
             findings.push(finding(Severity::Risk, name, Some(&report.server), text, advice));
         }
@@ -258,7 +258,7 @@ fn check_timings(report: &ServerReport, findings: &mut Vec<Finding>) {
 
 fn check_limits(report: &ServerReport, findings: &mut Vec<Finding>) {
     let server = Some(&report.server);
-    let is_near = |used: i64, max: i64| max > 0 && used.saturating_mul(100) >= max.saturating_mul(NEAR_LIMIT);
+    let is_near = |used: i64, max: i64| max > 0 && used.saturating_mul(100) >= max.saturating_mul(NEAR_LIMIT_PERCENT);
     let used = report.connections_from_here.and_then(|count| i64::try_from(count).ok());
     let max = report.configuration.as_ref().and_then(|configuration| configuration.number("maxClientCnxns"));
     if let (Some(used), Some(max)) = (used, max) {
@@ -280,8 +280,8 @@ fn check_limits(report: &ServerReport, findings: &mut Vec<Finding>) {
     }
 }
 
-fn certificate(server: Option<&Server>, end: Duration, now: Duration) -> Option<Finding> {
-    let left = end.saturating_sub(now);
+fn expiry_finding(server: Option<&Server>, expiry: Duration, now: Duration) -> Option<Finding> {
+    let left = expiry.saturating_sub(now);
     let severity = match left {
         left if left < CERTIFICATE_URGENT => Severity::Problem,
         left if left < CERTIFICATE_SOON => Severity::Risk,
@@ -318,22 +318,21 @@ fn check_history(report: &ServerReport, client: &ClientFacts, findings: &mut Vec
             "unless this was the ensemble's first start, see the servers' logs for why the election took so long";
         findings.push(finding(Severity::Note, "long-election", server, text, advice));
     }
-    for (metric, name, what, advice) in [
-        ("zk_max_fsynctime", "slow-disk", "to write its transaction log", "put `dataLogDir` on its own disk"),
-        (
-            "zk_max_jvm_pause_time_ms",
-            "long-pause",
-            "in a pause of its Java virtual machine",
-            "check its heap and its garbage collector",
-        ),
-    ] {
+    let mut check_pause = |metric, name, what, advice| {
         if let Some(ms) = metrics.number(metric).filter(|ms| *ms >= LONG_PAUSE_MS) {
             findings.push(finding(Severity::Note, name, server, format!("once spent {} {what}", duration(ms)), advice));
         }
-    }
+    };
+    check_pause("zk_max_fsynctime", "slow-disk", "to write its transaction log", "put `dataLogDir` on its own disk");
+    check_pause(
+        "zk_max_jvm_pause_time_ms",
+        "long-pause",
+        "in a pause of its Java virtual machine",
+        "check its heap and its garbage collector",
+    );
 }
 
-/// A leader drops a stalled follower after `syncLimit` ticks, and looks once in a tick at least.
+/// A leader drops a stalled follower after `syncLimit` ticks, and checks at least once per tick.
 fn check_sync_limit(reports: &[ServerReport], client: &ClientFacts, findings: &mut Vec<Finding>) {
     let stall = |report: &ServerReport| {
         let number = |name| u64::try_from(report.configuration.as_ref()?.number(name)?).ok();
@@ -357,15 +356,12 @@ fn check_clocks(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let clocks = reports.iter().filter_map(of_server).chain(reports.iter().find_map(leader));
     let own = ("this machine".to_string(), Clock { ahead_ms: 0, error_ms: 0 });
     let clocks: Vec<_> = clocks.chain([own]).collect();
-    let (Some(first), Some(last)) =
-        (clocks.iter().min_by_key(|(_, clock)| clock.ahead_ms), clocks.iter().max_by_key(|(_, clock)| clock.ahead_ms))
-    else {
-        return;
-    };
-    let apart = last.1.ahead_ms - first.1.ahead_ms;
-    if apart - first.1.error_ms - last.1.error_ms >= CLOCKS_APART_MS {
+    let Some((earliest_name, earliest)) = clocks.iter().min_by_key(|(_, clock)| clock.ahead_ms) else { return };
+    let Some((latest_name, latest)) = clocks.iter().max_by_key(|(_, clock)| clock.ahead_ms) else { return };
+    let apart = latest.ahead_ms - earliest.ahead_ms;
+    if apart - earliest.error_ms - latest.error_ms >= CLOCKS_APART_MS {
         let apart = ShortDuration(Duration::from_millis(apart.unsigned_abs()));
-        let text = format!("the clock of {} is {apart} ahead of that of {}", last.0, first.0);
+        let text = format!("the clock of {latest_name} is {apart} ahead of that of {earliest_name}");
         let advice = "synchronize all clocks by NTP: times of nodes, TTLs, time leases and logs depend on them";
         findings.push(finding(Severity::Risk, "clocks-differ", None, text, advice));
     }

@@ -202,7 +202,7 @@ impl ServerReport {
 /// Opens a session with only this server, and measures the time.
 pub(super) fn open(server: &Server, options: &Options) -> Result<(Client, Duration), Error> {
     let servers = ConnectString::new(Servers::new([server.clone()])?, Chroot::default());
-    // Invalid options were reported before.
+    // `Doctor::run` has already validated the options, so the error is only a placeholder.
     let builder = session::builder(options, &servers, OnExpiry::End).map_err(|_| Error::Full)?;
     let start = Instant::now();
     let client = builder.connect().wait()?;
@@ -250,7 +250,7 @@ fn measure_session(
     SessionReport { connect_time, timeout, is_read_only, ensemble_config, read, sync, write, leader_clock }
 }
 
-/// Sends the smallest read. A refusal is an answer too: since 3.8.4, it needs a permission.
+/// Sends the smallest read. `NoAuth` counts as success: since 3.8.4, `exists` needs a permission.
 pub(super) fn read_root(client: &Client, timeout: Duration) -> Result<(), Error> {
     match client.exists("/").timeout(timeout).wait() {
         Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) => Ok(()),
@@ -314,6 +314,7 @@ mod tests {
 
         let clock = Clock::compare(5_100, second, 2 * second);
 
-        assert_eq!((clock.ahead_ms, clock.error_ms), (3_600, 501));
+        assert_eq!(clock.ahead_ms, 3_600);
+        assert_eq!(clock.error_ms, 501);
     }
 }

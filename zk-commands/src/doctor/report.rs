@@ -36,15 +36,22 @@ pub(crate) fn print(output: &mut Output, reports: &[ServerReport], findings: &[F
     print_unanswered(output, reports)
 }
 
+/// A four-letter word, and the servers that did not answer it for the same reason.
+struct Unanswered<'a> {
+    word: Word,
+    reason: &'a str,
+    servers: Vec<String>,
+}
+
 /// Prints which answers are missing, and why. Words that are missing for the same reason at the
 /// same servers share a line.
 fn print_unanswered(output: &mut Output, reports: &[ServerReport]) -> Result<(), Failure> {
-    let mut missing: Vec<(Word, &str, Vec<String>)> = Vec::new();
+    let mut missing: Vec<Unanswered<'_>> = Vec::new();
     for report in reports {
         for (word, reason) in &report.unanswered {
-            match missing.iter_mut().find(|(other, other_reason, _)| other == word && other_reason == reason) {
-                Some((_, _, servers)) => servers.push(report.server.to_string()),
-                None => missing.push((*word, reason, vec![report.server.to_string()])),
+            match missing.iter_mut().find(|entry| entry.word == *word && entry.reason == reason) {
+                Some(entry) => entry.servers.push(report.server.to_string()),
+                None => missing.push(Unanswered { word: *word, reason, servers: vec![report.server.to_string()] }),
             }
         }
     }
@@ -53,13 +60,13 @@ fn print_unanswered(output: &mut Output, reports: &[ServerReport]) -> Result<(),
     }
     output.line("")?;
     output.line("Not available:")?;
-    for group in missing.chunk_by(|(_, reason, servers), (_, other, others)| reason == other && servers == others) {
-        let (_, reason, servers) = &group[0];
-        let information: Vec<_> = group.iter().map(|(word, ..)| missing_without(*word)).collect();
+    for group in missing.chunk_by(|one, other| one.reason == other.reason && one.servers == other.servers) {
+        let Unanswered { reason, servers, .. } = &group[0];
+        let information: Vec<_> = group.iter().map(|entry| missing_without(entry.word)).collect();
         output.line(format_args!("   {}: {}: {reason}", servers.join(", "), information.join(", ")))?;
     }
     let not_allowed = NoAnswer::NotAllowed.to_string();
-    let words = missing.iter().filter(|(_, reason, _)| *reason == not_allowed).map(|(word, ..)| word.as_str());
+    let words = missing.iter().filter(|entry| entry.reason == not_allowed).map(|entry| entry.word.as_str());
     let words: BTreeSet<_> = words.collect();
     if !words.is_empty() {
         let words = Vec::from_iter(words).join(", ");

@@ -42,22 +42,30 @@ pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
     File::open(path)
 }
 
-/// The most bytes to read, and what a message says about that number.
+/// The maximum size of an input.
 #[derive(Clone, Copy)]
-pub(crate) struct Limit(pub(crate) usize, pub(crate) &'static str);
+pub(crate) struct Limit {
+    pub(crate) bytes: usize,
+    /// Ends the error message, as in "the limit is 9 bytes *for a certificate*".
+    purpose: &'static str,
+}
 
 impl Limit {
+    pub(crate) const fn new(bytes: usize, purpose: &'static str) -> Self {
+        Self { bytes, purpose }
+    }
+
     /// Reads to the end, and fails as soon as there is too much.
     pub(crate) fn read(self, input: impl Read) -> io::Result<Vec<u8>> {
         let mut data = Vec::new();
-        input.take(self.0 as u64 + 1).read_to_end(&mut data)?;
+        input.take(self.bytes as u64 + 1).read_to_end(&mut data)?;
         self.check(data.len()).map(|()| data)
     }
 
     pub(crate) fn check(self, len: usize) -> io::Result<()> {
-        let Self(limit, of_what) = self;
+        let Self { bytes: limit, purpose } = self;
         if len > limit {
-            Err(io::Error::other(format!("too large: the limit is {limit} bytes {of_what}")))
+            Err(io::Error::other(format!("too large: the limit is {limit} bytes {purpose}")))
         } else {
             Ok(())
         }
@@ -88,7 +96,7 @@ mod tests {
         let errors = [
             open_within(&pipe, Duration::ZERO).unwrap_err(),
             open_regular(&pipe).unwrap_err(),
-            Limit(9, "for this").read(open(Path::new("/dev/zero")).unwrap()).unwrap_err(),
+            Limit::new(9, "for this").read(open(Path::new("/dev/zero")).unwrap()).unwrap_err(),
         ];
 
         std::fs::remove_file(pipe).unwrap();

@@ -1,4 +1,4 @@
-//! Data of nodes that is compressed, as Curator's `compressed()` writes it: `--gzip`.
+//! `--gzip`: compresses and decompresses node data, in the format of Curator's `compressed()`.
 
 use std::io::Read;
 
@@ -15,8 +15,11 @@ use crate::{
     options::Options,
 };
 
-/// A node of 1 MiB can unpack to 1 GiB.
-const UNPACKED: Limit = Limit(64 << 20, "for unpacked data");
+/// The first bytes of every gzip stream.
+pub(super) const GZIP_MAGIC: [u8; 2] = [0x1F, 0x8B];
+
+/// Bounds the decompressed size: a node of 1 MiB can unpack to 1 GiB.
+const UNPACKED: Limit = Limit::new(64 << 20, "for unpacked data");
 
 /// Whether a node's data is compressed.
 #[derive(Args, Clone, Copy, Debug)]
@@ -32,7 +35,7 @@ impl Gzip {
         if self.gzip { UNPACKED } else { node_limit(options) }
     }
 
-    /// Returns what to store for the user's data.
+    /// Compresses `data` if `--gzip` is set.
     pub(crate) fn pack(self, data: Vec<u8>) -> Result<Vec<u8>, Failure> {
         if !self.gzip {
             return Ok(data);
@@ -42,12 +45,12 @@ impl Gzip {
         Ok(packed)
     }
 
-    /// Returns the user's data of a node. An empty node stays empty.
+    /// Decompresses `data` if `--gzip` is set. Empty data stays empty.
     pub(crate) fn unpack(self, data: Bytes) -> Result<Bytes, Failure> {
         if !self.gzip || data.is_empty() {
             return Ok(data);
         }
-        if !data.starts_with(&[0x1F, 0x8B]) {
+        if !data.starts_with(&GZIP_MAGIC) {
             return Err(Failure::new(Exit::Other, "the data is not gzip: leave out --gzip"));
         }
         let unpacked = UNPACKED.read(MultiGzDecoder::new(&data[..]));

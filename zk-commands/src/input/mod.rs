@@ -31,12 +31,12 @@ use crate::{
     platform,
 };
 
-/// The limit of a text that a command needs as a whole, and of a line of any other.
-pub(crate) const TEXT: Limit = Limit(256 << 20, "for a text that is read as a whole");
+/// The size limit for a text that is read into memory, and for each line of a streamed text.
+pub(crate) const TEXT: Limit = Limit::new(256 << 20, "for a text that is read as a whole");
 
-/// Returns the size of the largest request, which no data of a node can pass.
+/// Returns the maximum request size, which also bounds a node's data.
 pub(crate) fn node_limit(options: &Options) -> Limit {
-    Limit(options.max_size().unwrap_or(Limits::default().send_frame_bytes), "for a request (--max-size)")
+    Limit::new(options.max_size().unwrap_or(Limits::default().send_frame_bytes), "for a request (--max-size)")
 }
 
 /// Whether the shell reads its lines from standard input.
@@ -74,12 +74,12 @@ impl Source {
         }
     }
 
-    /// As [`open`](Self::open), if the caller has opened the source.
+    /// Like [`open`](Self::open), if the caller has opened the source.
     pub(crate) fn decode(&self, raw: impl Read + 'static) -> Result<Input<Box<dyn Read>>, Failure> {
         let mut raw = BufReader::new(raw);
         let mut start = Vec::new();
         raw.by_ref().take(2).read_to_end(&mut start).about(self)?;
-        let is_gzip = start == [0x1F, 0x8B];
+        let is_gzip = start == gzip::GZIP_MAGIC;
         let whole = Cursor::new(start).chain(raw);
         let text: Box<dyn Read> =
             if is_gzip { Box::new(BufReader::new(MultiGzDecoder::new(whole))) } else { Box::new(whole) };
@@ -91,7 +91,8 @@ impl Source {
         Ok(self.arriving_lines(Cursor::new(TEXT.read(self.open()?).about(self)?)))
     }
 
-    /// As [`lines`](Self::lines), but returns each line of the opened source as soon as it arrives.
+    /// Like [`lines`](Self::lines), but returns each line of the opened source as soon as it
+    /// arrives.
     pub(crate) fn arriving_lines(&self, text: impl Read) -> impl Iterator<Item = Result<(usize, String), Failure>> {
         let lines = (1..).zip(split_lines(BufReader::new(text)));
         lines.map(|(number, line)| {
@@ -168,12 +169,12 @@ impl<R: Read> Input<R> {
     fn new(mut raw: R) -> io::Result<Self> {
         let mut start = Vec::new();
         raw.by_ref().take(2).read_to_end(&mut start)?;
-        // Otherwise two bytes decide, and a pipe may not have more yet.
+        // Read more only if a longer byte-order mark is possible, because a pipe may block.
         if matches!(start[..], [0 | 0xef | 0xff, _]) {
             raw.by_ref().take(2).read_to_end(&mut start)?;
         }
         let utf_16 = Utf16::detect(&start);
-        let mark = match start[..] {
+        let bom_bytes = match start[..] {
             [0xff, 0xfe, 0, 0] | [0, 0, 0xfe, 0xff] => {
                 return Err(io::Error::other("this is UTF-32: save the file as UTF-8"));
             }
@@ -182,7 +183,7 @@ impl<R: Read> Input<R> {
         };
         let mut input =
             Self { raw, utf_16, decoded: Vec::new(), read_position: 0, high_surrogate: None, odd_byte: None };
-        input.decode(&start[mark..]);
+        input.decode(&start[bom_bytes..]);
         Ok(input)
     }
 

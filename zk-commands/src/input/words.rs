@@ -8,7 +8,7 @@ use std::{borrow::Cow, ffi::OsString};
 
 use crate::platform;
 
-/// A word takes far more memory than its text.
+/// Bounds memory use: a parsed word takes far more memory than its text.
 const MAX_WORDS: usize = 1_000_000;
 
 /// Splits a line at its blanks, resolves quotes, and removes a comment.
@@ -16,29 +16,37 @@ const MAX_WORDS: usize = 1_000_000;
 /// Quotes must enclose a whole word. Shells remove quotes inside a word, which would silently
 /// change data such as `{"a":1}`, so this function refuses them.
 pub(crate) fn words(line: &str) -> Result<Vec<OsString>, String> {
-    split(line, false)
+    split(line, Dialect::Strict)
 }
 
-/// As [`words`], but JSON as data and the secret of `addauth` keep the quotes in them, as in zkCli.
+/// Like [`words`], but JSON as data and the secret of `addauth` keep the quotes in them, as in
+/// zkCli.
 pub(crate) fn shell_words(line: &str) -> Result<Vec<OsString>, String> {
-    split(line, true)
+    split(line, Dialect::Shell)
 }
 
-fn split(line: &str, is_shell: bool) -> Result<Vec<OsString>, String> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Dialect {
+    Strict,
+    Shell,
+}
+
+fn split(line: &str, dialect: Dialect) -> Result<Vec<OsString>, String> {
+    let is_shell = dialect == Dialect::Shell;
     let mut words = Vec::new();
     let mut rest = line.trim_ascii();
     while !rest.is_empty() {
         // Data such as `#ff0000` is not a comment.
-        if let Some(behind) = rest.strip_prefix('#') {
-            if behind.is_empty() || behind.starts_with(is_blank) || !expects_data(&words) {
+        if let Some(after) = rest.strip_prefix('#') {
+            if after.is_empty() || after.starts_with(is_blank) || !expects_data(&words) {
                 break;
             }
         }
-        let (word, behind) = if let Some(quoted) = rest.strip_prefix('"') {
+        let (word, after) = if let Some(quoted) = rest.strip_prefix('"') {
             unquote(quoted)?
         } else if let Some(quoted) = rest.strip_prefix('\'') {
-            let (word, behind) = quoted.split_once('\'').ok_or("a quote is not closed")?;
-            (word.as_bytes().to_vec(), behind)
+            let (word, after) = quoted.split_once('\'').ok_or("a quote is not closed")?;
+            (word.as_bytes().to_vec(), after)
         } else {
             let end = rest.find(is_blank).unwrap_or(rest.len());
             let word = &rest[..end];
@@ -50,14 +58,14 @@ fn split(line: &str, is_shell: bool) -> Result<Vec<OsString>, String> {
             }
             (word.as_bytes().to_vec(), &rest[end..])
         };
-        if !behind.is_empty() && !behind.starts_with(is_blank) {
+        if !after.is_empty() && !after.starts_with(is_blank) {
             return Err("a quoted word must end where its quotes do".into());
         }
         if words.len() == MAX_WORDS {
             return Err(format!("the line has more than the limit of {MAX_WORDS} words"));
         }
         words.push(platform::os_string(word)?);
-        rest = behind.trim_ascii_start();
+        rest = after.trim_ascii_start();
     }
     Ok(words)
 }
@@ -82,6 +90,8 @@ fn expects_data(words: &[OsString]) -> bool {
     if !(is_command(first) || is_option(first)) || words[..command].last().is_some_and(|word| word == "acl") {
         return false;
     }
+    // Data is the second positional argument. A word is positional unless it is an option or an
+    // option's value.
     let is_argument = |pair: &&[OsString]| !is_option(&pair[1]) && !WITH_VALUE.iter().any(|option| pair[0] == *option);
     words[command..].windows(2).filter(is_argument).count() == 1
 }
@@ -120,14 +130,14 @@ pub(crate) fn last_word(line: &str) -> (usize, &str) {
         rest = rest.trim_ascii_start();
         let start = line.len() - rest.len();
         let quote = rest.chars().next().filter(|first| matches!(first, '"' | '\''));
-        let (word, behind) = match quote {
+        let (word, after) = match quote {
             Some(quote) => rest[1..].split_once(quote).unwrap_or((&rest[1..], "")),
             None => rest.split_at(rest.find(is_blank).unwrap_or(rest.len())),
         };
-        if behind.is_empty() {
+        if after.is_empty() {
             return (start, word);
         }
-        rest = behind;
+        rest = after;
     }
 }
 

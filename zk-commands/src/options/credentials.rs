@@ -25,9 +25,9 @@ pub(super) fn of_options(options: &Options) -> Result<Vec<AuthInfo>, Failure> {
 
 /// Parses the value of `--sasl`.
 pub(super) fn sasl(given: &OsStr) -> Result<Sasl, Failure> {
-    let wrong = |message: &str| Failure::usage(message).about("--sasl");
-    let text = given.to_str().ok_or_else(|| wrong("this is not UTF-8 text"))?;
-    text.parse().map_err(|error: SettingsError| wrong(error.reason()))
+    let invalid = |message: &str| Failure::usage(message).about("--sasl");
+    let text = given.to_str().ok_or_else(|| invalid("this is not UTF-8 text"))?;
+    text.parse().map_err(|error: SettingsError| invalid(error.reason()))
 }
 
 /// Reads credentials, one per line. Skips empty lines and comments. Refuses a blank at the end of a
@@ -35,7 +35,8 @@ pub(super) fn sasl(given: &OsStr) -> Result<Sasl, Failure> {
 fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
     let file = Source::new(Some(path.to_path_buf()));
     let name = path.as_os_str().as_encoded_bytes();
-    let text = match read(&file, Some(timeout).filter(|_| !path.is_file() && !file.is_terminal())) {
+    let may_be_pipe = !path.is_file() && !file.is_terminal();
+    let text = match read(&file, may_be_pipe.then_some(timeout)) {
         // The name may be a secret that was passed by mistake, so the message must not contain it.
         Err(_) if name.split(|byte| b"\r\n".contains(byte)).any(|line| parse_auth(line).is_ok()) => {
             let advice = "expected the name of a file; use the variable ZK_AUTH to pass credentials directly";
@@ -48,16 +49,16 @@ fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
     let mut all = Vec::new();
     for (number, line) in (1..).zip(lines) {
         let position = file.line(number);
-        let wrong =
+        let invalid =
             |message: &str| Failure::new(Exit::Usage, format_args!("{message} ({position})")).about("--auth-file");
         let line = line.trim_ascii_start();
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
         if line.ends_with(b" ") || line.ends_with(b"\t") {
-            return Err(wrong("the line ends with a blank: delete it, or use ZK_AUTH if the password ends with one"));
+            return Err(invalid("the line ends with a blank: delete it, or use ZK_AUTH if the password ends with one"));
         }
-        all.push(parse_auth(line).map_err(|error| wrong(error.reason()))?);
+        all.push(parse_auth(line).map_err(|error| invalid(error.reason()))?);
     }
     if all.is_empty() {
         // A command that fails before a pipe leaves it empty too.

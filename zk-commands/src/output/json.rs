@@ -1,4 +1,4 @@
-//! JSON of nodes.
+//! Converts node data and stats to the JSON of `--json` and `zk export`.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Map, Value, json};

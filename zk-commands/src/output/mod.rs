@@ -39,7 +39,7 @@ pub(crate) fn end_command() {
 }
 
 /// Ends the line that an earlier command has left open. Must precede all output.
-pub(crate) fn separate() -> io::Result<()> {
+pub(crate) fn end_open_line() -> io::Result<()> {
     match LAST_LINE.replace(LastLine::Ended) {
         LastLine::LeftOpen => io::stdout().write_all(b"\n"),
         LastLine::Ended | LastLine::Open => Ok(()),
@@ -75,7 +75,7 @@ impl Output {
 
     /// Prints a line of text, escaped if standard output is a terminal.
     pub(crate) fn line(&mut self, line: impl fmt::Display) -> Result<(), Failure> {
-        separate()?;
+        end_open_line()?;
         if self.is_terminal {
             return Ok(writeln!(self.stdout, "{}", escape::line(&line.to_string()))?);
         }
@@ -89,7 +89,7 @@ impl Output {
 
     /// Prints a piece of JSON.
     pub(crate) fn json(&mut self, piece: impl fmt::Display) -> Result<(), Failure> {
-        separate()?;
+        end_open_line()?;
         if self.is_terminal {
             return Ok(write!(self.stdout, "{}", escape::json(&piece.to_string()))?);
         }
@@ -99,7 +99,7 @@ impl Output {
     /// Prints a node's data, escaped if standard output is a terminal.
     pub(crate) fn data(&mut self, data: &[u8]) -> Result<(), Failure> {
         if !self.is_terminal {
-            separate()?;
+            end_open_line()?;
             if !data.ends_with(b"\n") {
                 LAST_LINE.set(LastLine::Open);
             }

@@ -32,8 +32,8 @@ pub(crate) struct Descendants {
 }
 
 /// The descendants when a signal was forwarded. The signal may end their parents, and they must not
-/// pass for daemons then.
-static AT_SIGNALS: Mutex<BTreeSet<Identity>> = Mutex::new(BTreeSet::new());
+/// be mistaken for daemons then.
+static KNOWN_BEFORE_SIGNAL: Mutex<BTreeSet<Identity>> = Mutex::new(BTreeSet::new());
 
 /// A process id with the time of the start, because ids are reused.
 type Identity = (i32, u64);
@@ -53,7 +53,7 @@ impl Descendants {
     pub(crate) fn track() -> Self {
         let all = processes();
         adopt_orphans(!all.is_empty());
-        AT_SIGNALS.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner).clear();
         let earlier = all.iter().filter(|process| process.parent == own_id()).map(Process::identity).collect();
         Self { earlier, known: BTreeSet::new() }
     }
@@ -97,7 +97,7 @@ impl Descendants {
     fn search(&mut self) -> Option<Vec<Process>> {
         let all = processes();
         let own = *all.iter().find(|process| process.id == own_id())?;
-        self.known.append(&mut AT_SIGNALS.lock().unwrap_or_else(PoisonError::into_inner));
+        self.known.append(&mut KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner));
         let is_root = |process: &Process| {
             let is_new_child = process.parent == own.id && !self.earlier.contains(&process.identity());
             (is_new_child && process.session == own.session) || self.known.contains(&process.identity())
@@ -118,7 +118,7 @@ impl Drop for Descendants {
 /// Notes the descendants of a process before it gets a signal. Returns those in its process group.
 pub(super) fn before_signal(root: Pid) -> Vec<Pid> {
     let tree = with_descendants(processes(), |process| process.id == root.as_raw_pid());
-    AT_SIGNALS.lock().unwrap_or_else(PoisonError::into_inner).extend(tree.iter().map(Process::identity));
+    KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner).extend(tree.iter().map(Process::identity));
     let Some((root, below)) = tree.split_first() else { return Vec::new() };
     below.iter().filter(|process| process.group == root.group).filter_map(|process| Pid::from_raw(process.id)).collect()
 }
@@ -165,15 +165,22 @@ impl Process {
         // The program's name is in parentheses, and may contain any character.
         let (id, rest) = stat.split_once(" (")?;
         let fields: Vec<_> = rest.rsplit_once(") ")?.1.split(' ').collect();
+        // proc(5) numbers the fields from 1. `fields` begins with the third.
+        const STATE: usize = 0;
+        const PPID: usize = 1;
+        const PGRP: usize = 2;
+        const SESSION: usize = 3;
+        const NUM_THREADS: usize = 17;
+        const STARTTIME: usize = 19;
         let number = |index: usize| fields.get(index)?.parse::<i32>().ok();
         Some(Self {
             id: id.parse().ok()?,
-            parent: number(1)?,
-            group: number(2)?,
-            session: number(3)?,
-            started: fields.get(19)?.parse().ok()?,
-            // A process whose first thread has ended has this state too.
-            has_ended: matches!(fields[0], "Z" | "X") && number(17)? <= 1,
+            parent: number(PPID)?,
+            group: number(PGRP)?,
+            session: number(SESSION)?,
+            started: fields.get(STARTTIME)?.parse().ok()?,
+            // A process also shows as a zombie if only its first thread has ended.
+            has_ended: matches!(fields[STATE], "Z" | "X") && number(NUM_THREADS)? <= 1,
         })
     }
 

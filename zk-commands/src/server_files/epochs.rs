@@ -1,4 +1,4 @@
-//! The files in which a member of an ensemble records the number of its last leader.
+//! Checks the files `currentEpoch` and `acceptedEpoch` in a backup, for `zk snapshot --check`.
 
 use std::{
     io::{self, Read},

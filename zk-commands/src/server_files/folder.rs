@@ -72,14 +72,14 @@ impl Files {
 
     /// Returns whether the second transaction can directly follow the first.
     ///
-    /// The lower half of the ids starts again with each leader, so the ids do not show which was
-    /// the previous leader's last. A snapshot that is named for a transaction between them shows a
-    /// gap.
+    /// The counter restarts in each epoch, so zxids do not show where the previous epoch ended. A
+    /// snapshot that is named for a transaction between them shows a gap.
     pub(super) fn can_follow(&self, before: Zxid, zxid: Zxid) -> bool {
         let is_between =
-            |(snapshot, _): &(Zxid, PathBuf)| before < *snapshot && *snapshot < zxid && count(*snapshot) != 0;
-        zxid.0 == before.0.wrapping_add(1)
-            || (count(zxid) == 1 && epoch(zxid) > epoch(before) && !self.snapshots.iter().any(is_between))
+            |(snapshot, _): &(Zxid, PathBuf)| before < *snapshot && *snapshot < zxid && zxid_counter(*snapshot) != 0;
+        let is_consecutive = zxid.0 == before.0.wrapping_add(1);
+        let starts_later_epoch = zxid_counter(zxid) == 1 && epoch(zxid) > epoch(before);
+        is_consecutive || (starts_later_epoch && !self.snapshots.iter().any(is_between))
     }
 
     fn add_folder(&mut self, folder: &Path) -> Result<(), Failure> {
@@ -134,13 +134,13 @@ fn entries(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
     fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()).about(folder.display())
 }
 
-/// Returns the number of the leader that made a transaction.
+/// Returns the leader epoch: the high 32 bits of a zxid.
 pub(super) fn epoch(zxid: Zxid) -> i64 {
     zxid.0 >> 32
 }
 
-/// Returns the number of a transaction among those of its leader. The first has 1.
-pub(super) fn count(zxid: Zxid) -> i64 {
+/// Returns the low 32 bits of a zxid, which count the transactions of an epoch from 1.
+pub(super) fn zxid_counter(zxid: Zxid) -> i64 {
     zxid.0 & 0xFFFF_FFFF
 }
 
@@ -162,10 +162,9 @@ fn first_transaction(path: &Path) -> Result<Option<Zxid>, Failure> {
         match log.next() {
             Ok(Some(LogItem::Record(record))) => return Ok(Some(record.header.zxid)),
             Ok(Some(LogItem::Damaged(_))) => {}
-            // The damage is reported later, when the log is read. The name contains the first
-            // transaction too.
             Ok(None) => return Ok(None),
             Err(LogError::Io(error)) => return Err(error).about(path.display()),
+            // The replay reports the damage. The file name has the first zxid too.
             Err(LogError::Incomplete(_) | LogError::Damaged(_)) => {
                 return Ok(Some(zxid_in_name(path).unwrap_or_default()));
             }

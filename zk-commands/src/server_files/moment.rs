@@ -1,4 +1,5 @@
-//! Moments in the history of a server, and their time zone, from the command line.
+//! Parses the values of `--at`, `--since` and `--until`, which select a point in a server's history
+//! by zxid or by time, and `--time-zone`.
 
 use std::{fmt, str::FromStr};
 
@@ -167,7 +168,7 @@ mod tests {
     use super::*;
 
     /// 2024-02-29T00:00:00Z.
-    const DAY: i64 = 1_709_164_800_000;
+    const LEAP_DAY: i64 = 1_709_164_800_000;
     const HOUR: i64 = 3_600_000;
 
     fn zone(name: &str) -> Zone {
@@ -175,7 +176,7 @@ mod tests {
     }
 
     fn moment(text: &str, name: &str) -> Result<Moment, String> {
-        zone(name).moment_at(&text.parse()?, Timestamp::from_millisecond(DAY).unwrap())
+        zone(name).moment_at(&text.parse()?, Timestamp::from_millisecond(LEAP_DAY).unwrap())
     }
 
     #[test]
@@ -191,27 +192,23 @@ mod tests {
 
     #[test]
     fn a_time_is_in_its_own_zone_or_in_that_of_the_command() {
-        for (text, name, expected) in [
-            ("2024-02-29", "UTC", DAY),
-            ("2024-02-29Z", "+01:00", DAY),
-            ("2024-02-29T00:00", "UTC", DAY),
-            (" 2024-2-29 0:0:0.5 ", "UTC", DAY + 500),
-            ("2024-02-29 00:00:00,123", "UTC", DAY + 123),
-            ("2024-02-29 00:00", "europe/berlin", DAY - HOUR),
-            ("2024-02-29 00:00 UTC", "Europe/Berlin", DAY),
-            ("2024-02-29 00:00 +0100", "UTC", DAY - HOUR),
-            ("2024-02-29T00:00-05:00", "Europe/Berlin", DAY + 5 * HOUR),
-            ("2024-02-29 00:00 America/New_York", "UTC", DAY + 5 * HOUR),
-            ("2024-02-29T00:00[Asia/Tokyo]", "UTC", DAY - 9 * HOUR),
-        ] {
-            assert_eq!(moment(text, name), Ok(Moment::Time(expected)), "{text} in {name}");
-        }
+        assert_eq!(moment("2024-02-29", "UTC"), Ok(Moment::Time(LEAP_DAY)));
+        assert_eq!(moment("2024-02-29Z", "+01:00"), Ok(Moment::Time(LEAP_DAY)));
+        assert_eq!(moment("2024-02-29T00:00", "UTC"), Ok(Moment::Time(LEAP_DAY)));
+        assert_eq!(moment(" 2024-2-29 0:0:0.5 ", "UTC"), Ok(Moment::Time(LEAP_DAY + 500)));
+        assert_eq!(moment("2024-02-29 00:00:00,123", "UTC"), Ok(Moment::Time(LEAP_DAY + 123)));
+        assert_eq!(moment("2024-02-29 00:00", "europe/berlin"), Ok(Moment::Time(LEAP_DAY - HOUR)));
+        assert_eq!(moment("2024-02-29 00:00 UTC", "Europe/Berlin"), Ok(Moment::Time(LEAP_DAY)));
+        assert_eq!(moment("2024-02-29 00:00 +0100", "UTC"), Ok(Moment::Time(LEAP_DAY - HOUR)));
+        assert_eq!(moment("2024-02-29T00:00-05:00", "Europe/Berlin"), Ok(Moment::Time(LEAP_DAY + 5 * HOUR)));
+        assert_eq!(moment("2024-02-29 00:00 America/New_York", "UTC"), Ok(Moment::Time(LEAP_DAY + 5 * HOUR)));
+        assert_eq!(moment("2024-02-29T00:00[Asia/Tokyo]", "UTC"), Ok(Moment::Time(LEAP_DAY - 9 * HOUR)));
     }
 
     #[test]
     fn a_duration_is_a_time_before_now() {
         for (text, hours) in [("1h", 1), ("120m", 2), ("1h60m", 2), ("2 hours ago", 2), ("2d", 48), ("1w", 168)] {
-            assert_eq!(moment(text, "UTC"), Ok(Moment::Time(DAY - hours * HOUR)), "{text}");
+            assert_eq!(moment(text, "UTC"), Ok(Moment::Time(LEAP_DAY - hours * HOUR)), "{text}");
         }
     }
 

@@ -21,16 +21,16 @@ const BLOCK_LIMIT_BYTES: usize = 64 << 20;
 /// The maximum growth: a copy of 64 bytes takes three compressed bytes.
 const LARGEST_GROWTH: usize = 22;
 
-/// Decompresses a stream. The reader must be right after the first magic bytes.
+/// Decompresses a stream. The input includes the header.
 pub(super) struct SnappyStream<R> {
-    from: R,
+    input: R,
     block: Vec<u8>,
-    taken: usize,
+    position: usize,
 }
 
 impl<R: Read> SnappyStream<R> {
-    pub(super) fn new(from: R) -> Self {
-        Self { from, block: Vec::new(), taken: 0 }
+    pub(super) fn new(input: R) -> Self {
+        Self { input, block: Vec::new(), position: 0 }
     }
 
     /// Reads the next block. Returns `false` at the end of the stream.
@@ -38,14 +38,14 @@ impl<R: Read> SnappyStream<R> {
         let Some(length) = self.length()? else { return Ok(false) };
         if length == MAGIC[..4] {
             let mut rest = [0; HEADER_BYTES - 4];
-            self.from.read_exact(&mut rest)?;
+            self.input.read_exact(&mut rest)?;
             return if rest[..4] == MAGIC[4..] { Ok(true) } else { Err(damaged()) };
         }
         let length = usize::try_from(i32::from_be_bytes(length)).ok().filter(|length| *length <= BLOCK_LIMIT_BYTES);
         let length = length.ok_or_else(damaged)?;
         // Allocates by the received bytes, not by the claimed length.
         let mut compressed = Vec::new();
-        self.from.by_ref().take(length as u64).read_to_end(&mut compressed)?;
+        self.input.by_ref().take(length as u64).read_to_end(&mut compressed)?;
         if compressed.len() < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -54,14 +54,14 @@ impl<R: Read> SnappyStream<R> {
             _ => return Err(damaged()),
         }
         self.block = Decoder::new().decompress_vec(&compressed).map_err(|_| damaged())?;
-        self.taken = 0;
+        self.position = 0;
         Ok(true)
     }
 
     /// Reads the four bytes before a block. Returns `None` at the end of the stream.
     fn length(&mut self) -> io::Result<Option<[u8; 4]>> {
         let mut length = Vec::new();
-        self.from.by_ref().take(4).read_to_end(&mut length)?;
+        self.input.by_ref().take(4).read_to_end(&mut length)?;
         match <[u8; 4]>::try_from(length) {
             Ok(length) => Ok(Some(length)),
             Err(none) if none.is_empty() => Ok(None),
@@ -72,13 +72,13 @@ impl<R: Read> SnappyStream<R> {
 
 impl<R: Read> Read for SnappyStream<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.taken == self.block.len() {
+        while self.position == self.block.len() {
             if buffer.is_empty() || !self.advance()? {
                 return Ok(0);
             }
         }
-        let read = (&self.block[self.taken..]).read(buffer)?;
-        self.taken += read;
+        let read = (&self.block[self.position..]).read(buffer)?;
+        self.position += read;
         Ok(read)
     }
 }

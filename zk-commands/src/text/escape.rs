@@ -10,7 +10,7 @@ use std::{borrow::Cow, fmt::Write};
 /// Returns whether a terminal only shows the character, without other effects.
 ///
 /// Joiners (U+200C, U+200D) are harmless: scripts and emoji need them.
-fn is_shown(character: char) -> bool {
+fn is_printable(character: char) -> bool {
     match character {
         '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}' => false,
         // Line and paragraph separators; embeddings, overrides and isolates of direction; invisible
@@ -34,13 +34,13 @@ pub(crate) fn lines(text: &str) -> Cow<'_, str> {
 }
 
 fn escaped(text: &str, is_allowed: impl Fn(char) -> bool) -> Cow<'_, str> {
-    let stays = |character: char| is_shown(character) || is_allowed(character);
-    if text.chars().all(stays) {
+    let is_safe = |character: char| is_printable(character) || is_allowed(character);
+    if text.chars().all(is_safe) {
         return Cow::Borrowed(text);
     }
     let mut safe = String::with_capacity(text.len() + 16);
     for character in text.chars() {
-        if stays(character) {
+        if is_safe(character) {
             safe.push(character);
         } else {
             safe.extend(character.escape_unicode());
@@ -61,13 +61,13 @@ pub(crate) fn data(data: &[u8]) -> String {
 
 /// Escapes encoded JSON without changing its meaning: such characters only occur in strings.
 pub(crate) fn json(encoded: &str) -> Cow<'_, str> {
-    let stays = |character: char| is_shown(character) || character == '\n';
-    if encoded.chars().all(stays) {
+    let is_safe = |character: char| is_printable(character) || character == '\n';
+    if encoded.chars().all(is_safe) {
         return Cow::Borrowed(encoded);
     }
     let mut safe = String::with_capacity(encoded.len() + 16);
     for character in encoded.chars() {
-        if stays(character) {
+        if is_safe(character) {
             safe.push(character);
         } else {
             character.encode_utf16(&mut [0; 2]).iter().for_each(|unit| _ = write!(safe, "\\u{unit:04x}"));
@@ -102,7 +102,7 @@ mod tests {
 
         let safe = json(&value.to_string()).into_owned();
 
-        assert!(safe.chars().all(is_shown), "{safe}");
+        assert!(safe.chars().all(is_printable), "{safe}");
         assert_eq!(serde_json::from_str::<serde_json::Value>(&safe).unwrap(), value);
     }
 }

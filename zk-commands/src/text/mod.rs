@@ -12,7 +12,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     const EXPECTED: &str = "expected a time such as 10s, 500ms or 2m";
     let digits = text.find(|character: char| !character.is_ascii_digit() && character != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
-    let seconds_a_unit = match unit {
+    let seconds_per_unit = match unit {
         "ms" => 0.001,
         "" | "s" => 1.0,
         "m" => 60.0,
@@ -21,7 +21,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         _ => return Err(EXPECTED.into()),
     };
     let number: f64 = number.parse().map_err(|_| EXPECTED)?;
-    match Duration::try_from_secs_f64(number * seconds_a_unit) {
+    match Duration::try_from_secs_f64(number * seconds_per_unit) {
         Ok(Duration::ZERO) => Err("the time must be greater than zero".into()),
         Ok(duration) => Ok(duration),
         Err(_) => Err("the time is too long".into()),

@@ -1,4 +1,7 @@
-//! What access control lists grant, and the hashes that servers hide in them.
+//! Parses ACLs from the command line, and tests what they grant.
+//!
+//! Servers *mask* password hashes for clients without `ADMIN`: `digest:bob:HASH` is returned as
+//! `digest:bob:x`. A copy of such an entry matches no client, so commands must detect it.
 
 use zk_proto::{
     acl::{AclError, Perms},
@@ -11,7 +14,8 @@ use crate::{failure::Failure, note::warn_once, session::Session};
 pub(crate) const MASKED_ACL: &str = "the server hides hashes of passwords in the access control list without the \
                                      permission \"a\": a copy would grant nothing to these users";
 
-/// Parses arguments, each with one or more entries. Not by clap, whose errors show the value.
+/// Parses arguments, each with one or more entries. clap cannot do this, because its errors would
+/// print the value, which may contain a password.
 fn parse(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
     if arguments.is_empty() {
         return Ok(Vec::new());
@@ -22,7 +26,7 @@ fn parse(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
     Acl::parse_list(&arguments.join("\n")).map_err(Failure::usage)
 }
 
-/// As [`parse`], for an ACL to write. Refuses entries that no client can match. Servers accept
+/// Like [`parse`], for an ACL to write. Refuses entries that no client can match. Servers accept
 /// them.
 pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
     let acl = parse(arguments)?;
@@ -96,7 +100,7 @@ pub(crate) fn lines(entry: &Acl) -> Vec<String> {
     vec![format!("'{scheme},'{id}"), format!(": {}", entry.perms)]
 }
 
-/// Returns an ACL as other servers need it. ClickHouse Keeper has an empty one for an open node.
+/// Replaces an empty ACL, which ClickHouse Keeper returns for an open node, with the open ACL.
 pub(crate) fn effective(acl: Vec<Acl>) -> Vec<Acl> {
     if acl.is_empty() { Acl::open() } else { acl }
 }
@@ -115,7 +119,8 @@ pub(crate) fn has_scheme(entry: &Acl, scheme: &str) -> bool {
     entry.id.scheme.as_deref() == Some(scheme)
 }
 
-/// Returns whether a client may get at a node's data under `acl`, but not under `other`.
+/// Returns whether some client can read a node under `acl` but not under `other`. `ADMIN` counts
+/// too, because it lets a client grant itself `READ`.
 pub(crate) fn reveals_more(acl: &[Acl], other: &[Acl]) -> bool {
     !grants_anyone(other, Perms::READ)
         && [Perms::READ, Perms::ADMIN].into_iter().any(|perms| {
@@ -132,7 +137,7 @@ pub(crate) fn has_masked_users(acl: &[Acl]) -> bool {
 }
 
 /// Returns whether the server may have hidden hashes in an ACL that this session has read. If not,
-/// the node really has the entries that look so.
+/// entries that look masked are stored that way.
 pub(crate) fn hides_hashes(session: &Session, acl: &[Acl]) -> bool {
     let shows_a_hash = || acl.iter().any(|entry| has_scheme(entry, "digest") && !is_masked(entry));
     let is_super_user = || {
@@ -173,26 +178,42 @@ mod tests {
 
     #[test]
     fn a_hidden_hash_is_taken_from_the_same_user() {
-        for (acl, known, expected) in [
-            ("digest:bob:x:r", "world:anyone:r digest:bob:AA==:w", "digest:bob:AA==:r"),
-            ("digest:bob:x:r", "digest:eve:AA==:r", "digest:bob:x:r"),
-            ("digest:bob:BB==:r", "digest:bob:AA==:r", "digest:bob:BB==:r"),
-            ("digest:b:x:r digest:b:x:w", "digest:b:A:r digest:b:B:w", "digest:b:A:r digest:b:B:w"),
-        ] {
+        struct Case {
+            acl: &'static str,
+            known: &'static str,
+            expected: &'static str,
+        }
+        let cases = [
+            Case { acl: "digest:bob:x:r", known: "world:anyone:r digest:bob:AA==:w", expected: "digest:bob:AA==:r" },
+            Case { acl: "digest:bob:x:r", known: "digest:eve:AA==:r", expected: "digest:bob:x:r" },
+            Case { acl: "digest:bob:BB==:r", known: "digest:bob:AA==:r", expected: "digest:bob:BB==:r" },
+            Case {
+                acl: "digest:b:x:r digest:b:x:w",
+                known: "digest:b:A:r digest:b:B:w",
+                expected: "digest:b:A:r digest:b:B:w",
+            },
+        ];
+        for Case { acl, known, expected } in cases {
             assert_eq!(unmasked(&parse_acl(acl), &parse_acl(known)), parse_acl(expected), "{acl} {known}");
         }
     }
 
     #[test]
-    fn a_list_reveals_more_if_it_has_another_reader_or_administrator() {
-        for (acl, other, expected) in [
-            ("world:anyone:r", "digest:bob:A:cdrwa", true),
-            ("digest:bob:A:cdrwa", "world:anyone:ra", false),
-            ("digest:bob:A:ra", "world:anyone:r", false),
-            ("digest:bob:A:ra", "digest:bob:A:r", true),
-            ("digest:bob:A:r", "digest:eve:A:r", true),
-            ("digest:bob:A:r world:anyone:cdw", "digest:bob:A:r", false),
-        ] {
+    fn an_acl_with_another_reader_or_admin_reveals_more() {
+        struct Case {
+            acl: &'static str,
+            other: &'static str,
+            expected: bool,
+        }
+        let cases = [
+            Case { acl: "world:anyone:r", other: "digest:bob:A:cdrwa", expected: true },
+            Case { acl: "digest:bob:A:cdrwa", other: "world:anyone:ra", expected: false },
+            Case { acl: "digest:bob:A:ra", other: "world:anyone:r", expected: false },
+            Case { acl: "digest:bob:A:ra", other: "digest:bob:A:r", expected: true },
+            Case { acl: "digest:bob:A:r", other: "digest:eve:A:r", expected: true },
+            Case { acl: "digest:bob:A:r world:anyone:cdw", other: "digest:bob:A:r", expected: false },
+        ];
+        for Case { acl, other, expected } in cases {
             assert_eq!(reveals_more(&parse_acl(acl), &parse_acl(other)), expected, "{acl} {other}");
         }
     }

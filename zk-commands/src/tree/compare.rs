@@ -71,10 +71,10 @@ pub(crate) fn compare(
         first: tree_nodes(first_root, with_acl)?.peekable(),
         second: second_root.map(|root| tree_nodes(root, with_acl)).transpose()?.into_iter().flatten().peekable(),
     };
-    while let Some(found) = walk.next()? {
-        match found {
-            (path, Some(first), second) if !first.is_ephemeral() => {
-                // Nothing shows whether the hashes are equal.
+    while let Some(NodePair { path, first, second }) = walk.next()? {
+        match (first, second) {
+            (Some(first), second) if !first.is_ephemeral() => {
+                // Password hashes that the server has masked cannot be compared.
                 if first.acl.as_deref().is_some_and(|acl| hides_hashes(first_root.session, acl)) {
                     first_root.report(Exit::NoAuth, MASKED_ACL, &path);
                 }
@@ -89,8 +89,8 @@ pub(crate) fn compare(
                     second => on_node(Compared::MissingOrChanged { path, first, second })?,
                 }
             }
-            (path, _, Some(second)) if !second.is_ephemeral() => on_node(Compared::OnlyInSecond { path, second })?,
-            (_, Some(_), _) => on_node(Compared::Ephemeral)?,
+            (_, Some(second)) if !second.is_ephemeral() => on_node(Compared::OnlyInSecond { path, second })?,
+            (Some(_), _) => on_node(Compared::Ephemeral)?,
             _ => {}
         }
     }
@@ -111,11 +111,11 @@ pub(crate) struct QuotaDifference {
     pub(crate) second: Option<Quota>,
 }
 
-/// Compares the quotas in two trees. One that only the second has is its operator's, and is no
-/// difference.
+/// Compares the quotas in two trees. Ignores quotas that only the second tree has: its operator has
+/// set them.
 pub(crate) fn compare_quotas(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<Vec<QuotaDifference>, Failure> {
     let read = |tree: TreeRoot<'_>| {
-        let quotas = Quotas::of_tree(tree.session, tree.path).map_err(|failure| tree.session.locate(failure))?;
+        let quotas = Quotas::of_tree(tree.session, tree.path).map_err(|failure| tree.session.add_context(failure))?;
         if quotas.is_incomplete {
             let servers = tree.session.client.servers();
             note(format_args!("zk: quotas on {servers} are left out where the credentials do not allow reading them"));
@@ -140,7 +140,7 @@ type Node = (String, Option<Content>);
 fn tree_nodes(tree: TreeRoot<'_>, with_acl: bool) -> Result<impl Iterator<Item = Result<Node, Failure>>, Failure> {
     let TreeRoot { session, path: root } = tree;
     let start = || Ok(walk_tree(&session.client, session, root)?.filter(Reserved::in_tree(session, root)?.filter()));
-    let walk = start().map_err(|failure| session.locate(failure))?;
+    let walk = start().map_err(|failure| session.add_context(failure))?;
     let node = move |walked: Walked<Content>| {
         let (position, content) = walked?;
         let content = match content {
@@ -153,11 +153,15 @@ fn tree_nodes(tree: TreeRoot<'_>, with_acl: bool) -> Result<impl Iterator<Item =
         Ok((relative_path(&position.path, root).unwrap_or(&position.path).to_string(), content))
     };
     let nodes = AclOptions::ONE_CONNECTION.contents(session, walk, root, with_acl);
-    Ok(nodes.map(move |walked| node(walked).map_err(|failure| session.locate(failure))))
+    Ok(nodes.map(move |walked| node(walked).map_err(|failure| session.add_context(failure))))
 }
 
 /// A relative path, with the node of each tree.
-type ComparedNode = (String, Option<Content>, Option<Content>);
+struct NodePair {
+    path: String,
+    first: Option<Content>,
+    second: Option<Content>,
+}
 
 /// Walks two trees in the same order at the same time.
 struct ParallelWalk<A: Iterator, B: Iterator> {
@@ -171,7 +175,7 @@ where
     B: Iterator<Item = Result<Node, Failure>>,
 {
     /// Returns the next path that exists in one of the trees, with the node of each.
-    fn next(&mut self) -> Result<Option<ComparedNode>, Failure> {
+    fn next(&mut self) -> Result<Option<NodePair>, Failure> {
         loop {
             let order = match (self.first.peek(), self.second.peek()) {
                 (None, None) => return Ok(None),
@@ -182,13 +186,14 @@ where
             let first = if order.is_le() { self.first.next().transpose()? } else { None };
             let second = if order.is_ge() { self.second.next().transpose()? } else { None };
             let Some(path) = first.as_ref().or(second.as_ref()).map(|(path, _)| path.clone()) else { return Ok(None) };
+            // Skip a subtree whose root is unreadable in either tree.
             if matches!(first, Some((_, None))) || matches!(second, Some((_, None))) {
                 skip_below(&mut self.first, &path)?;
                 skip_below(&mut self.second, &path)?;
                 continue;
             }
             let content = |node: Option<Node>| node.and_then(|(_, content)| content);
-            return Ok(Some((path, content(first), content(second))));
+            return Ok(Some(NodePair { path, first: content(first), second: content(second) }));
         }
     }
 }

@@ -253,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_counter_is_found_up_to_its_end() {
+    fn the_counter_is_correct_even_after_cversion_wraps() {
         for (counter, num_children) in [(0, 1), (6, 3), (1 << 30, 0), (i32::MAX, 5)] {
             let cversion = i32::wrapping_mul(counter, 2).wrapping_sub(num_children);
             let stat = Stat { cversion, num_children, ..Stat::default() };

@@ -27,6 +27,7 @@ pub(crate) struct Deletion<'a> {
     session: &'a Session,
     progress: &'a mut Progress,
     deleted: &'a Done,
+    /// Cleared when the current round finds that another one is needed.
     is_complete: bool,
     /// Nodes without permission to list their children. They can be deleted if they have none.
     unlistable: BTreeMap<String, Failure>,

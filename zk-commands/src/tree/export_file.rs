@@ -42,20 +42,21 @@ pub(crate) fn node(path: &str, data: Option<&[u8]>, acl: Option<&[Acl]>, counter
 }
 
 /// Reads nodes one by one, without keeping all of them in memory. Errors contain the line.
-pub(crate) fn read(input: impl Read, mut take: impl FnMut(Entry) -> Result<(), Failure>) -> Result<(), Failure> {
-    let mut stopped = None;
-    let take = |entry| take(entry).map_err(|failure| stopped = Some(failure));
+pub(crate) fn read(input: impl Read, mut on_entry: impl FnMut(Entry) -> Result<(), Failure>) -> Result<(), Failure> {
+    // A serde error cannot carry a `Failure`, so the callback's is kept here.
+    let mut callback_failure = None;
+    let on_entry = |entry| on_entry(entry).map_err(|failure| callback_failure = Some(failure));
     let mut json = serde_json::Deserializer::from_reader(input);
-    let read = json.deserialize_seq(Nodes(take)).and_then(|()| json.end());
-    match stopped {
+    let read = json.deserialize_seq(ArrayVisitor(on_entry)).and_then(|()| json.end());
+    match callback_failure {
         Some(failure) => Err(failure),
         None => read.map_err(|error| Failure::new(Exit::Other, error)),
     }
 }
 
-struct Nodes<F>(F);
+struct ArrayVisitor<F>(F);
 
-impl<'de, F: FnMut(Entry) -> Result<(), ()>> Visitor<'de> for Nodes<F> {
+impl<'de, F: FnMut(Entry) -> Result<(), ()>> Visitor<'de> for ArrayVisitor<F> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -72,13 +73,13 @@ impl<'de, F: FnMut(Entry) -> Result<(), ()>> Visitor<'de> for Nodes<F> {
 
 impl<'de> Deserialize<'de> for Entry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(Fields)
+        deserializer.deserialize_map(EntryVisitor)
     }
 }
 
-struct Fields;
+struct EntryVisitor;
 
-impl<'de> Visitor<'de> for Fields {
+impl<'de> Visitor<'de> for EntryVisitor {
     type Value = Entry;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -107,11 +108,11 @@ fn entry(object: &Map<String, Value>) -> Result<Entry, String> {
         Some(_) => return Err("\"path\" must be a string".into()),
         None => return Err("a node has no \"path\"".into()),
     };
-    let wrong = |what: &dyn fmt::Display| format!("{path}: {what}");
-    path::validate(&path).map_err(|error| wrong(&error))?;
-    let data = json::data(object).map_err(|error| wrong(&error))?.map(Bytes::from);
-    let acl = object.get("acl").map(|acl| entries(acl).map_err(|error| wrong(&error))).transpose()?;
-    let counter = object.get("counter").map(|value| counter(value).map_err(|error| wrong(&error))).transpose()?;
+    let with_path = |what: &dyn fmt::Display| format!("{path}: {what}");
+    path::validate(&path).map_err(|error| with_path(&error))?;
+    let data = json::data(object).map_err(|error| with_path(&error))?.map(Bytes::from);
+    let acl = object.get("acl").map(|acl| parse_acl(acl).map_err(|error| with_path(&error))).transpose()?;
+    let counter = object.get("counter").map(|value| counter(value).map_err(|error| with_path(&error))).transpose()?;
     Ok(Entry { path, data, acl, counter })
 }
 
@@ -120,7 +121,7 @@ fn counter(value: &Value) -> Result<u32, &'static str> {
     number.map(i32::unsigned_abs).ok_or("\"counter\" must be a whole number from 0 to 2147483647")
 }
 
-fn entries(value: &Value) -> Result<Vec<Acl>, String> {
+fn parse_acl(value: &Value) -> Result<Vec<Acl>, String> {
     const EXPECTED: &str = "\"acl\" must be a list of strings";
     let entry = |entry: &Value| entry.as_str().ok_or(EXPECTED)?.parse::<Acl>().map_err(|error| error.to_string());
     value.as_array().ok_or(EXPECTED)?.iter().map(entry).collect()

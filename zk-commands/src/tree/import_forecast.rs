@@ -1,4 +1,6 @@
-//! Tells during an export what an import with default options would not restore.
+//! Warns during an export about what an import with default options would not restore: [sequence
+//! counters](super::counters) that are omitted or too high, and nodes that exceed the request size
+//! limit.
 
 use zk_proto::{Limits, record::Acl};
 
@@ -9,7 +11,7 @@ use super::{
 };
 use crate::{note::note, text::and_others};
 
-/// Follows the nodes of an export as an import into a new tree would.
+/// Simulates an import of the exported nodes into a new tree.
 pub(crate) struct ImportForecast<'a> {
     root: &'a str,
     counters: FileCounters,
@@ -21,7 +23,7 @@ impl<'a> ImportForecast<'a> {
         Self { root, counters: FileCounters::default(), too_large: Vec::new() }
     }
 
-    /// Takes what the file has of the next node.
+    /// Records the next node, as it is written to the file.
     pub(crate) fn add(&mut self, path: &str, data: Option<&[u8]>, acl: Option<&[Acl]>, counter: Option<u32>) {
         self.counters.add_node(self.root, path, counter.filter(|counter| *counter > 0));
         if create_bytes(path, data.map_or(0, <[u8]>::len), acl) > Limits::default().send_frame_bytes {
@@ -29,11 +31,11 @@ impl<'a> ImportForecast<'a> {
         }
     }
 
-    /// Prints the warnings. `unstored` has the source's counters, if the user may miss them in the
-    /// file.
-    pub(crate) fn warn(mut self, unstored: Option<LagFinder>) {
+    /// Prints the warnings. `omitted_counters` has the source's counters if the file lacks them and
+    /// the user should be warned of that.
+    pub(crate) fn warn(mut self, omitted_counters: Option<LagFinder>) {
         self.counters.allot_steps(DEFAULT_STEPS);
-        let mut lost = unstored.map(LagFinder::finish).unwrap_or_default();
+        let mut lost = omitted_counters.map(LagFinder::finish).unwrap_or_default();
         lost.retain(|lag| self.counters.final_value(&lag.path) < lag.wanted);
         if let Some(first) = lost.first() {
             let are_lost = if lost.len() == 1 { "counter is lost," } else { "counters are lost, such as" };

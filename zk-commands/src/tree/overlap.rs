@@ -1,8 +1,9 @@
-//! Finds out whether one of two trees contains the other.
+//! Detects whether the source and the target of `zk mirror --other` overlap.
 //!
-//! Names of servers do not tell: an ensemble has many, also behind proxies. Neither do nodes, which
-//! are equal in an ensemble that was restored from a snapshot. But one ensemble numbers all its
-//! transactions in one sequence.
+//! They do if one path contains the other, and both are on the same ensemble. Server names cannot
+//! show that, because an ensemble has many, also behind proxies. Nor can node contents, which are
+//! equal in an ensemble that was restored from a snapshot. So this module commits empty
+//! transactions through both sessions: within one ensemble, their zxids never decrease.
 
 use zk_proto::{Zxid, client::Error, code::ErrorCode, request::Op};
 
@@ -23,11 +24,12 @@ pub(crate) fn overlap(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<bool,
     if relative_path(&one, &other).is_none() && relative_path(&other, &one).is_none() {
         return Ok(false);
     }
-    // The numbers of two ensembles cannot keep up with each other in both directions, unless other
-    // clients happen to fill the gaps. That errs on the safe side.
+    // With separate ensembles, one of the switches between sessions sees a lower zxid, unless other
+    // clients happen to fill the gaps. The result is then a false overlap, which is safe.
     let mut last = Zxid(0);
     for tree in [first, second, second, second, first, first, first, second] {
-        let zxid = empty_transaction(tree.session).about(tree.path).map_err(|failure| tree.session.locate(failure))?;
+        let zxid =
+            empty_transaction(tree.session).about(tree.path).map_err(|failure| tree.session.add_context(failure))?;
         if zxid < last {
             return Ok(false);
         }
@@ -36,14 +38,14 @@ pub(crate) fn overlap(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<bool,
     Ok(true)
 }
 
-/// Commits a transaction that changes nothing, and returns the newest number after it. Unlike a
+/// Commits a transaction that changes nothing, and returns the last zxid after it. Unlike a
 /// `sync`, it cannot be answered by a leader that has lost its quorum.
 fn empty_transaction(session: &Session) -> Result<Zxid, Error> {
     let client = &session.without_chroot;
     let mut attempts = 1;
     loop {
         match client.multi().op(Op::check("/", None)).timeout(session.request_timeout).wait() {
-            // A transaction that fails has a number too.
+            // A transaction that fails has a zxid too.
             Ok(_) | Err(Error::Multi(_)) => return Ok(client.last_zxid()),
             Err(Error::Lost | Error::Server(ErrorCode::ThrottledOp)) if attempts < ATTEMPTS => attempts += 1,
             Err(error) => return Err(error),

@@ -1,4 +1,8 @@
 //! Finds the new nodes that Kafka's default ACL, which lets all clients read, would expose.
+//!
+//! With `zookeeper.set.acl`, new nodes get that ACL. A node is *private* if Kafka stores secrets at
+//! its path, or if its nearest existing ancestor is not world-readable. It gets a creator-only ACL
+//! instead.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -11,14 +15,14 @@ use crate::{
     session::Session,
 };
 
-/// Whether some clients may not read a node, by the servers' paths.
+/// Maps the server path of each known node to whether its ACL restricts reading.
 #[derive(Default)]
 pub(crate) struct PrivateNodes(HashMap<String, bool>);
 
 impl PrivateNodes {
-    /// Reads the ACLs of the nodes that exist above these.
-    pub(crate) fn above<'a>(session: &Session, new: impl Iterator<Item = &'a str>) -> Result<Self, Failure> {
-        let above: BTreeSet<_> = new.flat_map(|path| path::ancestors(path).skip(1)).collect();
+    /// Reads the ACLs of the existing ancestors of `new_paths`.
+    pub(crate) fn above<'a>(session: &Session, new_paths: impl Iterator<Item = &'a str>) -> Result<Self, Failure> {
+        let above: BTreeSet<_> = new_paths.flat_map(|path| path::ancestors(path).skip(1)).collect();
         let Session { without_chroot: client, request_timeout, .. } = session;
         let mut nodes = Self::default();
         for (path, read) in pipelined(above, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
@@ -37,7 +41,7 @@ impl PrivateNodes {
         self.0.insert(path.to_owned(), !acl.is_empty() && !grants_anyone(acl, Perms::READ));
     }
 
-    /// Returns whether a new node is a secret of Kafka, or the nearest known node above is private.
+    /// Returns whether a new node at `path` is private.
     pub(crate) fn includes(&self, path: &str) -> bool {
         let nearest = path::ancestors(path).skip(1).find_map(|above| self.0.get(above));
         zk_settings::is_secret_of_kafka(path) || nearest == Some(&true)
@@ -45,14 +49,14 @@ impl PrivateNodes {
 }
 
 /// Returns for each new node the ACL that replaces the default, if any. Takes server paths.
-pub(crate) fn exceptions(
+pub(crate) fn acl_overrides(
     session: &Session,
     options: &Options,
-    new: &[impl AsRef<str>],
+    new_paths: &[impl AsRef<str>],
 ) -> Result<Vec<Option<Vec<Acl>>>, Failure> {
     if !options.has_acl_of_kafka() {
-        return Ok(vec![None; new.len()]);
+        return Ok(vec![None; new_paths.len()]);
     }
-    let private = PrivateNodes::above(session, new.iter().map(AsRef::as_ref))?;
-    Ok(new.iter().map(|path| private.includes(path.as_ref()).then(Acl::creator_all)).collect())
+    let private = PrivateNodes::above(session, new_paths.iter().map(AsRef::as_ref))?;
+    Ok(new_paths.iter().map(|path| private.includes(path.as_ref()).then(Acl::creator_all)).collect())
 }

@@ -30,17 +30,13 @@ mod tests {
 
     #[test]
     fn paths_are_translated_to_the_new_root() {
-        for (path, from, to, expected) in [
-            ("/a", "/a", "/b", "/b"),
-            ("/a/x/y", "/a", "/b", "/b/x/y"),
-            ("/a/x", "/a", "/", "/x"),
-            ("/a", "/a", "/", "/"),
-            ("/", "/", "/b", "/b"),
-            ("/x", "/", "/b/c", "/b/c/x"),
-            ("/x", "/", "/", "/x"),
-        ] {
-            assert_eq!(rebase(path, from, to), expected, "{path} from {from} to {to}");
-        }
+        assert_eq!(rebase("/a", "/a", "/b"), "/b");
+        assert_eq!(rebase("/a/x/y", "/a", "/b"), "/b/x/y");
+        assert_eq!(rebase("/a/x", "/a", "/"), "/x");
+        assert_eq!(rebase("/a", "/a", "/"), "/");
+        assert_eq!(rebase("/", "/", "/b"), "/b");
+        assert_eq!(rebase("/x", "/", "/b/c"), "/b/c/x");
+        assert_eq!(rebase("/x", "/", "/"), "/x");
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The servers' own nodes, which commands for trees neither copy nor change.
+//! Recognizes the reserved subtrees that belong to the servers: `/zookeeper`, and `/keeper` on
+//! ClickHouse Keeper. Tree commands neither copy nor change them.
 
 use zk_proto::{Chroot, Zxid};
 
@@ -18,7 +19,7 @@ pub(crate) fn is_keeper(session: &Session) -> Result<bool, Failure> {
         // No transaction has created the nodes that a server starts with.
         Ok(stat) => Ok(stat.is_some_and(|stat| stat.czxid == Zxid(0))),
         Err(error) if error.0.code().is_some() => Ok(false),
-        Err(error) => Err(session.locate(error.into())),
+        Err(error) => Err(session.add_context(error.into())),
     }
 }
 
@@ -39,7 +40,7 @@ impl Reserved {
         Ok(Self { chroot, is_keeper })
     }
 
-    /// As [`in_tree`](Self::in_tree), for a tree to write. Fails if its root is reserved.
+    /// Like [`in_tree`](Self::in_tree), for a tree to write. Fails if its root is reserved.
     pub(crate) fn in_target(session: &Session, root: &str) -> Result<Self, Failure> {
         let reserved = Self::in_tree(session, root)?;
         if reserved.contains(root) {
@@ -48,24 +49,24 @@ impl Reserved {
         Ok(reserved)
     }
 
-    /// Returns whether a node is the top of the servers' own nodes, or below it.
+    /// Returns whether a client path is in a reserved subtree.
     pub(crate) fn contains(&self, path: &str) -> bool {
         let path = self.chroot.to_server(path);
-        self.tops().any(|top| relative_path(&path, top).is_some())
+        self.roots().any(|root| relative_path(&path, root).is_some())
     }
 
-    /// Returns whether a node is the top of the servers' own nodes.
-    pub(crate) fn is_top(&self, path: &str) -> bool {
+    /// Returns whether a client path is the root of a reserved subtree.
+    pub(crate) fn is_root(&self, path: &str) -> bool {
         let path = self.chroot.to_server(path);
-        self.tops().any(|top| path == top)
+        self.roots().any(|root| path == root)
     }
 
-    /// Returns a filter for walks. A walk that starts among the servers' own nodes reads them.
+    /// Returns a walk filter that skips the reserved subtrees, unless the walk starts inside one.
     pub(crate) fn filter(self) -> impl Fn(&str) -> bool + Send + use<> {
-        move |path| !self.is_top(path)
+        move |path| !self.is_root(path)
     }
 
-    fn tops(&self) -> impl Iterator<Item = &'static str> + use<> {
+    fn roots(&self) -> impl Iterator<Item = &'static str> + use<> {
         [ZOOKEEPER].into_iter().chain(self.is_keeper.then_some(KEEPER))
     }
 }

@@ -48,7 +48,7 @@ pub(crate) fn walked_nodes<N>(mut walk: TreeWalk<N>, path: &str) -> impl Iterato
     let first = path.to_string();
     let mut count = 0;
     iter::from_fn(move || {
-        small_nodes::note_walked(count);
+        small_nodes::hint_if_long_walk(count);
         count += 1;
         let walked = match interrupt::check().and_then(|()| interrupt::wait(walk.next())) {
             Ok(walked) => walked?,

@@ -1,4 +1,7 @@
-//! Queues as many requests as the session's window admits.
+//! Pipelines requests from blocking code, with a bound on how many are in flight.
+//!
+//! The caller pushes each request into a [`Window`], and waits for the oldest reply whenever the
+//! window is full. Its size follows the session's own limit on in-flight requests.
 
 use std::{collections::VecDeque, iter};
 
@@ -7,14 +10,20 @@ use zk_proto::client::{Error, ResponseFuture};
 use crate::runtime::Wait;
 
 /// The maximum window. It bounds how many changes are in doubt when a command ends early.
-const REQUESTS: usize = 256;
+const MAX_REQUESTS: usize = 256;
 /// The maximum size of all unanswered requests, which keeps the send queue from filling.
-const BYTES: usize = 4 << 20;
+const MAX_BYTES: usize = 4 << 20;
 
 /// Requests in flight, each with a label, usually its path. Their results are returned in order.
 pub(crate) struct Window<L, T> {
-    pending: VecDeque<(L, usize, ResponseFuture<T>)>,
+    pending: VecDeque<InFlight<L, T>>,
     bytes: usize,
+}
+
+struct InFlight<L, T> {
+    label: L,
+    bytes: usize,
+    request: ResponseFuture<T>,
 }
 
 impl<L, T> Window<L, T> {
@@ -22,16 +31,21 @@ impl<L, T> Window<L, T> {
         Self { pending: VecDeque::new(), bytes: 0 }
     }
 
+    /// Adds a request of negligible size.
+    pub(crate) fn push(&mut self, label: L, request: ResponseFuture<T>) {
+        self.push_sized(label, 0, request);
+    }
+
     /// Adds a request with `bytes` bytes of data.
-    pub(crate) fn push(&mut self, label: L, bytes: usize, request: ResponseFuture<T>) {
+    fn push_sized(&mut self, label: L, bytes: usize, request: ResponseFuture<T>) {
         self.bytes += bytes;
-        self.pending.push_back((label, bytes, request));
+        self.pending.push_back(InFlight { label, bytes, request });
     }
 
     /// Waits for the oldest request if there are too many in flight.
-    pub(crate) fn overflow(&mut self) -> Option<(L, Result<T, Error>)> {
-        let window = self.pending.back()?.2.window().min(REQUESTS);
-        if self.pending.len() >= window || self.bytes > BYTES { self.next() } else { None }
+    pub(crate) fn wait_if_full(&mut self) -> Option<(L, Result<T, Error>)> {
+        let window = self.pending.back()?.request.window().min(MAX_REQUESTS);
+        if self.pending.len() >= window || self.bytes > MAX_BYTES { self.next() } else { None }
     }
 }
 
@@ -40,7 +54,7 @@ impl<L, T> Iterator for Window<L, T> {
     type Item = (L, Result<T, Error>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (label, bytes, request) = self.pending.pop_front()?;
+        let InFlight { label, bytes, request } = self.pending.pop_front()?;
         self.bytes -= bytes;
         Some((label, request.wait()))
     }
@@ -54,7 +68,7 @@ pub(crate) fn pipelined<I, T>(
     pipelined_by_size(items, move |item| (0, send(item)))
 }
 
-/// As [`pipelined`], for requests that come with their size.
+/// Like [`pipelined`], for requests that come with their size.
 pub(crate) fn pipelined_by_size<I, T>(
     items: impl IntoIterator<Item = I>,
     send: impl Fn(&I) -> (usize, ResponseFuture<T>),
@@ -63,12 +77,12 @@ pub(crate) fn pipelined_by_size<I, T>(
     let mut window = Window::new();
     iter::from_fn(move || {
         loop {
-            if let Some(answered) = window.overflow() {
+            if let Some(answered) = window.wait_if_full() {
                 return Some(answered);
             }
             let Some(item) = items.next() else { return window.next() };
             let (bytes, request) = send(&item);
-            window.push(item, bytes, request);
+            window.push_sized(item, bytes, request);
         }
     })
 }

@@ -26,7 +26,7 @@ use crate::{
     text::escape,
 };
 
-const USE: &str = "\
+const INSTALL_HELP: &str = "\
 For instance:
   bash   zk completion bash > ~/.local/share/bash-completion/completions/zk
   zsh    zk completion zsh > \"${fpath[1]}/_zk\"
@@ -83,7 +83,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// and their variable only if it can see that TLS is on, because an option that it cannot see, such
 /// as one in an alias, may require TLS. It ranks --client-config above variables.
 #[derive(Args, Debug)]
-#[command(after_help = USE)]
+#[command(after_help = INSTALL_HELP)]
 pub(crate) struct Completion {
     shell: Shell,
 }
@@ -160,14 +160,14 @@ impl Complete {
         }
         // Takes the servers and credentials from the line, even if the line is incomplete.
         let matches = syntax.ignore_errors(true).try_get_matches_from(&words);
-        let named = matches.ok().and_then(|matches| Options::from_arg_matches(&matches).ok());
-        let mut options = match named {
-            Some(named) => named.with_defaults_of(options)?,
+        let line_options = matches.ok().and_then(|matches| Options::from_arg_matches(&matches).ok());
+        let mut options = match line_options {
+            Some(line_options) => line_options.with_defaults_of(options)?,
             None => return Ok(()),
         };
         options.timeout = Some(options.timeout().min(TIMEOUT));
-        // An alias, an assignment or a word after the cursor may turn TLS on, and the line has
-        // none.
+        // Never send credentials in plain text: an alias, a variable assignment or a word after the
+        // cursor may enable TLS, and none of these is visible here.
         options.drop_plain_auth()?;
         session::run(&options, |session| {
             let found = candidates(&session.client, session.request_timeout, &last.text)?;
@@ -196,8 +196,8 @@ pub(super) fn candidates(client: &Client, request_timeout: Duration, prefix: &st
     let (children, _) =
         client.get_children(if parent.is_empty() { "/" } else { parent }).timeout(request_timeout).wait()?;
     // Names with control characters are left out, because they cannot be typed.
-    let fits = |child: &String| child.starts_with(name) && escape::line(child) == child.as_str();
-    let paths = children.to_sorted().into_iter().filter(fits).map(|child| format!("{parent}/{child}"));
+    let is_candidate = |child: &String| child.starts_with(name) && escape::line(child) == child.as_str();
+    let paths = children.to_sorted().into_iter().filter(is_candidate).map(|child| format!("{parent}/{child}"));
     let mut paths: Vec<String> = paths.collect();
     if let [path] = &mut paths[..] {
         let stat = client.exists(path).timeout(request_timeout).wait()?;

@@ -1,13 +1,16 @@
-//! The quotes and escapes of the user's shell, in a line that is still being typed.
+//! Shell quoting for tab completion: unquotes the word under the cursor, and quotes its completion.
+//!
+//! The line is still being typed, so a quote may be open, as in `zk get "/my no`.
 
 /// The last word of a line.
 #[derive(Default)]
 pub(super) struct LastWord {
+    /// The word's byte offset in the line.
     pub(super) start: usize,
     /// The word without its quotes and escapes.
     pub(super) text: String,
     pub(super) open_quote: Option<char>,
-    /// Whether the shell would replace a part of it, so that its meaning is unknown.
+    /// Whether it has a variable or a command substitution, so that its value is unknown.
     pub(super) has_expansion: bool,
 }
 
@@ -21,6 +24,7 @@ impl LastWord {
                 (None, '"' | '\'') => word.open_quote = Some(character),
                 (None, ' ' | '\t' | '\n') => word = Self { start: at + 1, ..Self::default() },
                 (None | Some('"'), '$' | '`') => word.has_expansion = true,
+                // Inside double quotes, a backslash is literal unless a special character follows.
                 (Some('"'), '\\') if characters.peek().is_some_and(|(_, next)| !"$`\"\\".contains(*next)) => {
                     word.text.push(character)
                 }
@@ -47,12 +51,13 @@ impl LastWord {
     }
 }
 
-/// Returns a text as bash takes it literally, after an open quote or without one.
+/// Escapes `text` so that bash reads it literally, inside `open_quote` or unquoted.
 pub(super) fn escaped(text: &str, open_quote: Option<char>) -> String {
     let mut escaped = String::new();
     for character in text.chars() {
         let is_plain = !character.is_ascii() || character.is_ascii_alphanumeric() || "/._-+,:=@%".contains(character);
         match (open_quote, character) {
+            // These cannot be escaped inside the quotes: close, escape, and reopen.
             (Some(quote @ '\''), '\'') | (Some(quote @ '"'), '!') => escaped.extend([quote, '\\', character, quote]),
             (Some('"'), '$' | '`' | '"' | '\\') => escaped.extend(['\\', character]),
             (None, _) if !is_plain => escaped.extend(['\\', character]),

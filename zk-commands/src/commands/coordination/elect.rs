@@ -93,7 +93,7 @@ impl Elect {
                 let held_node = HeldNode { path: &self.path, node: term.path(), token: term.fencing_token() };
                 let term_ended = announce_term_and_wait_for_end(&session.client, &self.path, &candidacy, &term);
                 let ending = self.run.run(options, &session.client, &held_node, term_ended)?;
-                // A term that is still interrupted goes on when the connection is back.
+                // Keep a term that a disconnect has only interrupted: it resumes on reconnect.
                 if !matches!(ending, Ending::Lost(_)) || candidacy.is_leading() {
                     candidacy.relinquish(&term);
                 }

@@ -44,10 +44,10 @@ pub(crate) struct Wait {
 impl Wait {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
-            let awaited = self.awaited(&session.client);
+            let waiting = self.wait_for_state(&session.client);
             let outcome = match options.timeout {
-                None => interrupt::wait(awaited)?,
-                Some(limit) => match interrupt::wait(session.client.timeout(limit, awaited))? {
+                None => interrupt::wait(waiting)?,
+                Some(limit) => match interrupt::wait(session.client.timeout(limit, waiting))? {
                     Err(Error::TimedOut { .. }) => {
                         let what = match (self.gone, &self.data) {
                             (true, _) => "the node still exists",
@@ -67,10 +67,10 @@ impl Wait {
     }
 
     /// Completes when the node is in the expected state.
-    async fn awaited(&self, client: &Client) -> Result<Option<Stat>, Error> {
+    async fn wait_for_state(&self, client: &Client) -> Result<Option<Stat>, Error> {
         loop {
             let mut watcher = match self.read(client).await {
-                Ok(ReadOutcome::Fits(stat)) => return Ok(stat),
+                Ok(ReadOutcome::Matches(stat)) => return Ok(stat),
                 Ok(ReadOutcome::Changed) => continue,
                 Ok(ReadOutcome::Watched(watcher)) => watcher,
                 // Reads again in the next session.
@@ -86,7 +86,9 @@ impl Wait {
     async fn read(&self, client: &Client) -> Result<ReadOutcome, Error> {
         if let Some(wanted) = &self.data {
             match client.get_data(&self.path).watch().resend().await {
-                Ok((data, stat, _)) if *data == *wanted.as_encoded_bytes() => return Ok(ReadOutcome::Fits(Some(stat))),
+                Ok((data, stat, _)) if *data == *wanted.as_encoded_bytes() => {
+                    return Ok(ReadOutcome::Matches(Some(stat)));
+                }
                 Ok((_, _, watcher)) => return Ok(ReadOutcome::Watched(watcher)),
                 Err(error) if error.code() == Some(ErrorCode::NoNode) => {}
                 Err(error) => return Err(error),
@@ -94,8 +96,8 @@ impl Wait {
         }
         let (stat, watcher) = client.exists(&self.path).watch().resend().await?;
         Ok(match (stat, self.gone, &self.data) {
-            (None, true, _) => ReadOutcome::Fits(None),
-            (Some(stat), false, None) => ReadOutcome::Fits(Some(stat)),
+            (None, true, _) => ReadOutcome::Matches(None),
+            (Some(stat), false, None) => ReadOutcome::Matches(Some(stat)),
             // The node was just created, and may already have the data.
             (Some(_), false, Some(_)) => ReadOutcome::Changed,
             (None, false, _) | (Some(_), true, _) => ReadOutcome::Watched(watcher),
@@ -106,7 +108,7 @@ impl Wait {
 /// The result of reading the node.
 enum ReadOutcome {
     /// The node is in the expected state.
-    Fits(Option<Stat>),
+    Matches(Option<Stat>),
     /// The node has to be read again.
     Changed,
     /// The node is not in the expected state. The watch reports its next change.

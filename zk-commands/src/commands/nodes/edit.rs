@@ -103,8 +103,8 @@ impl Edit {
 
 /// Returns the user's editor, with its arguments.
 fn editor() -> Result<Command, Failure> {
-    let set = |name| env::var_os(name).filter(|value: &OsString| !value.is_empty()).map(|value| (name, value));
-    let (name, editor) = set("VISUAL").or_else(|| set("EDITOR")).unwrap_or(("EDITOR", "vi".into()));
+    let variable = |name| env::var_os(name).filter(|value: &OsString| !value.is_empty()).map(|value| (name, value));
+    let (name, editor) = variable("VISUAL").or_else(|| variable("EDITOR")).unwrap_or(("EDITOR", "vi".into()));
     // The path of a program may contain blanks.
     if Path::new(&editor).is_file() {
         return Ok(Command::new(editor));

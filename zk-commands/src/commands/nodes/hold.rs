@@ -21,7 +21,7 @@ thread_local! {
 }
 
 /// Fails if the shell has created an ephemeral node in a session that has expired since. The client
-/// then starts another session, in which a script would go on without its node.
+/// then starts another session, in which a script would continue without its node.
 pub(crate) fn check_shell_session(session: &Session) -> Result<(), Failure> {
     let Some((path, owner)) = SHELL_NODE.with_borrow(Clone::clone) else { return Ok(()) };
     // Asks the server, because this process may have been stopped for longer than the session
@@ -29,18 +29,19 @@ pub(crate) fn check_shell_session(session: &Session) -> Result<(), Failure> {
     match session.read(session.without_chroot.sync("/").in_session(owner)) {
         Ok(_) | Err(ReadError(Error::Ended { end: End::Closed, .. })) => Ok(()),
         Err(ReadError(Error::SessionChanged | Error::Ended { end: End::Expired, .. })) => {
-            Err(gone(session, &path, End::Expired))
+            Err(node_deleted_failure(session, &path, End::Expired))
         }
         Err(error) => Err(error).about(path),
     }
 }
 
-fn gone(session: &Session, path: &str, end: End) -> Failure {
+fn node_deleted_failure(session: &Session, path: &str, end: End) -> Failure {
     let why = session::why_lost(&session.client);
     Failure::new(Exit::Connection, format_args!("the session has ended ({end}), and the node is gone{why}")).about(path)
 }
 
-/// Waits until the session should end, and prints changes of its state.
+/// Keeps the session open until Ctrl-C, and prints its state changes. With `ends_with_input`, the
+/// end of standard input closes it too. Returns at once in `zk shell`, which owns the session.
 pub(crate) fn hold(session: &mut Session, path: &str, owner: SessionId, ends_with_input: bool) -> Result<(), Failure> {
     session.output.flush().or_else(Failure::unless_closed_pipe)?;
     if session::is_shared() {
@@ -76,7 +77,7 @@ pub(crate) fn hold(session: &mut Session, path: &str, owner: SessionId, ends_wit
             }
             State::PresumedLost => note(format_args!("zk: still cut off, {path} may be gone")),
             State::Ended(End::Closed) => {}
-            State::Ended(end) => return Err(gone(session, path, end)),
+            State::Ended(end) => return Err(node_deleted_failure(session, path, end)),
         }
     }
     Ok(())

@@ -87,16 +87,16 @@ enum Operation {
 
 impl Multi {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        let is_named = self.file.is_some();
+        let has_file_argument = self.file.is_some();
         let source = Source::new(self.file);
-        if !is_named && source.is_terminal() {
+        if !has_file_argument && source.is_terminal() {
             return Err(Failure::usage("no file; to type the operations, use: zk multi -"));
         }
         let lines = read(&source, node_limit(options))?;
         session::run(options, |session| {
             let paths: Vec<_> =
                 lines.iter().map(|(_, operation)| session.client.root().to_server(operation.path())).collect();
-            let acls = private_nodes::exceptions(session, options, &paths)?;
+            let acls = private_nodes::acl_overrides(session, options, &paths)?;
             let mut multi = session.client.multi().timeout(session.request_timeout);
             for ((_, operation), acl) in lines.iter().zip(&acls) {
                 multi = multi.op(operation.as_op(acl.as_deref()));
@@ -112,7 +112,7 @@ impl Multi {
                 }
             })?;
             for (result, (number, operation)) in results.iter().zip(&lines) {
-                let value = || value(*number, operation, result);
+                let value = || result_json(*number, operation, result);
                 match result {
                     OpResult::Created { path, .. } => session.output.result(value, || path.clone())?,
                     _ => session.output.result_in_json(value)?,
@@ -131,7 +131,7 @@ fn read(source: &Source, limit: Limit) -> Result<Vec<(usize, Operation)>, Failur
         let (number, line) = line?;
         let parsed = words(&line).and_then(parse).map_err(|error| Failure::usage(error).about(source.line(number)))?;
         let Some(operation) = parsed else { continue };
-        bytes += operation.least_bytes();
+        bytes += operation.min_encoded_bytes();
         limit.check(bytes).about(source).map_err(|failure| failure.with_note("no operation was applied"))?;
         operations.push((number, operation));
     }
@@ -150,7 +150,7 @@ fn failed_index(error: &Error) -> Option<usize> {
     }
 }
 
-fn value(line: usize, operation: &Operation, result: &OpResult) -> Value {
+fn result_json(line: usize, operation: &Operation, result: &OpResult) -> Value {
     match result {
         OpResult::Created { path, stat } => {
             json!({ "line": line, "created": path, "stat": stat.as_ref().map(json::stat) })
@@ -174,7 +174,7 @@ impl Operation {
     }
 
     /// Returns a lower bound of its size in a request.
-    fn least_bytes(&self) -> usize {
+    fn min_encoded_bytes(&self) -> usize {
         /// The header, the length of the path, and the version.
         const FIXED_BYTES: usize = 17;
         let data = match self {

@@ -26,7 +26,7 @@ as postalCode. zk does not correct a subject in an export, in zkCli's format, or
 attribute such as GIVENNAME. It warns if a subject that you typed keeps its spaces.";
 
 /// Far more than a chain of certificates needs.
-const FILE_LIMIT: Limit = Limit(1 << 20, "for a certificate");
+const FILE_LIMIT: Limit = Limit::new(1 << 20, "for a certificate");
 
 /// Print the id of a certificate for access control lists
 ///

@@ -12,7 +12,7 @@ use zk_proto::{
 
 use crate::{
     connection::ServerConnection,
-    failure::{Exit, Failure, keep_finding},
+    failure::{Exit, Failure, result_after_printing},
     options::Options,
     output::Output,
 };
@@ -108,7 +108,7 @@ impl Admin {
         }
         let mut output = Output::new(options);
         let mut last_failure = None;
-        // In parallel, so that servers that are down cost the time limit only once.
+        // In parallel, so that servers that are down time out together.
         let answers: Vec<_> = thread::scope(|scope| {
             let timeout = options.timeout();
             let start = |server| scope.spawn(move || query(server, self.word, timeout));
@@ -127,7 +127,7 @@ impl Admin {
                 }
             }
         }
-        keep_finding(printed.and_then(|()| output.flush()), last_failure)
+        result_after_printing(printed.and_then(|()| output.flush()), last_failure)
     }
 
     fn print(&self, output: &mut Output, server: &Server, is_one_of_many: bool, text: &str) -> Result<(), Failure> {

@@ -12,11 +12,11 @@ use zk_proto::{
 };
 
 use crate::{
-    failure::{Exit, Failure, keep_finding},
+    failure::{Exit, Failure, result_after_printing},
     input::node_path::NodePath,
     note::note,
     options::Options,
-    output::{Output, change::shown, json},
+    output::{Output, change::preview, json},
     server_files::{Addresses, Files, Moment, NO_LOGS, Replay, WHEN_HELP, When, Zone},
     text,
 };
@@ -105,13 +105,13 @@ impl Log {
                 return Ok(());
             }
             if self.path.is_none() {
-                printer.print_itself(record, self.refused)?;
+                printer.print_non_node_txn(record, self.refused)?;
             }
             changes.iter().try_for_each(|change| printer.print_change(record, change))
         });
         let printed = printer.output.flush();
         let outcome = outcome.and_then(|replayed| {
-            replayed.print_doubts();
+            replayed.print_possible_gaps();
             replayed.missing_end.map_or(Ok(()), Err)
         });
         if let Some(path) = &self.path {
@@ -124,7 +124,7 @@ impl Log {
                 );
             }
         }
-        keep_finding(printed, outcome.err())
+        result_after_printing(printed, outcome.err())
     }
 
     /// Prints a note if the logs begin after `since`, as when the server has purged older ones.
@@ -156,19 +156,19 @@ struct Printer<'a> {
 
 impl Printer<'_> {
     /// Prints a transaction that changes no nodes.
-    fn print_itself(&mut self, record: &LogRecord, with_refused: bool) -> Result<(), Failure> {
-        let (operation, name, value) = match &record.txn {
-            Txn::CreateSession(txn) => ("createSession", "timeout", json!(txn.timeout_ms)),
-            Txn::CloseSession(_) => ("closeSession", "", Value::Null),
-            Txn::Unknown(_) => ("unknown", "type", json!(record.header.op.code())),
+    fn print_non_node_txn(&mut self, record: &LogRecord, with_refused: bool) -> Result<(), Failure> {
+        let (operation, detail) = match &record.txn {
+            Txn::CreateSession(txn) => ("createSession", Some(("timeout", json!(txn.timeout_ms)))),
+            Txn::CloseSession(_) => ("closeSession", None),
+            Txn::Unknown(_) => ("unknown", Some(("type", json!(record.header.op.code())))),
             _ => match record.error() {
-                Some(error) if with_refused => ("refused", "error", json!(error.to_string())),
+                Some(error) if with_refused => ("refused", Some(("error", json!(error.to_string())))),
                 _ => return Ok(()),
             },
         };
-        let mut object = self.object(record, operation);
+        let mut object = self.common_fields(record, operation);
         let mut text = operation.to_string();
-        if !name.is_empty() {
+        if let Some((name, value)) = detail {
             text = format!("{text}, {name} {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned));
             object.insert(name.into(), value);
         }
@@ -183,7 +183,7 @@ impl Printer<'_> {
             ChangeKind::AclSet => "setACL",
             _ => "unknown",
         };
-        let mut object = self.object(record, operation);
+        let mut object = self.common_fields(record, operation);
         object.insert("path".into(), (*change.path).into());
         let mut text = format!("{operation} {}", change.path);
         if let op @ (OpCode::Multi | OpCode::CloseSession | OpCode::DeleteContainer | OpCode::Reconfig) =
@@ -192,6 +192,7 @@ impl Printer<'_> {
             object.insert("by".into(), op.to_string().into());
             text = format!("{text} ({op})");
         }
+        // Describes the changed part of a node, as JSON and as text.
         let content = |node: &Node| match change.kind {
             ChangeKind::AclSet => {
                 let entries = node.acl.iter().flat_map(|list| list.iter().map(ToString::to_string));
@@ -201,7 +202,7 @@ impl Printer<'_> {
                 let mut object = Map::new();
                 json::put_data(&mut object, node.data.as_deref());
                 object.insert("version".into(), node.stat.version.into());
-                (object.into(), shown(node.data.as_deref()))
+                (object.into(), preview(node.data.as_deref()))
             }
         };
         if let Some((Value::Object(mut fields), after)) = change.after.as_ref().map(content) {
@@ -224,7 +225,7 @@ impl Printer<'_> {
     }
 
     /// Returns the fields that all lines have.
-    fn object(&self, record: &LogRecord, operation: &str) -> Map<String, Value> {
+    fn common_fields(&self, record: &LogRecord, operation: &str) -> Map<String, Value> {
         let header = &record.header;
         let fields = [
             ("time", self.zone.format(header.time).into()),

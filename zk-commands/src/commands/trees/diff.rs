@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::Value;
 
 use crate::{
-    failure::{Exit, Failure, keep_finding},
+    failure::{Exit, Failure, result_after_printing},
     input::node_path::NodePath,
     options::Options,
     output::{Output, change},
@@ -59,7 +59,7 @@ impl Diff {
             let second = TreeRoot { session: second, path: &self.second };
             let mut differs = false;
             let printed = self.print(output, first, second, &mut differs);
-            keep_finding(printed, differs.then_some(Failure::Silent(Exit::Conflict as u8)))
+            result_after_printing(printed, differs.then_some(Failure::Silent(Exit::Conflict as u8)))
         })
     }
 
@@ -71,21 +71,22 @@ impl Diff {
         differs: &mut bool,
     ) -> Result<(), Failure> {
         let mut progress = Progress::of_printing_walk("comparing", first.session, first.path);
-        let mut lags = LagFinder::new(first.session, second.session)?;
+        let mut counter_lags = LagFinder::new(first.session, second.session)?;
         compare(first, Some(second), !self.no_acl, |compared| {
             progress.step();
-            lags.visit_compared(&compared);
+            counter_lags.visit_compared(&compared);
             let Some((path, first, second)) = difference(&compared) else { return Ok(()) };
             *differs = true;
             change::print(output, path, first, second)
         })?;
         drop(progress);
-        let is_move = self.other.is_some();
-        for lag in lags.finish().iter().filter(|lag| !self.no_counters && (is_move || lag.collides())) {
+        let is_other_ensemble = self.other.is_some();
+        for lag in counter_lags.finish().iter().filter(|lag| !self.no_counters && (is_other_ensemble || lag.collides()))
+        {
             *differs = true;
             change::print_other(output, &lag.path, "counter", lag.wanted.into(), lag.reached.into())?;
         }
-        if is_move && !self.no_quotas {
+        if is_other_ensemble && !self.no_quotas {
             for QuotaDifference { path, first, second } in compare_quotas(first, second)? {
                 *differs = true;
                 change::print_other(output, &path, "quota", limits(Some(&first)), limits(second.as_ref()))?;
@@ -95,7 +96,8 @@ impl Diff {
     }
 }
 
-/// Runs a command with a session for each of two trees, whose failures name their side.
+/// Runs `work` with a session for each of two trees. Both are the same session, unless `other`
+/// names the second tree's servers. Error messages label the trees with the two side names.
 pub(crate) fn with_two_sessions(
     options: &Options,
     other: Option<&str>,

@@ -56,7 +56,7 @@ pub(crate) struct Download {
     acls: AclOptions,
 }
 
-/// What a file gets of a node.
+/// The parts of a node that its file stores.
 #[derive(Clone, Copy)]
 struct Contents<'a> {
     data: &'a [u8],
@@ -82,17 +82,18 @@ impl Download {
         let walk = walk_tree(&session.client, session, &self.path)?;
         let walk = walk.filter(Reserved::in_tree(session, &self.path)?.filter());
         let reader = session.with_own_output(options);
-        let mut nodes = skip_unreadable(self.acls.contents(&reader, walk, &self.path, true), session).peekable();
+        let with_acl = true;
+        let mut nodes = skip_unreadable(self.acls.contents(&reader, walk, &self.path, with_acl), session).peekable();
         // The nodes above the current one, with their directories.
-        let mut above: Vec<(String, PathBuf)> = Vec::new();
+        let mut ancestors: Vec<(String, PathBuf)> = Vec::new();
         let mut ephemeral = 0_u64;
         let mut protected = 0_u64;
         while let Some(found) = nodes.next() {
             let (Position { path, depth, .. }, content) = found?;
             progress.step();
-            above.truncate(depth);
-            if above.len() < depth {
-                // A node above this one was reported.
+            ancestors.truncate(depth);
+            if ancestors.len() < depth {
+                // An ancestor could not be written, which has been reported.
                 continue;
             }
             if content.is_ephemeral() && depth > 0 {
@@ -100,20 +101,20 @@ impl Download {
                 continue;
             }
             let is_private = content.acl.as_deref().is_some_and(|acl| !grants_anyone(acl, Perms::READ));
-            let data = Contents { data: content.node.data.as_deref().unwrap_or_default(), is_private };
+            let contents = Contents { data: content.node.data.as_deref().unwrap_or_default(), is_private };
             // A child may be newer than the stat.
             let is_directory =
                 content.node.stat.num_children > 0 || matches!(nodes.peek(), Some(Ok((next, _))) if next.depth > depth);
-            let outcome = match above.last() {
-                None => Ok(self.write_root(data).map(|()| self.directory.clone())?),
-                Some((parent, directory)) => file_of(&path, parent, directory)
-                    .and_then(|file| self.write_node(&file, data, is_directory).map(|()| file)),
+            let outcome = match ancestors.last() {
+                None => Ok(self.write_root(contents).map(|()| self.directory.clone())?),
+                Some((parent, directory)) => file_for_node(&path, parent, directory)
+                    .and_then(|file| self.write_node(&file, contents, is_directory).map(|()| file)),
             };
             match outcome {
                 Ok(file) => {
                     written.add_one();
                     protected += u64::from(is_private);
-                    above.push((path, file));
+                    ancestors.push((path, file));
                 }
                 Err(failure) if is_directory => {
                     session.failures.report(failure.with_note("the nodes below it are left out too"));
@@ -134,30 +135,35 @@ impl Download {
         session.output.result_in_json(|| json!({ "path": &*self.path, "written": written.count() }))
     }
 
-    fn write_root(&self, data: Contents<'_>) -> Result<(), Failure> {
+    fn write_root(&self, contents: Contents<'_>) -> Result<(), Failure> {
         if !self.directory.is_dir() {
             let created = self.directory.parent().map_or(Ok(()), fs::create_dir_all);
-            created.and_then(|()| create_directory(&self.directory, data)).about(self.directory.display())?;
+            created.and_then(|()| create_directory(&self.directory, contents)).about(self.directory.display())?;
         }
-        self.write_own_data(&self.directory, data)
+        self.write_own_data(&self.directory, contents)
     }
 
-    fn write_node(&self, file: &Path, data: Contents<'_>, is_directory: bool) -> Result<(), Failure> {
+    fn write_node(&self, file: &Path, contents: Contents<'_>, is_directory: bool) -> Result<(), Failure> {
         let is_existing_directory = fs::symlink_metadata(file).is_ok_and(|existing| existing.is_dir());
         // An empty directory was uploaded as a node without children.
         if is_existing_directory && self.overwrite {
-            return self.write_own_data(file, data);
+            return self.write_own_data(file, contents);
         }
         if !is_directory {
-            return self.write_file(file, data);
+            return self.write_file(file, contents);
         }
-        create_directory(file, data).map_err(|error| file_failure(error, file))?;
-        self.write_own_data(file, data)
+        create_directory(file, contents).map_err(|error| file_failure(error, file))?;
+        self.write_own_data(file, contents)
     }
 
-    fn write_own_data(&self, directory: &Path, data: Contents<'_>) -> Result<(), Failure> {
+    /// Writes a directory node's data to [`DATA_FILE`]. Creates no new file for empty data.
+    fn write_own_data(&self, directory: &Path, contents: Contents<'_>) -> Result<(), Failure> {
         let file = directory.join(DATA_FILE);
-        if data.data.is_empty() && fs::symlink_metadata(&file).is_err() { Ok(()) } else { self.write_file(&file, data) }
+        if contents.data.is_empty() && fs::symlink_metadata(&file).is_err() {
+            Ok(())
+        } else {
+            self.write_file(&file, contents)
+        }
     }
 
     /// Writes a file without following a link. An existing file is replaced as a whole, and keeps
@@ -166,7 +172,8 @@ impl Download {
         let existing = fs::symlink_metadata(file).ok().filter(|existing| self.overwrite && existing.is_file());
         let write = || {
             let Some(existing) = existing else {
-                return if is_private { platform::private_file(file) } else { File::create_new(file) }?.write_all(data);
+                let mut new = if is_private { platform::private_file(file)? } else { File::create_new(file)? };
+                return new.write_all(data);
             };
             let temporary = file.with_file_name(format!(".zk-download-{}", process::id()));
             let mut new = platform::private_file(&temporary)?;
@@ -195,7 +202,7 @@ fn file_failure(error: io::Error, file: &Path) -> Failure {
 
 /// Returns the file of a node in its parent's directory. Servers choose the names, so a name must
 /// be exactly one file name on this system.
-fn file_of(path: &str, parent: &str, directory: &Path) -> Result<PathBuf, Failure> {
+fn file_for_node(path: &str, parent: &str, directory: &Path) -> Result<PathBuf, Failure> {
     let name = relative_path(path, parent).and_then(|below| below.strip_prefix('/')).unwrap_or_default();
     let is_one_name = Path::new(name).components().eq([Component::Normal(name.as_ref())]);
     if !is_one_name || name == DATA_FILE || (cfg!(windows) && is_special_on_windows(name)) {
@@ -225,9 +232,9 @@ mod tests {
     #[test]
     fn no_name_from_a_server_leads_out_of_the_directory() {
         for name in ["..", ".", "", "../x", "/etc/x", "a/../..", "a/", "a/.", DATA_FILE] {
-            assert!(file_of(&format!("/t/{name}"), "/t", Path::new("out")).is_err(), "{name}");
+            assert!(file_for_node(&format!("/t/{name}"), "/t", Path::new("out")).is_err(), "{name}");
         }
-        assert_eq!(file_of("/..a", "/", Path::new("out")).unwrap(), Path::new("out").join("..a"));
+        assert_eq!(file_for_node("/..a", "/", Path::new("out")).unwrap(), Path::new("out").join("..a"));
     }
 
     #[test]

@@ -126,7 +126,7 @@ fn hexadecimal(text: &str) -> Result<SearchedBytes, &'static str> {
 
 impl Find {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        let lists = self.acl.as_deref().map(acl_entries::parse_searched).transpose()?;
+        let searched_acls = self.acl.as_deref().map(acl_entries::parse_searched).transpose()?;
         session::run(options, |session| {
             let mut progress = Progress::of_printing_walk("looking", session, &self.path);
             let walk = self.read_needed_parts(walk_tree(&session.client, session, &self.path)?);
@@ -134,7 +134,7 @@ impl Find {
             for found in skip_unreadable(walk, session) {
                 let (position, found) = found?;
                 progress.step();
-                if self.matches(&position.path, &found, lists.as_deref(), now) {
+                if self.matches(&position.path, &found, searched_acls.as_deref(), now) {
                     let path = &position.path;
                     let stat = &found.stat;
                     let value = || json!({ "path": path, "stat": json::stat(stat) });
@@ -176,7 +176,7 @@ impl Find {
         text.or_else(|| self.bytes.as_ref().map(|bytes| &*bytes.0))
     }
 
-    fn matches(&self, path: &str, found: &NodeFields, lists: Option<&[Vec<Acl>]>, now: Duration) -> bool {
+    fn matches(&self, path: &str, found: &NodeFields, searched_acls: Option<&[Vec<Acl>]>, now: Duration) -> bool {
         let stat = &found.stat;
         let age = now.saturating_sub(Duration::from_millis(u64::try_from(stat.mtime).unwrap_or_default()));
         let len = usize::try_from(stat.data_length).unwrap_or_default();
@@ -187,11 +187,11 @@ impl Find {
             && self.larger.is_none_or(|limit| len > limit)
             && self.smaller.is_none_or(|limit| len < limit)
             && !(self.no_children && stat.num_children > 0)
-            && self.min_children.is_none_or(|least| i64::from(stat.num_children) >= least.into())
+            && self.min_children.is_none_or(|min| i64::from(stat.num_children) >= min.into())
             && (!self.ephemeral || crate::tree::is_ephemeral(stat))
             && self.session.is_none_or(|session| stat.ephemeral_owner == session)
             && self.searched_data().is_none_or(|searched| contains(&found.data, searched))
-            && lists.is_none_or(|lists| lists.iter().any(|list| list.iter().all(is_granted)))
+            && searched_acls.is_none_or(|searched_acls| searched_acls.iter().any(|acl| acl.iter().all(is_granted)))
     }
 }
 

@@ -37,10 +37,13 @@ pub(crate) struct Ls {
 
 impl Ls {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        session::run(options, |session| if self.recursive { self.all(session) } else { self.children(session) })
+        session::run(
+            options,
+            |session| if self.recursive { self.list_tree(session) } else { self.list_children(session) },
+        )
     }
 
-    fn all(&self, session: &mut Session) -> Result<(), Failure> {
+    fn list_tree(&self, session: &mut Session) -> Result<(), Failure> {
         let mut progress = Progress::of_printing_walk("listing", session, &self.path);
         for walked in walked_nodes(walk_tree(&session.client, session, &self.path)?.stats_only(), &self.path) {
             let (Position { path, depth, .. }, stat) = walked?;
@@ -58,7 +61,7 @@ impl Ls {
         Ok(())
     }
 
-    fn children(&self, session: &mut Session) -> Result<(), Failure> {
+    fn list_children(&self, session: &mut Session) -> Result<(), Failure> {
         let (children, _) = session.read(session.client.get_children(&self.path)).about(&self.path)?;
         let base = if &*self.path == "/" { "" } else { &*self.path };
         let paths = children.to_sorted().into_iter().map(|name| format!("{base}/{name}"));
@@ -72,8 +75,8 @@ impl Ls {
         let mut window = Window::new();
         for path in paths {
             let request = client.exists(&path).resend().timeout(session.request_timeout).send();
-            window.push(path, 0, request);
-            if let Some((path, stat)) = window.overflow() {
+            window.push(path, request);
+            if let Some((path, stat)) = window.wait_if_full() {
                 self.print_child(&mut session.output, path, stat)?;
             }
         }
@@ -108,6 +111,7 @@ fn name(path: &str) -> &str {
     zk_proto::path::name(path)
 }
 
+/// Formats a line of `ls -l`.
 pub(crate) fn long(label: &str, stat: &Stat) -> String {
     let kind = if crate::tree::is_ephemeral(stat) { 'e' } else { '-' };
     let Stat { version, data_length, num_children, .. } = stat;
@@ -155,7 +159,8 @@ impl Tree {
 }
 
 fn draw(branches: &[bool], is_last: bool, name: &str) -> String {
-    let mut line: String = branches.iter().map(|goes_on| if *goes_on { "│   " } else { "    " }).collect();
+    let mut line: String =
+        branches.iter().map(|has_more_siblings| if *has_more_siblings { "│   " } else { "    " }).collect();
     line.push_str(if is_last { "└── " } else { "├── " });
     line.push_str(name);
     line

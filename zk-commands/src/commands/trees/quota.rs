@@ -10,7 +10,7 @@ use crate::{
     options::Options,
     session::{self, Session},
     text,
-    tree::quotas::{QuotaNodes, StatsTrack},
+    tree::quotas::{QuotaNodes, StatsTrack, UNLIMITED},
 };
 
 const LIMITS_HELP: &str = "\
@@ -54,10 +54,10 @@ impl Quota {
             let reader = session.with_own_output(options);
             let quota = QuotaNodes::new(&reader, &session.client.root().to_server(&self.path)).about(&self.path)?;
             let wanted = StatsTrack {
-                nodes: self.nodes.unwrap_or(-1),
-                bytes: number(self.bytes),
-                hard_nodes: self.hard_nodes.unwrap_or(-1),
-                hard_bytes: number(self.hard_bytes),
+                nodes: self.nodes.unwrap_or(UNLIMITED),
+                bytes: byte_limit(self.bytes),
+                hard_nodes: self.hard_nodes.unwrap_or(UNLIMITED),
+                hard_bytes: byte_limit(self.hard_bytes),
             };
             if self.delete {
                 return if quota.remove()? { Ok(()) } else { Err(no_quota(&self.path)) };
@@ -71,69 +71,65 @@ impl Quota {
 
     fn print(&self, session: &mut Session, quota: &QuotaNodes<'_>) -> Result<(), Failure> {
         let Some((limits, _)) = quota.limits()? else { return Err(no_quota(&self.path)) };
-        let now = quota.usage()?;
+        let usage = quota.usage()?;
         if session.output.is_json() {
-            let value = |value: i64| (value != -1).then_some(value);
+            let value = |value: i64| (value != UNLIMITED).then_some(value);
             return session.output.value(&json!({
                 "path": &*self.path,
-                "nodes": { "now": value(now.nodes), "limit": value(limits.nodes), "hardLimit": value(limits.hard_nodes) },
-                "bytes": { "now": value(now.bytes), "limit": value(limits.bytes), "hardLimit": value(limits.hard_bytes) },
+                "nodes": { "now": value(usage.nodes), "limit": value(limits.nodes), "hardLimit": value(limits.hard_nodes) },
+                "bytes": { "now": value(usage.bytes), "limit": value(limits.bytes), "hardLimit": value(limits.hard_bytes) },
             }));
         }
-        let text = |value: i64| if value == -1 { "none".to_string() } else { value.to_string() };
-        for (name, now, limit, hard) in [
-            ("nodes", now.nodes, limits.nodes, limits.hard_nodes),
-            ("bytes", now.bytes, limits.bytes, limits.hard_bytes),
-        ] {
-            session.output.line(format_args!(
-                "{name} {}, limit {}, hard limit {}",
-                text(now),
-                text(limit),
-                text(hard)
-            ))?;
-        }
-        Ok(())
+        let text = |value: i64| if value == UNLIMITED { "none".to_string() } else { value.to_string() };
+        let line =
+            |name, used, soft, hard| format!("{name} {}, limit {}, hard limit {}", text(used), text(soft), text(hard));
+        session.output.line(line("nodes", usage.nodes, limits.nodes, limits.hard_nodes))?;
+        session.output.line(line("bytes", usage.bytes, limits.bytes, limits.hard_bytes))
     }
 
     fn set(&self, session: &Session, quota: &QuotaNodes<'_>, wanted: StatsTrack) -> Result<(), Failure> {
         if session.read(session.client.exists(&self.path)).about(&self.path)?.is_none() {
             return Err(Failure::new(Exit::NoNode, ErrorCode::NoNode).about(&self.path));
         }
-        let Some((present, version)) = quota.limits()? else { return quota.create(wanted, None) };
-        let keep_unset = |wanted: i64, present: i64| if wanted == -1 { present } else { wanted };
+        let Some((current, version)) = quota.limits()? else { return quota.create(wanted, None) };
+        let keep_unset = |wanted: i64, current: i64| if wanted == UNLIMITED { current } else { wanted };
         let merged = StatsTrack {
-            nodes: keep_unset(wanted.nodes, present.nodes),
-            bytes: keep_unset(wanted.bytes, present.bytes),
-            hard_nodes: keep_unset(wanted.hard_nodes, present.hard_nodes),
-            hard_bytes: keep_unset(wanted.hard_bytes, present.hard_bytes),
+            nodes: keep_unset(wanted.nodes, current.nodes),
+            bytes: keep_unset(wanted.bytes, current.bytes),
+            hard_nodes: keep_unset(wanted.hard_nodes, current.hard_nodes),
+            hard_bytes: keep_unset(wanted.hard_bytes, current.hard_bytes),
         };
         quota.update(merged, version)
     }
 }
 
+/// Selects the limits for [`remove_limits`].
+pub(crate) struct LimitSelection {
+    pub(crate) nodes: bool,
+    pub(crate) bytes: bool,
+    pub(crate) hard_nodes: bool,
+    pub(crate) hard_bytes: bool,
+}
+
 /// Removes some limits of a quota, as zkCli's `delquota` does with an option.
-pub(crate) fn remove_limits(
-    session: &Session,
-    path: &str,
-    [nodes, bytes, hard_nodes, hard_bytes]: [bool; 4],
-) -> Result<(), Failure> {
+pub(crate) fn remove_limits(session: &Session, path: &str, selected: LimitSelection) -> Result<(), Failure> {
     path::validate(path).map_err(|error| Failure::usage(error).about(path))?;
     let quota = QuotaNodes::new(session, &session.client.root().to_server(path)).about(path)?;
-    let (present, version) = quota.limits()?.ok_or_else(|| no_quota(path))?;
-    let unless = |is_removed: bool, limit: i64| if is_removed { -1 } else { limit };
-    let rest = StatsTrack {
-        nodes: unless(nodes, present.nodes),
-        bytes: unless(bytes, present.bytes),
-        hard_nodes: unless(hard_nodes, present.hard_nodes),
-        hard_bytes: unless(hard_bytes, present.hard_bytes),
+    let (current, version) = quota.limits()?.ok_or_else(|| no_quota(path))?;
+    let remove_if = |is_removed: bool, limit: i64| if is_removed { UNLIMITED } else { limit };
+    let remaining = StatsTrack {
+        nodes: remove_if(selected.nodes, current.nodes),
+        bytes: remove_if(selected.bytes, current.bytes),
+        hard_nodes: remove_if(selected.hard_nodes, current.hard_nodes),
+        hard_bytes: remove_if(selected.hard_bytes, current.hard_bytes),
     };
-    quota.update(rest, version)
+    quota.update(remaining, version)
 }
 
 fn no_quota(path: &str) -> Failure {
     Failure::new(Exit::NoNode, "there is no quota").about(path)
 }
 
-fn number(bytes: Option<usize>) -> i64 {
-    bytes.and_then(|bytes| i64::try_from(bytes).ok()).unwrap_or(-1)
+fn byte_limit(bytes: Option<usize>) -> i64 {
+    bytes.and_then(|bytes| i64::try_from(bytes).ok()).unwrap_or(UNLIMITED)
 }

@@ -18,7 +18,7 @@ use crate::{
         rebase::{join_path, rebase, relative_path},
         reserved::Reserved,
         walk::{Position, walk_tree},
-        writer::{self, Move, Tally, WriteOptions, WritePlan},
+        writer::{self, Move, SharedCounts, WriteOptions, WritePlan},
     },
     unfinished,
 };
@@ -75,27 +75,27 @@ impl Mv {
             plan.check_deletions()?;
             let checked = plan.check(self.counters.max_counter_steps)?;
             let mut moving = Move::new(&checked)?;
-            let tally = Tally::default();
-            let is_atomic = moving.fits_at_once();
+            let totals = SharedCounts::default();
+            let is_atomic = moving.fits_one_transaction();
             if is_atomic {
-                unfinished::transaction(|| moving.at_once(&tally))?;
+                unfinished::transaction(|| moving.run_atomically(&totals))?;
             } else {
-                self.with_advice(&tally, || moving.in_steps(&tally, || refuse_differences(source, target)))?;
+                self.with_advice(&totals, || moving.copy_then_delete(&totals, || refuse_differences(source, target)))?;
             }
-            let moved = tally.counts().created;
+            let moved = totals.counts().created;
             session.output.result_in_json(|| json!({ "path": &**to, "moved": moved, "atomic": is_atomic }))
         })
     }
 
     /// Runs `work`, and says how to finish the move if it ends after its first write.
-    fn with_advice(&self, tally: &Tally, work: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+    fn with_advice(&self, totals: &SharedCounts, work: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
         let Self { source, target, .. } = self;
         let advice = format!(
             "the move is unfinished, and some nodes may exist only in {target}: to finish it, run \
              \"zk cp -r --overwrite {source} {target}\", then \"zk rm -r {source}\""
         );
-        let tally = tally.clone();
-        unfinished::report(move || tally.counts().created, move |_| advice.clone(), work)
+        let totals = totals.clone();
+        unfinished::report(move || totals.counts().created, move |_| advice.clone(), work)
     }
 
     fn plan<'a>(
@@ -113,9 +113,10 @@ impl Mv {
         }
         let mut plan = WritePlan::new(target.session, options, target.path, WriteOptions::default())?;
         let mut progress = Progress::of_walk("reading", session, from);
-        let mut lags = LagFinder::new(session, session)?;
+        let mut counter_lags = LagFinder::new(session, session)?;
         let walk = walk_tree(&session.client, session, from)?;
-        for walked in AclOptions::ONE_CONNECTION.contents(session, walk, from, true) {
+        let with_acl = true;
+        for walked in AclOptions::ONE_CONNECTION.contents(session, walk, from, with_acl) {
             let (Position { path, .. }, content) = walked?;
             let content = content?;
             if content.is_ephemeral() {
@@ -124,26 +125,26 @@ impl Mv {
             }
             progress.step();
             let copy = rebase(&path, from, target.path);
-            lags.visit(&copy, &content.node.stat, None);
+            counter_lags.visit(&copy, &content.node.stat, None);
             plan.delete(&path, content.node.stat);
             plan.add(content.into_copy(session, copy))?;
         }
-        self.counters
-            .lags_to_advance(lags, "/")
-            .into_iter()
-            .for_each(|lag| plan.advance_counter(&lag.path, lag.wanted));
+        for lag in self.counters.lags_to_advance(counter_lags, "/") {
+            plan.advance_counter(&lag.path, lag.wanted);
+        }
         Ok(plan)
     }
 }
 
 fn refuse_differences(source: TreeRoot<'_>, target: TreeRoot<'_>) -> Result<(), Failure> {
-    compare(source, Some(target), true, |compared| match difference(&compared) {
+    let with_acl = true;
+    compare(source, Some(target), with_acl, |compared| match difference(&compared) {
         Some((path, ..)) => {
             let message = "another client has changed the node or its copy meanwhile, so both trees stay";
             Err(Failure::new(Exit::Conflict, message).about(join_path(source.path, path)))
         }
         None => Ok(()),
     })?;
-    // The comparison only reports nodes that it cannot read.
+    // The comparison reports unreadable nodes without failing, so fail here.
     source.session.failures.command_result(Ok(()))
 }

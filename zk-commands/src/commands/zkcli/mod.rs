@@ -12,7 +12,7 @@ use serde_json::{Map, json};
 use zk_proto::{AuthInfo, code::AddWatchMode, record::Stat, request::GetData};
 
 pub(crate) use syntax::replacement;
-pub(super) use syntax::{Line, help, own_names};
+pub(super) use syntax::{Line, exclusive_names, help};
 use watches::WatchKind;
 pub(super) use watches::Watches;
 
@@ -32,17 +32,18 @@ use crate::{
 type Words = Vec<OsString>;
 
 impl Line {
-    /// Does what no command of `zk` does, and returns the commands that do the rest.
+    /// Runs the part of the line that has no `zk` equivalent, such as setting a watch. Returns the
+    /// `zk` commands that do the rest.
     pub(crate) fn run(&self, options: &Options, watches: &mut Watches) -> Result<Vec<Words>, Failure> {
-        session::run(options, |session| self.run_in(session, watches))?;
+        session::run(options, |session| self.run_directly(session, watches))?;
         let mut commands = Vec::from_iter(self.translate()?);
-        if self.name == "ls2" || (self.has("s") && matches!(self.name, "ls" | "set" | "getAcl" | "setAcl")) {
+        if self.name == "ls2" || (self.has_option("s") && matches!(self.name, "ls" | "set" | "getAcl" | "setAcl")) {
             commands.push(self.command("stat", &[], []));
         }
         Ok(commands)
     }
 
-    /// Adds to the failure of a command which one it was, because the message may name its options.
+    /// Adds the name of the `zk` command to its failure, because the message may name its options.
     pub(crate) fn explain(&self, failure: Failure, command: &[OsString]) -> Failure {
         match command.first().filter(|name| *name != self.name) {
             Some(name) => failure.with_note(format_args!("{} runs as \"zk {}\"", self.name, name.to_string_lossy())),
@@ -50,24 +51,25 @@ impl Line {
         }
     }
 
+    /// Returns the equivalent `zk` command, if there is one.
     fn translate(&self) -> Result<Option<Words>, Failure> {
         let version = |index: usize| self.arguments.get(index).map(|_| format!("--version={}", self.text(index)));
         Ok(Some(match self.name {
             "create" => {
                 let options = [("s", "-s"), ("e", "-e"), ("c", "-c"), ("t", "--ttl=")];
-                let acl = self.arguments.get(2).map(|_| list(&self.text(2))).transpose()?;
+                let acl = self.arguments.get(2).map(|_| without_empty_entries(&self.text(2))).transpose()?;
                 let mut words = self.command("create", &options, acl.map(|acl| format!("--acl={acl}")));
                 words.extend(self.arguments.get(1).cloned());
                 words
             }
             "set" => {
                 let mut words = self.command("set", &[("v", "--version=")], version(2));
-                words.push(if self.has("b") { decode(&self.text(1))? } else { self.arguments[1].clone() });
+                words.push(if self.has_option("b") { decode(&self.text(1))? } else { self.arguments[1].clone() });
                 words
             }
             "setAcl" => {
                 let mut words = self.command("acl set", &[("v", "--version="), ("R", "-R"), ("r", "-R")], []);
-                words.push(list(&self.text(1))?.into());
+                words.push(without_empty_entries(&self.text(1))?.into());
                 words
             }
             "delete" => self.command("rm", &[("v", "--version=")], version(1)),
@@ -91,26 +93,27 @@ impl Line {
         }))
     }
 
-    /// Returns a command with this line's options under their names in `zk`, more options, and the
-    /// path.
-    fn command(&self, name: &str, options: &[(&str, &str)], more: impl IntoIterator<Item = String>) -> Words {
-        let options = options.iter().filter_map(|(own, name)| Some(format!("{name}{}", self.value(own)?)));
+    /// Builds the `zk` command `name` for this line's path. `options` maps zkCli's option names to
+    /// `zk`'s, as in `("v", "--version=")`.
+    fn command(&self, name: &str, options: &[(&str, &str)], extra_options: impl IntoIterator<Item = String>) -> Words {
+        let options =
+            options.iter().filter_map(|(zkcli_name, name)| Some(format!("{name}{}", self.value(zkcli_name)?)));
         let mut words: Words =
-            name.split(' ').map(String::from).chain(options).chain(more).map(OsString::from).collect();
+            name.split(' ').map(String::from).chain(options).chain(extra_options).map(OsString::from).collect();
         words.extend(self.arguments.first().into_iter().flat_map(|path| ["--".into(), path.clone()]));
         words
     }
 
     fn has_limit(&self) -> bool {
-        ["n", "b", "N", "B"].iter().any(|option| self.has(option))
+        ["n", "b", "N", "B"].iter().any(|option| self.has_option(option))
     }
 
-    fn run_in(&self, session: &mut Session, watches: &mut Watches) -> Result<(), Failure> {
+    fn run_directly(&self, session: &mut Session, watches: &mut Watches) -> Result<(), Failure> {
         let path = NodePath::new(&self.text(0));
         let client = session.client.clone();
         match self.name {
             "get" => self.get(session, watches, &path)?,
-            "ls" if self.has("w") => {
+            "ls" if self.has_option("w") => {
                 let (_, _, watcher) = session.read(client.get_children(&path).watch()).about(&path)?;
                 watches.add(&path, WatchKind::Children, watcher);
             }
@@ -121,7 +124,7 @@ impl Line {
             "config" => {
                 const PATH: &str = "/zookeeper/config";
                 let (data, stat, watcher) = session.read(client.get_config().watch()).about(PATH)?;
-                if self.has("w") {
+                if self.has_option("w") {
                     watches.add(PATH, WatchKind::Data, watcher);
                 }
                 print_config(&mut session.output, &data, &stat)?;
@@ -145,7 +148,10 @@ impl Line {
             "removewatches" => {
                 use WatchKind::{Children, Data, Persistent, Recursive};
                 let kinds = [("c", Children), ("d", Data), ("p", Persistent), ("r", Recursive)];
-                watches.remove(&path, kinds.into_iter().find(|(option, _)| self.has(option)).map(|(_, kind)| kind))?;
+                watches.remove(
+                    &path,
+                    kinds.into_iter().find(|(option, _)| self.has_option(option)).map(|(_, kind)| kind),
+                )?;
             }
             "printwatches" => watches.are_silent = self.text(0) != "on",
             "addauth" => {
@@ -163,7 +169,13 @@ impl Line {
                 session.output.result(|| json!({ "path": &*path, "descendants": count }), || count.to_string())?;
             }
             "delquota" if self.has_limit() => {
-                quota::remove_limits(session, &path, ["n", "b", "N", "B"].map(|option| self.has(option)))?;
+                let selected = quota::LimitSelection {
+                    nodes: self.has_option("n"),
+                    bytes: self.has_option("b"),
+                    hard_nodes: self.has_option("N"),
+                    hard_bytes: self.has_option("B"),
+                };
+                quota::remove_limits(session, &path, selected)?;
             }
             "close" => {
                 watches.clear();
@@ -177,7 +189,7 @@ impl Line {
 
     /// Reads data and stat in one request, so that the version is that of the data.
     fn get(&self, session: &mut Session, watches: &mut Watches, path: &str) -> Result<(), Failure> {
-        let node = if self.has("w") {
+        let node = if self.has_option("w") {
             let (node, watcher) = session.read(session.client.request_watched(GetData::new(path))).about(path)?;
             watches.add(path, WatchKind::Data, watcher);
             node
@@ -192,7 +204,7 @@ impl Line {
             return session.output.value(&object.into());
         }
         let data = node.data.unwrap_or_default();
-        let data = match (self.has("b"), self.has("x")) {
+        let data = match (self.has_option("b"), self.has_option("x")) {
             (true, _) => BASE64_STANDARD.encode(data).into(),
             (_, true) => data.iter().map(|byte| format!("{byte:02x}")).collect::<String>().into(),
             _ => data,
@@ -210,12 +222,12 @@ impl Line {
         if !output.is_terminal() && !data.ends_with(b"\n") {
             output.line("")?;
         }
-        if self.has("s") { print_stat(output, stat) } else { Ok(()) }
+        if self.has_option("s") { print_stat(output, stat) } else { Ok(()) }
     }
 }
 
 /// Drops the empty entries of an access control list, which zkCli's scripts may have.
-fn list(text: &str) -> Result<String, Failure> {
+fn without_empty_entries(text: &str) -> Result<String, Failure> {
     let parts: Vec<_> = text.split(',').filter(|part| !part.trim().is_empty()).collect();
     if parts.is_empty() { Err(Failure::usage("the access control list is empty")) } else { Ok(parts.join(",")) }
 }

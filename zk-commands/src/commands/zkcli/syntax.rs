@@ -10,6 +10,7 @@ struct Syntax {
     usage: &'static str,
     /// Its options, separated by blanks. Those with a value end with `=`.
     options: &'static str,
+    /// The allowed number of positional arguments.
     arguments: RangeInclusive<usize>,
 }
 
@@ -23,7 +24,7 @@ const fn syntax(
 }
 
 /// Commands that only zkCli has.
-const OWN: &[Syntax] = &[
+const ZKCLI_ONLY: &[Syntax] = &[
     syntax("addauth", "SCHEME SECRET", "", 1..=2),
     syntax("addWatch", "[-m PERSISTENT|PERSISTENT_RECURSIVE] PATH", "m=", 1..=1),
     syntax("close", "", "", 0..=0),
@@ -43,7 +44,7 @@ const OWN: &[Syntax] = &[
     syntax("version", "", "", 0..=0),
 ];
 
-/// Commands that `zk` has too. A line is zkCli's only if it would be invalid otherwise.
+/// Commands that `zk` has too. zkCli's syntax applies only to lines that `zk` would reject.
 const SHARED: &[Syntax] = &[
     syntax("config", "[-s] [-w]", "s w", 0..=0),
     syntax("create", "[-s] [-e] [-c] [-t TTL] PATH [DATA] [ACL,ACL]", "s e c t=", 1..=3),
@@ -60,13 +61,14 @@ const SHARED: &[Syntax] = &[
 ];
 
 /// Returns the names of the commands that only zkCli has.
-pub(crate) fn own_names() -> impl Iterator<Item = &'static str> {
-    OWN.iter().map(|syntax| syntax.name)
+pub(crate) fn exclusive_names() -> impl Iterator<Item = &'static str> {
+    ZKCLI_ONLY.iter().map(|syntax| syntax.name)
 }
 
-/// Returns what does the work of one of zkCli's own commands on the command line.
+/// Returns the `zk` command to suggest for a command that only zkCli has.
 pub(crate) fn replacement(name: &str) -> Option<&'static str> {
-    let name = own_names().chain(["connect", "history", "redo", "quit"]).find(|own| own.eq_ignore_ascii_case(name))?;
+    let name =
+        exclusive_names().chain(["connect", "history", "redo", "quit"]).find(|own| own.eq_ignore_ascii_case(name))?;
     Some(match name {
         "addauth" => "zk --auth SCHEME:SECRET",
         "addWatch" => "zk watch",
@@ -87,7 +89,7 @@ pub(crate) fn replacement(name: &str) -> Option<&'static str> {
 
 /// Returns the help of all commands.
 pub(crate) fn help() -> String {
-    let mut lines: Vec<_> = OWN.iter().chain(SHARED).map(|syntax| format!("  {}", syntax.usage())).collect();
+    let mut lines: Vec<_> = ZKCLI_ONLY.iter().chain(SHARED).map(|syntax| format!("  {}", syntax.usage())).collect();
     lines.sort_by_key(|line| line.to_lowercase());
     format!(
         "These commands of zkCli work too, with the output of zk. Events of watches are printed after the \
@@ -108,7 +110,7 @@ impl Line {
     /// Parses a line. Returns `None` if it is not zkCli's.
     pub(crate) fn parse(words: &[OsString]) -> Result<Option<Self>, Failure> {
         let Some((name, rest)) = words.split_first() else { return Ok(None) };
-        if let Some(syntax) = OWN.iter().find(|syntax| name == syntax.name) {
+        if let Some(syntax) = ZKCLI_ONLY.iter().find(|syntax| name == syntax.name) {
             let line = syntax.parse(rest).ok_or_else(|| Failure::usage(format_args!("usage: {}", syntax.usage())));
             return line.map(Some);
         }
@@ -127,15 +129,15 @@ impl Line {
     fn is_invalid_for_zk(&self) -> bool {
         let is_absolute = || self.text(0).starts_with('/');
         match self.name {
-            "create" => self.has("t") || self.arguments.len() == 3,
-            "ls" => self.has("w") || (self.has("s") && is_absolute()),
+            "create" => self.has_option("t") || self.arguments.len() == 3,
+            "ls" => self.has_option("w") || (self.has_option("s") && is_absolute()),
             // Before 3.5, the version came after the data.
             "set" if self.arguments.len() == 3 => is_absolute() && self.text(2).parse::<i32>().is_ok(),
             _ => !self.options.is_empty(),
         }
     }
 
-    pub(super) fn has(&self, option: &str) -> bool {
+    pub(super) fn has_option(&self, option: &str) -> bool {
         self.value(option).is_some()
     }
 
@@ -159,6 +161,7 @@ impl Syntax {
         let mut words = words.iter();
         while let Some(word) = words.next() {
             let option = word.to_str().and_then(|word| word.strip_prefix('-'));
+            // A lone `-` and negative numbers are arguments, as is everything after `--`.
             match option.filter(|name| !name.is_empty() && name.parse::<f64>().is_err()) {
                 None => line.arguments.push(word.clone()),
                 Some("-") => line.arguments.extend(words.by_ref().cloned()),

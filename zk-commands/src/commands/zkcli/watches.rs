@@ -1,4 +1,5 @@
-//! Watches that outlive the command that has set them.
+//! The watches that zkCli commands such as `get -w` set in `zk shell`. They outlive their command,
+//! and the shell prints their events after each line.
 
 use std::{
     pin::pin,
@@ -19,6 +20,7 @@ use crate::{
 #[derive(Default)]
 pub(crate) struct Watches {
     all: Vec<Watch>,
+    /// Set by `printwatches off`.
     pub(super) are_silent: bool,
 }
 

@@ -16,7 +16,7 @@
 //! As a result, an interruption is safe at any point. The command's credentials can still finish
 //! every node, and no other client has access that neither ACL gives it.
 //!
-//! The input is a [`WritePlan`]. It has a *step* for each node to create or overwrite. A step has
+//! The input is a [`WritePlan`]. It has a `NodeWrite` for each node to create or overwrite, with
 //! the node's current state in `old` (`None` for a new node), and its final ACL in `acl` (`None`
 //! if the plan sets none).
 
@@ -92,15 +92,15 @@ impl WritePlan<'_> {
         grants: &Grants,
         parents: &Parents,
     ) -> Result<(), Failure> {
-        for step in self.steps.iter_mut().filter(|step| step.old.is_none()) {
-            let Some(final_acl) = step.acl.clone() else { continue };
-            let Some(writes_below) = parents.get(&*step.path) else { continue };
+        for write in self.writes.iter_mut().filter(|write| write.old.is_none()) {
+            let Some(final_acl) = write.acl.clone() else { continue };
+            let Some(writes_below) = parents.get(&*write.path) else { continue };
             if !grants.allows(&final_acl, writes_below.needed_perms()) {
-                // The node is created with `step.acl`. The final ACL moves to the schedule.
-                step.acl = Some(add_temporary_entry(self.session, grants, &step.path, &final_acl)?);
+                // The node is created with `write.acl`. The final ACL moves to the schedule.
+                write.acl = Some(add_temporary_entry(self.session, grants, &write.path, &final_acl)?);
                 schedule.temporary_entries += 1;
                 // A new node has ACL version 0.
-                schedule.after.push(SetAcl { path: step.path.clone(), acl: final_acl, version: 0 });
+                schedule.after.push(SetAcl { path: write.path.clone(), acl: final_acl, version: 0 });
             }
         }
         Ok(())

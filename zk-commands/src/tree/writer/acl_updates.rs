@@ -68,10 +68,10 @@ impl WritePlan<'_> {
     /// may need a temporary entry.
     fn planned_acl_updates(&self, denied: &BTreeSet<String>) -> Vec<AclUpdate> {
         let mut updates = Vec::new();
-        for step in &self.steps {
-            let (Some(old), Some(acl)) = (&step.old, &step.acl) else { continue };
-            if **acl != *old.acl || denied.contains(&*step.path) {
-                let set_final = SetAcl { path: step.path.clone(), acl: acl.clone(), version: old.stat.aversion };
+        for write in &self.writes {
+            let (Some(old), Some(acl)) = (&write.old, &write.acl) else { continue };
+            if **acl != *old.acl || denied.contains(&*write.path) {
+                let set_final = SetAcl { path: write.path.clone(), acl: acl.clone(), version: old.stat.aversion };
                 updates.push(AclUpdate { old_acl: old.acl.clone(), set_final });
             }
         }
@@ -84,7 +84,7 @@ impl WritePlan<'_> {
     /// Only `zk mirror` may do that: see [`check_restorable`](Self::check_restorable).
     fn updates_restoring_old_acl(&self, denied: &BTreeSet<String>) -> Result<Vec<AclUpdate>, Failure> {
         let paths: Vec<_> =
-            denied.iter().filter(|path| self.step(path).is_none_or(|step| step.acl.is_none())).collect();
+            denied.iter().filter(|path| self.write_at(path).is_none_or(|write| write.acl.is_none())).collect();
         self.check_restorable(&paths)?;
 
         let Session { without_chroot: client, request_timeout, .. } = self.session;
@@ -107,7 +107,7 @@ impl WritePlan<'_> {
     /// with the source.
     fn check_restorable(&self, paths: &[&String]) -> Result<(), Failure> {
         let deleted: BTreeSet<_> = self.deletions.iter().map(|(path, _)| path).collect();
-        let mirrors_acls = self.write.is_mirror && !self.write.no_acl;
+        let mirrors_acls = self.options.is_mirror && !self.options.no_acl;
         for path in paths {
             // `mirror` compares no node outside its tree, such as the parent of the root.
             let is_in_tree = relative_path(path, &self.root).is_some();
@@ -123,8 +123,8 @@ impl WritePlan<'_> {
     /// Fails if the server would refuse a final ACL, or drop one of its entries. Returns the
     /// [`Grants`], which tell what each final or old ACL allows the command to do.
     fn check_final_acls(&self, updates: &[AclUpdate]) -> Result<Grants, Failure> {
-        let new_nodes = self.steps.iter().filter(|step| step.old.is_none());
-        let of_new_nodes = new_nodes.filter_map(|step| Some((&*step.path, step.acl.as_deref()?)));
+        let new_nodes = self.writes.iter().filter(|write| write.old.is_none());
+        let of_new_nodes = new_nodes.filter_map(|write| Some((&*write.path, write.acl.as_deref()?)));
         let of_existing_nodes = updates.iter().map(|update| (&*update.set_final.path, &*update.set_final.acl));
         let mut final_acls: Vec<(&str, &[Acl])> = of_new_nodes.chain(of_existing_nodes).collect();
         // Neighbouring nodes mostly have the same ACL, which needs only one check.

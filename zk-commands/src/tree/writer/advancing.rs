@@ -1,7 +1,7 @@
-//! Advances the [counters](crate::tree::counters) of sequential nodes.
+//! Advances the [counters](crate::tree::counters) from which sequential nodes get their numbers.
 //!
-//! Each step creates and deletes a child in one transaction, so no client ever lists that child,
-//! and no interruption leaves it.
+//! No request sets a counter. A *step* raises it by one: it creates and deletes a child in one
+//! transaction, so no client ever lists that child, and no interruption leaves it behind.
 
 use std::{collections::HashMap, ops::Range};
 
@@ -27,64 +27,66 @@ use crate::{
 
 /// The size of a transaction in the servers' log, unless one step is larger.
 const TRANSACTION_BYTES: usize = 32 << 10;
-/// Makes a transaction count as larger, so that at most eight full ones are in flight.
-const WEIGHT: usize = 16;
+/// Makes a transaction count as larger in the pipeline's byte limit, so that at most eight full
+/// ones are in flight.
+const WINDOW_WEIGHT: usize = 16;
 /// From so many steps on, other clients notice the load, so the command announces it.
 const MANY_STEPS: u64 = 100_000;
 
-/// A node, and the numbers that it has to skip.
-pub(super) type Gap = (String, Range<u32>);
+/// A node's server path, and the range from its counter's predicted value to the wanted one.
+pub(super) type CounterGap = (String, Range<u32>);
 
 impl WritePlan<'_> {
-    /// Returns the counter that each node has once the plan's nodes exist, if none is advanced.
-    /// `None` for the servers' own nodes and for missing ones. The paths are the client's.
+    /// Predicts each node's counter after the plan's creates, but before any steps. Returns `None`
+    /// for reserved and missing nodes. Takes client paths.
     pub(crate) fn next_numbers(&mut self, paths: &[&str]) -> Result<Vec<Option<u32>>, Failure> {
-        let parents = self.read_places().and_then(|()| self.parents()).map_err(with_nothing_changed_note)?;
+        let parents = self.resolve_pending().and_then(|()| self.parents()).map_err(with_nothing_changed_note)?;
         let on_server =
             |path: &&str| (!self.is_reserved(path)).then(|| self.session.client.root().to_server(path).into());
         let paths: Vec<Option<String>> = paths.iter().map(on_server).collect();
-        let reached =
-            self.reached(paths.iter().filter_map(Option::as_deref), &parents).map_err(with_nothing_changed_note)?;
-        Ok(paths.iter().map(|path| reached.get(path.as_deref()?).copied()).collect())
+        let predicted = self
+            .predict_counters(paths.iter().filter_map(Option::as_deref), &parents)
+            .map_err(with_nothing_changed_note)?;
+        Ok(paths.iter().map(|path| predicted.get(path.as_deref()?).copied()).collect())
     }
 
-    /// As [`next_numbers`](Self::next_numbers), by the servers' paths.
-    fn reached<'p>(
+    /// Like [`next_numbers`](Self::next_numbers), by server paths.
+    fn predict_counters<'p>(
         &self,
         paths: impl Iterator<Item = &'p str>,
         parents: &Parents,
     ) -> Result<HashMap<&'p str, u32>, Failure> {
-        let created = |path: &str| parents.get(path).map_or(0, |below| below.created);
+        let created = |path: &str| parents.get(path).map_or(0, |changes| changes.created);
         let (new, existing): (Vec<_>, Vec<_>) = paths.partition(|path| self.is_new(path));
-        let mut reached: HashMap<_, _> = new.into_iter().map(|path| (path, created(path))).collect();
+        let mut predicted: HashMap<_, _> = new.into_iter().map(|path| (path, created(path))).collect();
         let keeper_zxid = if existing.is_empty() { None } else { keeper_zxid(self.session)? };
         let Session { without_chroot: client, request_timeout, .. } = self.session;
-        // Unlike `exists`, this also works with only the permission "a".
+        // Unlike `exists`, this also works with only the `ADMIN` permission.
         for (path, read) in pipelined(existing, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
             let now = match read {
                 Ok((_, stat)) => Counter::read(self.session, path, &stat, keeper_zxid)?.next_number(),
-                // In doubt, a counter rather skips numbers than repeats them.
+                // Assume the lowest value: skipping numbers is safer than repeating them.
                 Err(Error::Server(ErrorCode::NoAuth)) => 0,
                 Err(Error::Server(ErrorCode::NoNode)) => continue,
                 Err(error) => return Err(failure_at(self.session, path, ReadError(error))),
             };
-            reached.insert(path, now.saturating_add(created(path)));
+            predicted.insert(path, now.saturating_add(created(path)));
         }
-        Ok(reached)
+        Ok(predicted)
     }
 
     /// Returns the numbers that are left to skip once the plan's nodes exist. Refuses more than
     /// `max_steps` in all.
-    pub(super) fn gaps(&self, parents: &mut Parents, max_steps: u64) -> Result<Vec<Gap>, Failure> {
-        let reached = self.reached(self.counters.iter().map(|(path, _)| path.as_str()), parents)?;
-        let gap = |(path, wanted): &(String, u32)| Some((path.clone(), *reached.get(path.as_str())?..*wanted));
-        let mut gaps: Vec<Gap> = self.counters.iter().filter_map(gap).collect();
-        gaps.retain(|(_, numbers)| !numbers.is_empty());
-        for (path, _) in &gaps {
-            parents.entry(path.clone()).or_default().skips_numbers = true;
+    pub(super) fn counter_gaps(&self, parents: &mut Parents, max_steps: u64) -> Result<Vec<CounterGap>, Failure> {
+        let predicted = self.predict_counters(self.counters.iter().map(|(path, _)| path.as_str()), parents)?;
+        let gap = |(path, wanted): &(String, u32)| Some((path.clone(), *predicted.get(path.as_str())?..*wanted));
+        let mut counter_gaps: Vec<CounterGap> = self.counters.iter().filter_map(gap).collect();
+        counter_gaps.retain(|(_, numbers)| !numbers.is_empty());
+        for (path, _) in &counter_gaps {
+            parents.entry(path.clone()).or_default().advances_counter = true;
         }
-        let steps = total(&gaps);
-        match gaps.iter().max_by_key(|(_, numbers)| numbers.len()) {
+        let steps = total_steps(&counter_gaps);
+        match counter_gaps.iter().max_by_key(|(_, numbers)| numbers.len()) {
             Some((path, Range { start, end })) if steps > max_steps => {
                 let message = format!(
                     "the next sequential child would get the number {start} instead of {end}, and advancing all \
@@ -93,13 +95,13 @@ impl WritePlan<'_> {
                 );
                 Err(self.refusal(path, Exit::Other, message))
             }
-            _ => Ok(gaps),
+            _ => Ok(counter_gaps),
         }
     }
 }
 
-fn total(gaps: &[Gap]) -> u64 {
-    gaps.iter().map(|(_, numbers)| numbers.len() as u64).sum()
+fn total_steps(counter_gaps: &[CounterGap]) -> u64 {
+    counter_gaps.iter().map(|(_, numbers)| numbers.len() as u64).sum()
 }
 
 /// Returns the size of a step in the servers' log, with a margin.
@@ -113,19 +115,23 @@ pub(super) fn steps(parent: &str, numbers: Range<u32>) -> impl Iterator<Item = O
     children.flat_map(|child| [trial::create(&child), Op::delete(child, None)])
 }
 
-pub(super) fn skip_numbers(session: &Session, gaps: &[Gap]) -> Result<(), Failure> {
-    let transactions = gaps.iter().flat_map(|(path, numbers)| {
-        let count = (TRANSACTION_BYTES / step_bytes(path)).max(1);
-        numbers.clone().step_by(count).map(move |first| (path, first..numbers.end.min(first + count as u32)))
+/// Takes the steps for all gaps, in pipelined transactions.
+pub(super) fn advance_counters(session: &Session, counter_gaps: &[CounterGap]) -> Result<(), Failure> {
+    let transactions = counter_gaps.iter().flat_map(|(path, numbers)| {
+        let steps_per_transaction = (TRANSACTION_BYTES / step_bytes(path)).max(1);
+        numbers
+            .clone()
+            .step_by(steps_per_transaction)
+            .map(move |first| (path, first..numbers.end.min(first + steps_per_transaction as u32)))
     });
     let send = |(parent, numbers): &(&String, Range<u32>)| {
         let multi = session.without_chroot.multi().ops(steps(parent, numbers.clone()));
-        (numbers.len() * step_bytes(parent) * WEIGHT, multi.timeout(session.request_timeout).send())
+        (numbers.len() * step_bytes(parent) * WINDOW_WEIGHT, multi.timeout(session.request_timeout).send())
     };
-    if let steps @ MANY_STEPS.. = total(gaps) {
+    if let steps @ MANY_STEPS.. = total_steps(counter_gaps) {
         note(format_args!("zk: advancing counters by {steps} steps (--max-counter-steps); {STEP_COST}"));
     }
-    let mut progress = Progress::with_total("advancing counters", total(gaps));
+    let mut progress = Progress::with_total("advancing counters", total_steps(counter_gaps));
     for ((parent, numbers), result) in pipelined_by_size(transactions, send) {
         interrupt::check()?;
         result.map_err(|error| {

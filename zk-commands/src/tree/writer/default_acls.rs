@@ -22,7 +22,7 @@ use zk_proto::{acl::Perms, client::Error, code::ErrorCode, path, record::Acl};
 use super::{
     check::Parents,
     failure_at,
-    plan::{Step, WritePlan},
+    plan::{NodeWrite, WritePlan},
 };
 use crate::{
     failure::{Exit, Failure, ReadError},
@@ -45,10 +45,10 @@ impl WritePlan<'_> {
         if self.has_acl_of_kafka {
             self.protect_private_nodes(parents)?;
         }
-        for step in self.steps.iter_mut().filter(|step| is_new_without_acl(step)) {
-            step.acl.clone_from(&self.default_acl);
+        for write in self.writes.iter_mut().filter(|write| is_new_without_acl(write)) {
+            write.acl.clone_from(&self.default_acl);
         }
-        if self.write.no_acl {
+        if self.options.no_acl {
             return Ok(());
         }
         self.inherit_acls(parents)?;
@@ -58,9 +58,9 @@ impl WritePlan<'_> {
 
     /// Warns about the first new node that stays open although the source protects its parent.
     fn warn_of_open_children(&self) {
-        let is_protected = |parent: &&Step| parent.acl.as_ref().is_some_and(|acl| !grants_anyone(acl, Perms::ALL));
-        let open_nodes = self.steps.iter().filter(|step| is_new_without_acl(step));
-        let mut parents = open_nodes.filter_map(|step| self.step(path::parent(&step.path)?));
+        let is_protected = |parent: &&NodeWrite| parent.acl.as_ref().is_some_and(|acl| !grants_anyone(acl, Perms::ALL));
+        let open_nodes = self.writes.iter().filter(|write| is_new_without_acl(write));
+        let mut parents = open_nodes.filter_map(|write| self.write_at(path::parent(&write.path)?));
         if let Some(parent) = parents.find(is_protected) {
             warn_of_open_nodes_below(self.session.client.root().to_client(&parent.path).unwrap_or(&parent.path));
         }
@@ -68,15 +68,15 @@ impl WritePlan<'_> {
 
     /// Restricts private new nodes to their creator. Kafka's default ACL lets all clients read.
     fn protect_private_nodes(&mut self, parents: &Parents) -> Result<(), Failure> {
-        let new_paths = self.steps.iter().filter(|step| step.old.is_none()).map(|step| &*step.path);
+        let new_paths = self.writes.iter().filter(|write| write.old.is_none()).map(|write| &*write.path);
         let new_subtrees = new_paths.filter(|path| !path::parent(path).is_some_and(|parent| self.is_new(parent)));
         let mut private = PrivateNodes::above(self.session, new_subtrees)?;
         let creator_only: Rc<[Acl]> = Acl::creator_all().into();
-        for step in &mut self.steps {
-            match &step.acl {
+        for write in &mut self.writes {
+            match &write.acl {
                 // The ACL that a parent is about to get decides whether its children are private.
-                Some(acl) if parents.contains_key(&*step.path) => private.record_acl(&step.path, acl),
-                None if step.old.is_none() && private.includes(&step.path) => step.acl = Some(creator_only.clone()),
+                Some(acl) if parents.contains_key(&*write.path) => private.record_acl(&write.path, acl),
+                None if write.old.is_none() && private.includes(&write.path) => write.acl = Some(creator_only.clone()),
                 Some(_) | None => {}
             }
         }
@@ -87,22 +87,22 @@ impl WritePlan<'_> {
     fn inherit_acls(&mut self, parents: &Parents) -> Result<(), Failure> {
         let mut inheritable = self.read_inheritable_acls()?;
         // Parents come before their children, so one pass reaches all levels.
-        for step in self.steps.iter_mut().filter(|step| is_new_without_acl(step)) {
-            let Some(acl) = path::parent(&step.path).and_then(|parent| inheritable.get(parent)).cloned() else {
+        for write in self.writes.iter_mut().filter(|write| is_new_without_acl(write)) {
+            let Some(acl) = path::parent(&write.path).and_then(|parent| inheritable.get(parent)).cloned() else {
                 continue;
             };
-            if parents.contains_key(&*step.path) {
-                inheritable.insert(step.path.clone(), acl.clone());
+            if parents.contains_key(&*write.path) {
+                inheritable.insert(write.path.clone(), acl.clone());
             }
-            step.acl = Some(acl);
+            write.acl = Some(acl);
         }
         Ok(())
     }
 
     /// Reads the ACLs of the existing parents of new nodes that have none. Leaves out open ACLs.
     fn read_inheritable_acls(&self) -> Result<InheritableAcls, Failure> {
-        let children = self.steps.iter().filter(|step| is_new_without_acl(step));
-        let mut parents: BTreeSet<_> = children.filter_map(|step| path::parent(&step.path)).collect();
+        let children = self.writes.iter().filter(|write| is_new_without_acl(write));
+        let mut parents: BTreeSet<_> = children.filter_map(|write| path::parent(&write.path)).collect();
         parents.retain(|path| self.keeps_existing_acl(path));
 
         let Session { without_chroot: client, request_timeout, .. } = self.session;
@@ -130,8 +130,8 @@ impl WritePlan<'_> {
     }
 }
 
-fn is_new_without_acl(step: &Step) -> bool {
-    step.old.is_none() && step.acl.is_none()
+fn is_new_without_acl(write: &NodeWrite) -> bool {
+    write.old.is_none() && write.acl.is_none()
 }
 
 fn warn_of_open_nodes_below(path: &str) {

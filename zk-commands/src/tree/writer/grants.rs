@@ -93,7 +93,7 @@ impl Grants {
             entry_by_id.insert(id_key(&entry), entry);
         }
         let node = find_trial_node(session, root)?;
-        let trials = trial::each(session, entry_by_id, |(_, entry)| trial_operations(&node, entry))?;
+        let trials = trial::run_each(session, entry_by_id, |(_, entry)| trial_operations(&node, entry))?;
         let status_by_id = trials.into_iter().map(|((id, _), refused)| (id, IdStatus::from_trial(refused))).collect();
         Ok(Self { status_by_id })
     }
@@ -188,7 +188,7 @@ impl Grants {
 /// `root` under which the command may create a child, or `/` if there is none.
 fn find_trial_node(session: &Session, root: &str) -> Result<String, Failure> {
     let create_child = |parent: &&str| vec![trial::create(&trial::child_of(parent))];
-    let trials = trial::each(session, path::ancestors(root), create_child)?;
+    let trials = trial::run_each(session, path::ancestors(root), create_child)?;
     let parent = trials.iter().find(|(_, refused)| refused.is_none()).map_or("/", |(parent, _)| parent);
     Ok(trial::child_of(parent))
 }

@@ -1,9 +1,11 @@
 //! Carries out the plan of `mv`. A source node is deleted only if it is the one that was copied.
 //!
-//! A transaction can check only versions of data. They begin again when a node is created again,
-//! and say nothing of ACLs and counters. So each `Stat` is read directly before the transaction.
-//! The transaction then empties each node before it deletes it, because only that operation returns
-//! a `Stat`: it shows a change that came between the two.
+//! A `multi` can check only data versions, which restart when a node is recreated, and do not cover
+//! ACLs or [sequence counters](crate::tree::counters). So there are two more checks:
+//!
+//! 1. Directly before the `multi`, each node's `Stat` is compared with that of the copied node.
+//! 2. The `multi` *empties* each node with `setData` before it deletes it, because a delete returns
+//!    no `Stat`. This reveals a change since the first check, which is then reported.
 
 use std::collections::{HashMap, HashSet};
 
@@ -17,8 +19,8 @@ use zk_proto::{
 };
 
 use super::{
-    Checked, Tally, advancing,
-    check::{NODES_A_TRIAL, request_bytes},
+    CheckedPlan, SharedCounts, advancing,
+    check::{NODES_PER_TRIAL, request_bytes},
     failure_at,
     plan::with_nothing_changed_note,
     trial,
@@ -35,16 +37,16 @@ use crate::{
 const CHANGED_LATE: &str = "another client has replaced the node, changed its list or created a child just before its \
                             deletion; the copy does not have that change";
 /// What an operation may take in the servers' log or in the reply, besides its path and data.
-const LOG_BYTES: usize = 44;
+const OP_OVERHEAD_BYTES: usize = 44;
 /// The size of a transaction that deletes a part of the source. Servers keep their last 500.
-const STEP_BYTES: usize = 64 << 10;
+const DELETE_BATCH_BYTES: usize = 64 << 10;
 
-/// A node of the source, as it was copied.
-type Copied = (String, Stat);
+/// A source node's server path, and its `Stat` when it was copied.
+type SourceNode = (String, Stat);
 
 /// A checked plan whose deletions are the source of its other nodes.
 pub(crate) struct Move<'a> {
-    checked: &'a Checked<'a>,
+    checked: &'a CheckedPlan<'a>,
     /// The nodes of the source that the command may delete, but not empty.
     read_only: HashSet<&'a str>,
     is_keeper: bool,
@@ -53,57 +55,62 @@ pub(crate) struct Move<'a> {
 }
 
 impl<'a> Move<'a> {
-    pub(crate) fn new(checked: &'a Checked<'a>) -> Result<Self, Failure> {
+    /// Finds the source nodes that the command may not write. Runs [`trial`]s in batches, and then
+    /// for each node of a refused batch.
+    pub(crate) fn new(checked: &'a CheckedPlan<'a>) -> Result<Self, Failure> {
         let session = checked.plan.session;
-        let empty = |(path, _): &Copied| Op::set_data(path.as_str(), b"", None).into_owned();
-        let many = checked.plan.deletions.chunks(NODES_A_TRIAL);
-        let tried = trial::each(session, many, |nodes| nodes.iter().map(empty).collect())?;
-        let doubtful = tried.into_iter().filter(|(_, refused)| refused.is_some()).flat_map(|(nodes, _)| nodes);
-        let tried = trial::each(session, doubtful, |node| vec![empty(node)])?;
+        let empty = |(path, _): &SourceNode| Op::set_data(path.as_str(), b"", None).into_owned();
+        let batches = checked.plan.deletions.chunks(NODES_PER_TRIAL);
+        let tried = trial::run_each(session, batches, |nodes| nodes.iter().map(empty).collect())?;
+        let in_refused_batches =
+            tried.into_iter().filter(|(_, refused)| refused.is_some()).flat_map(|(nodes, _)| nodes);
+        let tried = trial::run_each(session, in_refused_batches, |node| vec![empty(node)])?;
         let read_only = tried.into_iter().filter_map(|((path, _), refused)| refused.map(|_| path.as_str())).collect();
         Ok(Self { checked, read_only, is_keeper: is_keeper(session)?, emptied: HashMap::new() })
     }
 
     /// Returns whether one transaction can write and delete all nodes.
-    pub(crate) fn fits_at_once(&self) -> bool {
-        let Checked { plan, gaps, acls } = self.checked;
-        let bytes = (plan.steps.iter().map(|step| request_bytes(step) + LOG_BYTES))
+    pub(crate) fn fits_one_transaction(&self) -> bool {
+        let CheckedPlan { plan, counter_gaps, acls } = self.checked;
+        let bytes = (plan.writes.iter().map(|write| request_bytes(write) + OP_OVERHEAD_BYTES))
             .chain(plan.deletions.iter().map(deletion_bytes))
-            .chain(gaps.iter().map(|(path, numbers)| numbers.len().saturating_mul(advancing::step_bytes(path))));
+            .chain(
+                counter_gaps.iter().map(|(path, numbers)| numbers.len().saturating_mul(advancing::step_bytes(path))),
+            );
         let limit = Limits::default().send_frame_bytes.min(plan.max_request_bytes);
         // No transaction can set an ACL.
         acls.before.is_empty() && acls.after.is_empty() && bytes.fold(0, usize::saturating_add) <= limit
     }
 
     /// Writes and deletes all nodes in one transaction.
-    pub(crate) fn at_once(&mut self, tally: &Tally) -> Result<(), Failure> {
-        let Checked { plan, gaps, .. } = self.checked;
-        let ops = plan.steps.iter().filter_map(|step| self.checked.op(step).transpose());
+    pub(crate) fn run_atomically(&mut self, totals: &SharedCounts) -> Result<(), Failure> {
+        let CheckedPlan { plan, counter_gaps, .. } = self.checked;
+        let ops = plan.writes.iter().filter_map(|write| self.checked.op(write).transpose());
         let mut ops = ops.collect::<Result<Vec<_>, _>>()?;
-        ops.extend(gaps.iter().flat_map(|(path, numbers)| advancing::steps(path, numbers.clone())));
+        ops.extend(counter_gaps.iter().flat_map(|(path, numbers)| advancing::steps(path, numbers.clone())));
         // Without a reply, the transaction may have been applied.
         let explain = |failure: Failure| {
             if failure.code() == Exit::Connection as u8 { failure } else { with_nothing_changed_note(failure) }
         };
         self.delete(&plan.deletions, ops).map_err(explain)?;
-        tally.update(|counts| counts.created += plan.steps.len() as u64);
+        totals.update(|counts| counts.created += plan.writes.len() as u64);
         Ok(())
     }
 
     /// Writes all nodes, calls `verify`, and then deletes the source until a node has changed.
-    pub(crate) fn in_steps(
+    pub(crate) fn copy_then_delete(
         &mut self,
-        tally: &Tally,
+        totals: &SharedCounts,
         verify: impl FnOnce() -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let plan = &self.checked.plan;
-        self.checked.write(tally)?;
+        self.checked.write(totals)?;
         verify()?;
-        self.refuse_changes(&plan.deletions).map_err(|failure| failure.with_note("both trees stay"))?;
+        self.check_unchanged(&plan.deletions).map_err(|failure| failure.with_note("both trees stay"))?;
         let largest = plan.deletions.iter().map(deletion_bytes).max().unwrap_or(1);
-        let count = (STEP_BYTES.min(plan.max_request_bytes / 2) / largest).clamp(1, bulk::OPERATIONS / 2);
+        let batch_len = (DELETE_BATCH_BYTES.min(plan.max_request_bytes / 2) / largest).clamp(1, bulk::OPERATIONS / 2);
         let mut progress = Progress::with_total("deleting", plan.deletions.len() as u64);
-        for nodes in plan.deletions.rchunks(count) {
+        for nodes in plan.deletions.rchunks(batch_len) {
             interrupt::check()?;
             interrupt::end_if_interrupted();
             self.delete(nodes, Vec::new())?;
@@ -113,21 +120,19 @@ impl<'a> Move<'a> {
     }
 
     /// Deletes nodes in one transaction with `ops`. Reports the changes that it finds too late.
-    fn delete(&mut self, nodes: &'a [Copied], mut ops: Vec<Op<'a>>) -> Result<(), Failure> {
+    fn delete(&mut self, nodes: &'a [SourceNode], mut ops: Vec<Op<'a>>) -> Result<(), Failure> {
         let plan = &self.checked.plan;
         let session @ Session { without_chroot: client, request_timeout, .. } = plan.session;
         let is_writable = |path: &str| !self.read_only.contains(path);
         let writable: Vec<_> = nodes.iter().filter(|(path, _)| is_writable(path)).collect();
-        let first = ops.len();
+        let first_set_data = ops.len();
         // Parents first, so that no `Stat` shows what this transaction does below the node.
         ops.extend(writable.iter().map(|(path, stat)| Op::set_data(path.as_str(), b"", stat.version)));
-        ops.extend(
-            nodes
-                .iter()
-                .rev()
-                .map(|(path, stat)| Op::delete(path.as_str(), stat.version.wrapping_add(is_writable(path).into()))),
-        );
-        self.refuse_changes(nodes)?;
+        for (path, stat) in nodes.iter().rev() {
+            let version = if is_writable(path) { stat.version.wrapping_add(1) } else { stat.version };
+            ops.push(Op::delete(path.as_str(), version));
+        }
+        self.check_unchanged(nodes)?;
         let results = match client.multi().ops(ops.iter().cloned()).timeout(*request_timeout).wait() {
             Ok(results) => results,
             Err(Error::Multi(failure)) if failure.index < ops.len() => {
@@ -135,8 +140,8 @@ impl<'a> Move<'a> {
             }
             Err(error) => return Err(failure_at(session, nodes.first().map_or("/", |(path, _)| path), error)),
         };
-        for (node, result) in writable.iter().zip(results.iter().skip(first)) {
-            if matches!(result, OpResult::DataSet(stat) if !self.is_same_but_for_data(node, stat)) {
+        for (node, result) in writable.iter().zip(results.iter().skip(first_set_data)) {
+            if matches!(result, OpResult::DataSet(stat) if !self.has_same_acl_and_counter(node, stat)) {
                 session.failures.report(plan.refusal(&node.0, Exit::Conflict, CHANGED_LATE));
             }
         }
@@ -147,15 +152,15 @@ impl<'a> Move<'a> {
     }
 
     /// Fails unless all these nodes are as they were copied.
-    fn refuse_changes(&self, nodes: &[Copied]) -> Result<(), Failure> {
+    fn check_unchanged(&self, nodes: &[SourceNode]) -> Result<(), Failure> {
         let plan = &self.checked.plan;
         let session @ Session { without_chroot: client, request_timeout, .. } = plan.session;
         // The server of this session may lag behind.
         session.read(client.sync("/")).map_err(|error| failure_at(session, &plan.root, error))?;
-        let read = |(path, _): &&Copied| client.exists(path).resend().timeout(*request_timeout).send();
+        let read = |(path, _): &&SourceNode| client.exists(path).resend().timeout(*request_timeout).send();
         for (node @ (path, copied), now) in pipelined(nodes, read) {
             match now {
-                Ok(Some(now)) if now.mzxid == copied.mzxid && self.is_same_but_for_data(node, &now) => {}
+                Ok(Some(now)) if now.mzxid == copied.mzxid && self.has_same_acl_and_counter(node, &now) => {}
                 Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) => {
                     return Err(plan.refusal(path, Exit::Conflict, CHANGED));
                 }
@@ -166,14 +171,15 @@ impl<'a> Move<'a> {
     }
 
     /// Returns whether this is the copied node, with the same ACL and the same counter.
-    fn is_same_but_for_data(&self, (path, copied): &Copied, now: &Stat) -> bool {
+    fn has_same_acl_and_counter(&self, (path, copied): &SourceNode, now: &Stat) -> bool {
         // Deleting a child leaves this sum as it is, and creating one adds two.
-        let sum = |stat: &Stat| stat.cversion.wrapping_add(stat.num_children);
-        let own = self.emptied.get(path.as_str()).copied().unwrap_or(0);
-        has_same_acl(copied, now) && (0..=own).contains(&sum(now).wrapping_sub(sum(copied)))
+        let doubled_counter = |stat: &Stat| stat.cversion.wrapping_add(stat.num_children);
+        let emptied_children = self.emptied.get(path.as_str()).copied().unwrap_or(0);
+        has_same_acl(copied, now)
+            && (0..=emptied_children).contains(&doubled_counter(now).wrapping_sub(doubled_counter(copied)))
     }
 }
 
-fn deletion_bytes((path, _): &Copied) -> usize {
-    2 * (path.len() + LOG_BYTES)
+fn deletion_bytes((path, _): &SourceNode) -> usize {
+    2 * (path.len() + OP_OVERHEAD_BYTES)
 }

@@ -1,4 +1,8 @@
-//! Collects what a command wants to write, and reads what the target has there.
+//! Collects the writes of a tree command in a [`WritePlan`], without changing anything.
+//!
+//! Added nodes are *pending* until their target paths have been read, which happens in batches.
+//! Each then becomes a [`NodeWrite`], or fails as a conflict. Commands pass client paths; the plan
+//! stores server paths, which include the chroot.
 
 use std::{collections::HashMap, mem, rc::Rc};
 
@@ -32,12 +36,15 @@ use crate::{
     },
 };
 
+/// Bounds the memory for the data of pending nodes.
+const MAX_PENDING_BYTES: usize = 8 * bulk::BYTES;
+
 const RESERVED: &str = "not written, because the servers own this node and those below it";
 
 /// What a command wants to write. Nothing changes before [`check`](Self::check) has passed.
 pub(crate) struct WritePlan<'a> {
     pub(super) session: &'a Session,
-    pub(super) write: WriteOptions,
+    pub(super) options: WriteOptions,
     pub(super) max_request_bytes: usize,
     pub(super) default_acl: Option<Rc<[Acl]>>,
     pub(super) has_acl_of_kafka: bool,
@@ -45,25 +52,30 @@ pub(crate) struct WritePlan<'a> {
     /// The quotas above and in the target, with the limits that hold while the command writes.
     pub(crate) quotas: Vec<Quota>,
     /// Parents first.
-    pub(super) steps: Vec<Step>,
+    pub(super) writes: Vec<NodeWrite>,
+    /// The index in `writes` for each path.
     pub(super) positions: HashMap<Rc<str>, usize>,
+    /// Stores the data of `writes`.
     pub(super) spool: Spool,
     /// Parents first.
     pub(super) deletions: Vec<(String, Stat)>,
     /// The least number that the next sequential child of each node must get.
     pub(super) counters: Vec<(String, u32)>,
     reserved: Reserved,
-    has_left_out: bool,
-    /// Nodes whose places in the target are read together next, and the size of their data.
-    unread: (Vec<Node>, usize),
+    has_noted_reserved: bool,
+    /// Nodes whose target paths have not been read yet.
+    pending: Vec<Node>,
+    /// The total size of their data.
+    pending_bytes: usize,
 }
 
 /// A node to create or to replace.
-pub(super) struct Step {
+pub(super) struct NodeWrite {
     pub(super) path: Rc<str>,
     pub(super) data: Data,
     pub(super) acl: Option<Rc<[Acl]>>,
-    pub(super) old: Option<Box<Old>>,
+    /// `None` if the node does not exist in the target.
+    pub(super) old: Option<Box<ExistingNode>>,
 }
 
 #[derive(Clone, Copy)]
@@ -76,14 +88,14 @@ pub(super) enum Data {
 
 /// What the target has at the path of a node.
 #[derive(Default)]
-pub(super) struct Old {
+pub(super) struct ExistingNode {
     pub(super) stat: Stat,
     /// Empty unless the plan has an ACL for the node.
     pub(super) acl: Vec<Acl>,
     has_same_data: bool,
 }
 
-impl Step {
+impl NodeWrite {
     pub(super) fn size(&self) -> usize {
         if let Data::New(data) = self.data { data.len } else { 0 }
     }
@@ -108,20 +120,21 @@ impl<'a> WritePlan<'a> {
     ) -> Result<Self, Failure> {
         Ok(Self {
             session,
-            write,
-            max_request_bytes: node_limit(options).0,
+            options: write,
+            max_request_bytes: node_limit(options).bytes,
             default_acl: options.default_acl()?.map(Rc::from),
             has_acl_of_kafka: options.has_acl_of_kafka(),
             root: session.client.root().to_server(root).into(),
-            reserved: Reserved::in_target(session, root).map_err(|failure| session.locate(failure))?,
-            quotas: Quotas::of_tree(session, root).map_err(|failure| session.locate(failure))?.found,
-            steps: Vec::new(),
+            reserved: Reserved::in_target(session, root).map_err(|failure| session.add_context(failure))?,
+            quotas: Quotas::of_tree(session, root).map_err(|failure| session.add_context(failure))?.found,
+            writes: Vec::new(),
             positions: HashMap::new(),
             spool: Spool::default(),
             deletions: Vec::new(),
             counters: Vec::new(),
-            has_left_out: false,
-            unread: Default::default(),
+            has_noted_reserved: false,
+            pending: Vec::new(),
+            pending_bytes: 0,
         })
     }
 
@@ -130,51 +143,51 @@ impl<'a> WritePlan<'a> {
         let above = path::ancestors(&self.root).skip(1).filter(|path| *path != "/");
         let mut parents: Vec<_> = above.map(|path| Node::parent(path.to_owned())).collect();
         parents.reverse();
-        self.unread.0.extend(parents);
+        self.pending.extend(parents);
     }
 
     /// Adds a node, after its parent.
     pub(crate) fn add(&mut self, node: Node) -> Result<(), Failure> {
         // The root always exists.
-        if node.path == "/" && !self.write.overwrite {
-            let is_protected = node.acl.is_some_and(|acl| !self.write.no_acl && !grants_anyone(&acl, Perms::ALL));
+        if node.path == "/" && !self.options.overwrite {
+            let is_protected = node.acl.is_some_and(|acl| !self.options.no_acl && !grants_anyone(&acl, Perms::ALL));
             if is_protected || node.data.is_some_and(|data| !data.is_empty()) {
                 note("zk: /: the root keeps its data and its access control list (--overwrite replaces them)");
             }
             return Ok(());
         }
-        let node = self.on_server(node)?;
+        let node = self.to_server_node(node)?;
         // If the root is new, no node below it has to be read.
         let is_root = node.path == self.root;
-        self.unread.1 += node.data.as_ref().map_or(0, |data| data.len());
-        self.unread.0.push(node);
-        if is_root || self.unread.0.len() >= bulk::OPERATIONS || self.unread.1 >= 8 * bulk::BYTES {
-            self.read_places().map_err(with_nothing_changed_note)?;
+        self.pending_bytes += node.data.as_ref().map_or(0, |data| data.len());
+        self.pending.push(node);
+        if is_root || self.pending.len() >= bulk::OPERATIONS || self.pending_bytes >= MAX_PENDING_BYTES {
+            self.resolve_pending().map_err(with_nothing_changed_note)?;
         }
         Ok(())
     }
 
-    /// As [`add`](Self::add), but leaves out the servers' own nodes, which other programs export
+    /// Like [`add`](Self::add), but leaves out the servers' own nodes, which other programs export
     /// with the rest of an ensemble.
     pub(crate) fn add_unless_reserved(&mut self, node: Node) -> Result<(), Failure> {
         if !self.is_reserved(&node.path) {
             return self.add(node);
         }
-        if !mem::replace(&mut self.has_left_out, true) {
+        if !mem::replace(&mut self.has_noted_reserved, true) {
             note(format_args!("zk: {}: {RESERVED}", node.path));
         }
         Ok(())
     }
 
-    /// As [`add`](Self::add), if the command has read what the target has there.
+    /// Like [`add`](Self::add), if the command has read what the target has there.
     pub(crate) fn add_compared(&mut self, node: Node, old: Option<Content>) -> Result<(), Failure> {
-        let node = self.on_server(node)?;
-        let old = old.map(|Content { node: old, acl }| Old {
+        let node = self.to_server_node(node)?;
+        let old = old.map(|Content { node: old, acl }| ExistingNode {
             stat: old.stat,
             acl: acl.unwrap_or_default(),
             has_same_data: old.data == node.data,
         });
-        self.read_places().and_then(|()| self.push(node, old)).map_err(with_nothing_changed_note)
+        self.resolve_pending().and_then(|()| self.push(node, old)).map_err(with_nothing_changed_note)
     }
 
     /// Adds the deletion of a node, after that of its parent. It is deleted only if it still has
@@ -198,66 +211,71 @@ impl<'a> WritePlan<'a> {
         self.deletions.len()
     }
 
-    pub(super) fn step(&self, path: &str) -> Option<&Step> {
-        self.positions.get(path).map(|position| &self.steps[*position])
+    pub(super) fn write_at(&self, path: &str) -> Option<&NodeWrite> {
+        self.positions.get(path).map(|position| &self.writes[*position])
     }
 
     pub(super) fn is_new(&self, path: &str) -> bool {
-        self.step(path).is_some_and(|step| step.old.is_none())
+        self.write_at(path).is_some_and(|write| write.old.is_none())
     }
 
     /// Returns whether the plan neither creates the node nor has an ACL for it.
     pub(super) fn keeps_existing_acl(&self, path: &str) -> bool {
-        self.step(path).is_none_or(|step| step.old.is_some() && step.acl.is_none())
+        self.write_at(path).is_none_or(|write| write.old.is_some() && write.acl.is_none())
     }
 
     pub(super) fn refusal(&self, path: &str, exit: Exit, message: impl std::fmt::Display) -> Failure {
         failure_at(self.session, path, Failure::new(exit, message))
     }
 
-    fn on_server(&self, node: Node) -> Result<Node, Failure> {
+    fn to_server_node(&self, node: Node) -> Result<Node, Failure> {
         let path: String = self.session.client.root().to_server(&node.path).into();
         if self.is_reserved(&node.path) {
             return Err(with_nothing_changed_note(self.refusal(&path, Exit::Conflict, RESERVED)));
         }
-        Ok(Node { path, acl: node.acl.filter(|_| !self.write.no_acl).map(effective), ..node })
+        Ok(Node { path, acl: node.acl.filter(|_| !self.options.no_acl).map(effective), ..node })
     }
 
-    /// Reads what the target has at the paths of the nodes that wait for that.
-    pub(super) fn read_places(&mut self) -> Result<(), Failure> {
+    /// Reads the target path of each pending node, and turns the nodes into writes.
+    pub(super) fn resolve_pending(&mut self) -> Result<(), Failure> {
         interrupt::check()?;
-        let (nodes, _) = mem::take(&mut self.unread);
+        let nodes = mem::take(&mut self.pending);
+        self.pending_bytes = 0;
         let Session { without_chroot: client, request_timeout: timeout, .. } = self.session;
         let fail = |node: &Node, error| failure_at(self.session, &node.path, ReadError(error));
-        let mut found: Vec<Option<Old>> = nodes.iter().map(|_| None).collect();
+        let mut found: Vec<Option<ExistingNode>> = nodes.iter().map(|_| None).collect();
         let may_exist = |node: &Node| !path::parent(&node.path).is_some_and(|parent| self.is_new(parent));
-        let mut incomplete = Vec::new();
-        // These reads can share requests, unlike `exists`.
+        let mut needs_get_acl = Vec::new();
+        // The client can batch `getData`, but not `exists`.
         let read = |(_, node): &(_, &Node)| client.request(GetData::new(&node.path)).resend().timeout(*timeout).send();
         for ((index, node), read) in pipelined(nodes.iter().enumerate().filter(|(_, node)| may_exist(node)), read) {
             let is_read = read.is_ok();
             found[index] = match read {
-                Ok(read) => Some(Old { stat: read.stat, acl: Vec::new(), has_same_data: read.data == node.data }),
+                Ok(read) => {
+                    Some(ExistingNode { stat: read.stat, acl: Vec::new(), has_same_data: read.data == node.data })
+                }
                 Err(error) if error.code() == Some(ErrorCode::NoNode) => continue,
-                Err(Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. }) => Some(Old::default()),
+                Err(Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. }) => Some(ExistingNode::default()),
                 Err(error) => return Err(fail(node, error)),
             };
-            if self.write.overwrite && (node.acl.is_some() || !is_read && !node.keeps_data) {
-                incomplete.push((index, node));
+            // `getACL` also returns the `Stat`, which an overwrite needs if `getData` has failed.
+            let lacks_stat = !is_read && !node.keeps_data;
+            if self.options.overwrite && (node.acl.is_some() || lacks_stat) {
+                needs_get_acl.push((index, node));
             }
         }
         let read = |(_, node): &(_, &Node)| client.get_acl(&node.path).resend().timeout(*timeout).send();
-        for ((index, node), read) in pipelined(incomplete, read) {
+        for ((index, node), read) in pipelined(needs_get_acl, read) {
             found[index] = match (read, found[index].take()) {
                 (Ok((acl, stat)), old) => {
                     let has_same_data = old.is_some_and(|old| old.has_same_data && old.stat.mzxid == stat.mzxid);
-                    Some(Old { stat, acl: effective(acl), has_same_data })
+                    Some(ExistingNode { stat, acl: effective(acl), has_same_data })
                 }
                 (Err(Error::Server(ErrorCode::NoNode)), _) => None,
                 // Before 3.8.4, `exists` needs no permission.
                 (Err(Error::Server(ErrorCode::NoAuth)), _) if node.acl.is_none() => {
                     let stat = self.session.read(client.exists(&node.path)).map_err(|error| fail(node, error.0))?;
-                    stat.map(|stat| Old { stat, ..Old::default() })
+                    stat.map(|stat| ExistingNode { stat, ..ExistingNode::default() })
                 }
                 (Err(error), _) => return Err(fail(node, error)),
             };
@@ -265,20 +283,19 @@ impl<'a> WritePlan<'a> {
         nodes.into_iter().zip(found).try_for_each(|(node, old)| self.push(node, old))
     }
 
-    /// Makes a step of a node, unless it is a conflict or there is nothing to do.
-    fn push(&mut self, node: Node, old: Option<Old>) -> Result<(), Failure> {
+    /// Adds the write for a node, unless there is nothing to do. Fails on a conflict.
+    fn push(&mut self, node: Node, old: Option<ExistingNode>) -> Result<(), Failure> {
         let earlier = self.positions.get(&*node.path).copied();
         if old.is_some() || earlier.is_some() {
             if node.keeps_data && node.acl.is_none() {
                 return Ok(());
             }
-            if !self.write.overwrite {
+            if !self.options.overwrite {
                 return Err(self.refusal(&node.path, Exit::Conflict, "node exists (--overwrite replaces it)"));
             }
         }
-        if let Some(owner) =
-            old.as_ref().filter(|old| crate::tree::is_ephemeral(&old.stat)).map(|old| old.stat.ephemeral_owner)
-        {
+        if let Some(old) = old.as_ref().filter(|old| crate::tree::is_ephemeral(&old.stat)) {
+            let owner = old.stat.ephemeral_owner;
             let message = format!("the node is ephemeral, and belongs to session {owner}");
             return Err(self.refusal(&node.path, Exit::Conflict, message));
         }
@@ -290,21 +307,21 @@ impl<'a> WritePlan<'a> {
                 format_args!("{MASKED_ACL} (--no-acl copies no lists)"),
             ));
         }
-        // Neighbours mostly have the same ACL.
-        let previous = self.steps.last().and_then(|step| step.acl.clone());
+        // Consecutive nodes mostly have the same ACL, so share its allocation.
+        let previous = self.writes.last().and_then(|write| write.acl.clone());
         let acl = acl.map(|acl| previous.filter(|previous| **previous == *acl).unwrap_or_else(|| acl.into()));
         let data = match node.data {
             _ if node.keeps_data || old.as_ref().is_some_and(|old| old.has_same_data) => Data::Kept,
             None => Data::Null,
             Some(data) => Data::New(self.spool.put(&data)?),
         };
-        let step = Step { path: node.path.into(), data, acl, old: old.map(Box::new) };
+        let write = NodeWrite { path: node.path.into(), data, acl, old: old.map(Box::new) };
         match earlier {
             // A file may have a node twice.
-            Some(earlier) => self.steps[earlier] = step,
+            Some(earlier) => self.writes[earlier] = write,
             None => {
-                self.positions.insert(step.path.clone(), self.steps.len());
-                self.steps.push(step);
+                self.positions.insert(write.path.clone(), self.writes.len());
+                self.writes.push(write);
             }
         }
         Ok(())

@@ -12,7 +12,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use zk_proto::{acl::Perms, code::ErrorCode, record::Acl, request::Op};
 
-use super::{Checked, grants::Grants, trial};
+use super::{CheckedPlan, grants::Grants, trial};
 use crate::{failure::Failure, tree::acl_entries::has_scheme};
 
 /// Why a second run with the command's credentials would fail.
@@ -56,7 +56,7 @@ impl ImportedNode<'_> {
     }
 }
 
-impl Checked<'_> {
+impl CheckedPlan<'_> {
     /// Returns what would stop a second run from advancing the counters of the `skipped` nodes,
     /// which are given by their client paths.
     pub(crate) fn obstacle_to_second_run<'p>(
@@ -93,7 +93,7 @@ impl Checked<'_> {
     /// can test one step of each counter.
     fn obstacle_in_existing_acls(&self, skipped: &BTreeSet<String>) -> Result<Option<Obstacle>, Failure> {
         let existing = skipped.iter().filter(|path| self.plan.keeps_existing_acl(path));
-        let trials = trial::each(self.plan.session, existing, |path| {
+        let trials = trial::run_each(self.plan.session, existing, |path| {
             let child = trial::child_of(path);
             vec![trial::create(&child), Op::delete(child, None)]
         })?;
@@ -105,12 +105,13 @@ impl Checked<'_> {
     /// Returns the nodes that get an ACL from the plan. Of consecutive nodes that differ only in
     /// their paths, it returns only the first.
     fn imported_nodes(&self, skipped: &BTreeSet<String>) -> Vec<ImportedNode<'_>> {
-        // The ACL in a step may have a temporary entry. The schedule has the final ACL then.
+        // The ACL in a planned write may have a temporary entry. The schedule has the final ACL
+        // then.
         let final_acls: HashMap<_, _> = self.acls.after.iter().map(|set| (&set.path, &set.acl)).collect();
         let mut nodes = Vec::new();
-        for step in &self.plan.steps {
-            let Some(acl) = final_acls.get(&step.path).copied().or(step.acl.as_ref()) else { continue };
-            nodes.push(ImportedNode { path: &step.path, acl, has_skipped_counter: skipped.contains(&*step.path) });
+        for write in &self.plan.writes {
+            let Some(acl) = final_acls.get(&write.path).copied().or(write.acl.as_ref()) else { continue };
+            nodes.push(ImportedNode { path: &write.path, acl, has_skipped_counter: skipped.contains(&*write.path) });
         }
         nodes.dedup_by_key(|node| (node.acl, node.has_skipped_counter));
         nodes

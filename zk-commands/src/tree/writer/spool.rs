@@ -1,4 +1,5 @@
-//! Keeps the data of a plan: the first part in memory, the rest in a temporary file.
+//! Buffers node data until a command writes it: the first 64 MiB in memory, the rest in a temporary
+//! file.
 
 use std::{
     env,
@@ -23,7 +24,7 @@ pub(super) struct Spooled {
 #[derive(Default)]
 pub(super) struct Spool {
     memory: Vec<u8>,
-    /// It has no name, so no end of the process leaves it behind.
+    /// Unlinked right after its creation, so that even a crash does not leave it behind.
     file: Option<File>,
 }
 
@@ -38,8 +39,10 @@ impl Spool {
         let mut append = || {
             let file = match &mut self.file {
                 Some(file) => file,
-                none => {
-                    none.insert(file::temporary("plan").and_then(|(path, file)| fs::remove_file(path).map(|()| file))?)
+                None => {
+                    let (path, file) = file::temporary("plan")?;
+                    fs::remove_file(path)?;
+                    self.file.insert(file)
                 }
             };
             let start = file.seek(SeekFrom::End(0))?;

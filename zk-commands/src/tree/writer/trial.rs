@@ -1,8 +1,11 @@
-//! Asks the server what it would do, by transactions that always fail.
+//! Tests whether the server would allow operations, without applying them.
 //!
-//! Only the server knows: a client can tell neither its own address nor how each scheme matches
-//! ids. A trial changes no node and fires no watch. It takes a transaction number, and a few bytes
-//! of the log for each operation.
+//! A *trial* is a `multi` of these operations, followed by version checks that always fail. The
+//! reply shows whether an earlier operation was refused. A client cannot evaluate ACLs itself: it
+//! knows neither its address as the server sees it, nor how each scheme matches ids.
+//!
+//! A trial changes no node and fires no watch. It uses up a zxid, and a few bytes of the
+//! transaction log for each operation.
 
 use zk_proto::{
     client::{Error, ResponseFuture},
@@ -32,7 +35,8 @@ pub(crate) fn child_of(parent: &str) -> String {
     path::join(parent, "zk-trial")
 }
 
-/// Returns the create of a node that its transaction does not leave, whatever the default ACL is.
+/// Returns the create of a node that exists only within its transaction. It has the open ACL,
+/// regardless of the configured default.
 pub(crate) fn create(path: &str) -> Op<'static> {
     Op::Create(Create2 { acl: Some(&Acl::open()), ..Create2::new(path, b"") }).into_owned()
 }
@@ -43,8 +47,8 @@ pub(super) fn wrong_version(version: i32) -> i32 {
     version ^ (1 << 30)
 }
 
-/// Tries the operations of each item, which have the servers' paths, and returns the results.
-pub(crate) fn each<I>(
+/// Runs one trial for each item. `ops` returns the item's operations, with server paths.
+pub(crate) fn run_each<I>(
     session: &Session,
     items: impl IntoIterator<Item = I>,
     ops: impl Fn(&I) -> Vec<Op<'static>>,

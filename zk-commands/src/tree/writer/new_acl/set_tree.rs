@@ -105,8 +105,8 @@ impl TreeUpdate<'_> {
             };
             self.progress.step();
             let request = new_acl.send_set_acl(&path, None);
-            in_flight.push(SentNode { path, old_stat }, 0, request);
-            if let Some((node, reply)) = in_flight.overflow() {
+            in_flight.push(SentNode { path, old_stat }, request);
+            if let Some((node, reply)) = in_flight.wait_if_full() {
                 self.handle_reply(node, reply)?;
             }
         }
