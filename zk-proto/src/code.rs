@@ -1,4 +1,4 @@
-//! The protocol's numbered things: operations, errors, modes, event types, states.
+//! The protocol's numeric codes: operations, errors, modes, event types, states.
 //!
 //! Every one of these enums can hold a number that it has no name for, because a newer server may
 //! send it: an unknown code is a value, not an error.
@@ -166,8 +166,8 @@ codes! {
         CloseSession = -11 => "closeSession",
     }
 
-    /// The outcome of a request as the server puts it, in the header of a reply or in a result of a
-    /// multi.
+    /// The outcome of a request as the server reports it, in the header of a reply or in a result
+    /// of a multi.
     ///
     /// Codes that only clients use (connection loss, for instance) have names too, so that a log of
     /// another client reads the same; here those situations have types of their own.
@@ -418,7 +418,7 @@ impl CreateMode {
 mod tests {
     use super::*;
 
-    fn survives<T: From<i32> + Into<i32> + Copy + PartialEq + fmt::Debug>(named: &[T]) {
+    fn assert_round_trip<T: From<i32> + Into<i32> + Copy + PartialEq + fmt::Debug>(named: &[T]) {
         for &value in named {
             assert_eq!(T::from(value.into()), value);
         }
@@ -428,13 +428,13 @@ mod tests {
     }
 
     #[test]
-    fn every_number_survives_with_or_without_a_name() {
-        survives(OpCode::NAMED);
-        survives(ErrorCode::NAMED);
-        survives(CreateMode::NAMED);
-        survives(AddWatchMode::NAMED);
-        survives(WatcherType::NAMED);
-        survives(EventType::NAMED);
-        survives(KeeperState::NAMED);
+    fn named_and_unknown_codes_round_trip() {
+        assert_round_trip(OpCode::NAMED);
+        assert_round_trip(ErrorCode::NAMED);
+        assert_round_trip(CreateMode::NAMED);
+        assert_round_trip(AddWatchMode::NAMED);
+        assert_round_trip(WatcherType::NAMED);
+        assert_round_trip(EventType::NAMED);
+        assert_round_trip(KeeperState::NAMED);
     }
 }

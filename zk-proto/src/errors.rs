@@ -74,11 +74,12 @@ mod tests {
     fn check<T>(result: Result<T, impl core::error::Error>) {
         let Err(error) = result else { panic!("it should have failed") };
         let message = error.to_string();
-        assert_eq!((format!("{error:?}"), format!("{error:#?}")), (message.clone(), message));
+        assert_eq!(format!("{error:?}"), message);
+        assert_eq!(format!("{error:#?}"), message);
     }
 
     #[test]
-    fn what_main_prints_of_an_error_is_its_message() {
+    fn debug_prints_the_error_message() {
         check("a:x".parse::<ConnectString>());
         check("x".parse::<Perms>());
         check("x".parse::<Word>());

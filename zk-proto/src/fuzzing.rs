@@ -424,7 +424,7 @@ mod tests {
         }
         let unseen: Vec<_> = OpCode::NAMED.iter().filter(|op| !seen.contains(op)).collect();
         // Sessions create these themselves, or no client sends them.
-        let own = [
+        let internal = [
             OpCode::Notification,
             OpCode::Ping,
             OpCode::Check,
@@ -437,6 +437,6 @@ mod tests {
             OpCode::CreateSession,
             OpCode::CloseSession,
         ];
-        assert_eq!(unseen, own.iter().collect::<Vec<_>>());
+        assert_eq!(unseen, internal.iter().collect::<Vec<_>>());
     }
 }

@@ -46,13 +46,13 @@ macro_rules! id {
 }
 
 id! {
-    /// The number of a transaction: one counter for the whole ensemble, the leader's epoch in the
+    /// A transaction id: one counter for the whole ensemble, the leader's epoch in the
     /// upper 32 bits.
     Zxid
 }
 
 id! {
-    /// The number of a session. Zero means none. Displayed in hexadecimal, as servers do; an opaque
+    /// A session id. Zero means none. Displayed in hexadecimal, as servers do; an opaque
     /// value otherwise.
     SessionId
 }

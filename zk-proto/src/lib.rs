@@ -58,13 +58,13 @@
 //! #     frame.unsplit(body);
 //! #     frame
 //! # }
-//! # fn greeting_of_the_server() -> BytesMut {
+//! # fn connect_response() -> BytesMut {
 //! #     frame(|out| out.put(&ConnectResponse {
 //! #         timeout_ms: 10_000, session_id: SessionId(7), passwd: vec![1; 16].into(),
 //! #         read_only: Some(false), protocol_version: 0,
 //! #     }))
 //! # }
-//! # fn reply_of_the_server() -> BytesMut {
+//! # fn get_data_reply() -> BytesMut {
 //! #     frame(|out| {
 //! #         out.put(&ReplyHeader { xid: 1, zxid: Zxid(42), err: ErrorCode::Ok });
 //! #         out.put(&GetDataResponse { data: Some("hello".into()), stat: Stat::default() });
@@ -91,14 +91,14 @@
 //!
 //! // Write the session's bytes to the socket, and pass in received bytes, in pieces of any size.
 //! let mut input = BytesMut::new();
-//! assert_eq!(session.poll_transmit(id, now).map(|greeting| greeting.remaining()), Some(49));
-//! input.extend_from_slice(&greeting_of_the_server());
+//! assert_eq!(session.poll_transmit(id, now).map(|bytes| bytes.remaining()), Some(49));
+//! input.extend_from_slice(&connect_response());
 //! session.handle_input(id, &mut input, now);
 //! assert!(matches!(session.poll_event(), Some(Event::State(State::Connected { .. }))));
 //!
 //! let request = session.poll_transmit(id, now).expect("the request was waiting for this");
 //! assert!(request.chunk().ends_with(b"/app/greeting\0"), "under its chroot, without a watch");
-//! for byte in reply_of_the_server() {
+//! for byte in get_data_reply() {
 //!     input.extend_from_slice(&[byte]);
 //!     session.handle_input(id, &mut input, now);
 //! }
@@ -164,7 +164,7 @@ pub mod tls;
 mod utf16;
 pub mod wire;
 
-/// What nodes contain; re-exported, so that programs need not depend on that crate themselves.
+/// The type of node data; re-exported, so that programs need not depend on that crate themselves.
 pub use bytes::Bytes;
 #[doc(no_inline)]
 pub use bytes::{Buf, BytesMut};

@@ -19,8 +19,8 @@ impl Rng {
             carry = split_mix(&mut carry.wrapping_add(u64::from_le_bytes(bytes)));
             *word = carry;
         }
-        // Each step above can be undone, so exactly one seed gives the one state that xoshiro never
-        // leaves.
+        // The mixing is a bijection, so exactly one seed gives the all-zero state, in which xoshiro
+        // would be stuck.
         if state == [0; 4] {
             state = [GOLDEN; 4];
         }
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn even_the_seed_that_would_mix_to_nothing_gives_numbers() {
+    fn the_all_zero_state_is_avoided() {
         let mut seed = [0; 32];
         for word in seed.chunks_exact_mut(8) {
             word.copy_from_slice(&GOLDEN.wrapping_neg().to_le_bytes());
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_below_a_bound_are_even_and_stay_below_it() {
+    fn bounded_numbers_are_uniform() {
         let mut rng = Rng::new([1; 32]);
         let mut seen = [0_u32; 7];
 
@@ -152,7 +152,8 @@ mod tests {
         }
 
         assert!(seen.iter().all(|count| (9_600..10_400).contains(count)), "{seen:?}");
-        assert_eq!((rng.below(0), rng.below(1)), (0, 0));
+        assert_eq!(rng.below(0), 0);
+        assert_eq!(rng.below(1), 0);
     }
 
     #[test]

@@ -1,5 +1,4 @@
-//! `serde` for what programs keep in files and show as JSON: stats, access control lists, ids, and
-//! how to connect.
+//! `serde` support for stats, ACLs, ids and connection settings.
 //!
 //! Ids are numbers, permissions are letters as in ZooKeeper's shell (`cdrwa`), texts are strings,
 //! and lists of servers have the format of connect strings. Credentials can be read from a
@@ -11,7 +10,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::{AuthInfo, ConnectString, Server, Servers, acl::Perms, wire::Text};
 
-/// As a string, by what a type displays as.
+/// Serializes through `Display`, and deserializes through `FromStr`.
 macro_rules! as_text {
     ($($type:ty),*) => {$(
         impl Serialize for $type {

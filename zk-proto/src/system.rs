@@ -1,4 +1,5 @@
-//! All files and threads of the core. Not part of the API: the other crates share it.
+//! The only module of this sans-IO crate that reads files or starts threads. It is public for the
+//! workspace's other crates, and not part of the API.
 
 use core::time::Duration;
 use std::{
@@ -44,7 +45,7 @@ pub fn read_file(path: &Path, limit: usize, timeout: Duration) -> io::Result<Vec
 /// Runs a function that opens or reads a pipe, or fails with [`ErrorKind::TimedOut`].
 ///
 /// Even opening a pipe blocks until it has a writer, and nothing can interrupt that. So the
-/// function runs in a thread, which stays behind after a timeout.
+/// function runs in a thread, which keeps running after a timeout.
 pub fn wait_for_pipe<T: Send + 'static>(timeout: Duration, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     let (sender, receiver) = mpsc::channel();
     spawn("zk-pipe", move || _ = sender.send(work()))?;

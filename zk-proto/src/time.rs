@@ -1,4 +1,4 @@
-//! Points in time as the driver sees them.
+//! A monotonic timestamp, which the event loop (the *driver*) passes to the state machines.
 
 use core::{
     fmt,
@@ -20,8 +20,7 @@ impl Instant {
     /// The driver's origin.
     pub const ORIGIN: Self = Self(NonZeroU64::MIN);
 
-    /// Returns the point that lies `nanos` nanoseconds after the origin, of which the last of the
-    /// range is `u64::MAX - 1`.
+    /// Returns the instant `nanos` nanoseconds after the origin. Saturates at `u64::MAX - 1`.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self::ORIGIN.plus_nanos(nanos)
     }

@@ -96,19 +96,19 @@ fn unescape(value: &str) -> Option<String> {
     let digit = |digit: &u8| char::from(*digit).to_digit(16);
     let mut bytes = Vec::new();
     loop {
-        let (byte, behind) = match rest {
+        let (byte, after) = match rest {
             [] => return String::from_utf8(bytes).ok(),
             // The value ended with an escaped space, of which trimming has left only the backslash.
             [b'\\'] => (b' ', &[][..]),
             // A backslash and two hex digits stand for one byte.
-            [b'\\', high, low, behind @ ..] if high.is_ascii_hexdigit() => {
-                (u8::try_from(digit(high)? * 16 + digit(low)?).ok()?, behind)
+            [b'\\', high, low, after @ ..] if high.is_ascii_hexdigit() => {
+                (u8::try_from(digit(high)? * 16 + digit(low)?).ok()?, after)
             }
             // Any other byte, escaped or not, stands for itself.
-            [b'\\', byte, behind @ ..] | [byte, behind @ ..] => (*byte, behind),
+            [b'\\', byte, after @ ..] | [byte, after @ ..] => (*byte, after),
         };
         bytes.push(byte);
-        rest = behind;
+        rest = after;
     }
 }
 

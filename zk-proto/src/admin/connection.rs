@@ -1,4 +1,4 @@
-//! Lines about connections, as in `cons` and `stat`.
+//! Parses the connection lines in the answers to the four-letter words `cons` and `stat`.
 
 use alloc::{
     string::{String, ToString},
@@ -78,8 +78,11 @@ mod tests {
         let [with, without] = &connections[..] else { panic!("{connections:?}") };
         assert_eq!(with.peer, "127.0.0.1:41234");
         assert_eq!(with.session(), Some(SessionId(0x0100_000f_0a0b_0001)));
-        assert_eq!((with.get("lop"), with.number("to"), with.number("lcxid")), (Some("GETD"), Some(10_000), None));
-        assert_eq!((without.peer.as_str(), without.session()), ("10.0.0.9:5", None));
+        assert_eq!(with.get("lop"), Some("GETD"));
+        assert_eq!(with.number("to"), Some(10_000));
+        assert_eq!(with.number("lcxid"), None);
+        assert_eq!(without.peer.as_str(), "10.0.0.9:5");
+        assert_eq!(without.session(), None);
     }
 
     #[test]

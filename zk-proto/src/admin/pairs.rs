@@ -1,4 +1,4 @@
-//! Answers that are a list of names and values.
+//! Parses the name-value answers to the four-letter words `conf`, `dirs`, `envi` and `mntr`.
 
 use alloc::{
     string::{String, ToString},
@@ -67,7 +67,8 @@ mod tests {
 
         assert_eq!(pairs.number("zk_znode_count"), Some(5));
         assert_eq!(pairs.get("zk_server_state"), Some("leader"));
-        assert_eq!((pairs.get("zk_avg_latency"), pairs.number("zk_avg_latency")), (Some("0.5"), None));
+        assert_eq!(pairs.get("zk_avg_latency"), Some("0.5"));
+        assert_eq!(pairs.number("zk_avg_latency"), None);
         assert_eq!(pairs.number("zk_nothing"), None);
         assert_eq!(pairs.number("zk_write_batch{quantile=\"0.5\"}"), Some(-1));
         assert_eq!(pairs.iter().len(), 5);
@@ -77,7 +78,8 @@ mod tests {
     fn sizes_of_directories_are_pairs_too() {
         let pairs = Pairs::parse("datadir_size: 67108880\nlogdir_size: 4\n").unwrap();
 
-        assert_eq!((pairs.number("datadir_size"), pairs.number("logdir_size")), (Some(67_108_880), Some(4)));
+        assert_eq!(pairs.number("datadir_size"), Some(67_108_880));
+        assert_eq!(pairs.number("logdir_size"), Some(4));
     }
 
     #[test]

@@ -82,14 +82,14 @@ impl Status {
                 _ if line.starts_with("READ-ONLY mode") => status.is_read_only = true,
                 _ if line.starts_with(' ') => status.connections_in_short.extend(connection::parse(line)),
                 // Older releases of ClickHouse Keeper write `Sent : 1`.
-                Some((name, value)) => status.take(name.trim_end(), value.trim()),
+                Some((name, value)) => status.set_field(name.trim_end(), value.trim()),
                 None => {}
             }
         }
         Some(status)
     }
 
-    fn take(&mut self, name: &str, value: &str) {
+    fn set_field(&mut self, name: &str, value: &str) {
         match name {
             "Latency min/avg/max" => self.latency = Latency::parse(value),
             "Received" => self.received = value.parse().ok(),
@@ -154,20 +154,33 @@ mod tests {
 
     #[test]
     fn the_status_of_clickhouse_keeper_is_parsed() {
-        for (sent, zxid, expected) in [("Sent", "0x2a", 42), ("Sent ", "42", 42), ("Sent", "0x", 0)] {
+        struct Case {
+            sent_label: &'static str,
+            zxid: &'static str,
+            expected: i64,
+        }
+        let cases = [
+            Case { sent_label: "Sent", zxid: "0x2a", expected: 42 },
+            Case { sent_label: "Sent ", zxid: "42", expected: 42 },
+            Case { sent_label: "Sent", zxid: "0x", expected: 0 },
+        ];
+        for Case { sent_label, zxid, expected } in cases {
             let text = alloc::format!(
                 "ClickHouse Keeper version: v24.8.4.13-stable-5319\nClients:\n [::1]:4100(recved=3,sent=2)\n\n\
-                 Latency min/avg/max: 0/1/25\nReceived: 41\n{sent}: 40\nConnections: 1\nOutstanding: 0\n\
+                 Latency min/avg/max: 0/1/25\nReceived: 41\n{sent_label}: 40\nConnections: 1\nOutstanding: 0\n\
                  Zxid: {zxid}\nMode: follower\nNode count: 5\n"
             );
 
             let status = Status::parse(&text).unwrap();
 
             assert_eq!(status.version, "v24.8.4.13-stable-5319");
-            assert_eq!((status.sent, status.zxid), (Some(40), Some(Zxid(expected))));
-            assert_eq!((status.mode, status.others), (Some(Mode::Follower), Vec::new()));
+            assert_eq!(status.sent, Some(40), "{text}");
+            assert_eq!(status.zxid, Some(Zxid(expected)), "{text}");
+            assert_eq!(status.mode, Some(Mode::Follower));
+            assert_eq!(status.others, Vec::new());
             let [client] = &status.connections_in_short[..] else { panic!("{text}") };
-            assert_eq!((client.peer.as_str(), client.number("recved")), ("[::1]:4100", Some(3)));
+            assert_eq!(client.peer.as_str(), "[::1]:4100");
+            assert_eq!(client.number("recved"), Some(3));
         }
     }
 
@@ -183,10 +196,13 @@ mod tests {
         assert!(status.version.starts_with("3.8.0-5a02"));
         assert!(!status.is_read_only);
         assert_eq!(status.latency, Some(Latency { min_ms: 0.0, avg_ms: 1.375, max_ms: 25.0 }));
-        assert_eq!((status.received, status.sent), (Some(41), Some(40)));
-        assert_eq!((status.connections, status.outstanding), (Some(2), Some(1)));
+        assert_eq!(status.received, Some(41));
+        assert_eq!(status.sent, Some(40));
+        assert_eq!(status.connections, Some(2));
+        assert_eq!(status.outstanding, Some(1));
         assert_eq!(status.zxid, Some(Zxid(0x1_0000_002a)));
-        assert_eq!((status.mode, status.node_count), (Some(Mode::Leader), Some(5)));
+        assert_eq!(status.mode, Some(Mode::Leader));
+        assert_eq!(status.node_count, Some(5));
         assert_eq!(status.others, [("Proposal sizes last/min/max".to_string(), "48/48/93".to_string())]);
     }
 

@@ -1,6 +1,6 @@
-//! Lists of watches, and of the ephemeral nodes of sessions.
+//! Parses the answers to the four-letter words `wchs`, `wchc`, `wchp` and `dump`.
 //!
-//! All of these have a line for each group, followed by its members, which begin with a tab.
+//! All but `wchs` have a line for each group, followed by its members, which begin with a tab.
 
 use alloc::{
     string::{String, ToString},

@@ -1,5 +1,5 @@
-//! Finds paths by their hashes, without the standard library and with a key from the session's
-//! seed.
+//! A keyed hash function and a compact hash table, for looking up paths without the standard
+//! library. The key comes from the session's random seed.
 
 mod table;
 
@@ -20,6 +20,7 @@ impl HashKey {
     }
 
     pub(crate) fn hash(self, bytes: &[u8]) -> u64 {
+        // SipHash's initialization constants.
         let mut state = Sip([
             self.0 ^ 0x736f_6d65_7073_6575,
             self.1 ^ 0x646f_7261_6e64_6f6d,
@@ -78,12 +79,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_hash_of_the_standard_library() {
-        let bytes: [u8; 100] = core::array::from_fn(|place| (place * 37) as u8);
+    fn hashes_match_the_standard_library() {
+        let bytes: [u8; 100] = core::array::from_fn(|index| (index * 37) as u8);
         for length in 0..=bytes.len() {
-            let mut theirs = DefaultHasher::new();
-            theirs.write(&bytes[..length]);
-            assert_eq!(HashKey::new([0, 0]).hash(&bytes[..length]), theirs.finish(), "of {length} bytes");
+            let mut std_hasher = DefaultHasher::new();
+            std_hasher.write(&bytes[..length]);
+            assert_eq!(HashKey::new([0, 0]).hash(&bytes[..length]), std_hasher.finish(), "of {length} bytes");
         }
     }
 

@@ -1,5 +1,8 @@
-//! The table's notation: one `records!` entry gives the struct, both codecs and the dynamic view of
-//! a record.
+//! The `records!` macro, which defines protocol records.
+//!
+//! Each entry generates a struct, its jute encoding and decoding, its conversion to and from a
+//! dynamic [`Value`](super::Value), and `Arbitrary`. In `timeout_ms = "timeOut": i32`, the string
+//! is the name in ZooKeeper's jute definition.
 
 macro_rules! records {
     ($(
@@ -30,8 +33,8 @@ macro_rules! records {
 
             #[inline]
             fn decode(input: &mut $crate::wire::Decoder) -> Result<Self, $crate::wire::DecodeError> {
-                // One check of the length covers all fields. If it fails, decoding them one by one
-                // finds the missing field.
+                // Fast path if all fields are fixed-size numbers: one length check covers them. If
+                // it fails, decoding them one by one finds the missing field.
                 if Self::IS_NUMBERS {
                     if let Some(record) = input.numbers() {
                         return Ok(record);

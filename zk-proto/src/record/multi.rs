@@ -55,7 +55,7 @@ pub struct MultiEntry<B> {
     pub body: B,
 }
 
-/// A sequence of entries and its end, for requests and replies alike.
+/// Defines a multi request or reply: a sequence of entries with bodies of type `$body`.
 macro_rules! multi {
     ($(#[$meta:meta])* $name:ident, $wire_name:literal, $body:ident) => {
         $(#[$meta])*
@@ -63,7 +63,7 @@ macro_rules! multi {
         pub struct $name {
             /// The entries.
             pub entries: Vec<MultiEntry<$body>>,
-            /// The header behind the last entry; `done` is true.
+            /// The header after the last entry; `done` is true.
             pub end: MultiHeader,
         }
 
@@ -114,7 +114,7 @@ macro_rules! multi {
                     return Err(FromValueError::expected("entries"));
                 };
                 let (end, values) = values.split_last().ok_or_else(|| FromValueError::expected("a last entry"))?;
-                // Readers know the end by its header.
+                // Decoders stop at `done`, so only the last header may have it.
                 let header = |value: &Value, done: bool| {
                     let header = MultiHeader::from_field(value.get("header"))?;
                     let expected = "`done` in the last header, and only there";
@@ -134,7 +134,8 @@ macro_rules! multi {
     };
 }
 
-/// The record of an entry, of one of several types.
+/// Defines the enum of an entry's possible records. Each variant lists the opcodes that select it.
+/// The `else` variant is for opcodes without a record.
 macro_rules! bodies {
     (
         $(#[$meta:meta])*
@@ -234,15 +235,15 @@ bodies! {
         GetData(GetDataRequest = "GetDataRequest") = GetData,
         /// getChildren, in a multiRead.
         GetChildren(GetChildrenRequest = "GetChildrenRequest") = GetChildren,
-        /// exists, which no server takes here.
+        /// exists, which servers reject in a multi.
         Exists(ExistsRequest = "ExistsRequest") = Exists,
-        /// getACL, which no server takes here.
+        /// getACL, which servers reject in a multi.
         GetAcl(GetAclRequest = "GetACLRequest") = GetAcl,
-        /// setACL, which no server takes here.
+        /// setACL, which servers reject in a multi.
         SetAcl(SetAclRequest = "SetACLRequest") = SetAcl,
-        /// getChildren2, which no server takes here.
+        /// getChildren2, which servers reject in a multi.
         GetChildren2(GetChildren2Request = "GetChildren2Request") = GetChildren2,
-        /// sync, which no server takes here.
+        /// sync, which servers reject in a multi.
         Sync(SyncRequest = "SyncRequest") = Sync,
     }
 }
@@ -250,20 +251,20 @@ bodies! {
 bodies! {
     /// A result of a multi or a multiRead.
     pub enum MultiResult {
-        /// Of a create, and of a create2 on servers before 3.9.0 (3.8.2, 3.7.2).
+        /// The result of a create, and of a create2 on servers before 3.9.0 (3.8.2, 3.7.2).
         Create(CreateResponse = "CreateResponse") = Create,
-        /// Of a create2, createContainer or createTTL.
+        /// The result of a create2, createContainer or createTTL.
         Create2(Create2Response = "Create2Response") = Create2 | CreateContainer | CreateTtl,
-        /// Of a setData.
+        /// The result of a setData.
         SetData(SetDataResponse = "SetDataResponse") = SetData,
-        /// Of a getData.
+        /// The result of a getData.
         GetData(GetDataResponse = "GetDataResponse") = GetData,
-        /// Of a getChildren.
+        /// The result of a getChildren.
         GetChildren(GetChildrenResponse = "GetChildrenResponse") = GetChildren,
-        /// Of an operation that failed, or of any operation of a multi that failed.
+        /// The result of an operation that failed, or of any operation of a multi that failed.
         Error(ErrorResponse = "ErrorResponse") = Error,
     }
-    /// Of a delete or a check.
+    /// The result of a delete or a check.
     else Done = Delete | Check;
 }
 

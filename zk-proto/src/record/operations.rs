@@ -1,5 +1,4 @@
-//! The names of the records of each operation: the table of the module's documentation, for
-//! programs.
+//! Maps each opcode to the names of its request and response records.
 
 use crate::code::OpCode;
 
@@ -104,9 +103,9 @@ mod tests {
     fn every_record_belongs_to_an_operation_or_to_none() {
         let named = named();
         for record in RECORDS {
-            let operation = named.contains(&record.name);
-            let none = NO_OPERATION.contains(&record.name);
-            assert!(operation != none, "{} has {operation} and {none}", record.name);
+            let has_operation = named.contains(&record.name);
+            let is_exempt = NO_OPERATION.contains(&record.name);
+            assert_ne!(has_operation, is_exempt, "{} must either have an operation or be in NO_OPERATION", record.name);
         }
     }
 }

@@ -12,14 +12,14 @@ use crate::{
 };
 
 records! {
-    /// What a server sends first. 36 or 37 bytes with a password of 16.
+    /// The server's handshake reply. 36 or 37 bytes with a password of 16.
     pub struct ConnectResponse = "ConnectResponse" {
         /// 0.
         protocol_version = "protocolVersion": i32,
-        /// The session timeout that is in force: milliseconds; zero or less where the session is
+        /// The negotiated session timeout in milliseconds; zero or less if the session is
         /// refused.
         timeout_ms = "timeOut": i32,
-        /// The session; zero where it is refused.
+        /// The session id; zero if the session is refused.
         session_id = "sessionId": SessionId,
         /// Its password.
         passwd = "passwd": Secret,
@@ -51,13 +51,13 @@ records! {
         path = "path": Option<Text>,
     }
 
-    /// create, and a result of type 1 in a multi.
+    /// The reply to create, and a result of type 1 in a multi.
     pub struct CreateResponse = "CreateResponse" {
         /// The path of the new node, with the number of a sequential one.
         path = "path": Option<Text>,
     }
 
-    /// create2, createContainer and createTTL, and a result of type 15 in a multi.
+    /// The reply to create2, createContainer and createTTL, and a result of type 15 in a multi.
     pub struct Create2Response = "Create2Response" {
         /// The path of the new node, with the number of a sequential one.
         path = "path": Option<Text>,
@@ -65,85 +65,85 @@ records! {
         stat = "stat": Stat,
     }
 
-    /// exists.
+    /// The reply to exists.
     pub struct ExistsResponse = "ExistsResponse" {
-        /// The node.
+        /// The node's metadata.
         stat = "stat": Stat,
     }
 
-    /// getData and reconfig, and a result of type 4 in a multiRead.
+    /// The reply to getData and reconfig, and a result of type 4 in a multiRead.
     pub struct GetDataResponse = "GetDataResponse" {
         /// The data; null and empty as they were stored.
         data = "data": Option<Bytes>,
-        /// The node.
+        /// The node's metadata.
         stat = "stat": Stat,
     }
 
-    /// setData, and a result of type 5 in a multi.
+    /// The reply to setData, and a result of type 5 in a multi.
     pub struct SetDataResponse = "SetDataResponse" {
         /// The node after the change.
         stat = "stat": Stat,
     }
 
-    /// getACL.
+    /// The reply to getACL.
     pub struct GetAclResponse = "GetACLResponse" {
-        /// The list. Without ADMIN permission, digests are sent as `user:x`.
+        /// The ACL. Without ADMIN permission, digests are sent as `user:x`.
         acl = "acl": AclList,
-        /// The node.
+        /// The node's metadata.
         stat = "stat": Stat,
     }
 
-    /// setACL.
+    /// The reply to setACL.
     pub struct SetAclResponse = "SetACLResponse" {
         /// The node after the change.
         stat = "stat": Stat,
     }
 
-    /// getChildren, and a result of type 8 in a multiRead.
+    /// The reply to getChildren, and a result of type 8 in a multiRead.
     pub struct GetChildrenResponse = "GetChildrenResponse" {
         /// Names without path, in no order.
         children = "children": Option<Vec<Option<Text>>>,
     }
 
-    /// getChildren2.
+    /// The reply to getChildren2.
     pub struct GetChildren2Response = "GetChildren2Response" {
         /// Names without path, in no order.
         children = "children": Option<Vec<Option<Text>>>,
-        /// The node.
+        /// The node's metadata.
         stat = "stat": Stat,
     }
 
-    /// sync.
+    /// The reply to sync.
     pub struct SyncResponse = "SyncResponse" {
         /// The request's path.
         path = "path": Option<Text>,
     }
 
-    /// addWatch, and a result of type −1 in a multi.
+    /// The reply to addWatch, and a result of type −1 in a multi.
     pub struct ErrorResponse = "ErrorResponse" {
         /// The error.
         err = "err": ErrorCode,
     }
 
-    /// getEphemerals.
+    /// The reply to getEphemerals.
     pub struct GetEphemeralsResponse = "GetEphemeralsResponse" {
         /// Paths of this session's ephemeral nodes.
         ephemerals = "ephemerals": Option<Vec<Option<Text>>>,
     }
 
-    /// getAllChildrenNumber.
+    /// The reply to getAllChildrenNumber.
     pub struct GetAllChildrenNumberResponse = "GetAllChildrenNumberResponse" {
         /// The number of descendants, the node itself not counted.
         total_number = "totalNumber": i32,
     }
 
-    /// whoAmI.
+    /// The reply to whoAmI.
     pub struct WhoAmIResponse = "WhoAmIResponse" {
         /// The credentials of the connection.
         client_info = "clientInfo": Option<Vec<ClientInfo>>,
     }
 
-    /// sasl, the server's step.
+    /// The reply to sasl, the server's step.
     pub struct SetSaslResponse = "SetSASLResponse" {
         /// The mechanism's token; null at the end, or where the server does not do SASL.
         token = "token": Secret,

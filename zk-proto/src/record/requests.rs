@@ -11,36 +11,36 @@ use crate::{
     wire::{Secret, Text},
 };
 
-/// Paths, null included.
+/// A list of paths. The list and each path can be null.
 type Paths = Option<Vec<Option<Text>>>;
 
 records! {
-    /// What a client sends first. 44 or 45 bytes with a password of 16.
+    /// The client's handshake request. 44 or 45 bytes with a password of 16.
     pub struct ConnectRequest = "ConnectRequest" {
         /// 0.
         protocol_version = "protocolVersion": i32,
         /// The last transaction that the client has seen. A server that has not reached it closes
         /// the connection.
         last_zxid_seen = "lastZxidSeen": Zxid,
-        /// The session timeout that the client wants: milliseconds.
+        /// The session timeout to request, in milliseconds.
         timeout_ms = "timeOut": i32,
-        /// The session to take up again; zero for a new one.
+        /// The session to resume; zero for a new one.
         session_id = "sessionId": SessionId,
         /// Its password; 16 zero bytes for a new one.
         passwd = "passwd": Secret,
-        /// Whether a read-only server will do. Absent in clients before 3.4.
+        /// Whether a read-only server is acceptable. Absent in clients before 3.4.
         read_only = "readOnly": Option<bool>,
     }
 
-    /// Stands before every request but the first.
+    /// Precedes every request but the first.
     pub struct RequestHeader = "RequestHeader" {
-        /// Comes back in the reply. Negative ones are the protocol's own.
+        /// The request id, which the reply echoes. Negative ids are reserved by the protocol.
         xid = "xid": i32,
-        /// What is asked for.
+        /// The operation.
         op = "type": OpCode,
     }
 
-    /// create, create2 and createContainer.
+    /// The request for create, create2 and createContainer.
     pub struct CreateRequest = "CreateRequest" {
         /// The path, without the number of a sequential node.
         path = "path": Option<Text>,
@@ -52,7 +52,7 @@ records! {
         mode = "flags": CreateMode,
     }
 
-    /// createTTL.
+    /// The request for createTTL.
     ///
     /// A mode without TTL together with a negative `ttl` makes real servers crash, again after each
     /// restart: always validate the request before sending it.
@@ -69,7 +69,7 @@ records! {
         ttl = "ttl": i64,
     }
 
-    /// delete.
+    /// The request for delete.
     pub struct DeleteRequest = "DeleteRequest" {
         /// The path.
         path = "path": Option<Text>,
@@ -77,14 +77,14 @@ records! {
         version = "version": i32,
     }
 
-    /// deleteContainer. Internal to the server, decoded for proxies and servers that want to refuse
-    /// it by name.
+    /// The request for deleteContainer. Internal to the server, decoded for proxies and servers
+    /// that want to refuse it by name.
     pub struct DeleteContainerRequest = "DeleteContainerRequest" {
         /// The path.
         path = "path": Option<Text>,
     }
 
-    /// exists.
+    /// The request for exists.
     pub struct ExistsRequest = "ExistsRequest" {
         /// The path.
         path = "path": Option<Text>,
@@ -92,7 +92,7 @@ records! {
         watch = "watch": bool,
     }
 
-    /// getData.
+    /// The request for getData.
     pub struct GetDataRequest = "GetDataRequest" {
         /// The path.
         path = "path": Option<Text>,
@@ -100,7 +100,7 @@ records! {
         watch = "watch": bool,
     }
 
-    /// getChildren.
+    /// The request for getChildren.
     pub struct GetChildrenRequest = "GetChildrenRequest" {
         /// The path.
         path = "path": Option<Text>,
@@ -108,7 +108,7 @@ records! {
         watch = "watch": bool,
     }
 
-    /// getChildren2.
+    /// The request for getChildren2.
     pub struct GetChildren2Request = "GetChildren2Request" {
         /// The path.
         path = "path": Option<Text>,
@@ -116,7 +116,7 @@ records! {
         watch = "watch": bool,
     }
 
-    /// setData.
+    /// The request for setData.
     pub struct SetDataRequest = "SetDataRequest" {
         /// The path.
         path = "path": Option<Text>,
@@ -126,13 +126,13 @@ records! {
         version = "version": i32,
     }
 
-    /// getACL.
+    /// The request for getACL.
     pub struct GetAclRequest = "GetACLRequest" {
         /// The path.
         path = "path": Option<Text>,
     }
 
-    /// setACL.
+    /// The request for setACL.
     pub struct SetAclRequest = "SetACLRequest" {
         /// The path.
         path = "path": Option<Text>,
@@ -142,13 +142,13 @@ records! {
         version = "version": i32,
     }
 
-    /// sync.
+    /// The request for sync.
     pub struct SyncRequest = "SyncRequest" {
-        /// Comes back in the reply, and means nothing else.
+        /// Echoed in the reply, and otherwise ignored.
         path = "path": Option<Text>,
     }
 
-    /// check. Inside of a multi only: alone, old servers never answer it.
+    /// The request for check. Inside of a multi only: alone, old servers never answer it.
     pub struct CheckVersionRequest = "CheckVersionRequest" {
         /// The path.
         path = "path": Option<Text>,
@@ -156,12 +156,12 @@ records! {
         version = "version": i32,
     }
 
-    /// reconfig.
+    /// The request for reconfig.
     pub struct ReconfigRequest = "ReconfigRequest" {
         /// Servers to add or change, `server.N=…` entries separated by commas; null in a
         /// non-incremental change.
         joining_servers = "joiningServers": Option<Text>,
-        /// Numbers of servers to take out, separated by commas; null in a non-incremental change.
+        /// Ids of servers to remove, separated by commas; null in a non-incremental change.
         leaving_servers = "leavingServers": Option<Text>,
         /// The whole new list; null in an incremental change.
         new_members = "newMembers": Option<Text>,
@@ -169,7 +169,7 @@ records! {
         cur_config_id = "curConfigId": i64,
     }
 
-    /// checkWatches.
+    /// The request for checkWatches.
     pub struct CheckWatchesRequest = "CheckWatchesRequest" {
         /// The path.
         path = "path": Option<Text>,
@@ -177,7 +177,7 @@ records! {
         watcher_type = "type": WatcherType,
     }
 
-    /// removeWatches.
+    /// The request for removeWatches.
     pub struct RemoveWatchesRequest = "RemoveWatchesRequest" {
         /// The path.
         path = "path": Option<Text>,
@@ -185,7 +185,7 @@ records! {
         watcher_type = "type": WatcherType,
     }
 
-    /// addWatch.
+    /// The request for addWatch.
     pub struct AddWatchRequest = "AddWatchRequest" {
         /// The path.
         path = "path": Option<Text>,
@@ -193,54 +193,55 @@ records! {
         mode = "mode": AddWatchMode,
     }
 
-    /// setWatches: what a client without persistent watches sends after a reconnect.
+    /// The request for setWatches: what a client without persistent watches sends after a
+    /// reconnect.
     pub struct SetWatches = "SetWatches" {
         /// The last transaction that the client knows of: later changes fire at once.
         relative_zxid = "relativeZxid": Zxid,
         /// Paths of data watches.
         data_watches = "dataWatches": Paths,
-        /// Paths of exists watches on nodes that were not there.
+        /// Paths of exists watches on nodes that did not exist.
         exist_watches = "existWatches": Paths,
         /// Paths of child watches.
         child_watches = "childWatches": Paths,
     }
 
-    /// setWatches2: what a client with persistent watches sends after a reconnect.
+    /// The request for setWatches2: what a client with persistent watches sends after a reconnect.
     pub struct SetWatches2 = "SetWatches2" {
         /// The last transaction that the client knows of: later changes fire one-shot watches at
         /// once.
         relative_zxid = "relativeZxid": Zxid,
         /// Paths of data watches.
         data_watches = "dataWatches": Paths,
-        /// Paths of exists watches on nodes that were not there.
+        /// Paths of exists watches on nodes that did not exist.
         exist_watches = "existWatches": Paths,
         /// Paths of child watches.
         child_watches = "childWatches": Paths,
-        /// Paths of persistent watches, which get no catch-up.
+        /// Paths of persistent watches. Missed events are not replayed.
         persistent_watches = "persistentWatches": Paths,
-        /// Paths of persistent recursive watches, which get no catch-up.
+        /// Paths of persistent recursive watches. Missed events are not replayed.
         persistent_recursive_watches = "persistentRecursiveWatches": Paths,
     }
 
-    /// getEphemerals.
+    /// The request for getEphemerals.
     pub struct GetEphemeralsRequest = "GetEphemeralsRequest" {
         /// What the paths must begin with, as a string: `/a` matches `/ab/c`.
         prefix_path = "prefixPath": Option<Text>,
     }
 
-    /// getAllChildrenNumber.
+    /// The request for getAllChildrenNumber.
     pub struct GetAllChildrenNumberRequest = "GetAllChildrenNumberRequest" {
         /// The path.
         path = "path": Option<Text>,
     }
 
-    /// sasl, the client's step.
+    /// The request for sasl, the client's step.
     pub struct GetSaslRequest = "GetSASLRequest" {
         /// The mechanism's token.
         token = "token": Secret,
     }
 
-    /// auth.
+    /// The request for auth.
     pub struct AuthPacket = "AuthPacket" {
         /// Always 0.
         auth_type = "type": i32,

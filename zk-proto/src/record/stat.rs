@@ -1,4 +1,4 @@
-//! Records that are part of others.
+//! Records that are nested in requests and replies: `Stat`, ACL entries and identities.
 
 use alloc::vec::Vec;
 
@@ -66,5 +66,5 @@ records! {
     }
 }
 
-/// The access control lists of requests and replies, null included.
+/// An ACL as it is encoded, where it can be null.
 pub(super) type AclList = Option<Vec<Acl>>;

@@ -73,7 +73,7 @@ impl FromValueError {
     }
 }
 
-/// The way from a typed field to a [`Value`] and back.
+/// Converts a typed field to a [`Value`] and back.
 pub(crate) trait AsValue: Sized {
     fn to_value(&self) -> Value;
     fn from_value(value: &Value) -> Result<Self, FromValueError>;
@@ -87,7 +87,8 @@ pub(crate) trait AsValue: Sized {
     }
 }
 
-/// Numbers, and newtypes and enums of numbers.
+/// Implements [`AsValue`] for numeric types. Each row has the type, its integer on the wire, and
+/// the conversions from and to that integer.
 macro_rules! numbers {
     ($($type:ty, $int:ty, $make:expr, $read:expr;)*) => {$(
         impl AsValue for $type {
@@ -133,6 +134,7 @@ impl AsValue for bool {
     }
 }
 
+// An optional trailing field, like `readOnly` in the handshake. `None` omits the field.
 impl AsValue for Option<bool> {
     fn to_value(&self) -> Value {
         self.map_or(Value::Null, Value::Boolean)

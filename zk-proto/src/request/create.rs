@@ -25,8 +25,8 @@ pub struct Create2<'a> {
     pub data: Payload<'a>,
     /// The create mode.
     pub mode: CreateMode,
-    /// The access control list. `None` stands for the client's default list, or else gives every
-    /// client all permissions.
+    /// The access control list. `None` means the client's default ACL, or the open ACL if there is
+    /// no default.
     pub acl: Option<&'a [Acl]>,
     /// How long the node lives without a change and without children. Required for the modes with
     /// TTL, and only allowed for them.
@@ -79,14 +79,14 @@ impl Request for Create2<'_> {
         }
     }
 
-    fn ephemeral_changes(&self, note: &mut dyn FnMut(EphemeralChange<'_>)) {
+    fn ephemeral_changes(&self, visit: &mut dyn FnMut(EphemeralChange<'_>)) {
         if self.mode.is_ephemeral() {
-            note(EphemeralChange::Create { index: 0 });
+            visit(EphemeralChange::Create { index: 0 });
         }
     }
 
-    fn named_nodes(&self, note: &mut dyn FnMut(OpCode, &str)) {
-        note(self.op(), self.path);
+    fn named_nodes(&self, visit: &mut dyn FnMut(OpCode, &str)) {
+        visit(self.op(), self.path);
     }
 
     fn validate(&self) -> Result<(), InvalidRequest> {
@@ -141,12 +141,12 @@ impl Request for Create<'_> {
         OpCode::Create
     }
 
-    fn ephemeral_changes(&self, note: &mut dyn FnMut(EphemeralChange<'_>)) {
-        self.0.ephemeral_changes(note);
+    fn ephemeral_changes(&self, visit: &mut dyn FnMut(EphemeralChange<'_>)) {
+        self.0.ephemeral_changes(visit);
     }
 
-    fn named_nodes(&self, note: &mut dyn FnMut(OpCode, &str)) {
-        note(self.op(), self.0.path);
+    fn named_nodes(&self, visit: &mut dyn FnMut(OpCode, &str)) {
+        visit(self.op(), self.0.path);
     }
 
     fn validate(&self) -> Result<(), InvalidRequest> {
@@ -182,7 +182,7 @@ pub(super) fn encode_acl(acl: Option<&[Acl]>, out: &mut Encoder<'_>) {
             acl.iter().for_each(|entry| out.put(entry));
             out.auth_entries += acl.iter().filter(|entry| entry.id.scheme.as_deref() == Some("auth")).count();
         }
-        // Encode the open list directly, without building it for every node.
+        // Encode the open ACL directly, without building it for every node.
         None => {
             out.length(1);
             out.int(crate::acl::Perms::ALL.0);

@@ -1,4 +1,4 @@
-//! Watches: their kinds, and the requests that are about them alone.
+//! Watch kinds, and the requests `addWatch`, `checkWatches` and `removeWatches`.
 
 use super::{InvalidRequest, Request, Watched};
 use crate::{
@@ -10,15 +10,15 @@ use crate::{
 /// The five kinds of watches that a server knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum WatchKind {
-    /// One-shot, on a node that was there: its data is set, or it is deleted.
+    /// One-shot, on an existing node. Fires when its data is set, or it is deleted.
     Data,
-    /// One-shot, on a node that was not there: it is created.
+    /// One-shot, on a missing node. Fires when it is created.
     Exist,
-    /// One-shot, on a list of children: it changes, or the node is deleted.
+    /// One-shot. Fires when the child list changes, or the node is deleted.
     Child,
-    /// Stays: a node's creation, data, deletion, and its list of children.
+    /// Fires whenever the node is created or deleted, or its data or child list changes.
     Persistent,
-    /// Stays: creation, data and deletion of a node and of all below it.
+    /// Fires whenever the node or a descendant is created or deleted, or its data changes.
     PersistentRecursive,
 }
 
@@ -48,8 +48,8 @@ impl Request for AddWatch<'_> {
         OpCode::AddWatch
     }
 
-    fn named_nodes(&self, note: &mut dyn FnMut(OpCode, &str)) {
-        note(self.op(), self.path);
+    fn named_nodes(&self, visit: &mut dyn FnMut(OpCode, &str)) {
+        visit(self.op(), self.path);
     }
 
     fn validate(&self) -> Result<(), InvalidRequest> {
@@ -101,8 +101,8 @@ macro_rules! watch_requests {
                 OpCode::$name
             }
 
-            fn named_nodes(&self, note: &mut dyn FnMut(OpCode, &str)) {
-                note(self.op(), self.path);
+            fn named_nodes(&self, visit: &mut dyn FnMut(OpCode, &str)) {
+                visit(self.op(), self.path);
             }
 
             fn validate(&self) -> Result<(), InvalidRequest> {
@@ -129,7 +129,7 @@ watch_requests! {
     /// 3.5.0.
     CheckWatches
 
-    /// Removes watches from the server only. Since 3.5.0. To be done with a watch, drop or
+    /// Removes watches from the server only. Since 3.5.0. To cancel a watch, drop or
     /// [`unwatch`](crate::session::Session::unwatch) it: the session does the rest.
     RemoveWatches
 }

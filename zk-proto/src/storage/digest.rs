@@ -1,4 +1,6 @@
 //! The digest of a tree, by which servers since 3.6 notice that their trees differ.
+//!
+//! The digest is the sum of a CRC-32 over each node's path, data and metadata.
 
 use alloc::vec::Vec;
 
@@ -37,13 +39,15 @@ impl Tree {
         if in_utf8 == expected.tree_digest {
             return Some(true);
         }
+        // Only paths that are not ASCII depend on the charset, so only they are hashed again.
         let not_ascii: Vec<_> = self.hashed_nodes().filter(|(path, _)| !path.is_ascii()).collect();
-        let of_ascii = in_utf8.wrapping_sub(sum(not_ascii.iter().copied()));
+        let ascii_sum = in_utf8.wrapping_sub(sum(not_ascii.iter().copied()));
         let matches = |encode: Encode<'_>| {
             let rest = sum(not_ascii.iter().map(|(path, node)| (encode(path), *node)));
-            of_ascii.wrapping_add(rest) == expected.tree_digest
+            ascii_sum.wrapping_add(rest) == expected.tree_digest
         };
-        let is_builtin = [0x7F, 0xFF].into_iter().any(|last| matches(&|path| single_bytes(path, last)));
+        // The last characters of ASCII and of ISO 8859-1.
+        let is_builtin = [0x7F, 0xFF].into_iter().any(|last| matches(&|path| encode_single_byte(path, last)));
         Some(is_builtin || other_charsets.iter().any(|encode| matches(encode)))
     }
 
@@ -56,15 +60,15 @@ impl Tree {
 }
 
 /// Encodes a path in the charset of the characters up to `last`. Java writes `?` for all others.
-fn single_bytes(path: &str, last: u8) -> Vec<u8> {
+fn encode_single_byte(path: &str, last: u8) -> Vec<u8> {
     path.chars().map(|character| u8::try_from(character).ok().filter(|byte| *byte <= last).unwrap_or(b'?')).collect()
 }
 
 fn sum<'a>(nodes: impl Iterator<Item = (impl AsRef<[u8]>, &'a Node)>) -> i64 {
-    nodes.fold(0, |sum, (path, node)| sum.wrapping_add(i64::from(of_node(path.as_ref(), node))))
+    nodes.fold(0, |sum, (path, node)| sum.wrapping_add(i64::from(node_crc(path.as_ref(), node))))
 }
 
-fn of_node(path: &[u8], node: &Node) -> u32 {
+fn node_crc(path: &[u8], node: &Node) -> u32 {
     let StatPersisted { czxid, mzxid, ctime, mtime, version, cversion, aversion, ephemeral_owner, pzxid } = node.stat;
     let mut stat = BytesMut::with_capacity(StatPersisted::MIN_BYTES);
     let mut out = Encoder::new(&mut stat);

@@ -1,4 +1,7 @@
 //! Transaction logs: `log.*` in a server's data folder.
+//!
+//! After the file header, each record has an Adler-32 checksum (8 bytes), a length (4), the
+//! transaction, and an end mark (1). Preallocated zeros follow the last record.
 
 use bytes::{Buf, BytesMut};
 
@@ -100,8 +103,8 @@ impl LogDecoder {
         let Some(prefix) = input.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
         let [checksum @ .., l0, l1, l2, l3] = *prefix;
         let checksum = i64::from_be_bytes(checksum);
-        let claimed = i32::from_be_bytes([l0, l1, l2, l3]);
-        if claimed == 0 {
+        let claimed_len = i32::from_be_bytes([l0, l1, l2, l3]);
+        if claimed_len == 0 {
             self.state = State::Padding;
             if checksum == 0 {
                 return Ok(None);
@@ -112,8 +115,8 @@ impl LogDecoder {
             let offset = self.offset - PREFIX_BYTES as u64;
             return Ok(Some(LogItem::Damaged(StorageError { offset, kind: StorageErrorKind::EndMark })));
         }
-        let len = usize::try_from(claimed).ok().filter(|len| *len <= LIMIT_BYTES);
-        let len = len.ok_or_else(|| self.error(StorageErrorKind::Length { of: "record", length: claimed }))?;
+        let len = usize::try_from(claimed_len).ok().filter(|len| *len <= LIMIT_BYTES);
+        let len = len.ok_or_else(|| self.error(StorageErrorKind::Length { of: "record", length: claimed_len }))?;
         let total = PREFIX_BYTES + len + 1;
         if input.len() < total {
             return Ok(None);
@@ -154,8 +157,8 @@ impl LogDecoder {
 pub(super) fn take_header(input: &mut BytesMut, magic: i32, expected: &'static str) -> Result<bool, StorageError> {
     let error = |kind| StorageError { offset: 0, kind };
     let known = magic.to_be_bytes();
-    let begins = known.iter().zip(input.iter()).all(|(known, found)| known == found);
-    if !begins {
+    let has_magic = known.iter().zip(input.iter()).all(|(known, found)| known == found);
+    if !has_magic {
         return Err(error(StorageErrorKind::Magic { expected }));
     }
     if input.len() < FileHeader::MIN_BYTES {

@@ -75,7 +75,7 @@ records! {
         pzxid = "pzxid": Zxid,
     }
 
-    /// create and create2.
+    /// The transaction for create and create2.
     pub struct CreateTxn = "CreateTxn" {
         /// The path, with the number of a sequential node.
         path = "path": Option<Text>,
@@ -90,7 +90,7 @@ records! {
         parent_cversion = "parentCVersion": i32,
     }
 
-    /// createTTL.
+    /// The transaction for createTTL.
     pub struct CreateTtlTxn = "CreateTTLTxn" {
         /// The path.
         path = "path": Option<Text>,
@@ -104,7 +104,7 @@ records! {
         ttl_ms = "ttl": i64,
     }
 
-    /// createContainer.
+    /// The transaction for createContainer.
     pub struct CreateContainerTxn = "CreateContainerTxn" {
         /// The path.
         path = "path": Option<Text>,
@@ -116,13 +116,13 @@ records! {
         parent_cversion = "parentCVersion": i32,
     }
 
-    /// delete and deleteContainer.
+    /// The transaction for delete and deleteContainer.
     pub struct DeleteTxn = "DeleteTxn" {
         /// The path.
         path = "path": Option<Text>,
     }
 
-    /// setData and reconfig.
+    /// The transaction for setData and reconfig.
     pub struct SetDataTxn = "SetDataTxn" {
         /// The path.
         path = "path": Option<Text>,
@@ -132,7 +132,7 @@ records! {
         version = "version": i32,
     }
 
-    /// check, inside a multi.
+    /// The transaction for check, inside a multi.
     pub struct CheckVersionTxn = "CheckVersionTxn" {
         /// The path.
         path = "path": Option<Text>,
@@ -140,7 +140,7 @@ records! {
         version = "version": i32,
     }
 
-    /// setACL.
+    /// The transaction for setACL.
     pub struct SetAclTxn = "SetACLTxn" {
         /// The path.
         path = "path": Option<Text>,
@@ -150,14 +150,14 @@ records! {
         version = "version": i32,
     }
 
-    /// createSession.
+    /// The transaction for createSession.
     #[derive(Copy)]
     pub struct CreateSessionTxn = "CreateSessionTxn" {
         /// The session timeout.
         timeout_ms = "timeOut": i32,
     }
 
-    /// closeSession, of a session that was closed or has expired. Since 3.6.
+    /// The transaction for closeSession, of a session that was closed or has expired. Since 3.6.
     pub struct CloseSessionTxn = "CloseSessionTxn" {
         /// The session's ephemeral nodes, which the servers delete.
         paths = "paths2Delete": Option<Vec<Option<Text>>>,

@@ -1,4 +1,8 @@
 //! Snapshots: `snapshot.*` in a server's data folder.
+//!
+//! A snapshot has a header, the sessions, a table of ACLs by key, and the nodes, which refer to
+//! these keys. Newer releases append a digest and a zxid. The tree and each appended part end with
+//! a *seal*: a running Adler-32 checksum and the string `/`.
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
@@ -22,6 +26,12 @@ const MAGIC: i32 = i32::from_be_bytes(*b"ZKSN");
 /// The length of the seal after each part of the file: a checksum as a `long`, and the string `/`.
 const SEAL_BYTES: usize = 8 + 4 + 1;
 
+/// A session's id and timeout.
+const SESSION_BYTES: usize = 8 + 4;
+/// An ACL's key and its number of entries.
+const ACL_HEADER_BYTES: usize = 8 + 4;
+/// The key with which a node refers to the open ACL.
+const OPEN_ACL_KEY: i64 = -1;
 /// A limit for the parts after the tree. All known ones are smaller together.
 const TRAILER_LIMIT_BYTES: usize = 1024;
 
@@ -44,12 +54,12 @@ enum State {
     Sessions {
         left: i32,
     },
-    ListCount,
-    Lists {
+    AclCount,
+    Acls {
         left: i32,
     },
-    Entries {
-        lists_left: i32,
+    AclEntries {
+        acls_left: i32,
         key: i64,
         left: usize,
         entries: Vec<Acl>,
@@ -112,8 +122,8 @@ impl Default for SnapshotDecoder {
 
 /// The result of a step.
 enum Step {
-    More,
-    Next,
+    NeedMoreInput,
+    Continue,
     Item(SnapshotItem),
 }
 
@@ -136,8 +146,8 @@ impl SnapshotDecoder {
     pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<SnapshotItem>, StorageError> {
         loop {
             match self.step(input)? {
-                Step::More => return Ok(None),
-                Step::Next => {}
+                Step::NeedMoreInput => return Ok(None),
+                Step::Continue => {}
                 Step::Item(item) => return Ok(Some(item)),
             }
         }
@@ -153,23 +163,23 @@ impl SnapshotDecoder {
         let inside = match self.state {
             State::Header => "header",
             State::SessionCount | State::Sessions { .. } => "list of sessions",
-            State::ListCount | State::Lists { .. } | State::Entries { .. } => "list of ACLs",
+            State::AclCount | State::Acls { .. } | State::AclEntries { .. } => "list of ACLs",
             State::Nodes => "tree",
             State::Trailer => "seal",
         };
         if !matches!(self.state, State::Trailer) || rest.len() < SEAL_BYTES {
             return Err(self.error(StorageErrorKind::Truncated { inside }));
         }
-        let mut rest = self.seal(rest, 0).ok_or_else(|| self.error(StorageErrorKind::Checksum))?;
+        let mut rest = self.take_sealed(rest, 0).ok_or_else(|| self.error(StorageErrorKind::Checksum))?;
         let mut end = SnapshotEnd::default();
         // The parts after the tree have no types. The position of their seals identifies them, and
         // shows whether they are complete.
         while !rest.is_empty() {
-            if let Some(behind) = self.seal(rest, 8) {
+            if let Some(after) = self.take_sealed(rest, Zxid::MIN_BYTES) {
                 end.last_zxid = Decoder::new(Bytes::copy_from_slice(rest)).get().ok();
-                rest = behind;
+                rest = after;
             } else if let Some((digest, len)) = digest(rest) {
-                rest = self.seal(rest, len).ok_or_else(|| self.error(StorageErrorKind::Checksum))?;
+                rest = self.take_sealed(rest, len).ok_or_else(|| self.error(StorageErrorKind::Checksum))?;
                 // Before its first transaction, a server writes zeros instead of a digest.
                 end.digest = Some(digest).filter(|digest| digest.zxid.0 != 0);
             } else {
@@ -184,86 +194,88 @@ impl SnapshotDecoder {
             State::Header => {
                 let mut header = BytesMut::from(&input[..input.len().min(FileHeader::MIN_BYTES)]);
                 if !take_header(&mut header, MAGIC, "snapshot")? {
-                    return Ok(Step::More);
+                    return Ok(Step::NeedMoreInput);
                 }
                 self.take(input, FileHeader::MIN_BYTES);
                 self.state = State::SessionCount;
             }
             State::SessionCount => {
-                let Some(left) = self.count(input, "list of sessions")? else { return Ok(Step::More) };
+                let Some(left) = self.count(input, "list of sessions")? else { return Ok(Step::NeedMoreInput) };
                 self.state = State::Sessions { left };
             }
-            State::Sessions { left: 0 } => self.state = State::ListCount,
+            State::Sessions { left: 0 } => self.state = State::AclCount,
             State::Sessions { left } => {
-                if input.len() < 12 {
-                    return Ok(Step::More);
+                if input.len() < SESSION_BYTES {
+                    return Ok(Step::NeedMoreInput);
                 }
                 *left -= 1;
-                let mut session = self.take(input, 12);
+                let mut session = self.take(input, SESSION_BYTES);
                 let item = session.get().and_then(|id| Ok(SnapshotItem::Session { id, timeout_ms: session.int()? }));
                 return item.map(Step::Item).map_err(|error| self.error(error.into()));
             }
-            State::ListCount => {
-                let Some(left) = self.count(input, "list of ACLs")? else { return Ok(Step::More) };
-                self.state = State::Lists { left };
+            State::AclCount => {
+                let Some(left) = self.count(input, "list of ACLs")? else { return Ok(Step::NeedMoreInput) };
+                self.state = State::Acls { left };
             }
-            State::Lists { left: 0 } => self.state = State::Nodes,
-            State::Lists { left } => {
-                let lists_left = *left - 1;
-                let Some(count) = int_at(input, 8) else { return Ok(Step::More) };
+            State::Acls { left: 0 } => self.state = State::Nodes,
+            State::Acls { left } => {
+                let acls_left = *left - 1;
+                let Some(count) = int_at(input, 8) else { return Ok(Step::NeedMoreInput) };
                 let left = self.length("ACL", count)?;
-                let key = self.take(input, 12).long().map_err(|error| self.error(error.into()))?;
-                self.state = State::Entries { lists_left, key, left, entries: Vec::new() };
+                let key = self.take(input, ACL_HEADER_BYTES).long().map_err(|error| self.error(error.into()))?;
+                self.state = State::AclEntries { acls_left, key, left, entries: Vec::new() };
             }
-            State::Entries { lists_left, key, left: 0, entries } => {
+            State::AclEntries { acls_left, key, left: 0, entries } => {
                 self.lists.insert(*key, entries.as_slice().into());
-                self.state = State::Lists { left: *lists_left };
+                self.state = State::Acls { left: *acls_left };
             }
-            State::Entries { .. } => return self.entry(input),
+            State::AclEntries { .. } => return self.entry(input),
             State::Nodes => return self.node(input),
             State::Trailer if input.len() > TRAILER_LIMIT_BYTES => {
                 return Err(self.error(StorageErrorKind::BehindEnd));
             }
-            State::Trailer => return Ok(Step::More),
+            State::Trailer => return Ok(Step::NeedMoreInput),
         }
-        Ok(Step::Next)
+        Ok(Step::Continue)
     }
 
     /// Decodes an entry of an access control list: permissions, scheme and id.
     fn entry(&mut self, input: &mut BytesMut) -> Result<Step, StorageError> {
-        let Some(scheme) = self.length_at(input, 4, "scheme")? else { return Ok(Step::More) };
-        let Some(id) = self.length_at(input, 8 + scheme, "id")? else { return Ok(Step::More) };
-        let total = 12 + scheme + id;
+        let Some(scheme_len) = self.length_at(input, 4, "scheme")? else { return Ok(Step::NeedMoreInput) };
+        let Some(id_len) = self.length_at(input, 8 + scheme_len, "id")? else { return Ok(Step::NeedMoreInput) };
+        let total = 12 + scheme_len + id_len;
         if input.len() < total {
-            return Ok(Step::More);
+            return Ok(Step::NeedMoreInput);
         }
         let entry: Acl = self.take(input, total).get().map_err(|error| self.error(error.into()))?;
-        if let State::Entries { left, entries, .. } = &mut self.state {
+        if let State::AclEntries { left, entries, .. } = &mut self.state {
             *left -= 1;
             entries.push(detached(&entry));
         }
-        Ok(Step::Next)
+        Ok(Step::Continue)
     }
 
     /// Decodes a node: path, data, the number of its access control list, and metadata. The path
     /// `/` ends the tree; the root's own path is empty.
     fn node(&mut self, input: &mut BytesMut) -> Result<Step, StorageError> {
-        let Some(path) = self.length_at(input, 0, "path")? else { return Ok(Step::More) };
-        if path == 1 {
+        let Some(path_len) = self.length_at(input, 0, "path")? else { return Ok(Step::NeedMoreInput) };
+        if path_len == 1 {
             match input.get(4) {
-                None => return Ok(Step::More),
+                None => return Ok(Step::NeedMoreInput),
                 Some(b'/') => {
                     self.take(input, 5);
                     self.state = State::Trailer;
-                    return Ok(Step::Next);
+                    return Ok(Step::Continue);
                 }
                 Some(_) => {}
             }
         }
-        let Some(data) = self.length_at(input, 4 + path, "node's data")? else { return Ok(Step::More) };
-        let total = 4 + path + 4 + data + 8 + StatPersisted::MIN_BYTES;
+        let Some(data_len) = self.length_at(input, 4 + path_len, "node's data")? else {
+            return Ok(Step::NeedMoreInput);
+        };
+        let total = 4 + path_len + 4 + data_len + 8 + StatPersisted::MIN_BYTES;
         if input.len() < total {
-            return Ok(Step::More);
+            return Ok(Step::NeedMoreInput);
         }
         let mut node = self.take(input, total);
         let mut read = || {
@@ -274,14 +286,14 @@ impl SnapshotDecoder {
             Ok((path, node.buffer()?, node.long()?, node.get()?))
         };
         let (path, data, key, stat) = read().map_err(|error: crate::wire::DecodeError| self.error(error.into()))?;
-        let acl = if key == -1 { Some(self.open_list()) } else { self.lists.get(&key).cloned() };
+        let acl = if key == OPEN_ACL_KEY { Some(self.open_acl()) } else { self.lists.get(&key).cloned() };
         Ok(Step::Item(SnapshotItem::Node { path, data, acl, stat }))
     }
 
     /// Returns the open access control list, which nearly every node has. It has no entry in the
     /// file.
-    fn open_list(&mut self) -> AclList {
-        self.lists.entry(-1).or_insert_with(|| Acl::open().into()).clone()
+    fn open_acl(&mut self) -> AclList {
+        self.lists.entry(OPEN_ACL_KEY).or_insert_with(|| Acl::open().into()).clone()
     }
 
     /// Decodes a count.
@@ -318,9 +330,9 @@ impl SnapshotDecoder {
 
     /// Takes `len` bytes and the seal after them, and returns the rest. Returns `None`, and takes
     /// nothing, when there is no seal.
-    fn seal<'a>(&mut self, rest: &'a [u8], len: usize) -> Option<&'a [u8]> {
+    fn take_sealed<'a>(&mut self, rest: &'a [u8], len: usize) -> Option<&'a [u8]> {
         let (part, seal) = rest.split_at_checked(len)?;
-        let (seal, behind) = seal.split_at_checked(SEAL_BYTES)?;
+        let (seal, after) = seal.split_at_checked(SEAL_BYTES)?;
         let mut checksum = self.checksum;
         checksum.write_slice(part);
         if seal[..8] != i64::from(checksum.checksum()).to_be_bytes() || seal[8..] != *b"\0\0\0\x01/" {
@@ -329,7 +341,7 @@ impl SnapshotDecoder {
         checksum.write_slice(seal);
         self.checksum = checksum;
         self.offset += (len + SEAL_BYTES) as u64;
-        Some(behind)
+        Some(after)
     }
 
     fn error(&self, kind: StorageErrorKind) -> StorageError {

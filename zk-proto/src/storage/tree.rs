@@ -34,7 +34,7 @@ pub struct Tree {
     nodes: BTreeMap<Arc<str>, Node>,
     ephemerals: BTreeMap<SessionId, BTreeSet<Arc<str>>>,
     sessions: BTreeMap<SessionId, i32>,
-    /// The list of the last node. Most nodes have the same list as the one before.
+    /// The ACL of the last node. Most nodes have the same ACL as the one before.
     last_list: Option<AclList>,
 }
 
@@ -66,11 +66,11 @@ pub struct Node {
     pub children: u32,
 }
 
-/// Why servers delete a node by themselves.
+/// The meaning of a node's stored `ephemeralOwner`: when servers delete the node automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Owner {
-    /// They do not.
+    /// Never.
     None,
     /// When this session ends.
     Session(SessionId),
@@ -121,7 +121,7 @@ pub enum Before {
 }
 
 impl Scope {
-    fn holds(&self, path: &str) -> bool {
+    fn contains(&self, path: &str) -> bool {
         match self {
             Self::All => true,
             Self::Node(node) => path == node,
@@ -176,6 +176,7 @@ impl Node {
             ctime: stat.ctime,
             mtime: stat.mtime,
             version: stat.version,
+            // The stored value counts only creates, but clients see creates plus deletes.
             cversion: stat.cversion.wrapping_mul(2).wrapping_sub(num_children),
             aversion: stat.aversion,
             ephemeral_owner: match self.owner() {
@@ -231,14 +232,14 @@ impl Tree {
         match item {
             SnapshotItem::Session { id, timeout_ms } => _ = self.sessions.insert(id, timeout_ms),
             SnapshotItem::Node { path, data, acl, stat } => {
-                let is_placed = match parent(&path) {
+                let has_parent = match parent(&path) {
                     None => path == "/",
-                    Some(parent) => self.nodes.contains_key(parent) || !self.scope.holds(parent),
+                    Some(parent) => self.nodes.contains_key(parent) || !self.scope.contains(parent),
                 };
-                if !is_placed {
+                if !has_parent {
                     return Err(StorageErrorKind::Orphan(path.as_str().into()));
                 }
-                if self.scope.holds(&path) {
+                if self.scope.contains(&path) {
                     let data = data.map(|data| Bytes::copy_from_slice(&data));
                     self.attach(path.as_str().into(), Node { data, acl, stat, children: 0 });
                 }
@@ -281,14 +282,14 @@ impl Tree {
         match &record.txn {
             Txn::Multi(_) if record.error().is_some() => {}
             Txn::Multi(parts) => {
-                parts.iter().for_each(|part| self.carry_out(record, part.op, &part.txn, &mut changes));
+                parts.iter().for_each(|part| self.apply_txn(record, part.op, &part.txn, &mut changes));
             }
-            txn => self.carry_out(record, record.header.op, txn, &mut changes),
+            txn => self.apply_txn(record, record.header.op, txn, &mut changes),
         }
         changes
     }
 
-    fn carry_out(&mut self, record: &LogRecord, op: OpCode, txn: &Txn, changes: &mut Vec<Change>) {
+    fn apply_txn(&mut self, record: &LogRecord, op: OpCode, txn: &Txn, changes: &mut Vec<Change>) {
         let session = record.header.client_id;
         let mut create = |path: &Option<Text>, data: &Option<Bytes>, acl: &Option<Vec<Acl>>, owner, cversion| {
             let Some(path) = path else { return };
@@ -313,8 +314,8 @@ impl Tree {
             Txn::SetData(txn) => changes.extend(self.set_data(record, op, txn)),
             Txn::SetAcl(txn) => {
                 let path = txn.path.as_deref().unwrap_or_default();
-                let list = txn.acl.as_deref().map(|list| self.shared(list));
-                changes.extend(self.set_acl(path, list, txn.version));
+                let acl = txn.acl.as_deref().map(|acl| self.intern_acl(acl));
+                changes.extend(self.set_acl(path, acl, txn.version));
             }
             Txn::CreateSession(txn) => _ = self.sessions.insert(session, txn.timeout_ms),
             Txn::CloseSession(txn) => {
@@ -333,13 +334,14 @@ impl Tree {
 
     fn create(&mut self, record: &LogRecord, path: &str, creation: &Creation<'_>) -> Option<Change> {
         let zxid = record.header.zxid;
-        let is_there = self.nodes.contains_key(path);
+        let exists = self.nodes.contains_key(path);
         let parent = parent(path)?;
         match self.nodes.get_mut(parent) {
             // The snapshot may already contain the node, and the parent's counter after it.
             Some(parent) => {
                 let cversion = match creation.parent_cversion {
-                    -1 if is_there => parent.stat.cversion,
+                    // Logs from before 3.4 do not have the parent's `cversion`.
+                    -1 if exists => parent.stat.cversion,
                     -1 => parent.stat.cversion.wrapping_add(1),
                     cversion => cversion,
                 };
@@ -348,13 +350,13 @@ impl Tree {
                     parent.stat.pzxid = zxid;
                 }
             }
-            None if self.is_whole && self.scope.holds(parent) => return None,
+            None if self.is_whole && self.scope.contains(parent) => return None,
             None => {}
         }
-        if !self.scope.holds(path) {
+        if !self.scope.contains(path) {
             return None;
         }
-        let acl = creation.acl.map(|list| self.shared(list));
+        let acl = creation.acl.map(|acl| self.intern_acl(acl));
         if let Some(node) = self.nodes.get_mut(path) {
             node.acl = acl;
         } else {
@@ -381,7 +383,7 @@ impl Tree {
         if node.as_ref().is_some_and(|node| node.children > 0) {
             self.detach_descendants(path);
         }
-        if !self.scope.holds(path) {
+        if !self.scope.contains(path) {
             return None;
         }
         // If the snapshot contains a later state, the deleted state is unknown.
@@ -394,12 +396,12 @@ impl Tree {
         let zxid = record.header.zxid;
         let path = txn.path.as_deref()?;
         let node = self.node_to_change(path)?;
-        let is_next = match op {
+        let directly_follows = match op {
             // A reconfig does not increment the version.
             OpCode::Reconfig => node.stat.mzxid < zxid,
             _ => node.stat.mzxid <= zxid && node.stat.version.wrapping_add(1) == txn.version,
         };
-        let before = if is_next && node.is_known() { Before::Node(node.clone()) } else { Before::Unknown };
+        let before = if directly_follows && node.is_known() { Before::Node(node.clone()) } else { Before::Unknown };
         node.data = txn.data.as_ref().map(|data| Bytes::copy_from_slice(data));
         node.stat.version = txn.version;
         node.stat.mzxid = zxid;
@@ -407,11 +409,11 @@ impl Tree {
         self.change(path, ChangeKind::DataSet, before)
     }
 
-    fn set_acl(&mut self, path: &str, list: Option<AclList>, version: i32) -> Option<Change> {
+    fn set_acl(&mut self, path: &str, acl: Option<AclList>, version: i32) -> Option<Change> {
         let node = self.node_to_change(path)?;
-        let is_next = node.stat.aversion.wrapping_add(1) == version && node.acl.is_some();
-        let before = if is_next { Before::Node(node.clone()) } else { Before::Unknown };
-        node.acl = list;
+        let directly_follows = node.stat.aversion.wrapping_add(1) == version && node.acl.is_some();
+        let before = if directly_follows { Before::Node(node.clone()) } else { Before::Unknown };
+        node.acl = acl;
         node.stat.aversion = version;
         self.change(path, ChangeKind::AclSet, before)
     }
@@ -419,7 +421,7 @@ impl Tree {
     /// Returns a node to change. Adds a node that is missing but may exist, with what the change
     /// shows.
     fn node_to_change(&mut self, path: &str) -> Option<&mut Node> {
-        if !self.scope.holds(path) {
+        if !self.scope.contains(path) {
             return None;
         }
         if !self.is_whole && !self.nodes.contains_key(path) {
@@ -470,14 +472,14 @@ impl Tree {
         }
     }
 
-    /// Returns a copy of the list, shared with the previous node if that has the same list.
-    fn shared(&mut self, list: &[Acl]) -> AclList {
+    /// Returns a copy of the ACL, shared with the previous node if that has the same one.
+    fn intern_acl(&mut self, acl: &[Acl]) -> AclList {
         match &self.last_list {
-            Some(last) if **last == *list => last.clone(),
+            Some(last) if **last == *acl => last.clone(),
             _ => {
-                let list: AclList = list.iter().map(detached).collect();
-                self.last_list = Some(list.clone());
-                list
+                let acl: AclList = acl.iter().map(detached).collect();
+                self.last_list = Some(acl.clone());
+                acl
             }
         }
     }

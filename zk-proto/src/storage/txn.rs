@@ -71,7 +71,7 @@ impl LogRecord {
     pub(super) fn decode(offset: u64, bytes: Bytes) -> Result<Self, DecodeError> {
         let mut input = Decoder::new(bytes);
         let header: TxnHeader = input.get()?;
-        let txn = Txn::decode(header.op, &mut input, true)?;
+        let txn = Txn::decode(header.op, &mut input, Nesting::TopLevel)?;
         let digest = if input.remaining() == TxnDigest::MIN_BYTES { Some(input.get()?) } else { None };
         Ok(Self { offset, header, txn, digest })
     }
@@ -91,8 +91,15 @@ impl LogRecord {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Nesting {
+    TopLevel,
+    InMulti,
+}
+
 impl Txn {
-    fn decode(op: OpCode, input: &mut Decoder, is_whole: bool) -> Result<Self, DecodeError> {
+    fn decode(op: OpCode, input: &mut Decoder, nesting: Nesting) -> Result<Self, DecodeError> {
+        let is_top_level = nesting == Nesting::TopLevel;
         Ok(match op {
             OpCode::Create | OpCode::Create2 => Self::Create(create(input)?),
             OpCode::CreateTtl => Self::CreateTtl(input.get()?),
@@ -102,9 +109,9 @@ impl Txn {
             OpCode::SetAcl => Self::SetAcl(input.get()?),
             OpCode::Check => Self::Check(input.get()?),
             OpCode::Error => Self::Error(input.get()?),
-            OpCode::CreateSession if is_whole => Self::CreateSession(input.get()?),
-            OpCode::CloseSession if is_whole => Self::CloseSession(close_session(input)),
-            OpCode::Multi if is_whole => Self::Multi(multi(input)?),
+            OpCode::CreateSession if is_top_level => Self::CreateSession(input.get()?),
+            OpCode::CloseSession if is_top_level => Self::CloseSession(close_session(input)),
+            OpCode::Multi if is_top_level => Self::Multi(multi(input)?),
             _ => Self::Unknown(input.rest()),
         })
     }
@@ -161,7 +168,7 @@ fn multi(input: &mut Decoder) -> Result<Vec<SubTxn>, DecodeError> {
         let txn = if op == OpCode::Error && data.remaining() > ErrorTxn::MIN_BYTES {
             Txn::Error(ErrorTxn { err: ErrorCode::Ok })
         } else {
-            Txn::decode(op, &mut data, false)?
+            Txn::decode(op, &mut data, Nesting::InMulti)?
         };
         parts.push(SubTxn { op, txn });
     }

@@ -81,7 +81,7 @@ impl<'a> Der<'a> {
     /// Finds an extension among those of a certificate or a revocation list, and returns its value.
     pub(super) fn extension(mut self, wanted: &str) -> Result<Option<Self>, Malformed> {
         while !self.is_empty() {
-            let (id, mut fields) = self.identified()?;
+            let (id, mut fields) = self.sequence_with_oid()?;
             if id == wanted {
                 let _is_critical = fields.optional(BOOLEAN)?;
                 return fields.nested(OCTET_STRING).map(Some);
@@ -92,9 +92,9 @@ impl<'a> Der<'a> {
 
     /// Reads a sequence that begins with an object identifier. Returns the identifier with dots,
     /// and the rest of the sequence.
-    pub(super) fn identified(&mut self) -> Result<(String, Self), Malformed> {
+    pub(super) fn sequence_with_oid(&mut self) -> Result<(String, Self), Malformed> {
         let mut fields = self.nested(SEQUENCE)?;
-        // Private identifiers may exceed the limits of `der`. Callers know none of those.
+        // Private identifiers may exceed the limits of `der`. No caller looks for such an OID.
         let id =
             ObjectIdentifier::from_bytes(fields.value(OID)?).map_or_else(|_| UNKNOWN_ID.into(), |id| id.to_string());
         Ok((id, fields))

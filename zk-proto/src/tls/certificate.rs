@@ -63,7 +63,8 @@ impl<'a> Certificate<'a> {
         times.time()
     }
 
-    /// Returns whether this may sign others: it has CA:TRUE, or is of version 1, which cannot say.
+    /// Returns whether this is a CA certificate: it has CA:TRUE, or is of version 1, which has no
+    /// extensions.
     pub(super) fn is_authority(&self) -> Result<bool, Malformed> {
         let Some(mut extension) = self.extensions.extension(BASIC_CONSTRAINTS)? else { return Ok(self.is_version_1) };
         Ok(extension.nested(SEQUENCE)?.optional(BOOLEAN)?.is_some_and(|is_ca| is_ca != [0]))
@@ -81,11 +82,12 @@ impl<'a> Certificate<'a> {
             Ok::<_, Malformed>((parts.encoded()?, parts.value(SEQUENCE)?, parts.value(BIT_STRING)?))
         };
         // A bit string begins with its number of unused bits.
-        let (Ok((signed, id, [0, signature @ ..])), [0, key @ ..]) = (parts(Der(der)), self.public_key) else {
-            return false;
-        };
+        let Ok((signed, algorithm_id, [0, signature @ ..])) = parts(Der(der)) else { return false };
+        let [0, key @ ..] = self.public_key else { return false };
         let mut algorithms = provider.signature_verification_algorithms.all.iter();
-        algorithms.any(|one| *one.signature_alg_id() == *id && one.verify_signature(key, signed, signature).is_ok())
+        algorithms.any(|algorithm| {
+            *algorithm.signature_alg_id() == *algorithm_id && algorithm.verify_signature(key, signed, signature).is_ok()
+        })
     }
 
     /// Returns the last common name of the subject, which is the most specific one.
@@ -95,7 +97,7 @@ impl<'a> Certificate<'a> {
         while !parts.is_empty() {
             let mut attributes = parts.nested(SET)?;
             while !attributes.is_empty() {
-                let (id, mut value) = attributes.identified()?;
+                let (id, mut value) = attributes.sequence_with_oid()?;
                 if id == COMMON_NAME {
                     name = Some(value.any()?);
                 }

@@ -1,4 +1,7 @@
-//! TLS on one connection.
+//! Encrypts and decrypts one connection, with rustls's unbuffered API.
+//!
+//! The *machine* is the plaintext state machine that [`Secured`](super::Secured) wraps, such as a
+//! session.
 
 use core::mem;
 
@@ -13,20 +16,20 @@ use super::{Tls, TlsError, error::Explained};
 use crate::{Server, Transmit};
 
 /// The size of a record's header.
-const HEADER: usize = 5;
+const HEADER_BYTES: usize = 5;
 
 /// The most that TLS adds to a record, with any cipher and including the header.
-const OVERHEAD: usize = 128;
+const MAX_RECORD_OVERHEAD: usize = 128;
 
 /// The most plaintext in one record.
-const FRAGMENT: usize = 16 * 1024;
+const MAX_FRAGMENT_BYTES: usize = 16 * 1024;
 
 /// How much to encrypt at a time. It still fits into the processor's cache when the transport takes
 /// it.
-const BITE: usize = 4 * FRAGMENT;
+const ENCRYPT_BATCH_BYTES: usize = 4 * MAX_FRAGMENT_BYTES;
 
 /// How much room to make for plaintext when none is left over.
-const PLAIN: usize = 4 * FRAGMENT;
+const PLAINTEXT_BUFFER_BYTES: usize = 4 * MAX_FRAGMENT_BYTES;
 
 /// TLS on one connection.
 pub(super) struct Channel {
@@ -41,7 +44,7 @@ pub(super) struct Channel {
     /// The machine's output that is not encrypted yet.
     unencrypted: Transmit,
     /// The memory of the last encrypted piece. It is used again once the transport has released it.
-    bite: Bytes,
+    encrypt_buffer: Bytes,
     is_established: bool,
 }
 
@@ -72,10 +75,10 @@ impl Channel {
             plain: BytesMut::new(),
             outgoing: BytesMut::new(),
             unencrypted: Transmit::default(),
-            bite: Bytes::new(),
+            encrypt_buffer: Bytes::new(),
             is_established: false,
         };
-        channel.proceed(&mut |_| {})?;
+        channel.process_or_queue_alert(&mut |_| {})?;
         Ok(channel)
     }
 
@@ -86,27 +89,27 @@ impl Channel {
 
     /// Takes all of the ciphertext, and decrypts the complete records.
     ///
-    /// If the plaintext does not fit into `plain`, calls `take` in between, which removes what it
-    /// can from the front and may make room for the rest.
+    /// If the plaintext does not fit into `plain`, calls `consume` in between, which removes what
+    /// it can from the front and may make room for the rest.
     pub(super) fn decrypt(
         &mut self,
         input: &mut BytesMut,
-        take: &mut dyn FnMut(&mut BytesMut),
+        consume: &mut dyn FnMut(&mut BytesMut),
     ) -> Result<(), ChannelError> {
         while !self.incoming.is_empty() && !input.is_empty() {
             // Take only what is missing from the current record, or everything if records depend on
             // each other.
-            let missing = missing(&self.incoming).unwrap_or(input.len()).min(input.len());
-            self.incoming.extend_from_slice(&input[..missing]);
-            input.advance(missing);
-            self.proceed(take)?;
+            let missing_bytes = missing_bytes(&self.incoming).unwrap_or(input.len()).min(input.len());
+            self.incoming.extend_from_slice(&input[..missing_bytes]);
+            input.advance(missing_bytes);
+            self.process_or_queue_alert(consume)?;
         }
         let mut result = Ok(());
         if !input.is_empty() {
             // Decrypt in place: nearly everything arrives like this. The reader keeps its buffer,
             // and what is left is usually part of one record.
             mem::swap(&mut self.incoming, input);
-            result = self.proceed(take);
+            result = self.process_or_queue_alert(consume);
             mem::swap(&mut self.incoming, input);
             self.incoming.extend_from_slice(input);
             input.clear();
@@ -119,8 +122,8 @@ impl Channel {
     }
 
     /// Lets rustls process what has arrived. After an error, there may still be an alert to send.
-    fn proceed(&mut self, take: &mut dyn FnMut(&mut BytesMut)) -> Result<(), ChannelError> {
-        let result = self.advance(take);
+    fn process_or_queue_alert(&mut self, consume: &mut dyn FnMut(&mut BytesMut)) -> Result<(), ChannelError> {
+        let result = self.process_records(consume);
         if result.is_err() {
             // Only once: this is the alert that explains the error, if there is one.
             if let Ok(ConnectionState::EncodeTlsData(alert)) =
@@ -132,7 +135,7 @@ impl Channel {
         result
     }
 
-    fn advance(&mut self, take: &mut dyn FnMut(&mut BytesMut)) -> Result<(), ChannelError> {
+    fn process_records(&mut self, consume: &mut dyn FnMut(&mut BytesMut)) -> Result<(), ChannelError> {
         loop {
             let Self { connection, incoming, plain, outgoing, is_established, .. } = self;
             let arrived = incoming.len();
@@ -146,7 +149,7 @@ impl Channel {
                 Ok(ConnectionState::ReadTraffic(mut traffic)) => {
                     while let Some(record) = traffic.next_record() {
                         let record = record.map_err(ChannelError::Rustls)?;
-                        append(plain, record.payload, arrived, take);
+                        append(plain, record.payload, arrived, consume);
                         discard += record.discard;
                     }
                     false
@@ -179,7 +182,7 @@ impl Channel {
     }
 
     /// Returns the messages of TLS itself.
-    pub(super) fn poll_own(&mut self) -> Option<Transmit> {
+    pub(super) fn poll_tls_messages(&mut self) -> Option<Transmit> {
         if self.outgoing.is_empty() { None } else { Some(self.outgoing.split().freeze().into()) }
     }
 
@@ -196,11 +199,11 @@ impl Channel {
     /// Encrypts as much of the machine's output as one write should take.
     pub(super) fn encrypt(&mut self) -> Result<Transmit, ChannelError> {
         let Self { connection, incoming, unencrypted, .. } = self;
-        let mut left = unencrypted.remaining().min(BITE);
+        let mut left = unencrypted.remaining().min(ENCRYPT_BATCH_BYTES);
         // The memory was written before, so it need not be zeroed again.
-        let mut out = mem::take(&mut self.bite).try_into_mut().unwrap_or_default();
-        // A large payload is a chunk between two others.
-        let room = left + (left / FRAGMENT + 3) * OVERHEAD;
+        let mut out = mem::take(&mut self.encrypt_buffer).try_into_mut().unwrap_or_default();
+        // Allow for three partial records, because a large payload is a chunk between two others.
+        let room = left + (left / MAX_FRAGMENT_BYTES + 3) * MAX_RECORD_OVERHEAD;
         if out.len() < room {
             out.resize(room, 0);
         }
@@ -209,7 +212,7 @@ impl Channel {
             let chunk = &unencrypted.chunk()[..left.min(unencrypted.chunk().len())];
             match connection.process_tls_records(incoming).state.map_err(ChannelError::Rustls)? {
                 ConnectionState::WriteTraffic(mut traffic) => {
-                    written = grow_and(&mut out, written, |room| match traffic.encrypt(chunk, room) {
+                    written = write_growing(&mut out, written, |room| match traffic.encrypt(chunk, room) {
                         Err(EncryptError::InsufficientSize(size)) => Err(Some(size)),
                         Err(EncryptError::EncryptExhausted) => Err(None),
                         Ok(written) => Ok(written),
@@ -224,35 +227,35 @@ impl Channel {
             unencrypted.advance(count);
             left -= count;
         }
-        self.bite = out.freeze();
-        Ok(self.bite.slice(..written).into())
+        self.encrypt_buffer = out.freeze();
+        Ok(self.encrypt_buffer.slice(..written).into())
     }
 
     /// Releases memory while there is nothing to send.
-    pub(super) fn rest(&mut self) {
-        self.bite = Bytes::new();
+    pub(super) fn release_encrypt_buffer(&mut self) {
+        self.encrypt_buffer = Bytes::new();
     }
 }
 
 /// Appends plaintext, which is not longer than the ciphertext that has arrived. If the buffer is
-/// full, first lets `take` remove some of it: growing the buffer would move a large frame, just to
-/// add the beginning of another one from the same record.
-fn append(plain: &mut BytesMut, mut payload: &[u8], arrived: usize, take: &mut dyn FnMut(&mut BytesMut)) {
+/// full, first lets `consume` remove some of it: growing the buffer would move a large frame, just
+/// to add the beginning of another one from the same record.
+fn append(plain: &mut BytesMut, mut payload: &[u8], arrived: usize, consume: &mut dyn FnMut(&mut BytesMut)) {
     let room = plain.capacity() - plain.len();
     if room < payload.len() && !plain.is_empty() {
         plain.extend_from_slice(&payload[..room]);
         payload = &payload[room..];
-        take(plain);
+        consume(plain);
     }
     if plain.is_empty() {
-        plain.reserve(arrived.min(PLAIN));
+        plain.reserve(arrived.min(PLAINTEXT_BUFFER_BYTES));
     }
     plain.extend_from_slice(payload);
 }
 
 /// Encodes a message of TLS itself.
 fn encode(mut data: EncodeTlsData<'_, ClientConnectionData>, outgoing: &mut BytesMut) -> Result<(), ChannelError> {
-    let end = grow_and(outgoing, outgoing.len(), |room| match data.encode(room) {
+    let end = write_growing(outgoing, outgoing.len(), |room| match data.encode(room) {
         Err(EncodeError::InsufficientSize(size)) => Err(Some(size)),
         Err(EncodeError::AlreadyEncoded) => Err(None),
         Ok(written) => Ok(written),
@@ -261,9 +264,9 @@ fn encode(mut data: EncodeTlsData<'_, ClientConnectionData>, outgoing: &mut Byte
     Ok(())
 }
 
-/// Writes to a buffer from `from` on, and enlarges it if necessary. Returns the end of the written
+/// Writes to a buffer from `start` on, and enlarges it if necessary. Returns the end of the written
 /// bytes.
-fn grow_and(
+fn write_growing(
     buffer: &mut BytesMut,
     start: usize,
     mut write: impl FnMut(&mut [u8]) -> Result<usize, Option<InsufficientSizeError>>,
@@ -279,13 +282,13 @@ fn grow_and(
     }
 }
 
-/// Returns how many bytes of the first record are missing. Zero if it is complete.
-fn missing(incoming: &[u8]) -> Option<usize> {
-    let record = match incoming.get(HEADER - 2..HEADER) {
-        None => HEADER,
-        Some(length) => HEADER + usize::from(u16::from_be_bytes([length[0], length[1]])),
+/// Returns how many bytes of the first record are missing. `None` if it is complete.
+fn missing_bytes(incoming: &[u8]) -> Option<usize> {
+    let record = match incoming.get(HEADER_BYTES - 2..HEADER_BYTES) {
+        None => HEADER_BYTES,
+        Some(length) => HEADER_BYTES + usize::from(u16::from_be_bytes([length[0], length[1]])),
     };
-    record.checked_sub(incoming.len()).filter(|missing| *missing > 0)
+    record.checked_sub(incoming.len()).filter(|missing_bytes| *missing_bytes > 0)
 }
 
 #[cfg(test)]
@@ -293,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_missing_of_a_record_is_told_by_its_header() {
+    fn missing_bytes_follow_from_the_record_header() {
         for (incoming, expected) in [
             (&[23][..], Some(4)),
             (&[23, 3, 3, 0][..], Some(1)),
@@ -302,7 +305,7 @@ mod tests {
             (&[23, 3, 3, 0, 2, 1, 1][..], None),
             (&[23, 3, 3, 0, 0][..], None),
         ] {
-            assert_eq!(missing(incoming), expected, "{incoming:?}");
+            assert_eq!(missing_bytes(incoming), expected, "{incoming:?}");
         }
     }
 }

@@ -29,18 +29,18 @@ impl CommonNames {
         Self { constrained_roots: constrained.map(|root| root.subject.to_vec()).collect() }
     }
 
-    /// Verifies the name in a certificate that is otherwise valid. Returns `refusal`, the error of
-    /// webpki, if the common name does not apply.
+    /// Verifies the name in a certificate that is otherwise valid. Returns `name_error`, the error
+    /// of webpki, if the common name does not apply.
     pub(super) fn verify(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server: &ServerName<'_>,
-        refusal: Error,
+        name_error: Error,
     ) -> Result<(), Error> {
         let certificate = Certificate::parse(end_entity).map_err(bad_encoding)?;
         if certificate.has_alternative_host().map_err(bad_encoding)? {
-            return Err(refusal);
+            return Err(name_error);
         }
         // webpki applies constraints to alternative names only, so a common name would evade them.
         if self.is_constrained(iter::once(end_entity).chain(intermediates)).map_err(bad_encoding)? {

@@ -17,9 +17,9 @@ use super::{
 
 /// Why there is no such pair.
 pub(super) enum Mismatch {
-    /// The keys are the reason.
+    /// A key is damaged or unsupported.
     Key(String),
-    /// The certificates are the reason.
+    /// A certificate is damaged, or none matches a key.
     Certificates(String),
 }
 
@@ -34,28 +34,29 @@ pub(super) fn pair(
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, Mismatch> {
     let parsed: Vec<_> = chain.iter().map(|der| Certificate::parse(der).ok()).collect();
-    let mut refused = None;
+    let mut key_error = None;
     for stored in &keys {
+        // If an EC key lacks its public key, try that of each certificate.
         let bare = BareEcKey::new(stored);
         let completed = bare.iter().flat_map(|bare| chain.iter().filter_map(|certificate| bare.complete(certificate)));
         let load = |key| provider.key_provider.load_private_key(key).ok();
         let Some(signer) = iter::once(stored.clone_key()).chain(completed).find_map(load) else {
             // A bare key on a common curve fails because no certificate has its public key.
-            if bare.is_none() || pem::rare_kind(stored).is_some() {
-                refused.get_or_insert_with(|| unsupported(stored));
+            if bare.is_none() || pem::uncommon_key_type(stored).is_some() {
+                key_error.get_or_insert_with(|| unsupported(stored));
             }
             continue;
         };
         // Some providers cannot tell the public key.
         let public_key = signer.public_key();
-        let is_own =
+        let matches_key =
             |certificate: &Certificate<'_>| public_key.as_deref().is_none_or(|key| key == certificate.key_info);
-        if let Some(index) = parsed.iter().position(|certificate| certificate.as_ref().is_some_and(is_own)) {
+        if let Some(index) = parsed.iter().position(|certificate| certificate.as_ref().is_some_and(matches_key)) {
             chain[..=index].rotate_right(1);
             return Ok(CertifiedKey::new(chain, signer));
         }
     }
-    Err(match (refused, parsed.iter().position(Option::is_none)) {
+    Err(match (key_error, parsed.iter().position(Option::is_none)) {
         (Some(reason), _) => Mismatch::Key(reason),
         (None, Some(index)) => Mismatch::Certificates(format!("certificate number {} is damaged", index + 1)),
         (None, None) => Mismatch::Certificates("the private key matches none of the certificates".into()),
@@ -63,7 +64,7 @@ pub(super) fn pair(
 }
 
 fn unsupported(key: &PrivateKeyDer<'_>) -> String {
-    let what = match pem::rare_kind(key) {
+    let what = match pem::uncommon_key_type(key) {
         Some(kind) => format!("private keys of the type {kind} are not supported"),
         None => "the private key is damaged, or its type is not supported".to_owned(),
     };
@@ -84,7 +85,7 @@ impl<'a> BareEcKey<'a> {
             PrivateKeyDer::Pkcs8(key) => {
                 let mut fields = Der(key.secret_pkcs8_der()).nested(SEQUENCE).ok()?;
                 let _version = fields.value(INTEGER).ok()?;
-                fields.identified().ok().filter(|(algorithm, _)| algorithm == EC_PUBLIC_KEY)?;
+                fields.sequence_with_oid().ok().filter(|(algorithm, _)| algorithm == EC_PUBLIC_KEY)?;
                 fields.nested(OCTET_STRING).ok()?
             }
             _ => return None,

@@ -1,4 +1,4 @@
-//! The files and texts that a configuration is built from.
+//! Loads the certificates, keys and passwords of a TLS configuration, from files or from memory.
 
 use core::{fmt, time::Duration};
 use std::{
@@ -24,24 +24,26 @@ pub(super) const MAX_FILE_BYTES: usize = 4 << 20;
 #[derive(Clone)]
 pub(super) enum Input {
     File(PathBuf),
+    /// A description for messages, and the bytes.
     Given(&'static str, Arc<[u8]>),
 }
 
 /// The contents of files at one time.
 #[derive(Clone)]
-pub(super) struct Snapshot {
+pub(super) struct LoadedFiles {
     pub(super) contents: BTreeMap<PathBuf, Vec<u8>>,
     /// The pipes and devices among the files, which give their contents only once.
     pipes: BTreeSet<PathBuf>,
-    /// How long to wait for each of those. `None` in the driver, which must not wait.
+    /// How long to wait for each of those. `None` for reloads, which run in the client's event loop
+    /// and must not block.
     timeout: Option<Duration>,
-    /// The folder that relative paths begin at. The program may leave it before a reload.
+    /// The base of relative paths. The program may change its working directory before a reload.
     folder: PathBuf,
 }
 
 impl Input {
     /// Returns how messages name this input.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn description(&self) -> String {
         match self {
             Self::File(path) if is_text(path) => "the text given as the name of a file".into(),
             Self::File(path) => without_password(path).display().to_string(),
@@ -49,8 +51,8 @@ impl Input {
         }
     }
 
-    /// Returns the contents. A file must have been added to the snapshot.
-    pub(super) fn contents<'a>(&'a self, files: &'a Snapshot) -> &'a [u8] {
+    /// Returns the contents. A file must have been added to `files`.
+    pub(super) fn contents<'a>(&'a self, files: &'a LoadedFiles) -> &'a [u8] {
         match self {
             Self::File(path) => files.contents.get(path).map_or(&[], Vec::as_slice),
             Self::Given(_, contents) => contents,
@@ -58,28 +60,28 @@ impl Input {
     }
 
     /// Reads all PEM objects of a kind, at least one.
-    pub(super) fn pem<T: PemObject>(&self, files: &Snapshot, kind: Kind) -> Result<Vec<T>, TlsError> {
+    pub(super) fn pem<T: PemObject>(&self, files: &LoadedFiles, kind: Kind) -> Result<Vec<T>, TlsError> {
         pem::read(self.contents(files), kind).map_err(|reason| self.bad_pem(&reason))
     }
 
     pub(super) fn bad_pem(&self, reason: &dyn fmt::Display) -> TlsError {
-        TlsError::BadPem { place: self.place(), reason: reason.to_string() }
+        TlsError::BadPem { place: self.description(), reason: reason.to_string() }
     }
 }
 
 impl fmt::Debug for Input {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.place().fmt(f)
+        self.description().fmt(f)
     }
 }
 
-impl Snapshot {
+impl LoadedFiles {
     pub(super) fn new(timeout: Duration) -> Self {
         let folder = system::current_folder().unwrap_or_default();
         Self { contents: BTreeMap::new(), pipes: BTreeSet::new(), timeout: Some(timeout), folder }
     }
 
-    /// Returns what each later snapshot starts with: the contents of the pipes.
+    /// Returns what each reload starts with: the contents of the pipes.
     pub(super) fn for_reloads(mut self) -> Self {
         self.contents.retain(|path, _| self.pipes.contains(path));
         Self { timeout: None, ..self }
@@ -103,14 +105,14 @@ impl Snapshot {
     }
 
     fn read(&mut self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
-        let whole = self.folder.join(path);
-        if system::is_regular(&whole)? {
-            return read(&whole, limit, Duration::ZERO);
+        let full_path = self.folder.join(path);
+        if system::is_regular(&full_path)? {
+            return read(&full_path, limit, Duration::ZERO);
         }
         let timeout = self.timeout.ok_or_else(|| io::Error::other("it is no longer a regular file"))?;
         self.pipes.insert(path.into());
         let contents = read(path, limit, timeout)?;
-        // It would pass for an empty password, which is what `/dev/null` is given for.
+        // An empty pipe would look like an empty password. Only `/dev/null` may mean that.
         if contents.is_empty() && path != Path::new("/dev/null") {
             return Err(io::Error::other(
                 "the pipe is empty: its writer has failed, or it was read before; use a file",
@@ -128,7 +130,8 @@ fn read(path: &Path, limit: usize, timeout: Duration) -> io::Result<Vec<u8>> {
     Ok(contents)
 }
 
-/// Cuts a name that has swallowed the next setting, as in `a.jks -Dkey.password=secret`.
+/// Redacts a file name that accidentally includes the next setting, as in `a.jks
+/// -Dkey.password=secret`.
 fn without_password(path: &Path) -> PathBuf {
     let name = path.to_string_lossy();
     match name.to_ascii_lowercase().find("password=") {

@@ -1,9 +1,9 @@
 //! TLS, as a state machine without IO.
 //!
-//! rustls is itself a machine of bytes, so TLS needs no transport: [`Secured`] wraps a
-//! [`Machine`](crate::Machine) and is one, with ciphertext on the outside. A client's
-//! [`Driver`](crate::client::Driver) contains it, so adapters and your own loops support TLS
-//! without any code. If you drive a bare [`Session`](crate::Session), wrap it yourself.
+//! rustls is sans-IO too, so TLS needs no transport: [`Secured`] wraps a
+//! [`Machine`](crate::Machine) and implements that trait itself, with ciphertext on the outside. A
+//! client's [`Driver`](crate::client::Driver) contains it, so adapters and your own loops support
+//! TLS without any code. If you drive a bare [`Session`](crate::Session), wrap it yourself.
 //!
 //! ```no_run
 //! # #[cfg(feature = "client")]

@@ -19,7 +19,7 @@ use super::{
     common_name::CommonNames,
     default_provider,
     identity::{self, Mismatch},
-    input::{Input, MAX_FILE_BYTES, Snapshot},
+    input::{Input, LoadedFiles, MAX_FILE_BYTES},
     pem::{self, Kind},
     reload::Reloading,
     revocation::{self, Revocations},
@@ -54,8 +54,8 @@ pub struct TlsBuilder {
     key_password: Option<Password>,
     crls: Vec<Input>,
     trusts_platform: bool,
-    takes_any_name: bool,
-    takes_common_name: bool,
+    accepts_any_name: bool,
+    accepts_common_name: bool,
     pipe_timeout: Option<Duration>,
 }
 
@@ -192,7 +192,7 @@ impl TlsBuilder {
     /// address, and refuses such certificates from an authority with name constraints. They must be
     /// of version 3, and the roots must be your own, not those of the platform.
     pub fn accept_common_name(mut self) -> Self {
-        self.takes_common_name = true;
+        self.accepts_common_name = true;
         self
     }
 
@@ -200,7 +200,7 @@ impl TlsBuilder {
     /// trusted authority can impersonate the server. Everything else is still verified.
     /// [`Tls::server_name`] then only sets the name that is sent to the server.
     pub fn dangerous_without_name_check(mut self) -> Self {
-        self.takes_any_name = true;
+        self.accepts_any_name = true;
         self
     }
 
@@ -218,14 +218,14 @@ impl TlsBuilder {
     /// When a file cannot be read, a text or a store is invalid, a password is wrong, or options
     /// contradict each other.
     pub fn build(self) -> Result<Tls, TlsError> {
-        let files = self.read(Snapshot::new(self.pipe_timeout.unwrap_or(PIPE_TIMEOUT)))?;
+        let files = self.read(LoadedFiles::new(self.pipe_timeout.unwrap_or(PIPE_TIMEOUT)))?;
         let source = Reloading::new(self, files)?;
         let reload_failures = source.failures();
         Ok(Tls { reload_failures, ..Tls::from_source(source) })
     }
 
-    /// Adds all files that the options name to a snapshot.
-    pub(super) fn read(&self, mut files: Snapshot) -> Result<Snapshot, TlsError> {
+    /// Adds all files that the options name to `files`.
+    pub(super) fn read(&self, mut files: LoadedFiles) -> Result<LoadedFiles, TlsError> {
         for roots in &self.roots {
             match roots {
                 Roots::Pem(input) => files.add(input, MAX_FILE_BYTES)?,
@@ -255,7 +255,7 @@ impl TlsBuilder {
     }
 
     /// Builds a configuration from the files that [`read`](Self::read) has returned.
-    pub(super) fn config(&self, files: &Snapshot) -> Result<ClientConfig, TlsError> {
+    pub(super) fn config(&self, files: &LoadedFiles) -> Result<ClientConfig, TlsError> {
         let provider = self.provider.clone().map_or_else(default_provider, Ok)?;
         let verifier = self.verifier(files, &provider)?;
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
@@ -268,7 +268,7 @@ impl TlsBuilder {
     fn load_identity(
         &self,
         credentials: &Credentials,
-        files: &Snapshot,
+        files: &LoadedFiles,
         provider: &CryptoProvider,
     ) -> Result<CertifiedKey, TlsError> {
         match credentials {
@@ -285,11 +285,11 @@ impl TlsBuilder {
     }
 
     #[cfg(feature = "tls-stores")]
-    fn key_password_in(&self, files: &Snapshot) -> Option<String> {
+    fn key_password_in(&self, files: &LoadedFiles) -> Option<String> {
         self.key_password.as_ref()?.text(files)
     }
 
-    fn pem_keys(&self, key: &Input, files: &Snapshot) -> Result<Vec<PrivateKeyDer<'static>>, TlsError> {
+    fn pem_keys(&self, key: &Input, files: &LoadedFiles) -> Result<Vec<PrivateKeyDer<'static>>, TlsError> {
         #[cfg(feature = "tls-stores")]
         if let Some(password) = self.key_password_in(files) {
             return store::pem_keys(key, files, &password);
@@ -299,7 +299,7 @@ impl TlsBuilder {
 
     fn verifier(
         &self,
-        files: &Snapshot,
+        files: &LoadedFiles,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
         if self.roots.is_empty() || self.trusts_platform {
@@ -311,9 +311,9 @@ impl TlsBuilder {
         for roots in &self.roots {
             for root in roots.certificates(files)? {
                 let is_authority = Certificate::parse(&root).and_then(|root| root.is_authority());
-                // webpki would let every root sign others.
-                if is_authority.map_err(|error| roots.bad(&bad_encoding(error)))? {
-                    store.add(root.clone()).map_err(|error| roots.bad(&error))?;
+                // Add only CAs, because webpki would let any root sign other certificates.
+                if is_authority.map_err(|error| roots.invalid(&bad_encoding(error)))? {
+                    store.add(root.clone()).map_err(|error| roots.invalid(&error))?;
                     authorities.push(root.clone());
                 }
                 trusted.push(root);
@@ -326,20 +326,20 @@ impl TlsBuilder {
             lists.extend(list.pem::<CertificateRevocationListDer<'static>>(files, Kind::RevocationList)?);
         }
         if !lists.is_empty() {
-            // A list can be verified only by the certificate's authority.
+            // Checking revocation needs a certificate's issuer, so none can be trusted directly.
             trusted.clear();
         }
         let mut verifier = Verifier {
             provider: provider.clone(),
-            common_names: self.takes_common_name.then(|| CommonNames::new(&store)),
+            common_names: self.accepts_common_name.then(|| CommonNames::new(&store)),
             authorities: Arc::new(store),
             revocations: Revocations::new(lists, authorities),
             webpki: None,
             trusted,
-            takes_any_name: self.takes_any_name,
+            accepts_any_name: self.accepts_any_name,
         };
         if !verifier.authorities.is_empty() {
-            let webpki = verifier.with_lists(&verifier.revocations.lists);
+            let webpki = verifier.webpki_with_crls(&verifier.revocations.lists);
             verifier.webpki = Some(webpki.map_err(|error| TlsError::Other(error.into()))?);
         }
         Ok(Arc::new(verifier))
@@ -350,12 +350,12 @@ impl TlsBuilder {
         if !self.roots.is_empty() {
             return Err(TlsError::Contradiction("either add roots, or trust those of the platform, not both"));
         }
-        if self.takes_any_name || !self.crls.is_empty() {
+        if self.accepts_any_name || !self.crls.is_empty() {
             return Err(TlsError::Contradiction(
                 "revocation lists, and doing without the check of names, need roots of your own",
             ));
         }
-        if self.takes_common_name {
+        if self.accepts_common_name {
             return Err(TlsError::Contradiction("accepting common names needs roots of your own"));
         }
         Ok(Arc::new(rustls_platform_verifier::Verifier::new(provider.clone())?))
@@ -377,7 +377,7 @@ impl Roots {
         }
     }
 
-    fn certificates(&self, files: &Snapshot) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    fn certificates(&self, files: &LoadedFiles) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         match self {
             Self::Pem(input) => input.pem(files, Kind::Certificate),
             #[cfg(feature = "tls-stores")]
@@ -385,11 +385,11 @@ impl Roots {
         }
     }
 
-    fn bad(&self, reason: &dyn fmt::Display) -> TlsError {
+    fn invalid(&self, reason: &dyn fmt::Display) -> TlsError {
         match self {
             Self::Pem(input) => input.bad_pem(reason),
             #[cfg(feature = "tls-stores")]
-            Self::Store(store) => store.bad(reason),
+            Self::Store(store) => store.invalid(reason),
         }
     }
 }

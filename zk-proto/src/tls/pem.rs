@@ -1,4 +1,4 @@
-//! Parses PEM texts as people have them.
+//! A lenient PEM parser.
 //!
 //! Editors, forms and the variables of build systems change such texts: they may arrive in UTF-16,
 //! with a byte-order mark, with other line breaks, with `\n` written out, or without any line
@@ -40,29 +40,57 @@ pub(super) enum Kind {
     RevocationList,
 }
 
-/// The labels of objects without white space, as written in the text, and their meanings.
-const LABELS: [(&str, &str, &str); 13] = [
-    ("CERTIFICATE", "CERTIFICATE", "a certificate"),
-    ("X509CERTIFICATE", "CERTIFICATE", "a certificate"),
-    ("TRUSTEDCERTIFICATE", "TRUSTED CERTIFICATE", "a certificate in OpenSSL's own format"),
-    ("PRIVATEKEY", "PRIVATE KEY", "a private key"),
-    ("RSAPRIVATEKEY", "RSA PRIVATE KEY", "a private key"),
-    ("ECPRIVATEKEY", "EC PRIVATE KEY", "a private key"),
-    ("ENCRYPTEDPRIVATEKEY", "ENCRYPTED PRIVATE KEY", "an encrypted private key"),
-    ("OPENSSHPRIVATEKEY", "OPENSSH PRIVATE KEY", "a private key in OpenSSH's own format"),
-    ("PUBLICKEY", "PUBLIC KEY", "a public key"),
-    ("CERTIFICATEREQUEST", "CERTIFICATE REQUEST", "a request for a certificate"),
-    ("NEWCERTIFICATEREQUEST", "CERTIFICATE REQUEST", "a request for a certificate"),
-    ("X509CRL", "X509 CRL", "a revocation list"),
-    ("PKCS7", "PKCS7", "a PKCS #7 bundle"),
+/// A known label of a `BEGIN` marker.
+struct Label {
+    /// The label in the text, without white space.
+    compact: &'static str,
+    canonical: &'static str,
+    /// Names the object in messages.
+    description: &'static str,
+}
+
+const LABELS: [Label; 13] = [
+    Label { compact: "CERTIFICATE", canonical: "CERTIFICATE", description: "a certificate" },
+    Label { compact: "X509CERTIFICATE", canonical: "CERTIFICATE", description: "a certificate" },
+    Label {
+        compact: "TRUSTEDCERTIFICATE",
+        canonical: "TRUSTED CERTIFICATE",
+        description: "a certificate in OpenSSL's own format",
+    },
+    Label { compact: "PRIVATEKEY", canonical: "PRIVATE KEY", description: "a private key" },
+    Label { compact: "RSAPRIVATEKEY", canonical: "RSA PRIVATE KEY", description: "a private key" },
+    Label { compact: "ECPRIVATEKEY", canonical: "EC PRIVATE KEY", description: "a private key" },
+    Label {
+        compact: "ENCRYPTEDPRIVATEKEY",
+        canonical: "ENCRYPTED PRIVATE KEY",
+        description: "an encrypted private key",
+    },
+    Label {
+        compact: "OPENSSHPRIVATEKEY",
+        canonical: "OPENSSH PRIVATE KEY",
+        description: "a private key in OpenSSH's own format",
+    },
+    Label { compact: "PUBLICKEY", canonical: "PUBLIC KEY", description: "a public key" },
+    Label {
+        compact: "CERTIFICATEREQUEST",
+        canonical: "CERTIFICATE REQUEST",
+        description: "a request for a certificate",
+    },
+    Label {
+        compact: "NEWCERTIFICATEREQUEST",
+        canonical: "CERTIFICATE REQUEST",
+        description: "a request for a certificate",
+    },
+    Label { compact: "X509CRL", canonical: "X509 CRL", description: "a revocation list" },
+    Label { compact: "PKCS7", canonical: "PKCS7", description: "a PKCS #7 bundle" },
 ];
 
 /// An object in a text.
 struct Object<'a> {
-    /// The label as written. `None` if it is not one of [`LABELS`].
+    /// The canonical label. `None` if it is not one of [`LABELS`].
     label: Option<&'static str>,
     /// What the label means.
-    what: &'static str,
+    description: &'static str,
     /// The text between the markers.
     body: &'a [u8],
 }
@@ -71,9 +99,9 @@ struct Object<'a> {
 ///
 /// # Errors
 ///
-/// What is wrong, as words that follow the name of the text.
+/// Returns a message, which the caller prefixes with the name of the input.
 pub(super) fn read<T: PemObject>(text: &[u8], kind: Kind) -> Result<Vec<T>, String> {
-    let text = narrow(text);
+    let text = utf16_to_ascii(text);
     let objects = split(&text)?;
     let mut found = Vec::new();
     for object in objects.iter().filter(|object| object.label.is_some_and(|label| kind.is_labelled(label))) {
@@ -81,23 +109,23 @@ pub(super) fn read<T: PemObject>(text: &[u8], kind: Kind) -> Result<Vec<T>, Stri
             return Err(ENCRYPTED.into());
         }
         let read = decode(object.label.unwrap_or_default(), &object.compact_body());
-        found.push(
-            read.ok_or_else(|| format!("it contains {} that is damaged (number {})", object.what, found.len() + 1))?,
-        );
+        found.push(read.ok_or_else(|| {
+            format!("it contains {} that is damaged (number {})", object.description, found.len() + 1)
+        })?);
     }
-    if found.is_empty() { Err(missing(kind, &text, &objects)) } else { Ok(found) }
+    if found.is_empty() { Err(describe_missing(kind, &text, &objects)) } else { Ok(found) }
 }
 
 /// Returns whether a text has an object of a kind.
 pub(super) fn contains(text: &[u8], kind: Kind) -> bool {
     let is_wanted = |object: &Object<'_>| object.label.is_some_and(|label| kind.is_labelled(label));
-    split(&narrow(text)).is_ok_and(|objects| objects.iter().any(is_wanted))
+    split(&utf16_to_ascii(text)).is_ok_and(|objects| objects.iter().any(is_wanted))
 }
 
 /// Returns the label of each encrypted private key, and its body without white space.
 #[cfg(feature = "tls-stores")]
 pub(super) fn encrypted_keys(text: &[u8]) -> Result<Vec<(&'static str, Vec<u8>)>, String> {
-    let text = narrow(text);
+    let text = utf16_to_ascii(text);
     let keys = split(&text)?.into_iter().filter(Object::is_encrypted_key);
     Ok(keys.map(|key| (key.label.unwrap_or_default(), key.compact_body())).collect())
 }
@@ -105,7 +133,7 @@ pub(super) fn encrypted_keys(text: &[u8]) -> Result<Vec<(&'static str, Vec<u8>)>
 /// Returns whether a text has the marker that begins an object.
 #[cfg(feature = "tls-stores")]
 pub(super) fn has_marker(text: &[u8]) -> bool {
-    find(&narrow(text), BEGIN).is_some()
+    find(&utf16_to_ascii(text), BEGIN).is_some()
 }
 
 /// Decodes the Base64 of an object with this label.
@@ -116,9 +144,9 @@ pub(super) fn decode<T: PemObject>(label: &str, base64: &[u8]) -> Option<T> {
 }
 
 /// Describes what the text contains instead of the wanted object.
-fn missing(kind: Kind, text: &[u8], objects: &[Object<'_>]) -> String {
+fn describe_missing(kind: Kind, text: &[u8], objects: &[Object<'_>]) -> String {
     if objects.is_empty() {
-        return no_pem(kind, text).into();
+        return describe_non_pem(kind, text).into();
     }
     if kind == Kind::PrivateKey {
         for object in objects {
@@ -134,13 +162,13 @@ fn missing(kind: Kind, text: &[u8], objects: &[Object<'_>]) -> String {
         Kind::PrivateKey => "private key",
         Kind::RevocationList => "revocation list",
     };
-    format!("it contains no {wanted}, but {}", objects[0].what)
+    format!("it contains no {wanted}, but {}", objects[0].description)
 }
 
 /// Returns whether this is PEM, a part of it, or Base64 of PEM or of a key store, and not the name
 /// of a file.
 pub(super) fn is_text(name: &[u8]) -> bool {
-    let name = &*narrow(name);
+    let name = &*utf16_to_ascii(name);
     let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=\\ \r\n\t".contains(byte);
     // Keys and certificates are DER sequences, which begin like this in Base64. Even that of the
     // shortest key has 64 characters.
@@ -150,7 +178,7 @@ pub(super) fn is_text(name: &[u8]) -> bool {
 }
 
 /// Describes a text without any marker.
-fn no_pem(kind: Kind, text: &[u8]) -> &'static str {
+fn describe_non_pem(kind: Kind, text: &[u8]) -> &'static str {
     match text.trim_ascii_start() {
         [] => "it is empty",
         [0xFE, 0xED, 0xFE, 0xED, ..] | [0xCE, 0xCE, 0xCE, 0xCE, ..] => {
@@ -208,7 +236,7 @@ impl Object<'_> {
 }
 
 /// Converts UTF-16 to ASCII, which is all that PEM needs. Returns any other text unchanged.
-fn narrow(text: &[u8]) -> Cow<'_, [u8]> {
+fn utf16_to_ascii(text: &[u8]) -> Cow<'_, [u8]> {
     let Some(encoding) = Utf16::detect(text) else { return Cow::Borrowed(text) };
     let units = encoding.units(text);
     // Comments may contain other letters.
@@ -220,21 +248,23 @@ fn split(mut text: &[u8]) -> Result<Vec<Object<'_>>, String> {
     let mut objects = Vec::new();
     while let Some(begin) = find(text, BEGIN) {
         let rest = &text[begin + BEGIN.len()..];
-        let cut_short = || format!("object number {} has no end: the text is truncated", objects.len() + 1);
-        let label_end = find(rest, DASHES).ok_or_else(cut_short)?;
+        let truncated = || format!("object number {} has no end: the text is truncated", objects.len() + 1);
+        let label_end = find(rest, DASHES).ok_or_else(truncated)?;
         let label = &rest[..label_end];
         let rest = &rest[label_end + DASHES.len()..];
-        let body_end = find(rest, END).ok_or_else(cut_short)?;
+        let body_end = find(rest, END).ok_or_else(truncated)?;
         let body = &rest[..body_end];
         let rest = &rest[body_end + END.len()..];
         // The label must be repeated.
-        let end = find(rest, DASHES).filter(|end| squeeze(&rest[..*end]) == squeeze(label)).ok_or_else(cut_short)?;
+        let end = find(rest, DASHES)
+            .filter(|end| without_whitespace(&rest[..*end]) == without_whitespace(label))
+            .ok_or_else(truncated)?;
 
-        let squeezed = squeeze(label);
-        let known = LABELS.iter().find(|(known, ..)| known.as_bytes() == squeezed);
+        let compact = without_whitespace(label);
+        let known = LABELS.iter().find(|known| known.compact.as_bytes() == compact);
         objects.push(Object {
-            label: known.map(|(_, label, _)| *label),
-            what: known.map_or("something else", |(.., what)| *what),
+            label: known.map(|known| known.canonical),
+            description: known.map_or("something else", |known| known.description),
             body,
         });
         text = &rest[end + DASHES.len()..];
@@ -243,7 +273,7 @@ fn split(mut text: &[u8]) -> Result<Vec<Object<'_>>, String> {
 }
 
 /// Returns a label without white space, some of which may have been lost already.
-fn squeeze(label: &[u8]) -> Vec<u8> {
+fn without_whitespace(label: &[u8]) -> Vec<u8> {
     label.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect()
 }
 
@@ -252,7 +282,7 @@ fn find(text: &[u8], wanted: &[u8]) -> Option<usize> {
 }
 
 /// Returns the kind of a private key if few providers support it.
-pub(super) fn rare_kind(key: &PrivateKeyDer<'_>) -> Option<&'static str> {
+pub(super) fn uncommon_key_type(key: &PrivateKeyDer<'_>) -> Option<&'static str> {
     // Object identifiers with their DER prefix.
     const KINDS: [(&[u8], &str); 7] = [
         (b"\x06\x05\x2b\x81\x04\x00\x23", "ECDSA on the curve P-521"),

@@ -8,13 +8,13 @@ use std::{
 
 use rustls::ClientConfig;
 
-use super::{Source, TlsBuilder, TlsError, input::Snapshot};
+use super::{Source, TlsBuilder, TlsError, input::LoadedFiles};
 
 /// A configuration made from files that may change.
 pub(super) struct Reloading {
     options: TlsBuilder,
     /// The files that are not read again.
-    pipes: Snapshot,
+    pipes: LoadedFiles,
     /// Locked during a reload, so that clients with one configuration derive its keys once.
     state: Mutex<State>,
     failures: Arc<AtomicUsize>,
@@ -30,7 +30,7 @@ struct State {
 }
 
 impl Reloading {
-    pub(super) fn new(options: TlsBuilder, files: Snapshot) -> Result<Self, TlsError> {
+    pub(super) fn new(options: TlsBuilder, files: LoadedFiles) -> Result<Self, TlsError> {
         let config = Arc::new(options.config(&files)?);
         let built_from = hash(&files.contents);
         let state = Mutex::new(State { config, built_from, seen: built_from });
@@ -46,7 +46,7 @@ impl Reloading {
     /// tickets for resuming TLS sessions.
     ///
     /// Contents are tried once, also if they are unusable: deriving a key from a password is slow,
-    /// and this runs in the driver.
+    /// and this runs in the client's event loop.
     fn reload(&self, state: &mut State) -> Option<Result<(), TlsError>> {
         let files = self.options.read(self.pipes.clone());
         let seen = files.as_ref().map_or_else(|error| hash(&error.to_string()), |files| hash(&files.contents));
@@ -82,7 +82,7 @@ impl Source for Reloading {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let outcome = self.reload(&mut state);
         let config = state.config.clone();
-        // A subscriber is the caller's code, and may open a connection itself.
+        // A `tracing` subscriber is the caller's code, and may open a connection itself.
         drop(state);
         if let Some(outcome) = outcome {
             self.report(&outcome);

@@ -1,7 +1,7 @@
-//! Chooses the revocation lists that count (RFC 5280, section 5).
+//! Checks certificate chains against certificate revocation lists (CRLs; RFC 5280, section 5).
 //!
-//! The newest list of each authority's key and scope counts. webpki alone would use only the first
-//! list under the authority's name.
+//! For each CA key and scope, the newest CRL is the *effective* one. webpki alone would use only
+//! the first CRL under the CA's name.
 
 use core::{cmp::Reverse, iter};
 use std::collections::BTreeSet;
@@ -40,11 +40,12 @@ impl Revocations {
         roots: Vec<CertificateDer<'static>>,
     ) -> Self {
         // webpki refuses a malformed list later. Of two equally new ones, the longer revokes more.
-        lists.sort_by_cached_key(|der| Reverse((List::parse(der).ok().map(|list| list.issued), der.len())));
+        lists.sort_by_cached_key(|der| Reverse((Crl::parse(der).ok().map(|list| list.issued), der.len())));
         Self { lists, roots }
     }
 
-    /// Refuses a chain if a list that counts has one of its certificates. Returns those lists.
+    /// Fails if an effective CRL revokes a certificate of the chain. Otherwise returns the chain's
+    /// effective CRLs.
     pub(super) fn check(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -61,26 +62,28 @@ impl Revocations {
         }
         let chain = parse_all(iter::once(end_entity).chain(intermediates))?;
         let roots = parse_all(&self.roots)?;
-        let mut counting = Vec::new();
+        let mut effective_lists = Vec::new();
         let mut seen = BTreeSet::new();
         for authority in roots.iter().chain(&chain[1..]) {
-            let is_issued =
-                |one: &&Certificate<'_>| one.issuer == authority.subject && one.is_signed_by(authority, provider);
-            let serial_numbers: Vec<_> = chain.iter().filter(is_issued).map(|one| one.serial_number).collect();
+            let is_issued = |candidate: &&Certificate<'_>| {
+                candidate.issuer == authority.subject && candidate.is_signed_by(authority, provider)
+            };
+            let serial_numbers: Vec<_> =
+                chain.iter().filter(is_issued).map(|candidate| candidate.serial_number).collect();
             if serial_numbers.is_empty() {
                 continue;
             }
             for der in &self.lists {
-                let list = List::parse(der).map_err(bad_encoding)?;
+                let list = Crl::parse(der).map_err(bad_encoding)?;
                 let group = (authority.subject, authority.public_key, list.scope);
                 if list.issuer != authority.subject || seen.contains(&group) {
                     continue;
                 }
                 let algorithms = provider.signature_verification_algorithms.all;
-                if !algorithms.iter().any(|one| *one.signature_alg_id() == *list.algorithm) {
+                if !algorithms.iter().any(|candidate| *candidate.signature_alg_id() == *list.algorithm) {
                     return Err(Error::General("a revocation list has an unsupported signature algorithm".into()));
                 }
-                // A list need not name its key, so only the signature tells it.
+                // A CRL need not identify its signing key, so verify the signature to find out.
                 if !authority.has_signed(der, provider) {
                     continue;
                 }
@@ -88,25 +91,33 @@ impl Revocations {
                     return Err(CertificateError::Revoked.into());
                 }
                 seen.insert(group);
-                counting.push(der);
+                effective_lists.push(der);
             }
         }
-        Ok(counting)
+        Ok(effective_lists)
     }
 }
 
-/// A revocation list, which is not verified.
-struct List<'a> {
+/// Orders CRLs by their time, and within one second by their CRL number.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct IssueOrder {
+    this_update: Vec<u8>,
+    /// Compared before `number`, so that the big-endian bytes sort numerically.
+    number_len: usize,
+    number: Vec<u8>,
+}
+
+/// A parsed CRL whose signature has not been verified.
+struct Crl<'a> {
     algorithm: &'a [u8],
     issuer: &'a [u8],
-    /// The time, and the number for lists of the same second, which sorts by its length first.
-    issued: (Vec<u8>, usize, Vec<u8>),
+    issued: IssueOrder,
     /// Which certificates the list is about, unless it is about all.
     scope: Option<&'a [u8]>,
     entries: Der<'a>,
 }
 
-impl<'a> List<'a> {
+impl<'a> Crl<'a> {
     fn parse(der: &'a [u8]) -> Result<Self, Malformed> {
         let mut fields = Der(der).nested(SEQUENCE)?.nested(SEQUENCE)?;
         let _version = fields.optional(INTEGER)?;
@@ -119,7 +130,8 @@ impl<'a> List<'a> {
         let extensions = fields.extensions(EXPLICIT_0)?;
         let number = extensions.extension(CRL_NUMBER)?.map_or(Ok(&[][..]), |mut number| number.value(INTEGER))?;
         let scope = extensions.extension(ISSUING_DISTRIBUTION_POINT)?.map(|scope| scope.0);
-        Ok(Self { algorithm, issuer, issued: (this_update, number.len(), number.into()), scope, entries })
+        let issued = IssueOrder { this_update, number_len: number.len(), number: number.into() };
+        Ok(Self { algorithm, issuer, issued, scope, entries })
     }
 
     fn has_any(&self, serial_numbers: &[&[u8]]) -> Result<bool, Malformed> {

@@ -1,4 +1,7 @@
 //! The TLS layer between a machine and its transport.
+//!
+//! A *link* is one connection. A [`Machine`] has up to two: its main link, and a *probe* with which
+//! it checks another server. Each has its own TLS state.
 
 use core::{
     fmt, mem,
@@ -68,7 +71,7 @@ impl<M: Machine> Secured<M> {
         &mut self.machine
     }
 
-    /// Returns why TLS failed on the last link on which it did. The machine gets the same text by
+    /// Returns the most recent TLS failure. The machine gets the same text by
     /// [`handle_failure`](Machine::handle_failure), and a session includes it in its events.
     pub fn last_failure(&self) -> Option<&str> {
         self.last_failure.as_deref()
@@ -110,15 +113,15 @@ impl<M: Machine> Secured<M> {
         self.layer(link).0?.broken.take()
     }
 
-    fn forget(&mut self, link: LinkId) {
+    fn remove_layer(&mut self, link: LinkId) {
         for layer in [&mut self.link, &mut self.probe] {
             layer.take_if(|layer| layer.link == link);
         }
     }
 
     /// Ends a link on which TLS has failed.
-    fn give_up(&mut self, link: LinkId, failure: &dyn fmt::Display, now: Instant) {
-        self.forget(link);
+    fn fail_link(&mut self, link: LinkId, failure: &dyn fmt::Display, now: Instant) {
+        self.remove_layer(link);
         let failure = self.last_failure.insert(failure.to_string().into());
         self.machine.handle_failure(link, failure, now);
     }
@@ -152,7 +155,7 @@ impl<M: Machine> Machine for Secured<M> {
                 self.machine.handle_stage(link, Stage::Tls, now);
             }
             Ok(None) => self.machine.handle_connected(link, now),
-            Err(failure) => self.give_up(link, &failure, now),
+            Err(failure) => self.fail_link(link, &failure, now),
         }
     }
 
@@ -161,16 +164,17 @@ impl<M: Machine> Machine for Secured<M> {
             return self.machine.handle_input(link, input, now);
         };
         let was_established = channel.is_established();
-        if broken.is_some() || was_established && !machine.wants_input() {
+        if broken.is_some() || (was_established && !machine.wants_input()) {
             return;
         }
-        let mut take = |plain: &mut BytesMut| {
+        let mut consume = |plain: &mut BytesMut| {
             if was_established {
                 machine.handle_input(link, plain, now);
             }
         };
         let is_http = !was_established && is_http(input);
-        *broken = channel.decrypt(input, &mut take).err().map(|error| if is_http { ChannelError::Http } else { error });
+        *broken =
+            channel.decrypt(input, &mut consume).err().map(|error| if is_http { ChannelError::Http } else { error });
         if channel.is_established() {
             if !was_established {
                 machine.handle_connected(link, now);
@@ -187,9 +191,9 @@ impl<M: Machine> Machine for Secured<M> {
 
     fn handle_disconnected(&mut self, link: LinkId, now: Instant) {
         if let Some(broken) = self.take_error(link) {
-            return self.give_up(link, &broken, now);
+            return self.fail_link(link, &broken, now);
         }
-        self.forget(link);
+        self.remove_layer(link);
         self.machine.handle_disconnected(link, now);
     }
 
@@ -207,7 +211,7 @@ impl<M: Machine> Machine for Secured<M> {
 
     fn handle_timeout(&mut self, now: Instant) {
         while let Some((link, broken)) = self.take_broken() {
-            self.give_up(link, &broken, now);
+            self.fail_link(link, &broken, now);
         }
         self.machine.handle_timeout(now);
     }
@@ -245,15 +249,15 @@ impl<M: Machine> Machine for Secured<M> {
         let (Some(Layer { channel, broken, .. }), machine) = self.layer(link) else {
             return self.machine.poll_transmit(link, now);
         };
-        if let Some(own) = channel.poll_own() {
-            return Some(own);
+        if let Some(messages) = channel.poll_tls_messages() {
+            return Some(messages);
         }
         if broken.is_some() || !channel.is_established() {
             return None;
         }
         if !channel.has_unencrypted() {
             let Some(transmit) = machine.poll_transmit(link, now) else {
-                channel.rest();
+                channel.release_encrypt_buffer();
                 return None;
             };
             channel.queue(transmit);
@@ -261,18 +265,18 @@ impl<M: Machine> Machine for Secured<M> {
         channel.encrypt().map_err(|why| *broken = Some(why)).ok()
     }
 
-    fn handle_failure(&mut self, link: LinkId, complaint: &dyn fmt::Display, now: Instant) {
+    fn handle_failure(&mut self, link: LinkId, reason: &dyn fmt::Display, now: Instant) {
         if let Some(broken) = self.take_error(link) {
-            return self.give_up(link, &broken, now);
+            return self.fail_link(link, &broken, now);
         }
         let (layer, _) = self.layer(link);
         if layer.is_some_and(|layer| !layer.channel.is_established()) {
             // Servers often close the connection like this if they do not support TLS, or do not
             // trust the client.
-            return self.give_up(link, &format_args!("{complaint}, during the TLS handshake"), now);
+            return self.fail_link(link, &format_args!("{reason}, during the TLS handshake"), now);
         }
-        self.forget(link);
-        self.machine.handle_failure(link, complaint, now);
+        self.remove_layer(link);
+        self.machine.handle_failure(link, reason, now);
     }
 
     fn service(&self) -> Option<Server> {

@@ -23,7 +23,7 @@ pub fn subject_id(file: &[u8]) -> Result<String, String> {
         Ok(_) => CertificateDer::from(file),
         Err(Malformed) => pem::read::<CertificateDer<'static>>(file, Kind::Certificate)?.swap_remove(0),
     };
-    match Certificate::parse(&der).and_then(|certificate| spell(Der(certificate.subject))) {
+    match Certificate::parse(&der).and_then(|certificate| format_subject(Der(certificate.subject))) {
         Ok(id) if id.is_empty() => Err("the certificate has no subject".into()),
         Ok(id) => Ok(id),
         Err(Malformed) => Err("the certificate is damaged, or its subject has an unsupported encoding".into()),
@@ -32,13 +32,13 @@ pub fn subject_id(file: &[u8]) -> Result<String, String> {
 
 /// Writes the parts of a subject from the last to the first, and the attributes of one part in
 /// their order.
-fn spell(mut subject: Der<'_>) -> Result<String, Malformed> {
+fn format_subject(mut subject: Der<'_>) -> Result<String, Malformed> {
     let mut parts = Vec::new();
     while !subject.is_empty() {
         let mut part = subject.nested(SET)?;
         let mut attributes = Vec::new();
         while !part.is_empty() {
-            let (oid, value) = part.identified()?;
+            let (oid, value) = part.sequence_with_oid()?;
             attributes.push(attribute(&oid, value)?);
         }
         parts.push(attributes.join("+"));

@@ -22,19 +22,19 @@ pub(super) struct Verifier {
     pub(super) provider: Arc<CryptoProvider>,
     pub(super) authorities: Arc<RootCertStore>,
     pub(super) revocations: Revocations,
-    /// Has all authorities and all lists. `None` without authorities.
+    /// The standard verifier, with all CAs and revocation lists (CRLs). `None` without authorities.
     pub(super) webpki: Option<Arc<WebPkiServerVerifier>>,
-    /// Certificates that a server may present itself, whoever has signed them.
+    /// Certificates that a server may present itself, regardless of their issuer.
     pub(super) trusted: Vec<CertificateDer<'static>>,
     /// Whether to accept any name.
-    pub(super) takes_any_name: bool,
+    pub(super) accepts_any_name: bool,
     /// Set if the common name counts where a certificate has no alternative name.
     pub(super) common_names: Option<CommonNames>,
 }
 
 impl Verifier {
-    /// Makes a verifier of webpki with these lists.
-    pub(super) fn with_lists<'a>(
+    /// Builds a webpki verifier with these CRLs.
+    pub(super) fn webpki_with_crls<'a>(
         &self,
         lists: impl IntoIterator<Item = &'a CertificateRevocationListDer<'static>>,
     ) -> Result<Arc<WebPkiServerVerifier>, VerifierBuilderError> {
@@ -51,14 +51,14 @@ impl Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let webpki = self.webpki.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-        let counting = self.revocations.check(end_entity, intermediates, &self.provider)?;
+        let effective_lists = self.revocations.check(end_entity, intermediates, &self.provider)?;
         let verify =
             |webpki: &WebPkiServerVerifier| webpki.verify_server_cert(end_entity, intermediates, name, &[], now);
         match verify(webpki) {
-            // webpki may have taken the list of another key under the same name. Without any list,
-            // it would not require one.
-            Err(_) if (1..self.revocations.lists.len()).contains(&counting.len()) => {
-                verify(&*self.with_lists(counting).map_err(|error| Error::General(error.to_string()))?)
+            // webpki may have picked the CRL of another key with the same issuer name. Retry with
+            // only this chain's CRLs, unless there are none: that would disable the check.
+            Err(_) if (1..self.revocations.lists.len()).contains(&effective_lists.len()) => {
+                verify(&*self.webpki_with_crls(effective_lists).map_err(|error| Error::General(error.to_string()))?)
             }
             outcome => outcome,
         }
@@ -81,16 +81,16 @@ impl ServerCertVerifier for Verifier {
         };
         // The name is checked last, so everything else is valid if the error is about the name.
         let Err(
-            refusal @ Error::InvalidCertificate(
+            name_error @ Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             ),
         ) = verified
         else {
             return verified;
         };
-        if !self.takes_any_name {
-            let Some(common_names) = &self.common_names else { return Err(refusal) };
-            common_names.verify(end_entity, intermediates, server_name, refusal)?;
+        if !self.accepts_any_name {
+            let Some(common_names) = &self.common_names else { return Err(name_error) };
+            common_names.verify(end_entity, intermediates, server_name, name_error)?;
         }
         Ok(ServerCertVerified::assertion())
     }

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_read_as_generously_as_they_may_be_written() {
+    fn whitespace_quotes_and_empty_elements_are_accepted() {
         let table = [
             ("", vec![]),
             ("a=b", vec![pair("a", "b")]),
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_list_is_refused() {
+    fn malformed_lists_are_rejected() {
         for text in ["a", "=b", "a=", "a=b c", "a=\"b", "a=\"b\\", "a=\"b\"c", "a b=c", "é=c", "a=b;c=d", "\0"] {
             assert_eq!(parsed(text), Err(Malformed), "{text}");
         }
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_come_once_is_refused_twice() {
+    fn once_rejects_a_duplicate_name() {
         let directives = Directives::parse(b"a=1,b=2,A=3").unwrap();
         assert_eq!(directives.once("a"), Err(Malformed));
         assert_eq!(directives.once("b"), Ok(Some(&b"2"[..])));

@@ -75,7 +75,7 @@ impl DigestMd5 {
     }
 
     /// Sets the name of the host. Default `zk-sasl-md5`, which ZooKeeper requires instead of its
-    /// real name is.
+    /// real name.
     pub fn host(mut self, host: &str) -> Self {
         self.host = host.into();
         self
@@ -90,7 +90,7 @@ impl fmt::Debug for DigestMd5 {
 
 impl Factory for DigestMd5 {
     fn start(&self, _: &Server, nonce: [u8; 16]) -> Box<dyn Mechanism> {
-        Box::new(Exchange { login: self.clone(), nonce, due: Due::Beginning })
+        Box::new(Exchange { login: self.clone(), nonce, state: State::Initial })
     }
 }
 
@@ -98,32 +98,34 @@ impl Factory for DigestMd5 {
 struct Exchange {
     login: DigestMd5,
     nonce: [u8; 16],
-    due: Due,
+    state: State,
 }
 
-/// The next step.
-enum Due {
+/// The progress of an exchange.
+enum State {
     /// Nothing was sent yet.
-    Beginning,
-    Challenge,
-    /// The server's proof, which must be equal to this.
-    Rspauth([u8; 32]),
-    Nothing,
+    Initial,
+    AwaitingChallenge,
+    /// Holds the expected value of the server's `rspauth`.
+    AwaitingProof([u8; 32]),
+    Finished,
 }
 
 impl Mechanism for Exchange {
     fn step(&mut self, token: Option<Bytes>) -> Step {
-        let outcome = match (core::mem::replace(&mut self.due, Due::Nothing), token) {
-            (Due::Beginning, None) => Ok((Step::Send(Bytes::new()), Due::Challenge)),
-            (Due::Challenge, Some(challenge)) => self.respond(&challenge),
-            (Due::Rspauth(expected), Some(proof)) => verify(&expected, &proof).map(|()| (Step::Done, Due::Nothing)),
-            (Due::Beginning, Some(_)) | (Due::Challenge | Due::Rspauth(_), None) | (Due::Nothing, _) => {
-                Err("a token that is not due".into())
+        let outcome = match (core::mem::replace(&mut self.state, State::Finished), token) {
+            (State::Initial, None) => Ok((Step::Send(Bytes::new()), State::AwaitingChallenge)),
+            (State::AwaitingChallenge, Some(challenge)) => self.respond(&challenge),
+            (State::AwaitingProof(expected), Some(proof)) => {
+                verify(&expected, &proof).map(|()| (Step::Done, State::Finished))
             }
+            (State::Initial, Some(_))
+            | (State::AwaitingChallenge | State::AwaitingProof(_), None)
+            | (State::Finished, _) => Err("a token that is not due".into()),
         };
         match outcome {
-            Ok((step, due)) => {
-                self.due = due;
+            Ok((step, state)) => {
+                self.state = state;
                 step
             }
             Err(what) => Step::Fail(SaslFailure(format!("DIGEST-MD5: {what}"))),
@@ -133,7 +135,7 @@ impl Mechanism for Exchange {
 
 impl Exchange {
     /// Answers the server's challenge.
-    fn respond(&self, token: &[u8]) -> Result<(Step, Due), Cow<'static, str>> {
+    fn respond(&self, token: &[u8]) -> Result<(Step, State), Cow<'static, str>> {
         let challenge = Challenge::parse(token)?;
         let login = &self.login;
         let realm = match &login.realm {
@@ -145,15 +147,15 @@ impl Exchange {
                 // If the server names no realm, the client chooses it.
                 match (offered, challenge.realms.is_empty()) {
                     (Some(realm), _) => Some(realm.as_slice()),
-                    (None, true) => return self.finish(&challenge, Some(&wanted)),
+                    (None, true) => return self.build_response(&challenge, Some(&wanted)),
                     (None, false) => return Err("the server does not offer the realm that was configured".into()),
                 }
             }
         };
-        self.finish(&challenge, realm)
+        self.build_response(&challenge, realm)
     }
 
-    fn finish(&self, challenge: &Challenge, realm: Option<&[u8]>) -> Result<(Step, Due), Cow<'static, str>> {
+    fn build_response(&self, challenge: &Challenge, realm: Option<&[u8]>) -> Result<(Step, State), Cow<'static, str>> {
         let login = &self.login;
         let cnonce = hex(&self.nonce);
         let uri = format!("{}/{}", login.service, login.host);
@@ -181,7 +183,7 @@ impl Exchange {
         response.extend_from_slice(b"maxbuf=65536,response=");
         response.extend_from_slice(&proof.response());
         response.extend_from_slice(b",qop=auth");
-        Ok((Step::Send(response.into()), Due::Rspauth(proof.rspauth())))
+        Ok((Step::Send(response.into()), State::AwaitingProof(proof.rspauth())))
     }
 }
 
@@ -255,7 +257,7 @@ mod tests {
 
     /// RFC 2831, 4: a login with IMAP, and one with ACAP.
     #[test]
-    fn the_examples_of_the_rfc_come_out() {
+    fn proofs_match_the_rfc_examples() {
         let imap = Proof {
             user: b"chris",
             realm: b"elwood.innosoft.com",
@@ -338,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_challenge_may_leave_out_has_defaults() {
+    fn optional_directives_have_defaults() {
         let bare = response(&bob(), r#"nonce="n",algorithm=md5-sess"#);
         assert!(bare.starts_with(r#"username="bob",nonce="n","#), "no realm, no charset: {bare}");
         let several =
@@ -361,17 +363,14 @@ mod tests {
 
     #[test]
     fn text_is_hashed_as_latin_where_it_can_be() {
-        let table = [
-            ("bob", true, Some(&b"bob"[..])),
-            ("bob", false, Some(b"bob")),
-            ("é", true, Some(b"\xe9")),
-            ("é", false, Some(b"\xe9")),
-            ("é€", true, Some("é€".as_bytes())),
-            ("é€", false, None),
-        ];
-        for (text, is_utf8, expected) in table {
-            assert_eq!(encode(text, is_utf8).as_deref(), expected, "{text} {is_utf8}");
-        }
+        let with_utf8 = |text| encode(text, true);
+        let latin_only = |text| encode(text, false);
+        assert_eq!(with_utf8("bob").as_deref(), Some(&b"bob"[..]));
+        assert_eq!(latin_only("bob").as_deref(), Some(&b"bob"[..]));
+        assert_eq!(with_utf8("é").as_deref(), Some(&b"\xe9"[..]));
+        assert_eq!(latin_only("é").as_deref(), Some(&b"\xe9"[..]));
+        assert_eq!(with_utf8("é€").as_deref(), Some("é€".as_bytes()));
+        assert_eq!(latin_only("é€").as_deref(), None);
     }
 
     #[test]
@@ -417,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn the_password_does_not_show() {
+    fn debug_hides_the_password() {
         let shown = vec![format!("{:?}", bob()), format!("{:?}", begin(&bob()).step(Some(CHALLENGE.into())))];
         assert!(shown.iter().all(|text| !text.contains("secret")), "{shown:?}");
         assert!(shown[0].to_string().contains("bob"));

@@ -47,7 +47,8 @@ impl Cipher {
     }
 }
 
-/// Decrypts a DER sequence, which every key and safe is, and tells damage from a wrong password.
+/// Decrypts a DER sequence, such as a key or a PKCS #12 safe. Distinguishes damaged data from a
+/// wrong password.
 pub(super) fn decrypt_sequence(
     data: &[u8],
     block_bytes: usize,
@@ -70,11 +71,11 @@ const MAX_ITERATIONS: u32 = 3_000_000;
 
 /// Counts the iterations that a file has asked for.
 #[derive(Default)]
-pub(super) struct Budget {
+pub(super) struct IterationBudget {
     spent: u32,
 }
 
-impl Budget {
+impl IterationBudget {
     /// Fails unless this many iterations are left.
     pub(super) fn spend(&mut self, iterations: impl TryInto<u32>) -> Result<(), Failure> {
         let Ok(iterations @ 1..) = iterations.try_into() else { return Err(Failure::Damaged) };

@@ -1,11 +1,11 @@
-//! The entries of a store, in either format.
+//! The keys and certificates of a parsed JKS or PKCS #12 store.
 
 use rustls::{
     crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer},
 };
 
-use super::{cipher::Budget, failure::Failure, scheme};
+use super::{cipher::IterationBudget, failure::Failure, scheme};
 use crate::tls::certificate::Certificate;
 
 /// The length at which the search for further issuers ends. Certificates may sign each other.
@@ -92,11 +92,12 @@ impl StoredKey {
     pub(super) fn decrypt(
         &self,
         password: Option<&str>,
-        budget: &mut Budget,
+        budget: &mut IterationBudget,
     ) -> Result<PrivateKeyDer<'static>, Failure> {
         if !self.is_encrypted {
             return Ok(PrivateKeyDer::Pkcs8(self.der.clone().into()));
         }
-        scheme::decrypt_key(&self.der, password.unwrap_or_default(), budget).map_err(|failure| failure.given(password))
+        scheme::decrypt_key(&self.der, password.unwrap_or_default(), budget)
+            .map_err(|failure| failure.or_missing_password(password))
     }
 }

@@ -4,7 +4,7 @@ use der::{ErrorKind, oid::ObjectIdentifier};
 
 use crate::tls::TlsError;
 
-/// The reason, in words that follow the name of the store or key.
+/// Each message is printed after the name of the store or key, to which "it" refers.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error("wrong password")]
@@ -38,15 +38,16 @@ impl Failure {
         })
     }
 
-    /// Tells a missing password from a wrong one, after the empty one was tried in its place.
-    pub(super) fn given(self, password: Option<&str>) -> Self {
+    /// Turns `WrongPassword` into `NoPassword` if the user gave none, so that the empty one was
+    /// tried.
+    pub(super) fn or_missing_password(self, password: Option<&str>) -> Self {
         match self {
             Self::WrongPassword if password.is_none() => Self::NoPassword,
             failure => failure,
         }
     }
 
-    pub(super) fn at(self, place: String) -> TlsError {
+    pub(super) fn into_tls_error(self, place: String) -> TlsError {
         match self {
             Self::WrongPassword => TlsError::WrongPassword { place },
             failure => TlsError::BadStore { place, reason: failure.to_string() },

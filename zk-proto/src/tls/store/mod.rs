@@ -23,11 +23,11 @@ use rustls::{
     sign::CertifiedKey,
 };
 
-use self::{cipher::Budget, contents::Contents, failure::Failure};
+use self::{cipher::IterationBudget, contents::Contents, failure::Failure};
 use super::{
     TlsError,
     identity::{self, Mismatch},
-    input::{Input, MAX_FILE_BYTES, Snapshot},
+    input::{Input, LoadedFiles, MAX_FILE_BYTES},
     pem::{self, Kind},
 };
 use crate::Utf16;
@@ -48,7 +48,7 @@ use crate::Utf16;
 ///
 /// The contents decide the format, not the name of the file.
 ///
-/// | format | supported | refused by name |
+/// | format | supported | recognized, but refused |
 /// |---|---|---|
 /// | PKCS #12 | PBKDF2 with AES or triple DES; the legacy schemes with RC2 and DES; a MAC by SHA-1 or SHA-2; no encryption, no MAC | scrypt, RC4, PBMAC1, BER with indefinite lengths |
 /// | JKS | versions 1 and 2 | JCEKS |
@@ -99,7 +99,7 @@ impl KeyStore {
         self
     }
 
-    /// Chooses the key with this alias, in any case. An identity needs that if its store has
+    /// Chooses the key with this alias, ignoring case. An identity needs that if its store has
     /// several keys. A trust store and PEM ignore it.
     pub fn alias(mut self, alias: impl Into<String>) -> Self {
         self.alias = Some(alias.into());
@@ -107,15 +107,15 @@ impl KeyStore {
     }
 
     /// Reads the files of this store.
-    pub(super) fn add_to(&self, files: &mut Snapshot) -> Result<(), TlsError> {
+    pub(super) fn add_to(&self, files: &mut LoadedFiles) -> Result<(), TlsError> {
         files.add(&self.input, MAX_FILE_BYTES)?;
-        self.password.iter().try_for_each(|password| password.add_to(files)).map_err(|reason| self.bad(&reason))
+        self.password.iter().try_for_each(|password| password.add_to(files)).map_err(|reason| self.invalid(&reason))
     }
 
     /// Returns the trusted certificates, at least one.
-    pub(super) fn roots(&self, files: &Snapshot) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-        match self.open(files, &mut Budget::default())? {
-            Some(contents) => contents.into_roots().map_err(|failure| failure.at(self.input.place())),
+    pub(super) fn roots(&self, files: &LoadedFiles) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+        match self.open(files, &mut IterationBudget::default())? {
+            Some(contents) => contents.into_roots().map_err(|failure| failure.into_tls_error(self.input.description())),
             None => self.input.pem(files, Kind::Certificate),
         }
     }
@@ -123,18 +123,21 @@ impl KeyStore {
     /// Returns the private key and its certificates.
     pub(super) fn identity(
         &self,
-        files: &Snapshot,
+        files: &LoadedFiles,
         key_password: Option<&str>,
         provider: &CryptoProvider,
     ) -> Result<CertifiedKey, TlsError> {
         let password = self.password_in(files);
         let key_password = key_password.or(password.as_deref());
-        let mut budget = Budget::default();
+        let mut budget = IterationBudget::default();
         let (chain, keys) = match (self.open(files, &mut budget)?, key_password) {
             (Some(contents), _) => {
-                let key = contents.key(self.alias.as_deref()).map_err(|failure| failure.at(self.input.place()))?;
-                let secret =
-                    key.decrypt(key_password, &mut budget).map_err(|failure| failure.at(key_in(&self.input)))?;
+                let key = contents
+                    .key(self.alias.as_deref())
+                    .map_err(|failure| failure.into_tls_error(self.input.description()))?;
+                let secret = key
+                    .decrypt(key_password, &mut budget)
+                    .map_err(|failure| failure.into_tls_error(describe_key(&self.input)))?;
                 (contents.chain(key, provider), vec![secret])
             }
             (None, Some(password)) => {
@@ -143,30 +146,30 @@ impl KeyStore {
             (None, None) => (self.input.pem(files, Kind::Certificate)?, self.input.pem(files, Kind::PrivateKey)?),
         };
         identity::pair(chain, keys, provider)
-            .map_err(|(Mismatch::Key(reason) | Mismatch::Certificates(reason))| self.bad(&reason))
+            .map_err(|(Mismatch::Key(reason) | Mismatch::Certificates(reason))| self.invalid(&reason))
     }
 
-    pub(super) fn bad(&self, reason: &dyn fmt::Display) -> TlsError {
-        TlsError::BadStore { place: self.input.place(), reason: reason.to_string() }
+    pub(super) fn invalid(&self, reason: &dyn fmt::Display) -> TlsError {
+        TlsError::BadStore { place: self.input.description(), reason: reason.to_string() }
     }
 
     /// Checks the store's integrity and returns its entries. `None` if it is PEM.
-    fn open(&self, files: &Snapshot, budget: &mut Budget) -> Result<Option<Contents>, TlsError> {
+    fn open(&self, files: &LoadedFiles, budget: &mut IterationBudget) -> Result<Option<Contents>, TlsError> {
         let password = self.password_in(files);
         let bytes = self.input.contents(files);
         if bytes.len() > MAX_FILE_BYTES {
-            return Err(self.bad(&format_args!("it is larger than {} MiB", MAX_FILE_BYTES >> 20)));
+            return Err(self.invalid(&format_args!("it is larger than {} MiB", MAX_FILE_BYTES >> 20)));
         }
         let contents = match bytes {
             _ if bytes.starts_with(jks::MAGIC) => jks::read(bytes, password.as_deref()),
             _ if pkcs12::is_pkcs12(bytes) => pkcs12::read(bytes, password.as_deref(), budget),
             _ if pem::has_marker(bytes) => return Ok(None),
-            _ => return Err(self.bad(&other_format(bytes))),
+            _ => return Err(self.invalid(&other_format(bytes))),
         };
-        contents.map(Some).map_err(|failure| failure.at(self.input.place()))
+        contents.map(Some).map_err(|failure| failure.into_tls_error(self.input.description()))
     }
 
-    fn password_in(&self, files: &Snapshot) -> Option<String> {
+    fn password_in(&self, files: &LoadedFiles) -> Option<String> {
         self.password.as_ref()?.text(files)
     }
 }
@@ -174,7 +177,7 @@ impl KeyStore {
 /// Reads the private keys of a PEM text, and decrypts those that are encrypted.
 pub(super) fn pem_keys(
     input: &Input,
-    files: &Snapshot,
+    files: &LoadedFiles,
     password: &str,
 ) -> Result<Vec<PrivateKeyDer<'static>>, TlsError> {
     let encrypted = pem::encrypted_keys(input.contents(files)).map_err(|reason| input.bad_pem(&reason))?;
@@ -183,18 +186,18 @@ pub(super) fn pem_keys(
         return plain;
     }
     let mut keys = plain.unwrap_or_default();
-    let mut budget = Budget::default();
+    let mut budget = IterationBudget::default();
     for (label, body) in encrypted {
         keys.push(pem_key::decrypt(label, &body, password, &mut budget).map_err(|failure| match failure {
-            Failure::WrongPassword => failure.at(key_in(input)),
+            Failure::WrongPassword => failure.into_tls_error(describe_key(input)),
             failure => input.bad_pem(&format_args!("cannot decrypt the private key: {failure}")),
         })?);
     }
     Ok(keys)
 }
 
-fn key_in(input: &Input) -> String {
-    format!("the private key in {}", input.place())
+fn describe_key(input: &Input) -> String {
+    format!("the private key in {}", input.description())
 }
 
 /// Describes bytes that are in none of the formats.
@@ -234,9 +237,9 @@ pub(super) enum Password {
 }
 
 impl Password {
-    /// Reads the file, if there is one. An error is in words that follow the name of the store or
+    /// Reads the file, if there is one. The caller prefixes an error with the name of the store or
     /// key.
-    pub(super) fn add_to(&self, files: &mut Snapshot) -> Result<(), String> {
+    pub(super) fn add_to(&self, files: &mut LoadedFiles) -> Result<(), String> {
         let Self::File(file) = self else { return Ok(()) };
         if let Err(TlsError::Unreadable { error, .. }) = files.add(file, MAX_PASSWORD_BYTES) {
             return Err(format!("cannot read its password file: {error}"));
@@ -245,7 +248,7 @@ impl Password {
     }
 
     /// Returns the password. That is never `None` after [`add_to`](Self::add_to) has succeeded.
-    pub(super) fn text(&self, files: &Snapshot) -> Option<String> {
+    pub(super) fn text(&self, files: &LoadedFiles) -> Option<String> {
         let bytes = match self {
             Self::Given(password) => return Some(password.clone()),
             Self::File(file) => file.contents(files),

@@ -5,7 +5,7 @@ use core::str;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use super::{
-    cipher::{self, Budget, Cipher},
+    cipher::{self, Cipher, IterationBudget},
     failure::Failure,
     scheme,
 };
@@ -16,7 +16,7 @@ pub(super) fn decrypt(
     label: &str,
     body: &[u8],
     password: &str,
-    budget: &mut Budget,
+    budget: &mut IterationBudget,
 ) -> Result<PrivateKeyDer<'static>, Failure> {
     match label {
         "ENCRYPTED PRIVATE KEY" => scheme::decrypt_key(&base64(body)?, password, budget),

@@ -19,7 +19,7 @@ use pkcs12::{
 };
 
 use super::{
-    cipher::{self, Budget},
+    cipher::{self, IterationBudget},
     contents::{Contents, StoredCertificate, StoredKey},
     decode::decode,
     failure::Failure,
@@ -46,11 +46,11 @@ pub(super) fn is_pkcs12(bytes: &[u8]) -> bool {
 }
 
 /// Reads a store. Without a password, tries the empty one.
-pub(super) fn read(store: &[u8], password: Option<&str>, budget: &mut Budget) -> Result<Contents, Failure> {
-    read_with(store, password.unwrap_or_default(), budget).map_err(|failure| failure.given(password))
+pub(super) fn read(store: &[u8], password: Option<&str>, budget: &mut IterationBudget) -> Result<Contents, Failure> {
+    read_with(store, password.unwrap_or_default(), budget).map_err(|failure| failure.or_missing_password(password))
 }
 
-fn read_with(store: &[u8], password: &str, budget: &mut Budget) -> Result<Contents, Failure> {
+fn read_with(store: &[u8], password: &str, budget: &mut IterationBudget) -> Result<Contents, Failure> {
     let Pfx { auth_safe, mac_data, .. } = decode(store)?;
     if auth_safe.content_type != DATA {
         return Err(Failure::Unsupported("a store that is signed with a public key".into()));
@@ -72,27 +72,27 @@ fn read_with(store: &[u8], password: &str, budget: &mut Budget) -> Result<Conten
     Ok(contents)
 }
 
-fn verify_mac(mac: &MacData, data: &[u8], password: &str, budget: &mut Budget) -> Result<(), Failure> {
+fn verify_mac(mac: &MacData, data: &[u8], password: &str, budget: &mut IterationBudget) -> Result<(), Failure> {
     let is_valid = match mac.mac.algorithm.oid.to_string().as_str() {
-        "1.3.14.3.2.26" => is_mac::<sha1::Sha1>,
-        "2.16.840.1.101.3.4.2.4" => is_mac::<sha2::Sha224>,
-        "2.16.840.1.101.3.4.2.1" => is_mac::<sha2::Sha256>,
-        "2.16.840.1.101.3.4.2.2" => is_mac::<sha2::Sha384>,
-        "2.16.840.1.101.3.4.2.3" => is_mac::<sha2::Sha512>,
+        "1.3.14.3.2.26" => mac_matches::<sha1::Sha1>,
+        "2.16.840.1.101.3.4.2.4" => mac_matches::<sha2::Sha224>,
+        "2.16.840.1.101.3.4.2.1" => mac_matches::<sha2::Sha256>,
+        "2.16.840.1.101.3.4.2.2" => mac_matches::<sha2::Sha384>,
+        "2.16.840.1.101.3.4.2.3" => mac_matches::<sha2::Sha512>,
         _ => return Err(Failure::algorithm(mac.mac.algorithm.oid)),
     };
     budget.spend(mac.iterations)?;
     if is_valid(mac, data, &cipher::terminated_utf_16(password)) { Ok(()) } else { Err(Failure::WrongPassword) }
 }
 
-fn is_mac<D: Digest + FixedOutputReset + BlockSizeUser>(mac: &MacData, data: &[u8], password: &[u8]) -> bool {
+fn mac_matches<D: Digest + FixedOutputReset + BlockSizeUser>(mac: &MacData, data: &[u8], password: &[u8]) -> bool {
     let len = <D as Digest>::output_size();
     let key = derive_key::<D>(password, mac.mac_salt.as_bytes(), Pkcs12KeyType::Mac, mac.iterations, len);
     let expected = mac.mac.digest.as_bytes();
     SimpleHmac::<D>::new_from_slice(&key).is_ok_and(|hmac| hmac.chain_update(data).verify_slice(expected).is_ok())
 }
 
-fn decrypt_safe(safe: &Any, password: &str, budget: &mut Budget) -> Result<Vec<u8>, Failure> {
+fn decrypt_safe(safe: &Any, password: &str, budget: &mut IterationBudget) -> Result<Vec<u8>, Failure> {
     // `EncryptedData` of `cms` would decode the attributes, whose implicit tag hides from `decode`
     // that they are a set.
     let (_version, content, _attributes): (CmsVersion, EncryptedContentInfo, Option<AnyRef<'_>>) =

@@ -12,7 +12,7 @@ use pkcs12::{
 use rustls::pki_types::PrivateKeyDer;
 
 use super::{
-    cipher::{self, Budget, Cipher},
+    cipher::{self, Cipher, IterationBudget},
     decode::decode,
     failure::Failure,
     jks,
@@ -23,7 +23,11 @@ const PBES1_MD5_DES: ObjectIdentifier = pkcs5::pbes1::PBE_WITH_MD5_AND_DES_CBC_O
 const JKS_KEY_PROTECTOR: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.42.2.17.1.1");
 
 /// Decrypts an `EncryptedPrivateKeyInfo` of PKCS #8.
-pub(super) fn decrypt_key(der: &[u8], password: &str, budget: &mut Budget) -> Result<PrivateKeyDer<'static>, Failure> {
+pub(super) fn decrypt_key(
+    der: &[u8],
+    password: &str,
+    budget: &mut IterationBudget,
+) -> Result<PrivateKeyDer<'static>, Failure> {
     let info: EncryptedPrivateKeyInfo = decode(der)?;
     let key = decrypt(info.encryption_algorithm.owned_to_ref(), info.encrypted_data.as_bytes(), password, budget)?;
     Ok(PrivateKeyDer::Pkcs8(key.into()))
@@ -33,7 +37,7 @@ pub(super) fn decrypt(
     scheme: AlgorithmIdentifierRef<'_>,
     data: &[u8],
     password: &str,
-    budget: &mut Budget,
+    budget: &mut IterationBudget,
 ) -> Result<Vec<u8>, Failure> {
     let parameters = scheme.parameters.unwrap_or(AnyRef::NULL);
     let cipher = match scheme.oid {
@@ -58,7 +62,12 @@ pub(super) fn decrypt(
     cipher.decrypt(&key, &derive(Pkcs12KeyType::Iv, cipher.block_bytes()), data)
 }
 
-fn decrypt_pbes2(parameters: AnyRef<'_>, data: &[u8], password: &str, budget: &mut Budget) -> Result<Vec<u8>, Failure> {
+fn decrypt_pbes2(
+    parameters: AnyRef<'_>,
+    data: &[u8],
+    password: &str,
+    budget: &mut IterationBudget,
+) -> Result<Vec<u8>, Failure> {
     let [function, cipher]: [AlgorithmIdentifierRef<'_>; 2] = parameters.decode_as()?;
     if function.oid != pbes2::PBKDF2_OID {
         return Err(Failure::algorithm(function.oid));
