@@ -18,12 +18,12 @@ use crate::rng::Rng;
 /// further one, up to `max`. The actual pause is a random time between half of that and all of it.
 /// If `initial` is zero, there are no pauses.
 ///
-/// A pause never costs a session that could be saved. A server may keep the session for up to one
-/// and a half session timeouts after the connection was lost. During that time, the pause before a
-/// server is dialled again is at most half of the time that is left, and at the end at most a
-/// twentieth of the session timeout. After that, it is at most half of the session timeout, because
-/// a restarted ensemble keeps old sessions for one timeout. Before the first session, only these
-/// settings count.
+/// Pauses are shortened so that they do not let a session expire. A server may keep the session for
+/// up to one and a half session timeouts after the connection was lost. During that time, the pause
+/// before a server is dialled again is at most half of the time that is left, and at the end at
+/// most a twentieth of the session timeout. After that, it is at most half of the session timeout,
+/// because a restarted ensemble keeps old sessions for one timeout. Before the first session, only
+/// these settings count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
     /// The pause after the first round, and the longest delay within a round. Default 100 ms.
@@ -72,36 +72,41 @@ mod tests {
 
     #[test]
     fn delays_follow_the_table() {
+        struct Case {
+            failures: u32,
+            servers: usize,
+            min_ms: u64,
+            max_ms: u64,
+        }
         let backoff = Backoff::default();
-        // Failures and servers, and the shortest and the longest delay in ms.
         let table = [
-            (0, 1, 0, 0),
-            (1, 1, 50, 100),
-            (2, 1, 100, 200),
-            (3, 1, 200, 400),
-            (5, 1, 800, 1_600),
-            (6, 1, 1_000, 2_000),
-            (8, 1, 1_000, 2_000),
-            (33, 1, 1_000, 2_000),
-            (34, 1, 1_000, 2_000),
-            (u32::MAX, 1, 1_000, 2_000),
-            (0, 3, 0, 0),
-            (1, 3, 0, 100),
-            (2, 3, 0, 100),
-            (3, 3, 50, 100),
-            (4, 3, 0, 100),
-            (5, 3, 0, 100),
-            (6, 3, 100, 200),
-            (9, 3, 200, 400),
-            (30, 3, 1_000, 2_000),
-            (31, 3, 0, 100),
-            (1, usize::MAX, 0, 100),
-            (1, 0, 50, 100),
+            Case { failures: 0, servers: 1, min_ms: 0, max_ms: 0 },
+            Case { failures: 1, servers: 1, min_ms: 50, max_ms: 100 },
+            Case { failures: 2, servers: 1, min_ms: 100, max_ms: 200 },
+            Case { failures: 3, servers: 1, min_ms: 200, max_ms: 400 },
+            Case { failures: 5, servers: 1, min_ms: 800, max_ms: 1_600 },
+            Case { failures: 6, servers: 1, min_ms: 1_000, max_ms: 2_000 },
+            Case { failures: 8, servers: 1, min_ms: 1_000, max_ms: 2_000 },
+            Case { failures: 33, servers: 1, min_ms: 1_000, max_ms: 2_000 },
+            Case { failures: 34, servers: 1, min_ms: 1_000, max_ms: 2_000 },
+            Case { failures: u32::MAX, servers: 1, min_ms: 1_000, max_ms: 2_000 },
+            Case { failures: 0, servers: 3, min_ms: 0, max_ms: 0 },
+            Case { failures: 1, servers: 3, min_ms: 0, max_ms: 100 },
+            Case { failures: 2, servers: 3, min_ms: 0, max_ms: 100 },
+            Case { failures: 3, servers: 3, min_ms: 50, max_ms: 100 },
+            Case { failures: 4, servers: 3, min_ms: 0, max_ms: 100 },
+            Case { failures: 5, servers: 3, min_ms: 0, max_ms: 100 },
+            Case { failures: 6, servers: 3, min_ms: 100, max_ms: 200 },
+            Case { failures: 9, servers: 3, min_ms: 200, max_ms: 400 },
+            Case { failures: 30, servers: 3, min_ms: 1_000, max_ms: 2_000 },
+            Case { failures: 31, servers: 3, min_ms: 0, max_ms: 100 },
+            Case { failures: 1, servers: usize::MAX, min_ms: 0, max_ms: 100 },
+            Case { failures: 1, servers: 0, min_ms: 50, max_ms: 100 },
         ];
 
-        for (failures, servers, least, longest) in table {
-            let least = Duration::from_millis(least);
-            let longest = Duration::from_millis(longest);
+        for Case { failures, servers, min_ms, max_ms } in table {
+            let least = Duration::from_millis(min_ms);
+            let longest = Duration::from_millis(max_ms);
             let mut shortest_seen = Duration::MAX;
             let mut longest_seen = Duration::ZERO;
             for seed in 0..=255 {
@@ -118,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn without_an_initial_delay_there_is_none() {
+    fn a_zero_initial_delay_disables_the_back_off() {
         let backoff = Backoff { initial: Duration::ZERO, ..Backoff::default() };
 
         for failures in 0..100 {

@@ -34,13 +34,13 @@ pub(super) enum Decision {
 }
 
 impl Lists {
-    /// Decides whether a client moves. `home` is the index of its server in the new list, if that
-    /// contains it.
-    pub(super) fn decide(self, home: Option<usize>, rng: &mut Rng) -> Decision {
+    /// Decides whether a client moves. `current` is the index of its server in the new list, if
+    /// that contains it.
+    pub(super) fn decide(self, current: Option<usize>, rng: &mut Rng) -> Decision {
         let n = self.old as f64;
         let m = self.new as f64;
         let k = self.kept as f64;
-        match (home, self.new > self.old) {
+        match (current, self.new > self.old) {
             (Some(index), true) if rng.unit() < n / m => Decision::Stay(index),
             (Some(_), true) | (None, true) => Decision::Move { odds_of_added: 1.0 },
             (Some(index), false) => Decision::Stay(index),
@@ -87,20 +87,21 @@ mod tests {
 
     #[test]
     fn the_odds_are_those_of_the_table() {
-        // Old, new and kept servers, and the result for a client of a removed server.
+        // The odds that a client of a removed server tries an added server first.
         let table = [
-            (3, 5, 2, 1.0),
-            (3, 3, 2, 1.0),
-            (3, 3, 0, 1.0),
-            (3, 2, 2, 0.0),
-            (9, 6, 6, 0.0),
-            (9, 6, 0, 1.0),
-            (9, 6, 3, 1.0 - 3.0 * 3.0 / (6.0 * 6.0)),
-            (5, 4, 2, 1.0 - 2.0 / (4.0 * 3.0)),
+            (Lists { old: 3, new: 5, kept: 2 }, 1.0),
+            (Lists { old: 3, new: 3, kept: 2 }, 1.0),
+            (Lists { old: 3, new: 3, kept: 0 }, 1.0),
+            (Lists { old: 3, new: 2, kept: 2 }, 0.0),
+            (Lists { old: 9, new: 6, kept: 6 }, 0.0),
+            (Lists { old: 9, new: 6, kept: 0 }, 1.0),
+            (Lists { old: 9, new: 6, kept: 3 }, 1.0 - 3.0 * 3.0 / (6.0 * 6.0)),
+            (Lists { old: 5, new: 4, kept: 2 }, 1.0 - 2.0 / (4.0 * 3.0)),
         ];
 
-        for (old, new, kept, odds_of_added) in table {
-            let decision = Lists { old, new, kept }.decide(None, &mut rng(10));
+        for (lists, odds_of_added) in table {
+            let Lists { old, new, kept } = lists;
+            let decision = lists.decide(None, &mut rng(10));
             let Decision::Move { odds_of_added: odds } = decision else { panic!("{decision:?}") };
             assert!((odds - odds_of_added).abs() < 1e-12, "{old} to {new}, {kept} kept: {odds}");
         }
@@ -108,61 +109,61 @@ mod tests {
 
     #[test]
     fn a_growing_list_moves_just_the_share_that_balances() {
-        let mut crowd = Clients::connected(hosts(0..6));
+        let mut clients = Clients::connected(hosts(0..6));
 
-        let moved = crowd.replace(hosts(0..9));
+        let moved = clients.replace(hosts(0..9));
 
         let share = moved as f64 / Clients::SIZE as f64;
         assert!((0.31..0.36).contains(&share), "{share}");
-        crowd.assert_balanced("after growth");
+        clients.assert_balanced("after growth");
     }
 
     #[test]
     fn load_stays_balanced_through_any_sequence_of_lists() {
-        let mut crowd = Clients::connected(hosts(0..9));
+        let mut clients = Clients::connected(hosts(0..9));
 
-        crowd.assert_balanced("at first");
+        clients.assert_balanced("at first");
         let steps = [0..7, 0..9, 1..9, 3..12, 2..8, 20..26, 20..31, 25..28, 25..28, 24..32, 31..34, 0..3, 2..3, 1..10];
         for (step, list) in steps.into_iter().enumerate() {
-            crowd.replace(hosts(list.clone()));
-            crowd.assert_balanced(&format!("at step {step}, {list:?}"));
+            clients.replace(hosts(list.clone()));
+            clients.assert_balanced(&format!("at step {step}, {list:?}"));
         }
     }
 
     #[test]
     fn load_is_balanced_after_several_lists_without_a_dial_in_between() {
-        let mut crowd = Clients::connected(hosts(0..9));
+        let mut clients = Clients::connected(hosts(0..9));
 
-        for (rotation, rng) in &mut crowd.clients {
+        for (rotation, rng) in &mut clients.rotations {
             let mut moves = false;
             for list in [0..7, 2..9, 0..12, 3..8, 5..11] {
                 moves |= rotation.replace(&hosts(list), rng);
             }
             if moves || rotation.current().is_none() {
                 rotation.next(rng);
-                rotation.connected();
+                rotation.note_connected();
             }
         }
 
-        crowd.list = hosts(5..11);
-        crowd.assert_balanced("after five lists");
+        clients.list = hosts(5..11);
+        clients.assert_balanced("after five lists");
     }
 
     #[test]
     fn clients_that_never_dialled_spread_over_the_new_list() {
-        let mut crowd = Clients::new(hosts(0..3));
+        let mut clients = Clients::new(hosts(0..3));
 
-        let moved = crowd.replace(hosts(1..8));
+        let moved = clients.replace(hosts(1..8));
 
         assert_eq!(moved, 0);
-        crowd.dial();
-        crowd.assert_balanced("at first");
+        clients.dial();
+        clients.assert_balanced("at first");
     }
 
     /// Many clients, each with its own random numbers.
     struct Clients {
         list: Servers,
-        clients: Vec<(Rotation, Rng)>,
+        rotations: Vec<(Rotation, Rng)>,
     }
 
     impl Clients {
@@ -173,29 +174,29 @@ mod tests {
                 let mut rng = rng(seed);
                 (Rotation::new(&list, &mut rng), rng)
             };
-            Self { clients: (0..Self::SIZE as u64).map(client).collect(), list }
+            Self { rotations: (0..Self::SIZE as u64).map(client).collect(), list }
         }
 
         fn connected(list: Servers) -> Self {
-            let mut crowd = Self::new(list);
-            crowd.dial();
-            crowd
+            let mut clients = Self::new(list);
+            clients.dial();
+            clients
         }
 
         fn dial(&mut self) {
-            for (rotation, rng) in &mut self.clients {
+            for (rotation, rng) in &mut self.rotations {
                 rotation.next(rng);
-                rotation.connected();
+                rotation.note_connected();
             }
         }
 
         /// Gives all clients a new list, lets them move, and returns how many did.
         fn replace(&mut self, list: Servers) -> usize {
             let mut moved = 0;
-            for (rotation, rng) in &mut self.clients {
+            for (rotation, rng) in &mut self.rotations {
                 if rotation.replace(&list, rng) {
                     rotation.next(rng);
-                    rotation.connected();
+                    rotation.note_connected();
                     moved += 1;
                 }
             }
@@ -207,7 +208,7 @@ mod tests {
         /// deviations.
         fn assert_balanced(&self, when: &str) {
             let mut load = self.list.iter().map(|server| (server.to_string(), 0_usize)).collect::<BTreeMap<_, _>>();
-            for (rotation, _) in &self.clients {
+            for (rotation, _) in &self.rotations {
                 let server = rotation.current().expect("every client has dialled").to_string();
                 *load.get_mut(&server).unwrap_or_else(|| panic!("{when}: a client is at {server}")) += 1;
             }
@@ -215,8 +216,11 @@ mod tests {
             let expected = Self::SIZE as f64 * share;
             let tolerance_squared = 16.0 * expected * (1.0 - share);
             for (server, clients) in &load {
-                let off = *clients as f64 - expected;
-                assert!(off * off <= tolerance_squared, "{when}: {server} has {clients} of {expected}: {load:?}");
+                let deviation = *clients as f64 - expected;
+                assert!(
+                    deviation * deviation <= tolerance_squared,
+                    "{when}: {server} has {clients} of {expected}: {load:?}"
+                );
             }
         }
     }

@@ -77,14 +77,14 @@ impl Server {
         }
     }
 
-    /// Makes one that stands for all servers that the DNS SRV records of a name list:
-    /// `dns-srv://name` in a connect string. It is the only one of its [list](Servers).
+    /// Creates a placeholder for all servers in the DNS SRV records of `name`: `dns-srv://name` in
+    /// a connect string. It must be the only entry of its [list](Servers).
     pub fn service(name: impl Into<Arc<str>>) -> Self {
         Self { is_service: true, ..Self::new(name, ConnectString::DEFAULT_PORT) }
     }
 
     /// Returns whether it is a [service](Self::service). Then its host is the name of SRV records,
-    /// and its port means nothing. The loop that is to dial it looks the records up instead, and
+    /// and its port means nothing. Instead of dialling it, the event loop looks the records up, and
     /// passes the servers to [`Machine::handle_servers`](crate::Machine::handle_servers).
     pub fn is_service(&self) -> bool {
         self.is_service
@@ -102,8 +102,8 @@ impl Server {
     /// Clients with different seeds begin with different addresses, so that they spread evenly over
     /// all of them. Each attempt begins with the next address.
     pub fn first_address(&self, addresses: usize) -> usize {
-        let turn = u64::from(self.spread) + u64::from(self.attempt);
-        u64::try_from(addresses).ok().and_then(|count| turn.checked_rem(count)).map_or(0, |index| index as usize)
+        let offset = u64::from(self.spread) + u64::from(self.attempt);
+        u64::try_from(addresses).ok().and_then(|count| offset.checked_rem(count)).map_or(0, |index| index as usize)
     }
 
     /// Returns whether both have the same name and port. Ignores the case of ASCII letters, the
@@ -165,7 +165,7 @@ impl Servers {
     /// # Errors
     ///
     /// [`ConnectStringError`] when there is no server or more than [`Servers::LIMIT`], a port is 0,
-    /// a host name is invalid, or others stand beside a [service](Server::service).
+    /// a host name is invalid, or a [service](Server::service) is not the only entry.
     pub fn new(servers: impl IntoIterator<Item = Server>) -> Result<Self, ConnectStringError> {
         let mut list = Vec::<Server>::new();
         for (index, server) in servers.into_iter().enumerate() {
@@ -272,7 +272,7 @@ mod tests {
 
     #[cfg(feature = "dns-srv")]
     #[test]
-    fn a_service_is_the_only_one_of_its_list_and_no_server() {
+    fn a_service_differs_from_a_host_and_must_be_alone_in_its_list() {
         let service = Server::service("_zookeeper._tcp.example.com");
         assert_eq!(service.to_string(), "dns-srv://_zookeeper._tcp.example.com");
         assert!(!service.same_place(&Server::new("_zookeeper._tcp.example.com", 2181)));
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_keeps_the_order_and_the_first_of_equals() {
+    fn a_list_keeps_its_order_and_drops_duplicates() {
         let again = Server { attempt: 3, ..Server::new("A", 1) };
         let servers = Servers::new([Server::new("b", 1), again, Server::new("a", 1), Server::new("b", 2)]).unwrap();
 

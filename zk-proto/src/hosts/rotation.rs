@@ -1,7 +1,18 @@
 //! Chooses the server to dial next.
 //!
-//! Each client dials the servers in its own random order. This spreads the clients evenly over the
-//! servers, and the clients of a dead server over all others.
+//! Each client dials the servers in its own random order, round after round. This spreads the
+//! clients evenly over the servers, and the clients of a dead server over all others.
+//!
+//! [`Rotation::next`] returns the first of these that applies:
+//!
+//! 1. A one-time *override*, for example the server that a probe has found. A *probe* is a separate
+//!    connection on which the session checks another server before it moves there.
+//! 2. The next server of a [*migration*](super::migration), which rebalances the clients after the
+//!    server list has changed.
+//! 3. The next server in the order.
+//!
+//! The program may set a [`Preference`], for example for the servers in its own zone. These
+//! *preferred* servers come first in the order. The others are *fallback* servers.
 
 use alloc::{boxed::Box, vec::Vec};
 use core::net::IpAddr;
@@ -10,122 +21,127 @@ use super::migration::{Decision, Lists, Migration};
 use super::{Preference, Server, Servers};
 use crate::rng::Rng;
 
-/// A client's position in its order of the servers.
+/// A client's order of the servers, and its position in that order. Positions are indices into
+/// `servers`.
 #[derive(Clone, Debug)]
 pub(crate) struct Rotation {
     /// The servers in this client's order.
-    stops: Vec<Stop>,
+    servers: Vec<ServerState>,
     /// The server that `next` returned last. `None` if the list was replaced and the client has to
     /// move.
     current: Option<usize>,
     /// The server to return next, out of order.
-    preferred: Option<usize>,
+    next_override: Option<usize>,
     /// The server that was probed last.
     probed: Option<usize>,
-    /// Boxed, because it is rare.
+    /// The migration in progress. Boxed, because it is rare.
     migration: Option<Box<Migration>>,
-    /// How many servers `next` has returned since the last `connected`.
+    /// How many servers `next` has returned since the last `note_connected`.
     attempts: u32,
+    /// The program's setting, kept to sort the next server list.
     preference: Option<Preference>,
-    /// How many of the stops are preferred. They come first.
-    preferred_stops: usize,
+    /// How many of the servers are preferred. They come first.
+    preferred_count: usize,
 }
 
 impl Rotation {
     /// Makes a random order.
-    pub(crate) fn new(servers: &Servers, rng: &mut Rng) -> Self {
-        let stop = |server: &Server| Stop { server: server.clone(), dials: 0, addresses: 1, is_silent: false };
-        let mut stops = servers.iter().map(stop).collect::<Vec<_>>();
-        rng.shuffle(&mut stops);
-        // Any 32 bits will do.
+    pub(crate) fn new(list: &Servers, rng: &mut Rng) -> Self {
+        let mut servers = list.iter().map(ServerState::new).collect::<Vec<_>>();
+        rng.shuffle(&mut servers);
+        // Selects the address to try first if a name has several. Any 32 random bits will do.
         let spread = rng.next_u64() as u32;
-        stops.iter_mut().for_each(|stop| stop.server.spread = spread);
+        servers.iter_mut().for_each(|state| state.server.spread = spread);
         Self {
-            stops,
+            servers,
             current: None,
-            preferred: None,
+            next_override: None,
             probed: None,
             migration: None,
             attempts: 0,
             preference: None,
-            preferred_stops: 0,
+            preferred_count: 0,
         }
     }
 
     /// Puts the preferred servers first, in their random order.
-    pub(crate) fn preferring(mut self, preference: Option<Preference>) -> Self {
+    pub(crate) fn with_preference(mut self, preference: Option<Preference>) -> Self {
         if let Some(preference) = &preference {
-            self.stops.sort_by_key(|stop| !preference.includes(&stop.server));
-            self.preferred_stops = self.stops.iter().filter(|stop| preference.includes(&stop.server)).count();
+            self.servers.sort_by_key(|state| !preference.includes(&state.server));
+            self.preferred_count = self.servers.iter().filter(|state| preference.includes(&state.server)).count();
         }
         self.preference = preference;
         self
     }
 
     /// Returns whether the current server is not preferred, and another one is.
-    pub(crate) fn is_away(&self) -> bool {
-        self.preferred_stops > 0 && self.current.is_some_and(|index| index >= self.preferred_stops)
+    pub(crate) fn is_on_fallback_server(&self) -> bool {
+        self.preferred_count > 0 && self.current.is_some_and(|index| index >= self.preferred_count)
     }
 
-    /// Returns the next preferred server to be asked whether it serves.
-    pub(crate) fn peek_preferred(&mut self) -> Option<Server> {
+    /// Advances to the next preferred server to probe. Returns `None` unless the client is on a
+    /// fallback server.
+    pub(crate) fn next_preferred_probe(&mut self) -> Option<Server> {
         let index = self.probed.map_or(0, |index| index + 1);
-        let index = if index < self.preferred_stops { index } else { 0 };
+        let index = if index < self.preferred_count { index } else { 0 };
         self.probed = Some(index);
-        self.is_away().then(|| self.stops[index].dial())
+        self.is_on_fallback_server().then(|| self.servers[index].start_dial())
     }
 
     /// Returns the server to dial now. It becomes the current one.
     pub(crate) fn next(&mut self, rng: &mut Rng) -> Server {
-        let preferred = self.preferred.take();
-        let index = preferred.or_else(|| self.migrate(rng)).unwrap_or_else(|| self.following());
+        let index =
+            self.next_override.take().or_else(|| self.next_in_migration(rng)).unwrap_or_else(|| self.next_in_order());
         self.current = Some(index);
         self.attempts = self.attempts.saturating_add(1);
-        self.stops[index].dial()
+        self.servers[index].start_dial()
     }
 
     /// Returns the current server: the one that is being dialled or connected, or was so last.
     /// `None` before the first dial, and after a new list that requires a move.
     #[cfg(test)]
     pub(crate) fn current(&self) -> Option<&Server> {
-        self.current.map(|index| &self.stops[index].server)
+        self.current.map(|index| &self.servers[index].server)
     }
 
     /// Notes how many addresses the name of the current server has.
     pub(crate) fn note_addresses(&mut self, count: usize) {
-        if let Some(stop) = self.current.and_then(|index| self.stops.get_mut(index)) {
-            stop.addresses = u16::try_from(count).unwrap_or(u16::MAX).max(1);
+        if let Some(state) = self.current.and_then(|index| self.servers.get_mut(index)) {
+            state.address_count = u16::try_from(count).unwrap_or(u16::MAX).max(1);
         }
     }
 
     /// Returns how many servers a name of the list stands for. If the list has only one name, as
     /// with a headless service of Kubernetes, each of its addresses counts as a server.
     pub(crate) fn servers_per_name(&self) -> usize {
-        match self.stops.as_slice() {
-            [only] => usize::from(only.addresses),
+        match self.servers.as_slice() {
+            [only] => usize::from(only.address_count),
             _ => 1,
         }
     }
 
     /// Notes whether the current server failed to answer.
     pub(crate) fn note_silence(&mut self, is_silent: bool) {
-        if let Some(stop) = self.current.and_then(|index| self.stops.get_mut(index)) {
-            stop.is_silent = is_silent;
+        if let Some(state) = self.current.and_then(|index| self.servers.get_mut(index)) {
+            state.is_silent = is_silent;
         }
     }
 
-    /// Returns whether the current server failed to answer when it was last dialled, and how many
-    /// servers failed to answer.
-    pub(crate) fn silence(&self) -> (bool, usize) {
-        let is_silent = self.current.is_some_and(|index| self.stops[index].is_silent);
-        (is_silent, self.stops.iter().filter(|stop| stop.is_silent).count())
+    /// Returns whether the current server failed to answer when it was last dialled.
+    pub(crate) fn is_current_silent(&self) -> bool {
+        self.current.is_some_and(|index| self.servers[index].is_silent)
     }
 
-    /// Notes that the current server works: a new round begins, and a move is complete.
-    pub(crate) fn connected(&mut self) {
+    /// Returns how many servers failed to answer when they were last dialled.
+    pub(crate) fn silent_count(&self) -> usize {
+        self.servers.iter().filter(|state| state.is_silent).count()
+    }
+
+    /// Notes that the current server works: a new round begins, and any migration ends.
+    pub(crate) fn note_connected(&mut self) {
         self.attempts = 0;
         self.migration = None;
-        self.stops.iter_mut().for_each(|stop| stop.is_silent = false);
+        self.servers.iter_mut().for_each(|state| state.is_silent = false);
     }
 
     /// Returns how many servers were dialled since one of them last worked.
@@ -136,59 +152,65 @@ impl Rotation {
 
     /// Returns the number of servers, which is the number of dials in a round.
     pub(crate) fn len(&self) -> usize {
-        self.stops.len()
+        self.servers.len()
     }
 
-    /// Makes this server the next one, with its attempt, so that the client dials the address that
-    /// answered the probe. Returns false if the server is no longer in the list.
-    pub(crate) fn prefer(&mut self, server: &Server) -> bool {
-        self.preferred = self.find(server);
-        if let Some(index) = self.preferred {
-            self.stops[index].dials = server.attempt;
+    /// Makes `next` return this server once. It repeats the server's `attempt` too, so that the
+    /// client dials the same address as before, such as the one that answered a probe. Returns
+    /// false if the server is no longer in the list.
+    pub(crate) fn override_next(&mut self, server: &Server) -> bool {
+        self.next_override = self.find(server);
+        if let Some(index) = self.next_override {
+            self.servers[index].dials = server.attempt;
         }
-        self.preferred.is_some()
+        self.next_override.is_some()
     }
 
-    /// Begins the order again if it has preferred servers: a new session may be unable to move.
+    /// Makes `next` return the first preferred server, if there is one. A new session starts there,
+    /// because it may be unable to change its server later.
     pub(crate) fn begin_with_preferred(&mut self) {
-        if self.preferred_stops > 0 {
-            self.preferred = Some(0);
+        if self.preferred_count > 0 {
+            self.next_override = Some(0);
         }
     }
 
-    /// Returns the next server to ask whether it is writable. That is the current one only if
-    /// there is no other and it has a name, which may have or get further addresses.
-    pub(crate) fn peek_probe(&mut self) -> Option<Server> {
-        let mut index = self.behind(self.probed);
+    /// Advances to the next server to probe while the current one is read-only.
+    ///
+    /// Skips the current server, unless it is the only one. In that case a host name is probed,
+    /// because it may resolve to further addresses, and an IP address gives `None`.
+    pub(crate) fn next_writable_probe(&mut self) -> Option<Server> {
+        let mut index = self.index_after(self.probed);
         if Some(index) == self.current {
-            index = self.behind(Some(index));
+            index = self.index_after(Some(index));
         }
-        if Some(index) == self.current && self.stops[index].server.host.parse::<IpAddr>().is_ok() {
+        if Some(index) == self.current && self.servers[index].server.host.parse::<IpAddr>().is_ok() {
             return None;
         }
         self.probed = Some(index);
-        Some(self.stops[index].dial())
+        Some(self.servers[index].start_dial())
     }
 
-    /// Replaces the list. Returns whether to move, by the rule of [`super::migration`]: to leave
-    /// the current server, connected or not, and dial the one that `next` returns. If not, the
-    /// current server is in the new list too.
-    pub(crate) fn replace(&mut self, servers: &Servers, rng: &mut Rng) -> bool {
-        // Between two servers, a client counts as connected to the next one, unless it has not
-        // dialled yet.
-        let home = self.current.or(self.preferred).or_else(|| self.migrate(rng));
+    /// Replaces the server list, and returns whether the client must move, by the rule of
+    /// [`super::migration`].
+    ///
+    /// To move, the caller leaves the current server, connected or not, and dials the one that
+    /// `next` returns. A client stays only with a server that is in the new list too.
+    pub(crate) fn replace(&mut self, list: &Servers, rng: &mut Rng) -> bool {
+        // The index of this client's server in the old list. A client without a current server
+        // counts as connected to the one that it is about to dial. `None` before the first dial.
+        let old_index = self.current.or(self.next_override).or_else(|| self.next_in_migration(rng));
 
-        let new = Self::new(servers, rng).preferring(self.preference.clone());
+        let new = Self::new(list, rng).with_preference(self.preference.clone());
         let old = core::mem::replace(self, new);
         let mut kept = Vec::new();
         let mut added = Vec::new();
-        for (index, stop) in self.stops.iter_mut().enumerate() {
-            match old.find(&stop.server) {
+        for (index, state) in self.servers.iter_mut().enumerate() {
+            match old.find(&state.server) {
                 Some(known) => {
-                    // The place is the same, but whether to use TLS with it may have changed.
-                    let security = stop.server.security;
-                    *stop = old.stops[known].clone();
-                    stop.server.security = security;
+                    // Keep the server's dial history, but take its TLS setting from the new list.
+                    let security = state.server.security;
+                    *state = old.servers[known].clone();
+                    state.server.security = security;
                     kept.push(index);
                 }
                 None => added.push(index),
@@ -197,24 +219,24 @@ impl Rotation {
         // Try new servers soon, but not with all clients at the same moment.
         self.attempts = if added.is_empty() { old.attempts } else { old.attempts.min(1) };
 
-        let Some(home) = home else { return false };
+        let Some(old_index) = old_index else { return false };
         let lists = Lists { old: old.len(), new: self.len(), kept: kept.len() };
-        let place = self.find(&old.stops[home].server);
-        let decision = match place {
+        let new_index = self.find(&old.servers[old_index].server);
+        let decision = match new_index {
             // Preferred servers are more important than an even load. Without a migration, the
             // order begins with them.
-            Some(place) if self.preferred_stops > 0 => Decision::Stay(place),
-            None if self.preferred_stops > 0 => return true,
-            _ => lists.decide(place, rng),
+            Some(new_index) if self.preferred_count > 0 => Decision::Stay(new_index),
+            None if self.preferred_count > 0 => return true,
+            _ => lists.decide(new_index, rng),
         };
         match decision {
-            Decision::Stay(home) => {
+            Decision::Stay(index) => {
                 match old.current {
                     Some(_) => {
-                        self.current = Some(home);
-                        self.preferred = old.preferred.and_then(|index| self.find(&old.stops[index].server));
+                        self.current = Some(index);
+                        self.next_override = old.next_override.and_then(|index| self.find(&old.servers[index].server));
                     }
-                    None => self.preferred = Some(home),
+                    None => self.next_override = Some(index),
                 }
                 false
             }
@@ -225,49 +247,52 @@ impl Rotation {
         }
     }
 
-    /// Returns the next server of a move, and ends the move when all were tried.
-    fn migrate(&mut self, rng: &mut Rng) -> Option<usize> {
-        let stop = self.migration.as_mut()?.next(rng);
-        if stop.is_none() {
+    /// Returns the next server of the migration, and ends the migration when all were tried.
+    fn next_in_migration(&mut self, rng: &mut Rng) -> Option<usize> {
+        let index = self.migration.as_mut()?.next(rng);
+        if index.is_none() {
             self.migration = None;
         }
-        stop
+        index
     }
 
-    /// Returns the stop behind the current one. If there are preferred servers, the order begins
-    /// again after a working connection.
-    fn following(&self) -> usize {
-        match self.current {
-            Some(0) | None => self.behind(self.current),
-            Some(_) if self.preferred_stops > 0 && self.attempts == 0 => 0,
-            Some(_) => self.behind(self.current),
-        }
+    /// Returns the server after the current one. With preferred servers, the order restarts when a
+    /// working connection is lost, unless that would dial the same server again.
+    fn next_in_order(&self) -> usize {
+        let was_connected = self.attempts == 0;
+        let restarts = self.preferred_count > 0 && was_connected && self.current != Some(0);
+        if restarts { 0 } else { self.index_after(self.current) }
     }
 
-    fn behind(&self, index: Option<usize>) -> usize {
-        index.map_or(0, |index| (index + 1) % self.stops.len())
+    fn index_after(&self, index: Option<usize>) -> usize {
+        index.map_or(0, |index| (index + 1) % self.servers.len())
     }
 
     fn find(&self, server: &Server) -> Option<usize> {
-        self.stops.iter().position(|stop| stop.server.same_place(server))
+        self.servers.iter().position(|state| state.server.same_place(server))
     }
 }
 
-/// A server in the order.
+/// A server, and what this client has learned from dialling it.
 #[derive(Clone, Debug)]
-struct Stop {
+struct ServerState {
     /// The server as `next` last returned it.
     server: Server,
     /// How often it was dialled.
     dials: u32,
     /// How many addresses its name had when it was last dialled. At least 1.
-    addresses: u16,
+    address_count: u16,
     /// Whether it failed to answer when it was last dialled.
     is_silent: bool,
 }
 
-impl Stop {
-    fn dial(&mut self) -> Server {
+impl ServerState {
+    fn new(server: &Server) -> Self {
+        Self { server: server.clone(), dials: 0, address_count: 1, is_silent: false }
+    }
+
+    /// Counts a dial, and returns the server with the number of that attempt.
+    fn start_dial(&mut self) -> Server {
         self.server.attempt = self.dials;
         self.dials = self.dials.wrapping_add(1);
         self.server.clone()
@@ -282,23 +307,23 @@ mod tests {
     use crate::hosts::tests::{hosts, rng};
 
     #[test]
-    fn a_preferred_server_is_dialled_next_at_the_address_that_was_probed() {
+    fn an_override_is_dialled_next_at_the_address_that_was_probed() {
         let (mut rotation, mut rng) = connected(5, 8);
-        let probed = (0..7).map(|_| rotation.peek_probe().unwrap()).last().unwrap();
+        let probed = (0..7).map(|_| rotation.next_writable_probe().unwrap()).last().unwrap();
         assert_eq!(probed.attempt, 1);
 
-        rotation.prefer(&probed);
+        rotation.override_next(&probed);
 
         assert_eq!(rotation.next(&mut rng), probed);
         assert!(!rotation.next(&mut rng).same_place(&probed));
     }
 
     #[test]
-    fn a_server_that_is_not_in_the_list_is_not_preferred() {
+    fn an_override_with_an_unlisted_server_is_ignored() {
         let mut rng = rng(9);
         let mut rotation = Rotation::new(&hosts(0..2), &mut rng);
 
-        rotation.prefer(&Server::new("stranger", 2181));
+        rotation.override_next(&Server::new("stranger", 2181));
 
         assert_ne!(&*rotation.next(&mut rng).host, "stranger");
     }
@@ -310,20 +335,20 @@ mod tests {
             for list in &lists {
                 let mut rng = rng(seed);
                 let mut rotation = Rotation::new(&hosts(0..9), &mut rng);
-                let home = rotation.next(&mut rng);
-                rotation.connected();
+                let current = rotation.next(&mut rng);
+                rotation.note_connected();
 
                 let moves = rotation.replace(list, &mut rng);
 
-                let is_listed = list.iter().any(|server| server.same_place(&home));
-                assert_eq!(moves, !is_listed, "seed {seed}: {home} to {list}");
-                assert_eq!(rotation.current(), is_listed.then_some(&home), "seed {seed}");
+                let is_listed = list.iter().any(|server| server.same_place(&current));
+                assert_eq!(moves, !is_listed, "seed {seed}: {current} to {list}");
+                assert_eq!(rotation.current(), is_listed.then_some(&current), "seed {seed}");
             }
         }
     }
 
     #[test]
-    fn a_move_tries_the_added_servers_then_the_kept_and_then_goes_round() {
+    fn a_migration_tries_added_then_kept_servers_before_the_normal_order() {
         for seed in 0..200 {
             let (mut rotation, mut rng) = connected(3, seed);
             if !rotation.replace(&hosts(0..6), &mut rng) {
@@ -342,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_ends_when_a_server_works() {
+    fn a_migration_ends_when_a_server_works() {
         for seed in 0..200 {
             let (mut rotation, mut rng) = connected(3, seed);
             if !rotation.replace(&hosts(0..6), &mut rng) {
@@ -350,7 +375,7 @@ mod tests {
             }
 
             rotation.next(&mut rng);
-            rotation.connected();
+            rotation.note_connected();
 
             let round = names((0..6).map(|_| rotation.next(&mut rng)));
             let next_round = names((0..6).map(|_| rotation.next(&mut rng)));
@@ -388,22 +413,22 @@ mod tests {
     }
 
     #[test]
-    fn a_preference_outlives_a_new_list_that_has_the_server() {
+    fn an_override_survives_a_new_list_that_has_its_server() {
         let (mut rotation, mut rng) = connected(3, 13);
-        let writable = rotation.peek_probe().unwrap();
-        rotation.prefer(&writable);
+        let writable = rotation.next_writable_probe().unwrap();
+        rotation.override_next(&writable);
 
         assert!(!rotation.replace(&hosts(0..3), &mut rng));
 
         assert_eq!(rotation.next(&mut rng), writable);
     }
 
-    /// Returns a rotation that is connected to one of so many servers.
-    fn connected(servers: u32, seed: u64) -> (Rotation, Rng) {
+    /// Returns a rotation that is connected to one of `count` servers.
+    fn connected(count: u32, seed: u64) -> (Rotation, Rng) {
         let mut rng = rng(seed);
-        let mut rotation = Rotation::new(&hosts(0..servers), &mut rng);
+        let mut rotation = Rotation::new(&hosts(0..count), &mut rng);
         rotation.next(&mut rng);
-        rotation.connected();
+        rotation.note_connected();
         (rotation, rng)
     }
 

@@ -48,7 +48,7 @@ impl<T, W: Clone> Session<T, W> {
         let could_save = |at| self.liveness.remainder(at).is_some();
         let has_run_out = self.identity.is_some() && could_save(self.round_began) && !could_save(self.now);
         let servers = self.rotation.len();
-        let (_, silent) = self.rotation.silence();
+        let silent = self.rotation.silent_count();
         if has_run_out && silent == servers {
             // The first server is favoured in the four rounds after each cycle.
             let rounds = (self.dials as usize / servers).next_multiple_of(4 * servers) + timing::long_round(servers);
@@ -68,7 +68,8 @@ impl<T, W: Clone> Session<T, W> {
         let dials = self.dials.saturating_sub(1) as usize;
         let rounds = dials / servers.max(1);
         let position = dials % servers.max(1);
-        let (is_silent, silent) = self.rotation.silence();
+        let is_silent = self.rotation.is_current_silent();
+        let silent = self.rotation.silent_count();
         // Only a server that was silent gets more time. One that has just been restarted may miss
         // some of the connections that all of its clients open at once, and it is better to open
         // another one soon.

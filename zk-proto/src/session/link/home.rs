@@ -59,7 +59,7 @@ impl<T, W: Clone> Session<T, W> {
         let is_in_time = self.liveness.earliest_expiry().is_some_and(|expiry| self.now < expiry);
         let home = self.home.as_mut().filter(|home| !home.is_asked && !home.is_dialled_by(attempt));
         if let Some(home) = home.filter(|_| is_in_time && self.closing.is_none()) {
-            if self.rotation.prefer(&home.server) {
+            if self.rotation.override_next(&home.server) {
                 home.is_asked = true;
                 return self.drop_link(UNKNOWN_SESSION);
             }

@@ -31,7 +31,7 @@ impl<T, W: Clone> Session<T, W> {
             search.probed(now, longest_pause);
         }
         // There may be another server in the list next time.
-        let Some(server) = self.rotation.peek_probe() else { return };
+        let Some(server) = self.rotation.next_writable_probe() else { return };
         let id = self.new_link();
         let mut probe = Probe::new(id, server, Question::IsReadOnly, now);
         probe.deadline = now + PROBE_TIMEOUT.min(longest_pause);
@@ -45,7 +45,7 @@ impl<T, W: Clone> Session<T, W> {
         if let Some(search) = &mut ready.preferred_search {
             search.probed(now, Duration::MAX);
         }
-        let Some(server) = self.rotation.peek_preferred() else { return };
+        let Some(server) = self.rotation.next_preferred_probe() else { return };
         let id = self.new_link();
         self.probe = Some(Box::new(Probe::new(id, server, Question::LastZxid, now)));
     }
@@ -132,7 +132,7 @@ impl<T, W: Clone> Session<T, W> {
             Answer::ServerStatus(_) => {}
             _ if probe.question == Question::IsServing => {}
             Answer::Writable => {
-                self.rotation.prefer(&probe.server);
+                self.rotation.override_next(&probe.server);
                 self.leave();
                 self.leave_if_idle();
             }
@@ -145,7 +145,7 @@ impl<T, W: Clone> Session<T, W> {
             }
             Answer::Serving(_) | Answer::Useless => match &self.phase {
                 Phase::Ready(ready) if ready.preferred_search.is_some() && answer != Answer::Useless => {
-                    self.rotation.prefer(&probe.server);
+                    self.rotation.override_next(&probe.server);
                     self.leave();
                     self.leave_if_idle();
                 }
