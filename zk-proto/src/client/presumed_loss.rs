@@ -1,11 +1,13 @@
-//! Waits for a lapse of the session, and describes it, mainly for the background tasks of guards.
+//! Lets the background task of a guard wait for a *lapse*, and describe it.
 //!
-//! These functions use the time of the driver's last run, and need no clock.
+//! The session lapses when no server has confirmed it for so long that it may have expired.
+//! [`validity`](super::validity) explains the terms, and all steps from a lapse to the holder of a
+//! lock. This file is step 4. It uses the time of the driver's last run, and needs no clock.
 //!
-//! The lapse may already have been [recorded](super::validity) by a getter, long before the task
-//! handles it. The client may even have reconnected since. So the functions that describe the lapse
-//! prefer that record, and use the session's present state only if there is none. Their `baseline`
-//! is the confirmation with which the guard began.
+//! A guard's getter may have recorded the lapse long before the task handles it. The client may
+//! even have reconnected since. So the functions that describe the lapse prefer that record, and
+//! use the session's present state only if there is none. Their `baseline` is the confirmation with
+//! which the guard began.
 
 use super::{Client, Sleep, state::timers::When};
 use crate::{Instant, session::Lapse};

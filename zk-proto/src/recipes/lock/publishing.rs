@@ -5,8 +5,9 @@
 //!
 //! The session *lapses* when no server has answered for so long that it may have expired. A guard
 //! is then presumed lost. Its `lapse_baseline` excludes the lapses from before it became held.
+//! `client/validity.rs` explains all steps from a lapse to the holder. This file is the last step.
 //!
-//! The guard inside an election, that of a *leader*, differs from other guards in three ways:
+//! The guard of an election's *leader* differs from other guards in three ways:
 //!
 //! * It can recover from a presumed loss.
 //! * A leader can be configured to keep working while it is in doubt, so its guard is presumed lost
