@@ -27,7 +27,7 @@ const COSTS: &str = "costs";
 /// Mistakes that an application rarely sees: the client distributes everything that one read has
 /// brought at once, so a caller that finds the reply mostly finds the event too. The tests of the
 /// session find them.
-const RARELY_VISIBLE: &[&str] = &["tells a reply before the event that comes first"];
+const RARELY_VISIBLE: &[&str] = &["delivers a reply before an earlier watch event"];
 
 struct Outcome {
     mistake: &'static str,

@@ -265,7 +265,7 @@ fn background_tasks_finish_before_the_session_closes() {
 #[test]
 fn the_scenarios_find_a_driver_that_sleeps_over_a_request() {
     assert_bug_is_found(
-        "lets the driver sleep over what was asked while it was awake",
+        "lets the driver sleep despite a request made during its poll",
         each_caller_gets_the_reply_to_its_own_request,
     );
 }
@@ -273,11 +273,17 @@ fn the_scenarios_find_a_driver_that_sleeps_over_a_request() {
 #[cfg(zk_broken)]
 #[test]
 fn the_scenarios_find_a_free_place_for_which_no_caller_is_woken() {
-    assert_bug_is_found("tells nobody that a place was left", callers_of_a_full_session_get_their_places_in_turn);
+    assert_bug_is_found(
+        "does not wake the next caller in the wait queue",
+        callers_of_a_full_session_get_their_places_in_turn,
+    );
 }
 
 #[cfg(zk_broken)]
 #[test]
 fn the_scenarios_find_a_background_task_that_is_not_polled_again() {
-    assert_bug_is_found("loses what rings while its work is polled", background_tasks_finish_before_the_session_closes);
+    assert_bug_is_found(
+        "drops a wake-up that arrives during a poll",
+        background_tasks_finish_before_the_session_closes,
+    );
 }

@@ -79,12 +79,12 @@ impl PriorityQueue {
     /// Sets the layout, which determines the names of the nodes. The queue ignores nodes whose
     /// names do not match the layout.
     pub fn layout(mut self, layout: PriorityLayout) -> Self {
-        let form = match layout {
+        let name_format = match layout {
             PriorityLayout::Native => NameFormat::NativePriority,
             PriorityLayout::Curator => NameFormat::CuratorPriority,
             PriorityLayout::Kazoo => NameFormat::Kazoo,
         };
-        self.store = self.store.with_entries(self.store.path.clone(), form);
+        self.store = self.store.with_entries(self.store.path.clone(), name_format);
         self
     }
 

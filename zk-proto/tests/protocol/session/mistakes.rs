@@ -7,7 +7,7 @@ use zk_proto::mistakes::{set, was_reached};
 
 #[test]
 fn the_tests_notice_a_reply_that_overtakes_its_event() {
-    set(Some("tells a reply before the event that comes first"));
+    set(Some("delivers a reply before an earlier watch event"));
     let noticed =
         catch_unwind(crate::session::watches::events::an_event_comes_before_the_reply_that_shows_the_change).is_err();
     let made = was_reached();

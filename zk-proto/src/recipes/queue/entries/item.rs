@@ -9,7 +9,7 @@ use crate::{Zxid, path, record::Stat, request::Version};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Item {
     path: String,
-    form: NameFormat,
+    name_format: NameFormat,
     /// The node's data.
     raw: Bytes,
     parts: Vec<Bytes>,
@@ -18,10 +18,10 @@ pub struct Item {
 }
 
 impl Item {
-    pub(crate) fn new(path: String, form: NameFormat, raw: Bytes, stat: &Stat) -> Self {
-        let framed = if form.is_framed() { decode_frames(raw.clone()) } else { None };
+    pub(crate) fn new(path: String, name_format: NameFormat, raw: Bytes, stat: &Stat) -> Self {
+        let framed = if name_format.is_framed() { decode_frames(raw.clone()) } else { None };
         let parts = framed.unwrap_or_else(|| vec![raw.clone()]);
-        Self { path, form, raw, parts, created: stat.czxid, version: stat.version }
+        Self { path, name_format, raw, parts, created: stat.czxid, version: stat.version }
     }
 
     /// Returns the item's data. If the item has several [parts](Self::parts), returns the first.
@@ -58,7 +58,7 @@ impl Item {
 
     /// Returns the priority, if the queue has priorities.
     pub fn priority(&self) -> Option<i32> {
-        match (self.form, self.label()) {
+        match (self.name_format, self.label()) {
             (NameFormat::NativePriority | NameFormat::Kazoo | NameFormat::CuratorPriority, Label::Rank(rank)) => {
                 i32::try_from(rank).ok()
             }
@@ -76,7 +76,7 @@ impl Item {
     }
 
     pub(crate) fn label(&self) -> Label<'_> {
-        self.form.entry(path::name(&self.path)).map_or(Label::Nothing, |entry| entry.label)
+        self.name_format.entry(path::name(&self.path)).map_or(Label::Nothing, |entry| entry.label)
     }
 
     pub(crate) fn raw(&self) -> &Bytes {
@@ -198,8 +198,8 @@ fn decode_frames(mut data: Bytes) -> Option<Vec<Bytes>> {
 mod tests {
     use super::*;
 
-    fn item(form: NameFormat, name: &str, raw: &'static [u8]) -> Item {
-        Item::new(format!("/q/{name}"), form, Bytes::from_static(raw), &Stat::default())
+    fn item(name_format: NameFormat, name: &str, raw: &'static [u8]) -> Item {
+        Item::new(format!("/q/{name}"), name_format, Bytes::from_static(raw), &Stat::default())
     }
 
     #[test]

@@ -242,9 +242,9 @@ mod tests {
             (NameFormat::Delay, Label::Rank(0x1A2_0296_A473), "queue-|1A20296A473|0000000007"),
             (NameFormat::Id, Label::Id("my_id"), "queue-|my_id|0000000007"),
         ];
-        for (form, label, name) in table {
-            assert_eq!(form.prefix(label, GUID) + "0000000007", name);
-            let entry = form.entry(name).unwrap_or_else(|| panic!("{name} is one of {form:?}"));
+        for (name_format, label, name) in table {
+            assert_eq!(name_format.prefix(label, GUID) + "0000000007", name);
+            let entry = name_format.entry(name).unwrap_or_else(|| panic!("{name} is one of {name_format:?}"));
             assert_eq!((entry.label, Some(entry.number)), (label, Number::parse("0000000007")));
         }
     }
@@ -261,9 +261,9 @@ mod tests {
             (NameFormat::Id, Label::Nothing, Label::Id("")),
             (NameFormat::Simple, Label::Rank(7), Label::Nothing),
         ];
-        for (form, label, written) in table {
-            let name = form.prefix(label, GUID) + "0000000007";
-            assert_eq!(form.entry(&name).map(|entry| entry.label), Some(written), "{name}");
+        for (name_format, label, written) in table {
+            let name = name_format.prefix(label, GUID) + "0000000007";
+            assert_eq!(name_format.entry(&name).map(|entry| entry.label), Some(written), "{name}");
         }
     }
 
@@ -287,25 +287,25 @@ mod tests {
             (NameFormat::Delay, "queue-|-1|0000000007"),
             (NameFormat::Id, "queue-0000000007"),
         ];
-        for (form, name) in table {
-            assert_eq!(form.entry(name), None, "{form:?}: {name}");
+        for (name_format, name) in table {
+            assert_eq!(name_format.entry(name), None, "{name_format:?}: {name}");
         }
-        for form in FORMS {
+        for name_format in FORMS {
             for name in ["", "config", "receipts", "0000000007", "e-", "entry-", "queue-", "queue-|"] {
-                assert_eq!(form.entry(name), None, "{form:?}: {name}");
+                assert_eq!(name_format.entry(name), None, "{name_format:?}: {name}");
             }
         }
     }
 
     #[test]
     fn lower_priorities_and_earlier_times_come_first_then_lower_numbers() {
-        let named = |form: NameFormat, rank, number| form.prefix(Label::Rank(rank), GUID) + number;
-        for form in [NameFormat::NativePriority, NameFormat::CuratorPriority] {
+        let named = |name_format: NameFormat, rank, number| name_format.prefix(Label::Rank(rank), GUID) + number;
+        for name_format in [NameFormat::NativePriority, NameFormat::CuratorPriority] {
             let ranks = [i64::from(i32::MIN), -1, 0, 5, i64::from(i32::MAX)];
-            let expected: Vec<_> = ranks.iter().map(|rank| named(form, *rank, "0000000003")).collect();
+            let expected: Vec<_> = ranks.iter().map(|rank| named(name_format, *rank, "0000000003")).collect();
             assert!(expected.is_sorted(), "other clients sort them as text: {expected:?}");
             let reversed = expected.iter().rev().map(String::as_str);
-            let order: Vec<_> = form.in_order(reversed).iter().map(|entry| entry.name).collect();
+            let order: Vec<_> = name_format.in_order(reversed).iter().map(|entry| entry.name).collect();
             assert_eq!(order, expected);
         }
         // These have different lengths, and are compared as numbers.

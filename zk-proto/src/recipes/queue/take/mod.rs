@@ -1,7 +1,15 @@
-//! Takes an item from a queue without claims: chooses an entry, waits for one if necessary, and
-//! [deletes](grab) it.
+//! Takes an item from any queue but a work queue: chooses an *entry* (the node that stores an
+//! item), waits for one if necessary, and [deletes](one_entry) it.
+//!
+//! The consumer chooses from one of two lists:
+//!
+//! * For a short queue, each take reads the child list.
+//! * For a long queue, that would be too expensive. The client caches the child list from one take
+//!   to the next, as the [*kept list*](super::entries::backlog).
 
-mod grab;
+mod delete;
+mod delete_with_receipt;
+mod one_entry;
 mod wait_limit;
 
 use std::{
@@ -28,7 +36,7 @@ use crate::{
     },
 };
 
-use grab::TakeOutcome;
+use one_entry::TakeOutcome;
 
 pub(super) use wait_limit::WaitLimit;
 
@@ -111,7 +119,7 @@ impl Store {
                 // Continue without the lock, which only spares other consumers a wake-up. A queue
                 // at its quota shrinks only if consumers take from it, and waiting needs no write.
                 Some(Err(Error::Server(ErrorCode::QuotaExceeded | ErrorCode::NotReadOnly))) => None,
-                Some(held) => Some(held?),
+                Some(guard) => Some(guard?),
                 None => return Ok(None),
             },
             None => None,
@@ -119,7 +127,7 @@ impl Store {
         let taken = loop {
             let Some(keeps_list) = wait_limit.wait_for(self.start_or_reuse_kept_list()).await? else { return Ok(None) };
             if keeps_list? {
-                match self.take_kept(options, &mut wait_limit).await? {
+                match self.take_from_kept_list(options, &mut wait_limit).await? {
                     Search::Taken(taken) => break taken,
                     Search::TimedOut => return Ok(None),
                     Search::Stale => {}
@@ -139,7 +147,7 @@ impl Store {
             let list = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
             let Some(listed) = wait_limit.wait_for(list).await? else { return Ok(None) };
             let (session, WatchedChildren { names, mut watcher }) = listed?;
-            let until_due = match self.take_from(session, names.iter(), options, &mut wait_limit).await? {
+            let until_due = match self.take_from_child_list(session, names.iter(), options, &mut wait_limit).await? {
                 Search::Taken(taken) => break taken,
                 Search::TimedOut => return Ok(None),
                 Search::Stale => continue,
@@ -159,19 +167,18 @@ impl Store {
     /// Takes the first entry, if there is one.
     pub(super) fn try_take<'a>(&'a self, options: &'a TakeOptions) -> BoxFuture<'a, Result<Option<Taken>, Error>> {
         Box::pin(async move {
-            let mut wait_limit = WaitLimit::of_call(&self.client);
+            let mut wait_limit = WaitLimit::request_timeout(&self.client);
             loop {
-                let search =
-                    if wait_limit.wait_for(self.start_or_reuse_kept_list()).await?.ok_or(TIMED_OUT_UNAPPLIED)?? {
-                        self.take_kept(options, &mut wait_limit).await?
-                    } else {
-                        let list = in_one_session(&self.client, |session| self.list_children(session, &self.path));
-                        let (session, Some(names)) = wait_limit.wait_for(list).await?.ok_or(TIMED_OUT_UNAPPLIED)??
-                        else {
-                            return Ok(None);
-                        };
-                        self.take_from(session, names.iter(), options, &mut wait_limit).await?
+                let keeps_list = wait_limit.wait_or_fail(self.start_or_reuse_kept_list()).await?;
+                let search = if keeps_list {
+                    self.take_from_kept_list(options, &mut wait_limit).await?
+                } else {
+                    let list = in_one_session(&self.client, |session| self.list_children(session, &self.path));
+                    let (session, Some(names)) = wait_limit.wait_or_fail(list).await? else {
+                        return Ok(None);
                     };
+                    self.take_from_child_list(session, names.iter(), options, &mut wait_limit).await?
+                };
                 match search {
                     Search::Taken(taken) => return Ok(Some(taken)),
                     Search::Stale => {}
@@ -183,14 +190,14 @@ impl Store {
     }
 
     /// Takes one of the listed entries, in the session of the list.
-    async fn take_from(
+    async fn take_from_child_list(
         &self,
         session: SessionId,
         names: impl Iterator<Item = &str>,
         options: &TakeOptions,
         wait_limit: &mut WaitLimit,
     ) -> Result<Search, Error> {
-        let entries = self.form.in_order(names);
+        let entries = self.name_format.in_order(names);
         self.backlog.note_length(entries.len(), self.keep_list_above);
         let Some(first) = entries.first() else { return Ok(Search::Nothing { until_due: None, arrivals: 0 }) };
         let until_due = options.until_due(first);
@@ -199,16 +206,16 @@ impl Store {
         }
         let due = entries.partition_point(|entry| options.until_due(entry).is_zero());
         for entry in with_random_start(&self.client, &entries[..due], options.among) {
-            match self.grab(session, entry.name, wait_limit, || false).await {
-                Ok(Some(TakeOutcome::Ours(item))) => return Ok(Search::Taken(Taken::Item(item))),
-                Ok(Some(TakeOutcome::Unknown(item))) => return Ok(Search::Taken(Taken::Unknown(item))),
+            match self.take_entry(session, entry.name, wait_limit, || false).await {
+                Ok(TakeOutcome::Ours(item)) => return Ok(Search::Taken(Taken::Item(item))),
+                Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
                 // The queue has changed, so a more urgent entry may have been put.
-                Ok(Some(TakeOutcome::Gone)) if self.form.is_ranked() => return Ok(Search::Stale),
+                Ok(TakeOutcome::Gone) if self.name_format.is_ranked() => return Ok(Search::Stale),
                 // Switch to a kept list. Working through this outdated list, the consumer would
                 // never catch up with the other consumers.
-                Ok(Some(TakeOutcome::Gone)) if self.backlog.wants_list(session) => return Ok(Search::Stale),
-                Ok(Some(TakeOutcome::Gone | TakeOutcome::Overtaken)) => {}
-                Ok(None) => return Ok(Search::TimedOut),
+                Ok(TakeOutcome::Gone) if self.backlog.wants_list(session) => return Ok(Search::Stale),
+                Ok(TakeOutcome::Gone | TakeOutcome::Overtaken) => {}
+                Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => return Ok(Search::Stale),
                 Err(error) => return Err(error),
             }
@@ -217,7 +224,7 @@ impl Store {
     }
 
     /// Takes an entry from the kept list: the client's cached list of a long queue.
-    async fn take_kept(&self, options: &TakeOptions, wait_limit: &mut WaitLimit) -> Result<Search, Error> {
+    async fn take_from_kept_list(&self, options: &TakeOptions, wait_limit: &mut WaitLimit) -> Result<Search, Error> {
         // The kept list may lack an entry that was put just before this take. It is up to date
         // after the take's first reply, so the first choice is checked again then. With `among`,
         // the order is approximate, and no check is needed.
@@ -233,15 +240,15 @@ impl Store {
             let was_up_to_date = is_up_to_date;
             is_up_to_date = true;
             let is_overtaken = || !was_up_to_date && chosen.is_overtaken();
-            match self.grab(chosen.session(), chosen.name(), wait_limit, is_overtaken).await {
-                Ok(Some(TakeOutcome::Ours(item))) => {
+            match self.take_entry(chosen.session(), chosen.name(), wait_limit, is_overtaken).await {
+                Ok(TakeOutcome::Ours(item)) => {
                     chosen.mark_gone();
                     return Ok(Search::Taken(Taken::Item(item)));
                 }
-                Ok(Some(TakeOutcome::Unknown(item))) => return Ok(Search::Taken(Taken::Unknown(item))),
-                Ok(Some(TakeOutcome::Gone)) => chosen.mark_gone(),
-                Ok(Some(TakeOutcome::Overtaken)) => {}
-                Ok(None) => return Ok(Search::TimedOut),
+                Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
+                Ok(TakeOutcome::Gone) => chosen.mark_gone(),
+                Ok(TakeOutcome::Overtaken) => {}
+                Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
                     self.backlog.drop_kept_list();
                     return Ok(Search::Stale);
@@ -258,7 +265,7 @@ impl Store {
         changed: impl Future<Output = Result<T, WatchEnd>>,
     ) -> Result<(), Error> {
         let mut wait_limit = match until_due {
-            Some(until_due) => WaitLimit::until_in(&self.client, until_due.min(CLOCK_CHECK_INTERVAL)),
+            Some(until_due) => WaitLimit::after(&self.client, until_due.min(CLOCK_CHECK_INTERVAL)),
             None => WaitLimit::unlimited(),
         };
         // If the session has ended, the next list reports it.
@@ -276,7 +283,7 @@ mod tests {
         for (due, expected) in [(0, 0), (4_999, 0), (5_000, 0), (5_001, 1), (65_000, 60_000), (i64::MIN, 0)] {
             assert_eq!(until(due, now), Duration::from_millis(expected), "{due}");
         }
-        assert_eq!(millis(SystemTime::UNIX_EPOCH - Duration::from_secs(1)), 0, "before 1970 is always");
+        assert_eq!(millis(SystemTime::UNIX_EPOCH - Duration::from_secs(1)), 0, "times before 1970 become 0");
         assert_eq!(millis(now), 5_000);
     }
 }

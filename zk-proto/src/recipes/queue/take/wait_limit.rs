@@ -7,7 +7,10 @@ use std::{
     time::Duration,
 };
 
-use crate::client::{Client, Error, Sleep};
+use crate::{
+    client::{Client, Error, Sleep},
+    recipes::queue::entries::store::TIMED_OUT_UNAPPLIED,
+};
 
 /// How long a caller waits: without a limit, or until a timer fires.
 pub(in crate::recipes::queue) struct WaitLimit(Option<Sleep>);
@@ -17,12 +20,12 @@ impl WaitLimit {
         Self(None)
     }
 
-    pub(in crate::recipes::queue) fn until_in(client: &Client, limit: Duration) -> Self {
+    pub(in crate::recipes::queue) fn after(client: &Client, limit: Duration) -> Self {
         Self(Some(client.sleep(limit)))
     }
 
     /// Returns the client's request timeout, which limits a call that does not wait for an item.
-    pub(super) fn of_call(client: &Client) -> Self {
+    pub(super) fn request_timeout(client: &Client) -> Self {
         Self(client.request_timeout().map(|limit| client.sleep(limit)))
     }
 
@@ -39,5 +42,10 @@ impl WaitLimit {
             (Poll::Pending, None) => Poll::Pending,
         })
         .await
+    }
+
+    /// Like [`wait_for`](Self::wait_for), but fails when the time is up first.
+    pub(super) async fn wait_or_fail<T>(&mut self, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        self.wait_for(future).await?.unwrap_or(Err(TIMED_OUT_UNAPPLIED))
     }
 }

@@ -128,7 +128,7 @@ impl<'a> ClaimTarget<'a> {
         let client = &store.client;
         let session = *session;
         let mut own = self.guard();
-        let ensure = || ensure_path_as(client, self.claims_path, store.acl(), store.form.parent_mode());
+        let ensure = || ensure_path_as(client, self.claims_path, store.acl(), store.name_format.parent_mode());
         let create = || with_parents(ensure, || self.create());
         let find = || async { Ok(search_shared(client, session, claim, token).await?.map(Created::found)) };
         match own.create(create, find).await? {
@@ -213,7 +213,7 @@ impl<'a> ClaimTarget<'a> {
         let entry = async { if self.is_contested { None } else { read(&self.entry).await.ok() } };
         let (claim, entry) = join(read(&self.claim), entry).await;
         let own = claim.ok().filter(|(data, stat)| stat.ephemeral_owner == *session && data == token);
-        let item = entry.map(|(data, stat)| Item::new(self.entry.clone(), store.form, data, &stat));
+        let item = entry.map(|(data, stat)| Item::new(self.entry.clone(), store.name_format, data, &stat));
         Shown { created: own.map(|(_, stat)| stat.czxid), item }
     }
 

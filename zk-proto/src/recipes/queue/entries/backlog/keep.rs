@@ -150,14 +150,14 @@ impl Store {
     /// Sorts the listed entries into a kept list. Leaves out children that are not entries.
     fn build_kept_list(&self, session: SessionId, listing: InitialListing) -> KeptList {
         let InitialListing { watcher, names, cversion } = listing;
-        let entries = || names.iter().filter_map(|name| self.form.entry(name));
+        let entries = || names.iter().filter_map(|name| self.name_format.entry(name));
         let mut list = KeptList {
             // `install_kept_list` assigns the generation.
             generation: 0,
             session,
             watcher,
             path: self.path.clone(),
-            form: self.form,
+            name_format: self.name_format,
             // Sequence numbers can wrap, so entries are sorted by their distance from the number of
             // one entry. Any entry will do.
             reference_number: entries().next().map(|entry| entry.number()),
@@ -233,7 +233,8 @@ impl Store {
     pub(crate) fn choose_from_kept_list(&self, among: usize, until_due: impl Fn(&Entry<'_>) -> Duration) -> Choice {
         // Drawn before `with_list`, which holds the list's lock.
         let random = random_below(&self.client, among);
-        let delay_of = |key: &EntryKey| self.form.entry(&key.name).map_or(Duration::ZERO, |entry| until_due(&entry));
+        let delay_of =
+            |key: &EntryKey| self.name_format.entry(&key.name).map_or(Duration::ZERO, |entry| until_due(&entry));
         let choice = self.backlog.with_list(|list| {
             let first_delay = delay_of(list.entries.first()?);
             if !first_delay.is_zero() {

@@ -72,7 +72,7 @@ struct KeptList {
     /// Reports the entries that are added and removed.
     watcher: Watcher,
     path: Arc<str>,
-    form: NameFormat,
+    name_format: NameFormat,
     /// Entries are sorted by the distance of their sequence numbers from this one.
     reference_number: Option<Number>,
     entries: BTreeSet<EntryKey>,
@@ -177,7 +177,7 @@ impl KeptList {
     }
 
     fn id(&self, key: &EntryKey) -> Option<Arc<str>> {
-        match self.form.entry(&key.name)?.label {
+        match self.name_format.entry(&key.name)?.label {
             Label::Id(id) => Some(id.into()),
             Label::Nothing | Label::Rank(_) => None,
         }
@@ -202,7 +202,7 @@ impl KeptList {
                     return true;
                 }
                 self.reported_cversion = self.reported_cversion.wrapping_add(1);
-                let Some(entry) = self.form.entry(path::name(&event.path)) else { return true };
+                let Some(entry) = self.name_format.entry(path::name(&event.path)) else { return true };
                 let key = self.key_of(&entry);
                 if event.kind == WatchedEventKind::NodeCreated {
                     self.arrivals += u64::from(self.insert(key));
@@ -285,7 +285,7 @@ impl Backlog {
     /// Removes an entry that has left the queue.
     pub(crate) fn remove_entry(&self, name: &str) {
         self.with_list(|list| {
-            if let Some(key) = list.form.entry(name).map(|entry| list.key_of(&entry)) {
+            if let Some(key) = list.name_format.entry(name).map(|entry| list.key_of(&entry)) {
                 list.remove(&key);
             }
         });

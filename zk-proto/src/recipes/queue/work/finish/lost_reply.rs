@@ -15,7 +15,7 @@
 //! transaction after those reads, as a [late write](crate::recipes::support::lost_write). So a last
 //! step checks each reported failure for that risk.
 
-use super::{AfterSend, ClaimState, ClaimedItem, Settled, TransactOutcome};
+use super::{ClaimState, ClaimedItem, NextStep, Settled, TentativeResult};
 use crate::{client::Error, recipes::support::lost_write::LateWriteTracker};
 
 impl ClaimedItem<'_> {
@@ -24,25 +24,27 @@ impl ClaimedItem<'_> {
     /// # Errors
     ///
     /// When the transaction was not applied, and the server refuses to show the claim.
-    pub(super) async fn resolve_lost_reply(&self) -> Result<AfterSend, Error> {
+    pub(super) async fn resolve_lost_reply(&self) -> Result<NextStep, Error> {
         let claim = self.read_claim().await;
         if matches!(claim, ClaimState::Held) {
-            return Ok(AfterSend::Resend);
+            return Ok(NextStep::Resend);
         }
-        let Ok(has_item) = self.store.is_there(self.item).await else { return Ok(AfterSend::Return(Settled::Unknown)) };
+        let Ok(has_item) = self.store.entry_exists(self.item).await else {
+            return Ok(NextStep::Return(Settled::Unknown));
+        };
         if has_item {
             return match claim {
                 ClaimState::Refused(error) => Err(error),
-                _ => Ok(AfterSend::Return(Settled::ClaimLost)),
+                _ => Ok(NextStep::Return(Settled::ClaimLost)),
             };
         }
         if matches!(claim, ClaimState::Missing) {
             // This assumes that only the transaction deletes the claim while the session is alive.
             // If something else has deleted the claim, and another worker has finished the item
             // since, the nodes look the same.
-            return Ok(AfterSend::Return(Settled::Done));
+            return Ok(NextStep::Return(Settled::Done));
         }
-        Ok(AfterSend::Return(Settled::Unknown))
+        Ok(NextStep::Return(Settled::Unknown))
     }
 
     /// Returns the result of all attempts, or [`Settled::Unknown`] if it is a failure that a late
@@ -50,9 +52,9 @@ impl ClaimedItem<'_> {
     pub(super) async fn account_for_late_write(
         &self,
         tracker: LateWriteTracker,
-        outcome: TransactOutcome,
+        outcome: TentativeResult,
     ) -> Result<Settled, Error> {
-        let TransactOutcome { result, has_lost_reply } = outcome;
+        let TentativeResult { result, has_lost_reply } = outcome;
         // `Gone` means that the claim outlived the item. The transaction deletes both, so it was
         // not applied, and without the item it cannot be any more.
         if !has_lost_reply || matches!(result, Ok(Settled::Done | Settled::Gone)) {
@@ -60,7 +62,7 @@ impl ClaimedItem<'_> {
         }
         // If the item still exists, no copy was applied. If the claim is lost too, none can be.
         let is_claim_lost = matches!(result, Ok(Settled::ClaimLost));
-        let is_ruled_out = || async move { is_claim_lost && self.store.is_there(self.item).await == Ok(true) };
+        let is_ruled_out = || async move { is_claim_lost && self.store.entry_exists(self.item).await == Ok(true) };
         // Unless a server has stalled, this returns true at once, without calling `is_ruled_out`.
         let is_not_applied = tracker.confirm_not_applied(&self.store.client, is_ruled_out).await;
         if is_not_applied { result } else { Ok(Settled::Unknown) }

@@ -1,0 +1,151 @@
+//! Waits for the next input of a cache's background task, the [`Engine`].
+//!
+//! Several inputs can be ready at once. The order in which this module polls them is the order in
+//! which the engine applies them to its *mirror*, the in-memory copy of the nodes.
+
+use core::{
+    pin::{Pin, pin},
+    task::{Context, Poll, ready},
+};
+use std::{future::Future, sync::Arc};
+
+use futures_core::Stream;
+
+use super::{
+    Engine,
+    reads::Reply,
+    watching::{FallbackReason, Watch},
+};
+use crate::{
+    client::{Error, WatchEnd, Watcher},
+    recipes::cache::{mirror::reads::ReadKind, sweep::Checked},
+    session::{State, WatchedEvent},
+};
+
+/// The task yields after this many polls for input, so that a busy cache cannot starve other tasks.
+const POLLS_BEFORE_YIELD: u32 = 256;
+
+/// An input that the task must handle.
+pub(super) enum Input {
+    /// The session's state has changed.
+    SessionState(State),
+    /// The recursive watch has reported these events.
+    Events(Vec<WatchedEvent>),
+    /// The recursive watch has ended.
+    WatchEnded(WatchEnd),
+    /// A one-shot watch has fired. Contains the path and kind of the read that set the watch.
+    Fired(Arc<str>, ReadKind),
+    /// The `addWatch` request for the recursive watch has completed.
+    WatchAdded(Result<Watcher, Error>),
+    /// Reads have completed.
+    Replies(Vec<Reply>),
+    /// The back-off after a refused request is over.
+    BackoffOver,
+    /// Reads that failed with `NoAuth` should be retried now, because a caller is waiting for them
+    /// or the client has new credentials.
+    EarlyRetryRequested,
+    /// The pause after a throttled read is over.
+    ThrottlePauseOver,
+    /// The timer of [`FallbackReason::Noise`] has expired, so the recursive watch can be tried
+    /// again.
+    NoisePauseOver,
+    /// The mirror has delayed a removal for [`REMOVAL_TIMEOUT`](super::REMOVAL_TIMEOUT).
+    RemovalsDue,
+    /// The periodic check of a node has completed.
+    Checked(Checked),
+}
+
+impl Engine {
+    /// Waits for the next input. Returns `None` when the task should end.
+    pub(super) fn poll_input(&mut self, cx: &mut Context<'_>) -> Poll<Option<Input>> {
+        if self.shared.poll_unwanted(cx).is_ready() {
+            // The cache's last handle was dropped.
+            return Poll::Ready(None);
+        }
+        self.poll_count += 1;
+        if self.poll_count % POLLS_BEFORE_YIELD == 0 {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        // This timer comes first, so that a steady stream of events or replies cannot postpone it.
+        if self.removal_timer.take_if(|(_, timer)| is_ready(timer, cx)).is_some() {
+            return Poll::Ready(Some(Input::RemovalsDue));
+        }
+        // The server sends a watch event before any reply that shows the change, and the mirror
+        // must get them in the same order. So after collecting replies, the loop polls the watches
+        // once more, and returns the replies only when no event is left.
+        loop {
+            // `None` means that the client is closing.
+            if let Poll::Ready(session_state) = pin!(self.states.next_while_open()).poll(cx) {
+                return Poll::Ready(session_state.map(Input::SessionState));
+            }
+            if let Poll::Ready(event) = self.poll_watch(cx) {
+                return Poll::Ready(Some(event));
+            }
+            if !self.replies.is_empty() {
+                return Poll::Ready(Some(Input::Replies(std::mem::take(&mut self.replies))));
+            }
+            self.collect_replies(cx);
+            if self.replies.is_empty() {
+                break;
+            }
+        }
+        self.poll_timers(cx).map(Some)
+    }
+
+    /// Polls the remaining timers, once no event or reply is waiting. Clears an expired timer.
+    fn poll_timers(&mut self, cx: &mut Context<'_>) -> Poll<Input> {
+        if self.retry_timer.take_if(|timer| is_ready(timer, cx)).is_some() {
+            return Poll::Ready(Input::BackoffOver);
+        }
+        if self.early_retry.take_if(|request| is_ready(request, cx)).is_some() {
+            return Poll::Ready(Input::EarlyRetryRequested);
+        }
+        if self.throttle_pause.take_if(|timer| is_ready(timer, cx)).is_some() {
+            return Poll::Ready(Input::ThrottlePauseOver);
+        }
+        let is_noise_over = |reason: &mut FallbackReason| match reason {
+            FallbackReason::Noise(timer) => is_ready(timer, cx),
+            FallbackReason::Unsupported | FallbackReason::Denied => false,
+        };
+        if self.fallback_reason.take_if(is_noise_over).is_some() {
+            return Poll::Ready(Input::NoisePauseOver);
+        }
+        // The sweep always runs: `handle_input` replaces it with the check of the next node.
+        self.sweep.as_mut().poll(cx).map(Input::Checked)
+    }
+
+    /// Polls for watch events, and for the reply to the `addWatch` request.
+    fn poll_watch(&mut self, cx: &mut Context<'_>) -> Poll<Input> {
+        match &mut self.watch {
+            Watch::Recursive { watcher, add_watch_reply } => {
+                if let Some(events) = watcher.as_mut().and_then(|watcher| take_events(watcher, cx)) {
+                    return Poll::Ready(events);
+                }
+                let Some(reply) = add_watch_reply else { return Poll::Pending };
+                let added = ready!(Pin::new(reply).poll(cx));
+                *add_watch_reply = None;
+                Poll::Ready(Input::WatchAdded(added))
+            }
+            Watch::PerNode(watches) => watches.poll_next(cx).map(|(path, read_kind)| Input::Fired(path, read_kind)),
+        }
+    }
+}
+
+/// Polls a timer or another future, and returns whether it has completed.
+fn is_ready(future: &mut (impl Future + Unpin), cx: &mut Context<'_>) -> bool {
+    Pin::new(future).poll(cx).is_ready()
+}
+
+/// Drains the recursive watch's queue, which has no size limit. Returns `None` if it was empty.
+fn take_events(watcher: &mut Watcher, cx: &mut Context<'_>) -> Option<Input> {
+    let mut events = Vec::new();
+    while let Poll::Ready(Some(next)) = Pin::new(&mut *watcher).poll_next(cx) {
+        match next {
+            Ok(event) => events.push(event),
+            // The events collected so far are not needed: the end of the watch leads to a round.
+            Err(end) => return Some(Input::WatchEnded(end)),
+        }
+    }
+    (!events.is_empty()).then_some(Input::Events(events))
+}

@@ -1,0 +1,309 @@
+//! The background task of a `TreeCache` or `ChildrenCache`.
+//!
+//! # The problem
+//!
+//! A watch event says only that a node has changed, and events are lost while the client is
+//! disconnected. If `/app/a` is set, the cache gets an event and must read that node. If the
+//! connection drops, the cache cannot know what it has missed, and must check every node. The
+//! server may also refuse or throttle any of these reads.
+//!
+//! # The approach
+//!
+//! The [`Mirror`](super::mirror::Mirror) holds the cached nodes and decides what to read, but does
+//! no IO. The [`Engine`] sends the requests and runs the timers for it. [`follow`] loops over three
+//! steps:
+//!
+//! 1. [`Engine::poll_input`] waits for an [`Input`]: a session state, watch events, replies or a
+//!    timer.
+//! 2. [`Engine::handle_input`] passes the input to the mirror. For the event above, it *touches*
+//!    `/app/a`, which queues a read of that node. For the reply, the mirror stores the new data.
+//! 3. [`Engine::send_reads`] sends the reads that the mirror has queued.
+//!
+//! Each submodule adds the engine's methods for one job:
+//!
+//! * [`input`] waits for the next input.
+//! * [`watching`] learns of changes, from one recursive watch or from one-shot watches.
+//! * [`reads`] sends reads, and collects their replies.
+//! * [`replies`] applies those replies to the mirror, and schedules retries.
+//!
+//! # Rounds and staleness
+//!
+//! A *round* checks every node against the server. The mirror is *complete* when it has all the
+//! replies for its latest round. Callers see a *view* of the mirror, which is *synced* or *stale*
+//! (possibly out of date). The engine controls the two separately:
+//!
+//! * `mark_view_stale` only informs callers. The view is synced again as soon as replies leave the
+//!   mirror complete. That is enough after a throttled read, for example.
+//! * `require_round` keeps the mirror incomplete until a new round has started and finished. That
+//!   is necessary whenever events may have been missed.
+//!
+//! With the recursive watch, a round starts only once that watch is set, or it could miss changes.
+//! With one-shot watches, it starts as soon as the client is connected, because its reads set them.
+//!
+//! | situation | view | round |
+//! |---|---|---|
+//! | the connection or the recursive watch is lost | marked stale | required, and started as soon as possible |
+//! | a read is throttled, or the root is refused | marked stale | none |
+//! | the root is readable again | still stale | started, unless the engine is waiting for a watch |
+//! | the engine changes the kind of its watches | unchanged | started as soon as possible |
+
+mod input;
+mod reads;
+mod replies;
+mod watching;
+
+use core::{pin::Pin, time::Duration};
+use std::{
+    collections::VecDeque,
+    future::{Future, poll_fn},
+    sync::Arc,
+};
+
+use super::{
+    list_watch::Noise,
+    mirror::{Watching, reads::ReadKind},
+    quarantine::Quarantine,
+    reread_limit,
+    shared::CacheState,
+    sweep::{Sweep, sweep},
+    watches::Watches,
+};
+use crate::{
+    SessionId, Zxid,
+    client::{Background, Sleep, States, WatchEnd, WindowShare},
+    recipes::support::{
+        observable::Publisher,
+        retry::{demand::Demand, pause::Backoff},
+    },
+    session::State,
+};
+
+use input::Input;
+use reads::{ReadInFlight, Reply};
+use watching::{FallbackReason, Watch};
+
+/// How long the mirror may delay a removal. It delays removals while it reads new nodes, so that
+/// the view does not lose a node before it shows the replacement. This time allows for a child list
+/// and a data read on a slow connection.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Keeps the cache up to date until all its handles are dropped or the client has ended.
+pub(super) async fn follow(client: Background, shared: Publisher<CacheState>, demand: Arc<Demand>) {
+    let root = shared.with(|state| state.mirror.scope.root.clone());
+    let watch = match shared.with(|state| state.mirror.watching()) {
+        Watching::Recursive => Watch::Recursive { watcher: None, add_watch_reply: None },
+        Watching::PerNode => Watch::PerNode(Watches::default()),
+    };
+    let states = client.states();
+    let mut engine = Engine {
+        sweep: sweep(&client, &shared, None),
+        client,
+        root,
+        states,
+        shared,
+        watch,
+        reads: VecDeque::new(),
+        replies: Vec::new(),
+        window_share: WindowShare::default(),
+        quarantine: Quarantine::default(),
+        resends_watch_reads: false,
+        session: None,
+        is_connected: false,
+        connection_number: 0,
+        backoff: Backoff::TREE,
+        retry_timer: None,
+        demand,
+        early_retry: None,
+        throttle_pause: None,
+        removal_timer: None,
+        round_start_zxid: Zxid(0),
+        poll_count: 0,
+        fallback_reason: None,
+        noise: Noise::new(),
+    };
+    while let Some(input) = poll_fn(|cx| engine.poll_input(cx)).await {
+        engine.handle_input(input);
+        engine.send_reads();
+        // An idle cache leaves its share of the session's request window to other recipes.
+        if engine.reads.is_empty() {
+            engine.window_share.release();
+        }
+    }
+}
+
+/// The state of the background task.
+struct Engine {
+    client: Background,
+    root: Arc<str>,
+    /// The session's state changes.
+    states: States,
+    /// The mirror and the cache's status, shared with the cache's handles. `with` gives access to
+    /// them; `change` also publishes a new view if callers can see a difference. Queueing a read
+    /// makes no such difference, so either will do for that.
+    shared: Publisher<CacheState>,
+    watch: Watch,
+    /// The reads in flight, oldest first. Replies arrive in the same order.
+    reads: VecDeque<ReadInFlight>,
+    /// Replies that have arrived but have not been applied to the mirror yet.
+    replies: Vec<Reply>,
+    /// How many reads the cache may have in flight: its share of the session's limit on requests in
+    /// flight (the *request window*).
+    window_share: WindowShare,
+    /// Reads that are suspended because they have repeatedly caused disconnects.
+    quarantine: Quarantine,
+    /// Whether the session should resend reads that set a watch. Set from a lost read until the
+    /// mirror is complete: see [`reads`].
+    resends_watch_reads: bool,
+    /// The session of the latest connection, to detect a new session.
+    session: Option<SessionId>,
+    /// Whether the client is connected, as far as the engine knows. It sends reads only then.
+    is_connected: bool,
+    /// The number of the latest connection. It tells a read that was lost on this connection from
+    /// one that was lost on an earlier connection.
+    connection_number: u32,
+    /// The delays for `retry_timer`.
+    backoff: Backoff,
+    /// The timer for retrying refused reads and a failed `addWatch`.
+    retry_timer: Option<Sleep>,
+    /// Receives requests to retry before the back-off is over, after a read has failed with
+    /// `NoAuth`. They come from callers of the cache's `synced`, and from `Client::add_auth`.
+    demand: Arc<Demand>,
+    /// Completes when `demand` requests such a retry. Set when a read fails with `NoAuth`.
+    early_retry: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    /// The pause after the server has throttled a read. The engine sends no reads while it is set.
+    throttle_pause: Option<Sleep>,
+    /// The id of the mirror's delayed batch of removals, and the timer that limits the delay.
+    removal_timer: Option<(u32, Sleep)>,
+    /// The next periodic `exists`. It checks the nodes in turn, to find changes whose events the
+    /// server has withheld.
+    sweep: Sweep,
+    /// The last zxid that the client had seen when the latest round began. Once the round is
+    /// complete, the view includes every change up to this zxid.
+    round_start_zxid: Zxid,
+    /// Counts the polls for input, so that the task can yield regularly.
+    poll_count: u32,
+    /// Set while one-shot watches are used as a fallback for the recursive watch.
+    fallback_reason: Option<FallbackReason>,
+    /// Counts the irrelevant events of the recursive watch: see [`FallbackReason::Noise`].
+    noise: Noise,
+}
+
+impl Engine {
+    /// Applies one input to the mirror, the watches and the timers.
+    fn handle_input(&mut self, input: Input) {
+        match input {
+            Input::SessionState(State::Connected { session, .. }) => self.handle_connected(session),
+            Input::SessionState(
+                State::Connecting | State::Suspended { .. } | State::PresumedLost | State::Ended(_),
+            ) => {
+                self.is_connected = false;
+                self.update_removal_timer();
+                self.mark_stale_and_require_round();
+            }
+            Input::Events(events) => self.handle_events(events),
+            Input::WatchEnded(WatchEnd::Unsupported) => {
+                self.mark_stale_and_require_round();
+                self.fall_back_to_per_node(FallbackReason::Unsupported);
+            }
+            // The watch has ended with its session.
+            Input::WatchEnded(_) => {
+                self.mark_stale_and_require_round();
+                self.start_new_recursive_watch();
+            }
+            Input::WatchAdded(Ok(watcher)) => {
+                // With a size limit, a burst of events could overflow the watcher's queue and force
+                // a new round. `take_events` keeps the queue short.
+                watcher.lift_limit();
+                self.watch = Watch::Recursive { watcher: Some(watcher), add_watch_reply: None };
+                self.start_round();
+            }
+            Input::WatchAdded(Err(error)) => self.handle_add_watch_error(error),
+            Input::Fired(path, read_kind) => self.shared.change(|state| match read_kind {
+                ReadKind::Children => state.mirror.touch_list(&path),
+                // A `Presence` read waits for a missing root to be created.
+                ReadKind::Node | ReadKind::Presence => state.mirror.touch(&path, ReadKind::Node),
+            }),
+            Input::Replies(replies) => {
+                self.handle_replies(replies);
+                self.update_removal_timer();
+            }
+            // One timer serves both a failed `addWatch` and refused reads.
+            Input::BackoffOver => {
+                self.add_recursive_watch();
+                self.shared.change(|state| state.mirror.retry());
+            }
+            Input::EarlyRetryRequested => self.shared.with(|state| state.mirror.retry_denied()),
+            // `send_reads` runs after every input, and is no longer held back.
+            Input::ThrottlePauseOver => {}
+            // The view now shows the removals without the new nodes, so it is stale.
+            Input::RemovalsDue => self.shared.change(|state| {
+                state.mirror.force_removals();
+                state.mark_view_stale();
+            }),
+            Input::NoisePauseOver => self.start_new_recursive_watch(),
+            Input::Checked((path, reply)) => {
+                self.shared.change(|state| state.mirror.check(&path, &reply));
+                self.sweep = sweep(&self.client, &self.shared, Some(path));
+            }
+        }
+    }
+
+    /// Restores the watches after a connect or reconnect, which leads to a new round.
+    fn handle_connected(&mut self, session: SessionId) {
+        let is_new_session = self.session.replace(session) != Some(session);
+        self.is_connected = true;
+        self.backoff.reset();
+        self.connection_number += 1;
+        match &mut self.watch {
+            // The round starts once the watch is set. If the watch still exists, the session
+            // restores it and reports the event `Resync`. If not, `add_recursive_watch` leads to
+            // `Input::WatchAdded`.
+            Watch::Recursive { .. } => self.add_recursive_watch(),
+            Watch::PerNode(watches) => {
+                // One-shot watches end with their session.
+                if is_new_session {
+                    watches.clear();
+                    self.shared.with(|state| state.mirror.forget_watches());
+                }
+                self.mark_stale_and_require_round();
+                self.start_round();
+            }
+        }
+    }
+
+    /// Notes that events may be missed from now on. The view is stale until the next round is done.
+    fn mark_stale_and_require_round(&self) {
+        self.shared.change(|state| {
+            state.mark_view_stale();
+            state.mirror.require_round();
+        });
+    }
+
+    /// Starts a round, which checks every node against the server.
+    fn start_round(&mut self) {
+        self.round_start_zxid = self.client.last_zxid();
+        // Nodes up to this size are simply reread. For larger ones, the `Stat` is compared first.
+        let max_reread_bytes = reread_limit(&self.client);
+        self.shared.change(|state| state.mirror.start_round(max_reread_bytes));
+    }
+
+    /// Starts, restarts or stops the timer that limits how long the mirror delays a removal.
+    ///
+    /// The timer does not run while the client is disconnected. New nodes cannot be read then, so
+    /// forcing the removal would leave the view without both the old and the new node for the whole
+    /// outage.
+    fn update_removal_timer(&mut self) {
+        // The id of the delayed batch, if there is one. Each new batch gets a new timer.
+        let waiting = self.shared.with(|state| state.mirror.waiting_removals()).filter(|_| self.is_connected);
+        if waiting != self.removal_timer.as_ref().map(|(batch, _)| *batch) {
+            self.removal_timer = waiting.map(|batch| (batch, self.client.sleep(REMOVAL_TIMEOUT)));
+        }
+    }
+
+    /// Starts the retry timer, unless it is already running.
+    fn retry_later(&mut self) {
+        if self.retry_timer.is_none() {
+            self.retry_timer = Some(self.backoff.wait(&self.client));
+        }
+    }
+}

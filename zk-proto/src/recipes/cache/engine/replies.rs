@@ -1,0 +1,201 @@
+//! Applies a batch of replies to a cache's [`Mirror`], and reacts to what they have shown.
+//!
+//! A batch becomes one change of the view that callers see. Afterwards the [`Engine`] schedules
+//! retries for throttled and refused reads, and may switch to the recursive watch. The
+//! [parent module](super) explains the terms *round*, *complete* and *stale*.
+
+use super::{
+    Engine,
+    reads::Reply,
+    watching::{FallbackReason, Watch},
+};
+use crate::{
+    client::{Error, WindowShare},
+    code::ErrorCode,
+    recipes::{
+        cache::{
+            list_watch::LONG_LIST,
+            mirror::{
+                Mirror,
+                reads::{Answer, ReadKind},
+            },
+        },
+        support::retry::pause::after_throttling,
+    },
+};
+
+/// What one batch of replies has shown.
+struct ReplySummary {
+    progress: Progress,
+    /// Whether the server has throttled one of the reads.
+    is_throttled: bool,
+    /// Whether a reply lists more than [`LONG_LIST`] children.
+    has_long_list: bool,
+}
+
+/// The state of the mirror after a batch of replies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// The mirror is complete, and the view is synced.
+    Complete,
+    /// Replies are still missing, the root is unreadable, or the client is disconnected.
+    Incomplete,
+    /// The server had refused to return the root, and no longer does. It may have withheld events
+    /// meanwhile, so the view, which the refusal has made stale, stays stale until a new round is
+    /// complete.
+    RootReadableAgain,
+}
+
+impl Engine {
+    /// Applies a batch of replies, and reacts to what they have shown.
+    pub(super) fn handle_replies(&mut self, replies: Vec<Reply>) {
+        self.note_failed_reads(&replies);
+        let summary = self.apply_replies(replies);
+        if summary.progress == Progress::Complete {
+            self.resends_watch_reads = false;
+        }
+        self.schedule_retries(&summary);
+        self.adjust_watch(&summary);
+    }
+
+    /// Notes the reads that were lost with the current connection, or failed with `NoAuth`.
+    fn note_failed_reads(&mut self, replies: &[Reply]) {
+        for reply in replies {
+            match &reply.answer {
+                // Further reads would fail too, until the next connection.
+                Answer::Lost if reply.connection_number == self.connection_number => self.is_connected = false,
+                Answer::Refused(Error::Server(ErrorCode::NoAuth)) => self.note_denial(&reply.pending.path),
+                _ => {}
+            }
+        }
+    }
+
+    /// Handles a read that failed with `NoAuth`, by listening for requests to retry early.
+    fn note_denial(&mut self, path: &str) {
+        // Callers of `synced` may be waiting for the result of this read.
+        if *path == *self.root {
+            self.demand.note_failure();
+        }
+        self.early_retry.get_or_insert_with(|| {
+            let client = self.client.clone();
+            let demand = self.demand.clone();
+            Box::pin(async move { demand.next_attempt(&client).await })
+        });
+    }
+
+    /// Applies replies to the mirror, and publishes the result as one change of the view.
+    fn apply_replies(&mut self, replies: Vec<Reply>) -> ReplySummary {
+        let has_long_list = replies.iter().any(Reply::is_long_list);
+        let is_throttled = replies.iter().any(Reply::is_throttled);
+        let mut progress = Progress::Incomplete;
+        self.shared.change(|state| {
+            let was_root_refused = state.mirror.refusal().is_some();
+            for reply in replies {
+                note_reply_size(&mut self.window_share, &reply.answer, state.mirror.scope.keeps_data);
+                apply_reply(reply, &mut state.mirror, &mut self.watch);
+            }
+            let is_root_refused = state.mirror.refusal().is_some();
+            if was_root_refused && !is_root_refused {
+                progress = Progress::RootReadableAgain;
+            } else if self.is_connected && state.mirror.is_complete() {
+                progress = Progress::Complete;
+            }
+            if progress == Progress::Complete {
+                state.set_synced(self.round_start_zxid);
+            } else if is_throttled || is_root_refused {
+                state.mark_view_stale();
+            }
+        });
+        ReplySummary { progress, is_throttled, has_long_list }
+    }
+
+    /// Starts the timers after which throttled and refused reads are sent again.
+    fn schedule_retries(&mut self, summary: &ReplySummary) {
+        let is_complete = summary.progress == Progress::Complete;
+        // A complete mirror has no throttled read left to send, so it needs no pause.
+        let needs_pause = summary.is_throttled && !is_complete;
+        if needs_pause && self.throttle_pause.is_none() {
+            self.throttle_pause = Some(after_throttling(&self.client));
+        }
+        // Even a complete mirror can have errors: the server may refuse nodes below the root.
+        let has_errors = self.shared.with(|state| !state.mirror.errors().is_empty());
+        if has_errors {
+            self.retry_later();
+        } else if is_complete {
+            self.backoff.reset();
+        }
+    }
+
+    /// Switches to the recursive watch, or starts a round, if the replies call for it.
+    fn adjust_watch(&mut self, summary: &ReplySummary) {
+        if self.should_try_recursive_watch(summary) {
+            self.start_new_recursive_watch();
+        }
+        // While the engine is waiting for a recursive watch, a round could still miss events. It
+        // starts one when that watch is set, on `Input::WatchAdded`.
+        let is_waiting_for_watch = matches!(self.watch, Watch::Recursive { watcher: None, .. });
+        if summary.progress == Progress::RootReadableAgain && !is_waiting_for_watch {
+            self.start_round();
+        }
+    }
+
+    /// Returns whether the engine uses one-shot watches, and has a reason to stop doing so.
+    fn should_try_recursive_watch(&self, summary: &ReplySummary) -> bool {
+        if !matches!(self.watch, Watch::PerNode(_)) {
+            return false;
+        }
+        match self.fallback_reason {
+            // With one-shot watches, a `ChildrenCache` would reread a long child list for every new
+            // or deleted child.
+            None => summary.has_long_list && self.is_children_cache() && self.is_connected,
+            // The client can read the root again, so it may be allowed to watch the root too.
+            Some(FallbackReason::Denied) => summary.progress == Progress::RootReadableAgain,
+            Some(FallbackReason::Unsupported | FallbackReason::Noise(_)) => false,
+        }
+    }
+}
+
+impl Reply {
+    fn is_long_list(&self) -> bool {
+        matches!(&self.answer, Answer::Children(names, _) if names.len() > LONG_LIST)
+    }
+
+    fn is_throttled(&self) -> bool {
+        matches!(self.answer, Answer::Refused(Error::Server(ErrorCode::ThrottledOp)))
+    }
+}
+
+/// Reports a reply to the cache's share of the request window, which depends on reply sizes.
+fn note_reply_size(share: &mut WindowShare, answer: &Answer, keeps_data: bool) {
+    match answer {
+        // Count the data even if only the `Stat` was read, because the next read may fetch it.
+        Answer::Node(node) if keeps_data => share.note_reply(node.stat.data_length.unsigned_abs() as usize),
+        Answer::Lost => {}
+        _ => share.note_reply(0),
+    }
+}
+
+/// Applies one reply to the mirror. With one-shot watches, also stores the watch that the read has
+/// set, and drops the watches of removed nodes.
+fn apply_reply(reply: Reply, mirror: &mut Mirror, watch: &mut Watch) {
+    let Reply { pending, answer, watcher, .. } = reply;
+    let Watch::PerNode(watches) = watch else {
+        mirror.answer(pending, answer);
+        // Removed nodes have no watches of their own to drop, so discard their paths.
+        mirror.take_removed();
+        return;
+    };
+    let path = pending.path.clone();
+    let read_kind = pending.read_kind;
+    mirror.answer(pending, answer);
+    for removed in mirror.take_removed() {
+        // A removed node may have been created again.
+        if !mirror.knows(&removed) {
+            watches.remove(&removed);
+        }
+    }
+    // Keep the watch only for a cached node, or to learn when the missing root is created.
+    if let Some(watcher) = watcher.filter(|_| read_kind == ReadKind::Presence || mirror.knows(&path)) {
+        watches.insert(path, read_kind, watcher);
+    }
+}

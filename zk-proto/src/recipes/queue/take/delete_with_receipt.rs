@@ -1,0 +1,187 @@
+//! Deletes a queue's *entry*, the node that stores an item, and leaves proof of who deleted it.
+//!
+//! One transaction deletes the entry and creates a [*receipt*](receipt): an ephemeral node with a
+//! unique name. If the reply is lost, the consumer looks for its receipt.
+//!
+//! The [`Receipt`] value is a guard, which cleans up in the background when it is dropped. This
+//! module sets its `on_drop` by what is known about the transaction:
+//!
+//! | the transaction | `on_drop` | the background task |
+//! |---|---|---|
+//! | has no known result yet | `PutBack` | recreates the entry if the receipt exists |
+//! | was applied | `Delete` | deletes the receipt |
+//! | was not applied, or its session has ended | `Nothing` | is not needed |
+//!
+//! The first row saves the item of a cancelled take. The entry is *put back* with the data and the
+//! ACL that were read before the delete.
+
+use std::sync::Arc;
+
+use super::delete::DeleteOutcome;
+use crate::{
+    SessionId,
+    client::Error,
+    code::ErrorCode,
+    recipes::{
+        queue::entries::{
+            item::Item,
+            protection::acl_to_keep,
+            receipt::{self, OnDrop, Receipt},
+            store::Store,
+        },
+        support::{
+            guid::Guid,
+            lost_write::{LateWriteTracker, with_remedy},
+            session::{is_refusal, recover_in_session},
+        },
+    },
+    record::Acl,
+    session::WriteKind,
+};
+
+/// The positions of the operations in [`Store::send_delete_with_receipt`].
+const DELETE_ENTRY: usize = 0;
+const CREATE_RECEIPT: usize = 1;
+
+impl Store {
+    /// Returns the ACL to create the entry with if it has to be [put back](OnDrop::PutBack).
+    pub(super) async fn acl_for_put_back(&self, session: SessionId, name: &str) -> Result<Option<Arc<[Acl]>>, Error> {
+        // No read is needed if entries are never put back, or if the queue sets the ACL itself.
+        if self.receipts.is_none() || self.acl.is_some() {
+            return Ok(self.acl.clone());
+        }
+        let old_path = self.child(name);
+        // An entry is put back under its old name, if that is still free.
+        let new_path = &old_path;
+        acl_to_keep(&self.client, session, &old_path, new_path).await
+    }
+
+    /// Deletes an entry, and creates a receipt below the node `receipts_path`, in one transaction.
+    pub(super) async fn delete_with_receipt(
+        &self,
+        session: SessionId,
+        item: &Item,
+        acl: Option<Arc<[Acl]>>,
+        receipts_path: &str,
+    ) -> Result<DeleteOutcome, Error> {
+        let guid = Guid::new(&self.client, session).dashed();
+        let entry = receipt::Entry {
+            path: item.path().to_string(),
+            // A new name in the queue's name format, in case the old one is taken by then.
+            prefix: self.child(&self.name_format.prefix(item.label(), &guid)),
+            parent_mode: self.name_format.parent_mode(),
+            parent_acl: self.acl.clone(),
+            data: item.raw().clone(),
+            acl,
+        };
+        // If this future is dropped before the result is known, the receipt puts the entry back.
+        let receipt = Receipt::new(&self.client, session, receipts_path, &guid, OnDrop::PutBack(entry));
+        // `with_remedy` runs `send`, and passes its output to `remedy`, with a tracker that knows
+        // whether a stalled server may still deliver a lost transaction. Both closures need the
+        // receipt, so it is part of that output.
+        let send = || async move {
+            let result = self.send_delete_with_receipt(&receipt, item).await;
+            (receipt, result)
+        };
+        let remedy =
+            |tracker, (receipt, result)| self.handle_transaction_result(tracker, receipt, result, item, receipts_path);
+        with_remedy(&self.client, send, remedy).await
+    }
+
+    /// Decides what the transaction has done, and tells the receipt what is left to clean up.
+    async fn handle_transaction_result(
+        &self,
+        tracker: LateWriteTracker,
+        mut receipt: Receipt,
+        result: Result<(), Error>,
+        item: &Item,
+        receipts_path: &str,
+    ) -> Result<DeleteOutcome, Error> {
+        match result {
+            Ok(()) => {
+                // The caller gets the item, so only the receipt node is left to delete.
+                self.client.delete_receipt_early(receipt.path());
+                receipt.on_drop = OnDrop::Delete;
+                Ok(DeleteOutcome::Done)
+            }
+            Err(error) if error.is_certainly_not_applied() => {
+                receipt.on_drop = OnDrop::Nothing;
+                self.handle_failed_transaction(error, receipts_path).await
+            }
+            // The reply was lost.
+            Err(_) => self.resolve_by_receipt(tracker, &mut receipt, item, receipts_path).await,
+        }
+    }
+
+    async fn send_delete_with_receipt(&self, receipt: &Receipt, item: &Item) -> Result<(), Error> {
+        let multi = self.client.multi().delete(item.path(), item.version()).ops(receipt.ops());
+        multi.write_kind(WriteKind::WithKeptReceipt).in_session(receipt.session()).await.map(|_| ())
+    }
+
+    /// Handles an error after which the transaction was certainly not applied.
+    async fn handle_failed_transaction(&self, error: Error, receipts_path: &str) -> Result<DeleteOutcome, Error> {
+        match failed_operation(&error) {
+            Some((DELETE_ENTRY, ErrorCode::NoNode)) => Ok(DeleteOutcome::Gone),
+            Some((DELETE_ENTRY, ErrorCode::BadVersion)) => Ok(DeleteOutcome::Retry),
+            // The parent of the receipts is missing, so create it.
+            Some((CREATE_RECEIPT, ErrorCode::NoNode)) => {
+                self.ensure(receipts_path).await.map(|()| DeleteOutcome::Retry)
+            }
+            None if error.code() == Some(ErrorCode::ThrottledOp) => Ok(DeleteOutcome::Throttled),
+            Some(_) | None => Err(error),
+        }
+    }
+
+    /// Decides the result of a lost transaction by whether its receipt exists.
+    async fn resolve_by_receipt(
+        &self,
+        tracker: LateWriteTracker,
+        receipt: &mut Receipt,
+        item: &Item,
+        receipts_path: &str,
+    ) -> Result<DeleteOutcome, Error> {
+        let resend = || self.send_delete_with_receipt(receipt, item);
+        let fix_failure = |error| self.fix_failed_resend(error, receipts_path);
+        // `settle` looks for the receipt. If it is missing but a stalled server may still deliver
+        // the transaction, `settle` resends it, so that the late copy fails.
+        let was_applied = match receipt.settle(resend, fix_failure).await {
+            Ok(was_applied) => was_applied,
+            // `on_drop` stays `PutBack`: a background task finds out later, and puts the entry back
+            // if it was deleted.
+            Err(error) if is_refusal(&error) => return Err(error),
+            // The session has ended, and the server has deleted any receipt with it. Only the entry
+            // can tell now, as in a plain queue. The client reads it in its next session.
+            Err(_) => {
+                receipt.on_drop = OnDrop::Nothing;
+                return self.resolve_by_entry(receipt.session(), tracker, item).await;
+            }
+        };
+        if was_applied {
+            receipt.on_drop = OnDrop::Delete;
+            Ok(DeleteOutcome::Done)
+        } else {
+            receipt.on_drop = OnDrop::Nothing;
+            Ok(DeleteOutcome::Retry)
+        }
+    }
+
+    /// Prepares the next resend after one has failed. Returns false if the entry is gone or has
+    /// changed, so that no copy of the transaction can succeed.
+    async fn fix_failed_resend(&self, error: Error, receipts_path: &str) -> Result<bool, Error> {
+        match failed_operation(&error) {
+            Some((DELETE_ENTRY, ErrorCode::NoNode | ErrorCode::BadVersion)) => return Ok(false),
+            Some((CREATE_RECEIPT, ErrorCode::NoNode)) => self.ensure(receipts_path).await?,
+            // Accepts a lost connection, backs off after throttling, and returns other errors.
+            _ => recover_in_session(&self.client, error).await?,
+        }
+        Ok(true)
+    }
+}
+
+/// Returns the position and the error of the operation that made a transaction fail.
+fn failed_operation(error: &Error) -> Option<(usize, ErrorCode)> {
+    match error {
+        Error::Multi(failure) => Some((failure.index, failure.error)),
+        _ => None,
+    }
+}

@@ -1,0 +1,54 @@
+//! Decides what to do after the [transaction](super::transaction) that finishes an item of a work
+//! queue has failed.
+//!
+//! The position of the failed operation gives the reason. For example, the first operation checks
+//! the worker's claim on the item, so its failure means that the claim is lost.
+
+use super::{
+    ClaimedItem, Disposition, NextStep, Settled,
+    transaction::{CHECK_CLAIM, CREATE_MOVED_ENTRY, DELETE_ENTRY},
+};
+use crate::{
+    client::Error,
+    code::ErrorCode,
+    recipes::support::session::{ErrorClass, is_refusal, recover_in_session},
+};
+
+impl ClaimedItem<'_> {
+    /// Handles an error after which the transaction was certainly not applied.
+    pub(super) async fn handle_failure(&self, error: Error, disposition: Disposition<'_>) -> Result<NextStep, Error> {
+        let Error::Multi(failure) = &error else {
+            if ErrorClass::of(&error) == ErrorClass::SessionOver {
+                return Ok(NextStep::Return(Settled::ClaimLost));
+            }
+            // Backs off if the server has throttled the request, and returns other errors.
+            return recover_in_session(&self.store.client, error).await.map(|()| NextStep::Resend);
+        };
+        match (failure.index, failure.error, disposition) {
+            (CHECK_CLAIM, ErrorCode::NoNode, _) => Ok(NextStep::Return(Settled::ClaimLost)),
+            (DELETE_ENTRY, ErrorCode::BadVersion, _) => self.explain_changed_version().await.map(NextStep::Return),
+            (DELETE_ENTRY, ErrorCode::NoNode, _) => Ok(NextStep::Return(Settled::Gone)),
+            // The node of the target queue is missing, so create it.
+            (CREATE_MOVED_ENTRY, ErrorCode::NoNode, Disposition::Move { to }) => {
+                self.store.ensure(to).await.map(|()| NextStep::Resend)
+            }
+            _ => Err(error),
+        }
+    }
+
+    /// Finds out why the entry's version has changed: either another worker has claimed the item,
+    /// or the item is gone and another entry has its name.
+    ///
+    /// # Errors
+    ///
+    /// When the server refuses to show the item or the claim.
+    async fn explain_changed_version(&self) -> Result<Settled, Error> {
+        match self.store.entry_exists(self.item).await {
+            Ok(true) => Ok(Settled::ClaimLost),
+            Ok(false) => self.explain_missing_item().await,
+            Err(error) if is_refusal(&error) => Err(error),
+            // The read retries in any session, so this normally means that the client has ended.
+            Err(_) => Ok(Settled::ClaimLost),
+        }
+    }
+}

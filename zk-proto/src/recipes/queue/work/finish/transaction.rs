@@ -1,0 +1,130 @@
+//! Builds and sends the transaction that finishes an item of a work queue.
+//!
+//! The transaction has these operations:
+//!
+//! 1. Check that the worker's *claim*, the ephemeral node that reserves the item, still exists.
+//! 2. Delete the item's *entry*, the node that stores it.
+//! 3. For a move, create the new entry.
+//! 4. Delete the claim.
+
+use std::sync::Arc;
+
+use super::{ClaimState, ClaimedItem, Disposition, Settled};
+use crate::{
+    client::{Call, Error},
+    code::{CreateMode, ErrorCode},
+    recipes::{
+        lock::{LockStatus, Loss},
+        queue::entries::protection::{acl_to_keep, is_hidden},
+        support::{cleanup::child, guid::Guid},
+    },
+    record::Acl,
+    request::{Create2, Multi, OpResult, Version},
+};
+
+/// The positions of the operations in the transaction.
+pub(super) const CHECK_CLAIM: usize = 0;
+pub(super) const DELETE_ENTRY: usize = 1;
+pub(super) const CREATE_MOVED_ENTRY: usize = 2;
+
+/// The entry that a move creates.
+pub(super) struct NewEntry {
+    /// The path, without the sequence number.
+    prefix: String,
+    /// `None` stands for the client's default.
+    acl: Option<Arc<[Acl]>>,
+}
+
+/// The result of one attempt at the transaction.
+pub(super) enum SendOutcome {
+    Finished(Settled),
+    /// The transaction has failed, and was certainly not applied.
+    NotApplied(Error),
+    ReplyLost,
+}
+
+impl ClaimedItem<'_> {
+    /// Chooses the name and the ACL for a move. Returns `None` for a delete.
+    ///
+    /// # Errors
+    ///
+    /// When the session has ended, and `NoAuth` if the server hides the old ACL or a part of it.
+    pub(super) async fn prepare_new_entry(&self, disposition: Disposition<'_>) -> Result<Option<NewEntry>, Error> {
+        let Self { store, claim, item, .. } = *self;
+        let guid = Guid::new(&store.client, claim.session()).dashed();
+        let Disposition::Move { to } = disposition else { return Ok(None) };
+        // The label is the item's priority, due time or id.
+        let prefix = child(to, &store.name_format.prefix(item.label(), &guid));
+        if store.acl.is_some() {
+            return Ok(Some(NewEntry { prefix, acl: store.acl.clone() }));
+        }
+        // The queue has no ACL of its own, so the new entry may have to take over the old one's.
+        let acl = acl_to_keep(&store.client, claim.session(), item.path(), &prefix).await?;
+        if acl.as_deref().is_some_and(|acl| acl.iter().any(is_hidden)) {
+            // The server has masked a digest, so the ACL cannot be copied.
+            return Err(Error::Server(ErrorCode::NoAuth));
+        }
+        Ok(Some(NewEntry { prefix, acl }))
+    }
+
+    /// Sends the transaction once, unless the item or the claim is already known to be gone.
+    ///
+    /// # Errors
+    ///
+    /// Those of the reads before the transaction.
+    pub(super) async fn send_once(&self, new_entry: Option<&NewEntry>) -> Result<SendOutcome, Error> {
+        let Self { store, claim, item, is_counted, offers } = *self;
+        // If a client has deleted the queue's node, the sequence numbers have restarted, and
+        // another entry may have this name by now. That entry is not claimed, and must not be
+        // deleted. If claims are counted, the expected version protects it. Otherwise only a read
+        // can: `entry_exists` compares the creation zxid, after a `sync`.
+        let version = if is_counted { item.version() } else { Version::Any };
+        let may_name_be_reused = !is_counted && !store.name_format.is_unique();
+        if may_name_be_reused && !store.entry_exists(item).await? {
+            return self.explain_missing_item().await.map(SendOutcome::Finished);
+        }
+
+        let Some(multi) = self.begin_transaction().await? else { return Ok(SendOutcome::Finished(Settled::ClaimLost)) };
+        let mut multi = multi.delete(item.path(), version);
+        if let Some(NewEntry { prefix, acl }) = new_entry {
+            let mut create = Create2::new(prefix, item.raw()).mode(CreateMode::PersistentSequential);
+            create.acl = acl.as_deref();
+            multi = multi.create_with(create);
+        }
+        match multi.delete(claim.path(), None).await {
+            Ok(results) => {
+                if let [.., OpResult::Created { path: new_path, .. }, _claim_deleted] = results.as_slice() {
+                    offers.note_move(item.path(), new_path);
+                }
+                Ok(SendOutcome::Finished(Settled::Done))
+            }
+            Err(error) if error.is_certainly_not_applied() => Ok(SendOutcome::NotApplied(error)),
+            Err(_) => Ok(SendOutcome::ReplyLost),
+        }
+    }
+
+    /// Starts the transaction with the check of the claim. Returns `None` if the claim is lost.
+    ///
+    /// # Errors
+    ///
+    /// When the server refuses to show the claim.
+    async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
+        let Self { store, claim, .. } = *self;
+        // `fenced` starts a transaction with a check of the claim's node. For a lost guard, that
+        // check always fails, because another worker's claim would have the same path.
+        //
+        // Call `fenced` before `status`. In the other order, the guard could be presumed lost
+        // between the two calls, and the check would fail for a claim that has survived.
+        let fenced = claim.fenced();
+        if claim.status() != LockStatus::Lost(Loss::Presumed) {
+            return Ok(Some(fenced));
+        }
+        // The guard presumes that the session has expired, but the claim may have survived. So ask
+        // the server, and check the node directly.
+        match self.read_claim().await {
+            ClaimState::Held => Ok(Some(store.client.multi().check(claim.path(), None).in_session(claim.session()))),
+            ClaimState::Refused(error) => Err(error),
+            ClaimState::Missing | ClaimState::SessionOver => Ok(None),
+        }
+    }
+}
