@@ -1,4 +1,6 @@
-//! The docs of the methods that the burst table (`zk-simulator/tests/bursts`) lists as not linear.
+//! A shared doc section for the methods that do not scale to many concurrent calls.
+//!
+//! These are the methods that the burst table (`zk-simulator/tests/bursts`) lists as not linear.
 
 /// Expands to a section that states how many calls of a method may run at once.
 macro_rules! burst_docs {

@@ -1,4 +1,5 @@
-//! Which names a server may have, and what to say about others.
+//! Validates the host names of a connect string, and finds the character to blame in an invalid
+//! one.
 
 use core::net::Ipv6Addr;
 
@@ -23,7 +24,8 @@ pub(in crate::hosts) fn check(server: &Server) -> Result<(), ConnectStringErrorR
     if !host.contains(':') {
         return check_name(host);
     }
-    // A link-local address needs a zone, which names the network interface.
+    // A link-local address needs a zone, which names the network interface. Without one, a valid
+    // placeholder passes the checks below.
     let (address, zone) = host.split_once('%').unwrap_or((host, "zone"));
     if zone.is_empty() || address.parse::<Ipv6Addr>().is_err() {
         return Err(ConnectStringErrorReason::BadIpv6);
@@ -43,19 +45,22 @@ pub(super) fn check_service(name: &str) -> Result<(), ConnectStringErrorReason> 
 
 /// Refuses names that are certainly wrong, and leaves the exact rules to the resolver.
 pub(super) fn check_name(name: &str) -> Result<(), ConnectStringErrorReason> {
-    match name.chars().find(|c| is_foreign(*c)) {
+    match name.chars().find(|c| is_invalid_in_host(*c)) {
         Some(character) => Err(ConnectStringErrorReason::BadHost { character }),
         None => Ok(()),
     }
 }
 
-/// Returns whether no host name contains this character. Punctuation of other scripts comes from
-/// keyboards and word processors. Some of it is valid in international names: joiners, and
+/// Returns whether this character is invalid in every host name. Punctuation of other scripts comes
+/// from keyboards and word processors. Some of it is valid in international names: joiners, and
 /// characters that stand for a dot or a hyphen.
-pub(super) fn is_foreign(character: char) -> bool {
+pub(super) fn is_invalid_in_host(character: char) -> bool {
     match character {
+        // Besides ASCII: the zero-width non-joiner and joiner, and the fullwidth hyphen and dot.
         '-' | '.' | '_' | '\u{200c}' | '\u{200d}' | '\u{ff0d}' | '\u{ff0e}' => false,
+        // The soft hyphen, quotes, general punctuation, a CJK comma and the byte-order mark.
         '\u{ad}' | '«' | '»' | '\u{2000}'..='\u{206f}' | '、' | '\u{feff}' => true,
+        // Fullwidth punctuation.
         '\u{ff01}'..='\u{ff0f}' | '\u{ff1a}'..='\u{ff20}' => true,
         _ => character.is_whitespace() || character.is_control() || character.is_ascii_punctuation(),
     }

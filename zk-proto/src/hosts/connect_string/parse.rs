@@ -1,4 +1,4 @@
-//! Takes a connect string apart.
+//! Splits a connect string into its servers and its chroot, and parses each server.
 
 use alloc::vec::Vec;
 
@@ -123,13 +123,13 @@ pub(super) fn read_scheme(scheme: &str) -> Result<Security, ConnectStringErrorRe
 
 /// Splits what follows an opening bracket into address and port.
 pub(super) fn split_brackets(rest: &str) -> Result<(&str, Option<&str>), ConnectStringErrorReason> {
-    let (address, behind) = rest.split_once(']').ok_or(ConnectStringErrorReason::BadBrackets)?;
+    let (address, suffix) = rest.split_once(']').ok_or(ConnectStringErrorReason::BadBrackets)?;
     if !address.is_empty() && !address.contains(':') {
         return Err(ConnectStringErrorReason::BadIpv6);
     }
-    match behind.strip_prefix(':') {
+    match suffix.strip_prefix(':') {
         Some(port) => Ok((address, Some(port))),
-        None if behind.is_empty() => Ok((address, None)),
+        None if suffix.is_empty() => Ok((address, None)),
         None => Err(ConnectStringErrorReason::BadBrackets),
     }
 }

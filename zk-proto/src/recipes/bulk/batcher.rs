@@ -1,4 +1,4 @@
-//! Writes of many tasks that share transactions.
+//! [`WriteBatcher`], which combines the writes of many tasks into shared transactions.
 
 use core::{fmt, future::poll_fn, mem, task::Waker, time::Duration};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::{
     Batch,
     apply::Writer,
-    line::{Line, Ticket},
+    queue::{Ticket, WriteQueue},
 };
 use crate::{
     Chroot,
     client::{Client, Error},
-    recipes::support::{futures::first, session::over},
+    recipes::support::{futures::first, session::client_ended_error},
     request::{Op, OpResult},
     session::{End, Sent},
 };
@@ -19,7 +19,7 @@ use crate::{
 /// How long the next transaction waits at most until the callers of the last one have their
 /// results. They usually write again at once. Without the wait, they would just miss it, and each
 /// of their writes would take two round trips.
-const HAND_OVER: Duration = Duration::from_millis(2);
+const MAX_CALLER_WAIT: Duration = Duration::from_millis(2);
 
 /// Lets independent writes of many tasks share transactions, which costs the servers much less than
 /// a request for each. Cheap to clone; clones share their transactions.
@@ -78,13 +78,13 @@ const HAND_OVER: Duration = Duration::from_millis(2);
 #[derive(Clone)]
 pub struct WriteBatcher {
     client: Client,
-    line: SharedLine,
+    queue: SharedQueue,
 }
 
 impl WriteBatcher {
     /// Creates a batcher. Sends nothing yet.
     pub fn new(client: &Client) -> Self {
-        Self { client: client.for_recipe(), line: SharedLine::default() }
+        Self { client: client.for_recipe(), queue: SharedQueue::default() }
     }
 
     /// Applies an operation, and returns its result.
@@ -99,27 +99,28 @@ impl WriteBatcher {
     }
 
     async fn write_unlimited(&self, op: Op<'_>) -> Result<OpResult, Error> {
-        // An invalid operation in a transaction would make the others go singly.
+        // An invalid operation in a transaction would force the others to be resent as single
+        // requests.
         op.validate().map_err(|error| Error::Invalid(Box::new(error)))?;
         self.client.ensure_open()?;
 
         let bytes = op.logged_bytes(&Chroot::default(), None, 0);
-        let ticket = self.line.with(|line| line.join(bytes));
+        let ticket = self.queue.with(|queue| queue.join(bytes));
         let _place = Place { batcher: self, ticket };
-        let admitted = poll_fn(|cx| self.line.with(|line| line.poll_admitted(ticket, cx.waker()))).await;
+        let admitted = poll_fn(|cx| self.queue.with(|queue| queue.poll_admitted(ticket, cx.waker()))).await;
         admitted.map_err(|sent| self.stopped(sent))?;
 
         let op = op.into_owned();
-        self.change(|line| line.deposit(ticket, op));
-        let result = poll_fn(|cx| self.line.with(|line| line.poll_result(ticket, cx.waker()))).await;
+        self.change(|queue| queue.deposit(ticket, op));
+        let result = poll_fn(|cx| self.queue.with(|queue| queue.poll_result(ticket, cx.waker()))).await;
         result.map_err(|sent| self.stopped(sent))?
     }
 
-    /// Changes the line, and starts the sender if it has work now.
-    fn change<T>(&self, change: impl FnOnce(&mut Line) -> T) -> T {
-        let (changed, is_due) = self.line.with(|line| (change(line), line.claim_start()));
+    /// Changes the queue, and starts the sender if it has work now.
+    fn change<T>(&self, change: impl FnOnce(&mut WriteQueue) -> T) -> T {
+        let (changed, is_due) = self.queue.with(|queue| (change(queue), queue.claim_start()));
         if is_due {
-            let sender = Sender { line: self.line.clone(), is_done: false };
+            let sender = Sender { queue: self.queue.clone(), is_done: false };
             self.client.spawn(|client| async move { sender.run(&client).await });
         }
         changed
@@ -127,7 +128,7 @@ impl WriteBatcher {
 
     /// Returns the error of a write whose sender has ended with the client.
     fn stopped(&self, sent: Sent) -> Error {
-        match over(&self.client) {
+        match client_ended_error(&self.client) {
             error if sent == Sent::No => error,
             Error::AuthFailed(_) => Error::Ended { end: End::AuthFailed, sent },
             Error::Ended { end, .. } => Error::Ended { end, sent },
@@ -143,21 +144,21 @@ impl fmt::Debug for WriteBatcher {
 }
 
 #[derive(Clone, Default)]
-struct SharedLine(Arc<Mutex<Line>>);
+struct SharedQueue(Arc<Mutex<WriteQueue>>);
 
-impl SharedLine {
+impl SharedQueue {
     /// Runs `change` under the lock, and calls the wakers after it.
-    fn with<T>(&self, change: impl FnOnce(&mut Line) -> T) -> T {
-        let mut line = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let changed = change(&mut line);
-        let wakes = mem::take(&mut line.wakes);
-        drop(line);
+    fn with<T>(&self, change: impl FnOnce(&mut WriteQueue) -> T) -> T {
+        let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = change(&mut queue);
+        let wakes = mem::take(&mut queue.wakes);
+        drop(queue);
         wakes.into_iter().for_each(Waker::wake);
         changed
     }
 }
 
-/// A write's place in the line, given up on drop.
+/// A write's place in the queue, given up on drop.
 struct Place<'a> {
     batcher: &'a WriteBatcher,
     ticket: Ticket,
@@ -165,13 +166,14 @@ struct Place<'a> {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        self.batcher.change(|line| line.leave(self.ticket));
+        self.batcher.change(|queue| queue.leave(self.ticket));
     }
 }
 
-/// The background task that sends. No caller does, because it could stop polling at any moment.
+/// The background task that sends the batches. A caller cannot do that, because it could stop
+/// polling at any moment.
 struct Sender {
-    line: SharedLine,
+    queue: SharedQueue,
     is_done: bool,
 }
 
@@ -180,12 +182,12 @@ impl Sender {
     /// overtake the writes that the first has to send again.
     async fn run(mut self, client: &Client) {
         let writer = Writer { client: client.clone(), timeout: None };
-        let callers_gone = || poll_fn(|cx| self.line.with(|line| line.poll_callers_gone(cx.waker())));
+        let callers_gone = || poll_fn(|cx| self.queue.with(|queue| queue.poll_callers_gone(cx.waker())));
         loop {
             let mut batch = Batch::new(client);
-            let combines = self.line.with(|line| {
-                line.take(&mut batch);
-                line.combines()
+            let combines = self.queue.with(|queue| {
+                queue.take(&mut batch);
+                queue.combines()
             });
             if batch.ops.is_empty() {
                 break;
@@ -198,8 +200,8 @@ impl Sender {
             };
             // The operations are dropped outside the lock, because that may run code of a caller.
             let results: Vec<_> = written.into_iter().map(|written| written.result).collect();
-            self.line.with(|line| line.answer(results));
-            _ = client.timeout(HAND_OVER, callers_gone()).await;
+            self.queue.with(|queue| queue.answer(results));
+            _ = client.timeout(MAX_CALLER_WAIT, callers_gone()).await;
         }
         self.is_done = true;
     }
@@ -208,7 +210,7 @@ impl Sender {
 impl Drop for Sender {
     fn drop(&mut self) {
         if !self.is_done {
-            self.line.with(Line::stop);
+            self.queue.with(WriteQueue::stop);
         }
     }
 }

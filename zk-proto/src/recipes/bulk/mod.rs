@@ -1,11 +1,11 @@
-//! Many writes, with hundreds in one request.
+//! Batches independent writes into transactions, for throughput.
 //!
 //! [`BulkWrites`] takes operations from an iterator, and [`WriteBatcher`] from many tasks. A
 //! [`Batch`] decides which of them share a transaction, and [`apply`] sends them.
 
 mod apply;
 mod batcher;
-mod line;
+mod queue;
 
 use core::{
     fmt,
@@ -28,7 +28,7 @@ use crate::{
 pub use batcher::WriteBatcher;
 
 /// The maximum number of operations in a transaction.
-const OPERATIONS: usize = 1000;
+const MAX_OPERATIONS: usize = 1000;
 
 /// Applies many writes, and returns the result of each, as a stream of [`Written`].
 ///
@@ -136,7 +136,7 @@ impl<'a, I: Iterator<Item = Op<'a>>> BulkWrites<'a, I> {
     /// Takes the operations of the next transaction.
     fn take_batch(&mut self) -> Batch<'a> {
         let mut batch = Batch::new(&self.writer.client);
-        while batch.ops.len() < OPERATIONS {
+        while batch.ops.len() < MAX_OPERATIONS {
             let Some(op) = self.ops.next_if(|op| batch.has_room(op)) else { break };
             batch.push(op);
         }
@@ -189,7 +189,7 @@ impl<'a> Batch<'a> {
     }
 
     fn has_room(&self, op: &Op<'_>) -> bool {
-        self.ops.is_empty() || self.ops.len() < OPERATIONS && self.bytes + self.budget.size(op) <= self.budget.limit
+        self.ops.is_empty() || self.ops.len() < MAX_OPERATIONS && self.bytes + self.budget.size(op) <= self.budget.limit
     }
 
     fn push(&mut self, op: Op<'a>) {

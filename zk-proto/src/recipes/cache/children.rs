@@ -119,7 +119,7 @@ impl ChildrenCache {
 
     /// Returns the cached child with this name, if there is one.
     pub fn get(&self, name: &str) -> Option<Arc<CachedNode>> {
-        self.0.shared.with(|known| known.mirror.get(&child(self.path(), name)).cloned())
+        self.0.shared.with(|state| state.mirror.get(&child(self.path(), name)).cloned())
     }
 
     /// Returns the current view.

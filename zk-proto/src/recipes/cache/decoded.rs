@@ -1,15 +1,15 @@
-//! Values that a recipe decodes from the children of a node, each of them once.
+//! Caches the values that a recipe decodes from a [`ChildrenCache`], so that each state of a child
+//! is decoded only once.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{CachedNode, ChildrenCache, ChildrenView};
 use crate::recipes::support::persistent_map::PersistentMap;
 
-/// Values by the names of their nodes, in that order. A copy shares what has not changed since.
+/// Decoded values, sorted by node name. Clones share the unchanged entries.
 pub(crate) type Values<T> = PersistentMap<T>;
 
-/// The values of the latest view of a cache. Those of the next view cost no more than the nodes
-/// that have changed.
+/// The values of the latest view of a cache. For the next view, only the changed nodes are decoded.
 #[derive(Debug)]
 pub(crate) struct Decoded<T>(Mutex<Option<Latest<T>>>);
 

@@ -59,13 +59,13 @@ impl Stream for CacheEvents {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<CacheEvent>> {
         let Self { shared, reader, wait } = self.get_mut();
-        shared.poll_find_or_end(wait, cx, |known| known.next_event(*reader))
+        shared.poll_find_or_end(wait, cx, |state| state.next_event(*reader))
     }
 }
 
 impl Drop for CacheEvents {
     fn drop(&mut self) {
-        let reader = self.shared.with(|known| known.remove_reader(self.reader));
+        let reader = self.shared.with(|state| state.remove_reader(self.reader));
         drop(reader);
     }
 }

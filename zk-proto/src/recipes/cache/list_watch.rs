@@ -1,13 +1,14 @@
-//! Chooses between single watches and a recursive one for the children of a node.
+//! Chooses between one-shot watches and a recursive watch for a `ChildrenCache`.
 //!
-//! With single watches, each new or deleted child costs a list. With a recursive watch, each change
-//! below the children costs an event. The cache shows the same with both.
+//! With one-shot watches, the cache rereads the child list for each new or deleted child. A
+//! recursive watch avoids that, but also reports every change below the children. Those useless
+//! events are *noise*. The cache's contents are the same with both.
 
 use core::time::Duration;
 
 use crate::Instant;
 
-/// More children than this are followed by one recursive watch.
+/// With more children than this, the cache switches to a recursive watch.
 pub(super) const LONG_LIST: usize = 100;
 
 /// The time in which events are counted.
@@ -15,17 +16,18 @@ const PERIOD: Duration = Duration::from_secs(60);
 
 /// By how many events per period those from deeper nodes may outnumber those of the children. The
 /// limit increases by one for each child.
-const MAX_FOREIGN_EVENTS: usize = 1_000;
+const MAX_SURPLUS: usize = 1_000;
 
-/// The longest time with single watches before the next try.
+/// The longest time on one-shot watches before the cache tries the recursive watch again.
 const LONGEST_PAUSE: Duration = Duration::from_secs(3_600);
 
-/// Counts the events of a recursive watch that the list has no use for.
+/// Measures the noise of a recursive watch.
 #[derive(Debug)]
 pub(super) struct Noise {
     period_end: Instant,
+    /// By how many events the noise outnumbers the children's events in this period.
     surplus: usize,
-    /// The last time with single watches, and its end.
+    /// How long the latest fallback to one-shot watches lasts.
     pause: Duration,
     pause_end: Instant,
 }
@@ -36,19 +38,25 @@ impl Noise {
     }
 
     /// Counts events of the children and below them. If those below are too many, returns for how
-    /// long to use single watches. That doubles while the noise lasts, since each switch costs a
+    /// long to use one-shot watches. That doubles while the noise lasts, since each switch costs a
     /// read for each child.
-    pub(super) fn count(&mut self, now: Instant, own: usize, foreign: usize, children: usize) -> Option<Duration> {
+    pub(super) fn count(
+        &mut self,
+        now: Instant,
+        child_events: usize,
+        noise_events: usize,
+        children: usize,
+    ) -> Option<Duration> {
         if now >= self.period_end {
             self.period_end = now + PERIOD;
             self.surplus = 0;
         }
-        self.surplus = (self.surplus + foreign).saturating_sub(own);
-        if self.surplus <= MAX_FOREIGN_EVENTS + children {
+        self.surplus = (self.surplus + noise_events).saturating_sub(child_events);
+        if self.surplus <= MAX_SURPLUS + children {
             return None;
         }
-        let has_lasted = now < self.pause_end + self.pause;
-        self.pause = if has_lasted { (self.pause * 2).min(LONGEST_PAUSE) } else { PERIOD };
+        let is_recurring = now < self.pause_end + self.pause;
+        self.pause = if is_recurring { (self.pause * 2).min(LONGEST_PAUSE) } else { PERIOD };
         self.pause_end = now + self.pause;
         Some(self.pause)
     }

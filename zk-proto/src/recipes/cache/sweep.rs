@@ -1,4 +1,7 @@
-//! Checks all nodes of a cache in turn, to find the changes whose events a server has withheld.
+//! Periodically checks each node of a cache with `exists`, one node at a time.
+//!
+//! This *sweep* finds the changes whose events a server has
+//! [withheld](crate::recipes::support::recheck).
 
 use core::{future::Future, pin::Pin};
 use std::sync::Arc;
@@ -6,14 +9,14 @@ use std::sync::Arc;
 use super::shared::Shared;
 use crate::{
     client::{Background, Error},
-    recipes::support::recheck::{check_in_turn, pause},
+    recipes::support::recheck::{Checker, check_in_turn, pause},
     record::Stat,
 };
 
 /// A node, and the reply to `exists`.
 pub(super) type Checked = (Arc<str>, Result<Option<Stat>, Error>);
 
-/// The next turn of a cache.
+/// The check of the next node.
 pub(super) type Sweep = Pin<Box<dyn Future<Output = Checked> + Send>>;
 
 /// Checks the node that follows `last`. At the end of the cache, or without `last`, pauses and
@@ -29,7 +32,7 @@ pub(super) fn sweep(client: &Background, shared: &Shared, last: Option<Arc<str>>
                 shared.with(|state| state.mirror.scope.root.clone())
             }
         };
-        let reply = check_in_turn(&client, &path, true).await;
+        let reply = check_in_turn(&client, &path, Checker::Cache).await;
         (path, reply)
     })
 }

@@ -31,13 +31,13 @@ struct ReadyQueue(Mutex<Ready>);
 
 #[derive(Debug, Default)]
 struct Ready {
-    subjects: Vec<WatchKey>,
+    keys: Vec<WatchKey>,
     waker: Option<Waker>,
 }
 
 /// The waker of one watch.
 struct WatchWaker {
-    subject: WatchKey,
+    key: WatchKey,
     ready: Arc<ReadyQueue>,
 }
 
@@ -46,10 +46,10 @@ impl ReadyQueue {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn push(&self, subject: WatchKey) {
+    fn push(&self, key: WatchKey) {
         let waker = {
             let mut queue = self.lock();
-            queue.subjects.push(subject);
+            queue.keys.push(key);
             queue.waker.take()
         };
         if let Some(waker) = waker {
@@ -60,7 +60,7 @@ impl ReadyQueue {
 
 impl Wake for WatchWaker {
     fn wake(self: Arc<Self>) {
-        self.ready.push(self.subject.clone());
+        self.ready.push(self.key.clone());
     }
 }
 
@@ -87,27 +87,27 @@ impl Watches {
     /// Waits until a watch fires, and removes it.
     pub(super) fn poll_next(&mut self, cx: &Context<'_>) -> Poll<WatchKey> {
         loop {
-            let subject = {
+            let key = {
                 let mut queue = self.ready.lock();
-                match queue.subjects.pop() {
-                    Some(subject) => subject,
+                match queue.keys.pop() {
+                    Some(key) => key,
                     None => {
                         queue.waker = Some(cx.waker().clone());
                         return Poll::Pending;
                     }
                 }
             };
-            let Some(watcher) = self.watchers.get_mut(&subject) else { continue };
-            let waker = Arc::new(WatchWaker { subject: subject.clone(), ready: self.ready.clone() });
+            let Some(watcher) = self.watchers.get_mut(&key) else { continue };
+            let waker = Arc::new(WatchWaker { key: key.clone(), ready: self.ready.clone() });
             let event = Pin::new(watcher).poll_next(&mut Context::from_waker(&Waker::from(waker)));
             match event {
                 Poll::Pending => {}
                 Poll::Ready(event) => {
-                    self.watchers.remove(&subject);
+                    self.watchers.remove(&key);
                     // A watch that has ended with its session needs no reaction: the next session
                     // begins with a read of all nodes.
                     if let Some(Ok(_)) = event {
-                        return Poll::Ready(subject);
+                        return Poll::Ready(key);
                     }
                 }
             }

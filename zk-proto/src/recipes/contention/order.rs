@@ -27,7 +27,7 @@ pub(crate) struct Number {
 }
 
 /// An upper bound on how far past the wrap concurrent creates can push an exhausted counter.
-const BEYOND: i32 = 1 << 20;
+const MAX_OVERSHOOT: i32 = 1 << 20;
 
 impl Number {
     fn new(value: i32) -> Self {
@@ -38,8 +38,8 @@ impl Number {
     /// after any minus sign. A negative number with ten digits has eleven characters.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let digits = text.strip_prefix('-').unwrap_or(text);
-        let is_filled_up = text.len() == 10 || text.len() == 11 && digits.len() == 10 && !digits.starts_with('0');
-        let is_number = is_filled_up && digits.bytes().all(|byte| byte.is_ascii_digit());
+        let is_padded = text.len() == 10 || text.len() == 11 && digits.len() == 10 && !digits.starts_with('0');
+        let is_number = is_padded && digits.bytes().all(|byte| byte.is_ascii_digit());
         if is_number { text.parse().ok().map(Self::new) } else { None }
     }
 
@@ -64,7 +64,7 @@ impl Number {
 
     /// Returns the value to compare by. Numbers just past the wrap count as `i32::MAX`.
     fn rank(self) -> i32 {
-        if self.value < i32::MIN + BEYOND { i32::MAX } else { self.value }
+        if self.value < i32::MIN + MAX_OVERSHOOT { i32::MAX } else { self.value }
     }
 }
 
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_waiter_is_the_next_only_with_one_node_ahead_and_no_equal() {
+    fn a_waiter_is_next_only_with_one_node_ahead_and_no_tie() {
         let names = ["d#2147483647", "a#0000000003", "stranger", "c#0000000007", "b#0000000005", "e#2147483647"];
         let ahead_of = |own| ahead(own, contenders(&names));
         assert_eq!(ahead_of("a#0000000003"), None);
@@ -234,8 +234,8 @@ mod tests {
         let second = "a#0000000003";
         assert_eq!(ahead_of("c#0000000007"), Some(Ahead::Several { predecessor, second }));
         assert_eq!(ahead_of("d#2147483647"), None);
-        let twins = ["a#0000000003", "b#0000000003", "c#0000000004"];
-        assert!(matches!(ahead("c#0000000004", contenders(&twins)), Some(Ahead::Several { .. })));
+        let tied = ["a#0000000003", "b#0000000003", "c#0000000004"];
+        assert!(matches!(ahead("c#0000000004", contenders(&tied)), Some(Ahead::Several { .. })));
     }
 
     #[test]
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_at_the_ceiling_and_slightly_beyond_are_equal() {
+    fn the_maximum_and_numbers_just_past_the_wrap_are_equal() {
         let names = ["a#2147483646", "b#-2147483648", "c#2147483647", "d#-2147483647", "e#-2140000000"];
         assert_eq!(place("a#2147483646", contenders(&names)), Place::First);
         assert_eq!(place("b#-2147483648", contenders(&names)), Place::Tied(vec!["c#2147483647", "d#-2147483647"]));
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_remaining_numbers_are_counted_up_to_the_ceiling() {
+    fn remaining_counts_up_to_the_maximum() {
         for (number, left) in [(0, 2_147_483_647), (i32::MAX - 3, 3), (i32::MAX, 0), (i32::MIN, 0)] {
             assert_eq!(Number::new(number).remaining(), left, "{number}");
         }

@@ -1,6 +1,6 @@
 //! Converts the values of an instance's JSON to the types of its fields, as Curator's clients do.
 //!
-//! They read with Jackson, which takes a number for a text, a text for a number, and so on.
+//! They read with Jackson, which accepts a number where it expects a string, and vice versa.
 
 use serde_json::Value;
 
@@ -68,7 +68,7 @@ fn service_type(value: &Value) -> Option<Value> {
     serde_json::to_value([Dynamic, Static, Permanent, DynamicSequential].get(index)?).ok()
 }
 
-/// Converts a template in its written form.
+/// Parses a URI template that is given as a string.
 fn uri_spec(value: &Value) -> Option<Value> {
     serde_json::to_value(value.as_str()?.parse::<UriSpec>().ok()?).ok()
 }

@@ -147,16 +147,17 @@ impl ServiceView {
         self.nodes.values().filter_map(|node| node.read.as_ref().ok())
     }
 
-    /// Returns the instance with this name of its node.
+    /// Returns the instance whose node has this name.
     pub(super) fn get(&self, node: &str) -> Option<&Arc<DiscoveredInstance>> {
         self.nodes.get(node)?.read.as_ref().ok()
     }
 
-    /// Returns all instances as [`iter`](Self::iter) does, but begins behind a name.
-    pub(super) fn iter_behind<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a Arc<DiscoveredInstance>> {
-        let behind = self.nodes.range((Bound::Excluded(node), Bound::Unbounded));
+    /// Returns all instances as [`iter`](Self::iter) does, but starts after the name `node`, and
+    /// wraps around.
+    pub(super) fn iter_after<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a Arc<DiscoveredInstance>> {
+        let after = self.nodes.range((Bound::Excluded(node), Bound::Unbounded));
         let up_to = self.nodes.range((Bound::Unbounded, Bound::Included(node)));
-        behind.chain(up_to).filter_map(|(_, node)| node.read.as_ref().ok())
+        after.chain(up_to).filter_map(|(_, node)| node.read.as_ref().ok())
     }
 
     pub(super) fn is_newer_than(&self, other: &Self) -> bool {
@@ -179,10 +180,10 @@ impl ServiceView {
     pub fn unreadable(&self) -> &BTreeMap<Arc<str>, InstanceError> {
         self.unreadable.get_or_init(|| {
             let errors = self.nodes.iter().filter_map(|(name, node)| Some((name, node.read.as_ref().err()?)));
-            let wrong = errors.map(|(name, error)| (self.children.path(name).into(), error.clone()));
+            let undecodable = errors.map(|(name, error)| (self.children.path(name).into(), error.clone()));
             let refused =
                 self.children.errors().map(|(path, error)| (path.into(), InstanceError::Refused(error.clone())));
-            wrong.chain(refused).collect()
+            undecodable.chain(refused).collect()
         })
     }
 

@@ -28,8 +28,8 @@ pub enum Strategy {
 
 /// The state that a strategy keeps between picks.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
-    /// The node's name and creation of the last instance.
+pub(super) struct PickState {
+    /// The node name and creation zxid of the instance that was picked last.
     pub(super) last: Option<(String, Zxid)>,
 }
 
@@ -39,7 +39,7 @@ pub(super) fn pick(
     strategy: Strategy,
     instances: &[&DiscoveredInstance],
     key: Option<&[u8]>,
-    memory: &mut Memory,
+    memory: &mut PickState,
     mut random: impl FnMut() -> u64,
 ) -> Option<usize> {
     let count = u64::try_from(instances.len()).ok().filter(|count| *count > 0)?;
@@ -47,12 +47,12 @@ pub(super) fn pick(
         (Strategy::Random, _) | (Strategy::RendezvousHash, None) => below(random(), count),
         (Strategy::RoundRobin, _) => {
             let is_up_to_last =
-                |one: &&DiscoveredInstance| memory.last.as_ref().is_some_and(|(last, _)| one.node <= *last);
+                |instance: &&DiscoveredInstance| memory.last.as_ref().is_some_and(|(last, _)| instance.node <= *last);
             u64::try_from(instances.partition_point(is_up_to_last)).ok()? % count
         }
         (Strategy::Sticky, _) => {
-            let is_last = |one: &&DiscoveredInstance| {
-                memory.last.as_ref().is_some_and(|(name, created)| one.is_node(name, *created))
+            let is_last = |instance: &&DiscoveredInstance| {
+                memory.last.as_ref().is_some_and(|(name, created)| instance.is_node(name, *created))
             };
             match instances.iter().position(is_last) {
                 Some(same) => return Some(same),
@@ -60,15 +60,15 @@ pub(super) fn pick(
             }
         }
         (Strategy::Weighted(weight), _) => {
-            let weights = || instances.iter().map(|one| u64::from(weight(one)));
+            let weights = || instances.iter().map(|instance| u64::from(weight(instance)));
             match weights().sum() {
                 0 => below(random(), count),
                 total => {
                     let mut left = below(random(), total);
                     return weights().position(|weight| {
-                        let is_it = left < weight;
+                        let is_picked = left < weight;
                         left = left.saturating_sub(weight);
-                        is_it
+                        is_picked
                     });
                 }
             }
@@ -79,7 +79,7 @@ pub(super) fn pick(
     };
     let index = usize::try_from(picked).ok()?;
     if let Strategy::RoundRobin | Strategy::Sticky = strategy {
-        memory.last = instances.get(index).map(|one| one.identity());
+        memory.last = instances.get(index).map(|instance| instance.identity());
     }
     Some(index)
 }
@@ -118,7 +118,7 @@ mod tests {
     }
 
     /// Picks, and returns the ids.
-    fn picks(strategy: Strategy, ids: &[&str], keys: &[Option<&[u8]>], memory: &mut Memory) -> Vec<String> {
+    fn picks(strategy: Strategy, ids: &[&str], keys: &[Option<&[u8]>], memory: &mut PickState) -> Vec<String> {
         let all = instances(ids);
         let all: Vec<&DiscoveredInstance> = all.iter().collect();
         let mut seed = 1_u64;
@@ -126,9 +126,9 @@ mod tests {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             seed
         };
-        let one =
+        let pick_id =
             |key: &Option<&[u8]>| pick(strategy, &all, *key, memory, &mut random).map(|index| all[index].id.clone());
-        keys.iter().filter_map(one).collect()
+        keys.iter().filter_map(pick_id).collect()
     }
 
     #[test]
@@ -140,13 +140,13 @@ mod tests {
             Strategy::Weighted(|_| 1),
             Strategy::RendezvousHash,
         ] {
-            assert_eq!(picks(strategy, &[], &[None, Some(b"key")], &mut Memory::default()), [""; 0], "{strategy:?}");
+            assert_eq!(picks(strategy, &[], &[None, Some(b"key")], &mut PickState::default()), [""; 0], "{strategy:?}");
         }
     }
 
     #[test]
-    fn round_robin_goes_on_behind_the_last_instance_even_if_that_is_gone() {
-        let mut memory = Memory::default();
+    fn round_robin_continues_after_the_last_pick_even_if_it_was_removed() {
+        let mut memory = PickState::default();
         let ids = ["a", "b", "c"];
         assert_eq!(picks(Strategy::RoundRobin, &ids, &[None; 5], &mut memory), ["a", "b", "c", "a", "b"]);
         assert_eq!(picks(Strategy::RoundRobin, &["a", "c", "d"], &[None; 3], &mut memory), ["c", "d", "a"]);
@@ -154,7 +154,7 @@ mod tests {
 
     #[test]
     fn sticky_keeps_its_instance_until_that_is_gone_or_has_registered_again() {
-        let mut memory = Memory::default();
+        let mut memory = PickState::default();
         let first = picks(Strategy::Sticky, &["a", "b", "c"], &[None; 9], &mut memory);
         assert_eq!(first.iter().collect::<BTreeSet<_>>().len(), 1);
         let id = first[0].clone();
@@ -177,11 +177,11 @@ mod tests {
             "b" => 1,
             _ => 3,
         };
-        let picked = picks(Strategy::Weighted(weight), &["a", "b", "c"], &[None; 4_000], &mut Memory::default());
+        let picked = picks(Strategy::Weighted(weight), &["a", "b", "c"], &[None; 4_000], &mut PickState::default());
         let count = |id: &str| picked.iter().filter(|picked| *picked == id).count();
         assert_eq!(count("a"), 0);
         assert!((2_800..3_200).contains(&count("c")), "{}", count("c"));
-        let picked = picks(Strategy::Weighted(|_| 0), &["a", "b"], &[None; 100], &mut Memory::default());
+        let picked = picks(Strategy::Weighted(|_| 0), &["a", "b"], &[None; 100], &mut PickState::default());
         assert_eq!(picked.into_iter().collect::<BTreeSet<_>>().len(), 2);
     }
 
@@ -189,8 +189,8 @@ mod tests {
     fn with_hashing_only_the_keys_of_a_removed_instance_move() {
         let keys: Vec<[u8; 2]> = (0..1_000_u16).map(u16::to_be_bytes).collect();
         let keys: Vec<Option<&[u8]>> = keys.iter().map(|key| Some(&key[..])).collect();
-        let all = picks(Strategy::RendezvousHash, &["a", "b", "c", "d"], &keys, &mut Memory::default());
-        let fewer = picks(Strategy::RendezvousHash, &["d", "a", "c"], &keys, &mut Memory::default());
+        let all = picks(Strategy::RendezvousHash, &["a", "b", "c", "d"], &keys, &mut PickState::default());
+        let fewer = picks(Strategy::RendezvousHash, &["d", "a", "c"], &keys, &mut PickState::default());
         for (before, after) in all.iter().zip(&fewer) {
             assert!(before == "b" || before == after, "{before}, {after}");
         }

@@ -1,4 +1,4 @@
-//! Templates of URIs.
+//! Parses and prints the URI template of a service instance, Curator's `UriSpec`.
 
 use std::{fmt, str::FromStr};
 
@@ -121,24 +121,37 @@ mod tests {
 
     #[test]
     fn variables_are_those_of_the_instance_and_of_the_caller() {
+        struct Case<'a> {
+            spec: &'a str,
+            instance: &'a ServiceInstance,
+            expected: &'a str,
+        }
         let plain = ServiceInstance::new("svc", "id1").address("10.0.0.7").port(80);
         let encrypted = plain.clone().ssl_port(443).service_type(ServiceType::DynamicSequential);
         let [v6, zoned, bracketed] = ["fd00::7", "fe80::7%eth0", "[::1]"].map(|address| plain.clone().address(address));
-        let table = [
-            ("{scheme}://{address}:{port}/?from={address}", &v6, "http://[fd00::7]:80/?from=fd00::7"),
-            ("{address}:{port} //{address}/ u@{address}", &v6, "[fd00::7]:80 //[fd00::7]/ u@[fd00::7]"),
-            ("//[{address}]:{port}", &v6, "//[fd00::7]:80"),
-            ("//{address}", &zoned, "//[fe80::7%25eth0]"),
-            ("//{address}", &bracketed, "//[::1]"),
-            ("//{address}:{port}", &plain, "//10.0.0.7:80"),
-            ("{scheme}://foo.com:{port}", &plain, "http://foo.com:80"),
-            ("{scheme}://foo.com:{ssl-port}", &encrypted, "https://foo.com:443"),
-            ("{ address }/{name}/{id}{nobody}", &plain, "10.0.0.7/svc/id1"),
-            ("{[}{]}{service-type}", &encrypted, "{}dynamic_sequential"),
-            ("{registration-time-utc}{ssl-port}", &plain, "0"),
-            ("", &plain, ""),
+        let cases = [
+            Case {
+                spec: "{scheme}://{address}:{port}/?from={address}",
+                instance: &v6,
+                expected: "http://[fd00::7]:80/?from=fd00::7",
+            },
+            Case {
+                spec: "{address}:{port} //{address}/ u@{address}",
+                instance: &v6,
+                expected: "[fd00::7]:80 //[fd00::7]/ u@[fd00::7]",
+            },
+            Case { spec: "//[{address}]:{port}", instance: &v6, expected: "//[fd00::7]:80" },
+            Case { spec: "//{address}", instance: &zoned, expected: "//[fe80::7%25eth0]" },
+            Case { spec: "//{address}", instance: &bracketed, expected: "//[::1]" },
+            Case { spec: "//{address}:{port}", instance: &plain, expected: "//10.0.0.7:80" },
+            Case { spec: "{scheme}://foo.com:{port}", instance: &plain, expected: "http://foo.com:80" },
+            Case { spec: "{scheme}://foo.com:{ssl-port}", instance: &encrypted, expected: "https://foo.com:443" },
+            Case { spec: "{ address }/{name}/{id}{nobody}", instance: &plain, expected: "10.0.0.7/svc/id1" },
+            Case { spec: "{[}{]}{service-type}", instance: &encrypted, expected: "{}dynamic_sequential" },
+            Case { spec: "{registration-time-utc}{ssl-port}", instance: &plain, expected: "0" },
+            Case { spec: "", instance: &plain, expected: "" },
         ];
-        for (spec, instance, expected) in table {
+        for Case { spec, instance, expected } in cases {
             let spec: UriSpec = spec.parse().unwrap();
             assert_eq!(spec.build(Some(instance), |_| None), expected, "{spec}");
         }

@@ -1,4 +1,7 @@
 //! The guard of a member inside a double barrier, and how it leaves.
+//!
+//! The barrier is open while its child `ready` exists. A *round* lasts from the creation of that
+//! node until the last member to leave deletes it, which *clears* the barrier.
 
 use super::{
     DoubleBarrier, is_race,
@@ -40,7 +43,7 @@ impl DoubleBarrierGuard {
         &self.name
     }
 
-    /// Returns the member's session. When it ends, the other members take this one to have left.
+    /// Returns the member's session. When it ends, the other members treat this one as having left.
     pub fn session(&self) -> SessionId {
         self.session
     }
@@ -148,10 +151,10 @@ impl DoubleBarrierGuard {
 
     /// Deletes the member's own node and `ready` in one transaction, unless the barrier has opened,
     /// closed or been left since.
-    async fn clear(&mut self, version: i32, is_here: bool) -> Result<(), Error> {
+    async fn clear(&mut self, version: i32, has_own_node: bool) -> Result<(), Error> {
         let barrier = &self.barrier;
         let mut multi = barrier.client.multi().set_data(&barrier.path, b"", version);
-        let own = self.own.take().filter(|_| is_here);
+        let own = self.own.take().filter(|_| has_own_node);
         if let Some(own) = &own {
             multi = multi.delete(own.path(), None).in_session(own.session());
         }

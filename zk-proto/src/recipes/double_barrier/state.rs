@@ -1,4 +1,5 @@
-//! What a member does next, given the nodes below the barrier.
+//! Decides the next step of a member that enters or leaves a double barrier, from the children of
+//! the barrier's node. Does no IO.
 
 use crate::Zxid;
 
@@ -75,26 +76,26 @@ mod tests {
 
     #[test]
     fn a_member_decides_by_the_ready_node_first_and_by_the_number_of_members_second() {
-        let see = |names: &[&str], ready: Option<i64>| {
+        let state_of_b = |names: &[&str], ready: Option<i64>| {
             entry_state(("b", Zxid(10)), names.iter().copied(), ready.map(Zxid), 2)
         };
-        assert_eq!(see(&["a", "c", READY], Some(12)), EntryState::Gone);
-        assert_eq!(see(&["b"], None), EntryState::Waiting);
-        assert_eq!(see(&["b", READY], None), EntryState::Waiting, "ready is not a member");
-        assert_eq!(see(&["a", "b"], None), EntryState::Full);
-        assert_eq!(see(&["a", "b", "c"], None), EntryState::Full);
-        assert_eq!(see(&["b"], Some(12)), EntryState::Open(Zxid(12)), "others may have left again");
-        assert_eq!(see(&["a", "b", READY], Some(9)), EntryState::Earlier(Zxid(9)));
+        assert_eq!(state_of_b(&["a", "c", READY], Some(12)), EntryState::Gone);
+        assert_eq!(state_of_b(&["b"], None), EntryState::Waiting);
+        assert_eq!(state_of_b(&["b", READY], None), EntryState::Waiting, "ready is not a member");
+        assert_eq!(state_of_b(&["a", "b"], None), EntryState::Full);
+        assert_eq!(state_of_b(&["a", "b", "c"], None), EntryState::Full);
+        assert_eq!(state_of_b(&["b"], Some(12)), EntryState::Open(Zxid(12)), "others may have left again");
+        assert_eq!(state_of_b(&["a", "b", READY], Some(9)), EntryState::Earlier(Zxid(9)));
     }
 
     #[test]
     fn members_wait_for_the_lowest_and_the_lowest_waits_for_the_highest() {
-        let find = |own: &'static str, names: &'static [&'static str]| next_step(own, names.iter().copied());
-        assert_eq!(find("a", &["c", "a", READY, "b"]), NextStep::WaitFor("c"));
-        assert_eq!(find("b", &["c", "a", READY, "b"]), NextStep::DeleteAndWaitFor("a"));
-        assert_eq!(find("b", &["c", READY]), NextStep::DeleteAndWaitFor("c"), "its node is gone already");
-        assert_eq!(find("a", &["z", READY]), NextStep::DeleteAndWaitFor("z"));
-        assert_eq!(find("a", &["a", READY]), NextStep::Clear);
-        assert_eq!(find("a", &[READY]), NextStep::Clear);
+        let step_of = |own: &'static str, names: &'static [&'static str]| next_step(own, names.iter().copied());
+        assert_eq!(step_of("a", &["c", "a", READY, "b"]), NextStep::WaitFor("c"));
+        assert_eq!(step_of("b", &["c", "a", READY, "b"]), NextStep::DeleteAndWaitFor("a"));
+        assert_eq!(step_of("b", &["c", READY]), NextStep::DeleteAndWaitFor("c"), "its node is gone already");
+        assert_eq!(step_of("a", &["z", READY]), NextStep::DeleteAndWaitFor("z"));
+        assert_eq!(step_of("a", &["a", READY]), NextStep::Clear);
+        assert_eq!(step_of("a", &[READY]), NextStep::Clear);
     }
 }

@@ -97,12 +97,12 @@ impl Candidate {
             let read = client.get_data(path).in_session(session).resend();
             let version = match behind_sync(client.sync(path).in_session(session), read).await {
                 Ok((data, stat)) => {
-                    let mark =
+                    let record =
                         EpochRecord::parse(&data).ok_or_else(|| EpochError::Foreign { path: path.to_string() })?;
-                    if mark.token == term.fencing_token() {
-                        return Ok(mark.epoch);
+                    if record.token == term.fencing_token() {
+                        return Ok(record.epoch);
                     }
-                    Some((mark.epoch, stat.version))
+                    Some((record.epoch, stat.version))
                 }
                 Err(Error::Server(ErrorCode::NoNode)) => None,
                 Err(error) => {
@@ -159,11 +159,11 @@ mod tests {
             ("+7", None),
             ("seven", None),
         ] {
-            let mark = EpochRecord::parse(data.as_bytes()).map(|mark| (mark.epoch, mark.token.0));
-            assert_eq!(mark, expected, "{data:?}");
+            let record = EpochRecord::parse(data.as_bytes()).map(|record| (record.epoch, record.token.0));
+            assert_eq!(record, expected, "{data:?}");
         }
         assert_eq!(EpochRecord::parse(b"\xff"), None);
-        let mark = EpochRecord { epoch: 7, token: FencingToken(9) };
-        assert_eq!(EpochRecord::parse(mark.to_text().as_bytes()), Some(mark));
+        let record = EpochRecord { epoch: 7, token: FencingToken(9) };
+        assert_eq!(EpochRecord::parse(record.to_text().as_bytes()), Some(record));
     }
 }

@@ -43,7 +43,7 @@ pub struct GroupEvents {
     members: Members,
     published: Option<GroupView>,
     is_synced: bool,
-    due: VecDeque<GroupEvent>,
+    pending: VecDeque<GroupEvent>,
 }
 
 impl Members {
@@ -55,13 +55,13 @@ impl Members {
 
 impl GroupEvents {
     pub(super) fn new(members: Members) -> Self {
-        Self { members, published: None, is_synced: false, due: VecDeque::new() }
+        Self { members, published: None, is_synced: false, pending: VecDeque::new() }
     }
 
     /// Waits for the next event. `None` when the client has ended. This method is cancel safe.
     pub async fn next(&mut self) -> Option<GroupEvent> {
         loop {
-            if let Some(event) = self.due.pop_front() {
+            if let Some(event) = self.pending.pop_front() {
                 return Some(event);
             }
             let now = match &self.published {
@@ -75,10 +75,11 @@ impl GroupEvents {
                 Some(names) => names.iter().map(|name| &**name).collect(),
                 None => before.keys().chain(now.members().keys()).map(|name| &**name).collect(),
             };
-            self.due.extend(difference(before, now.members(), &names));
-            if self.is_synced == now.is_stale() {
-                self.is_synced = !now.is_stale();
-                self.due.push_back(if self.is_synced { GroupEvent::Synced } else { GroupEvent::Stale });
+            self.pending.extend(difference(before, now.members(), &names));
+            let is_synced = !now.is_stale();
+            if self.is_synced != is_synced {
+                self.is_synced = is_synced;
+                self.pending.push_back(if self.is_synced { GroupEvent::Synced } else { GroupEvent::Stale });
             }
             self.published = Some(now);
         }
@@ -124,18 +125,35 @@ mod tests {
     }
 
     #[test]
-    fn events_follow_from_the_transactions_that_created_and_set_a_members_node() {
+    fn events_follow_from_the_czxid_and_mzxid_of_each_member() {
+        struct Case {
+            before: Vec<Member>,
+            now: Vec<Member>,
+            expected: Vec<GroupEvent>,
+        }
         use GroupEvent::{Joined, Left, Rejoined, Updated};
         let ann = member("ann", 1, 1);
-        let table = [
-            (vec![], vec![ann.clone()], vec![Joined(ann.clone())]),
-            (vec![ann.clone()], vec![], vec![Left(ann.clone())]),
-            (vec![ann.clone()], vec![ann.clone()], vec![]),
-            (vec![ann.clone()], vec![member("ann", 1, 2)], vec![Updated(member("ann", 1, 2))]),
-            (vec![ann.clone()], vec![member("ann", 3, 3)], vec![Rejoined(member("ann", 3, 3))]),
-            (vec![ann.clone()], vec![member("bob", 3, 3)], vec![Left(ann), Joined(member("bob", 3, 3))]),
+        let cases = [
+            Case { before: vec![], now: vec![ann.clone()], expected: vec![Joined(ann.clone())] },
+            Case { before: vec![ann.clone()], now: vec![], expected: vec![Left(ann.clone())] },
+            Case { before: vec![ann.clone()], now: vec![ann.clone()], expected: vec![] },
+            Case {
+                before: vec![ann.clone()],
+                now: vec![member("ann", 1, 2)],
+                expected: vec![Updated(member("ann", 1, 2))],
+            },
+            Case {
+                before: vec![ann.clone()],
+                now: vec![member("ann", 3, 3)],
+                expected: vec![Rejoined(member("ann", 3, 3))],
+            },
+            Case {
+                before: vec![ann.clone()],
+                now: vec![member("bob", 3, 3)],
+                expected: vec![Left(ann), Joined(member("bob", 3, 3))],
+            },
         ];
-        for (before, now, expected) in table {
+        for Case { before, now, expected } in cases {
             assert_eq!(
                 difference(&group(&before), &group(&now), &BTreeSet::from(["ann", "bob"])),
                 expected,

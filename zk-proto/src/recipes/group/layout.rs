@@ -23,7 +23,7 @@ pub enum GroupLayout {
     KazooShallowParty,
 }
 
-/// The mark that kazoo puts behind the digits.
+/// The suffix of the names in kazoo's `Party`.
 const PARTY: &str = "__party__";
 
 impl GroupLayout {
@@ -64,19 +64,35 @@ mod tests {
 
     #[test]
     fn names_of_other_libraries_are_parsed_as_members() {
-        let table = [
-            (GroupLayout::Curator, "worker-1", "here", Some(("worker-1", "here"))),
-            (GroupLayout::KazooParty, "2df2301d2b0546b1a40cb7594efb1a35__party__", "ann", Some(("ann", ""))),
-            (GroupLayout::KazooParty, "2df2301d2b0546b1a40cb7594efb1a35__lock__0000000000", "ann", None),
-            (
-                GroupLayout::KazooShallowParty,
-                "2df2301d2b0546b1a40cb7594efb1a35-ann-2",
-                "ann-2",
-                Some(("ann-2", "ann-2")),
-            ),
-            (GroupLayout::KazooShallowParty, "stranger", "", None),
+        struct Case {
+            layout: GroupLayout,
+            name: &'static str,
+            data: &'static str,
+            expected: Option<(&'static str, &'static str)>,
+        }
+        let cases = [
+            Case { layout: GroupLayout::Curator, name: "worker-1", data: "here", expected: Some(("worker-1", "here")) },
+            Case {
+                layout: GroupLayout::KazooParty,
+                name: "2df2301d2b0546b1a40cb7594efb1a35__party__",
+                data: "ann",
+                expected: Some(("ann", "")),
+            },
+            Case {
+                layout: GroupLayout::KazooParty,
+                name: "2df2301d2b0546b1a40cb7594efb1a35__lock__0000000000",
+                data: "ann",
+                expected: None,
+            },
+            Case {
+                layout: GroupLayout::KazooShallowParty,
+                name: "2df2301d2b0546b1a40cb7594efb1a35-ann-2",
+                data: "ann-2",
+                expected: Some(("ann-2", "ann-2")),
+            },
+            Case { layout: GroupLayout::KazooShallowParty, name: "stranger", data: "", expected: None },
         ];
-        for (layout, name, data, expected) in table {
+        for Case { layout, name, data, expected } in cases {
             let expected = expected.map(|(id, payload)| (id.to_string(), Bytes::from(payload)));
             assert_eq!(layout.read(name, &Bytes::from(data)), expected, "{layout:?} {name}");
         }

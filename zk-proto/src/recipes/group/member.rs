@@ -1,4 +1,4 @@
-//! A member of a group as others see it, and the members by their ids.
+//! A member of a [`Group`](super::Group), and an index of the members by id.
 
 use std::{cmp::Ordering, sync::Arc};
 

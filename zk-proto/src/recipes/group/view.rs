@@ -86,6 +86,7 @@ impl Members {
         self.cache.changes(&from.children, &to.children)
     }
 
+    /// Decodes the members that the server lists, and updates their index by id.
     fn read(&self, children: ChildrenView) -> GroupView {
         let member = |name: &str, node: &CachedNode, known: Option<&Arc<Member>>| {
             let joined = Some(node.stat.czxid);
@@ -115,6 +116,7 @@ impl Members {
         view
     }
 
+    /// Like [`read`](Self::read), but adds this process's memberships that are not listed yet.
     fn view(&self, children: ChildrenView) -> GroupView {
         let mut view = self.read(children);
         for own in self.own.present().iter() {

@@ -1,9 +1,12 @@
-//! Decides what to do next about a kept node, given what the server shows.
+//! Decides the next step for a [`KeptNode`](super::KeptNode), from the node's `Stat` on the server.
+//!
+//! An *edition* is a version number of the desired data. It is local to the client, and increases
+//! whenever the caller sets new data.
 
 use super::OnForeign;
 use crate::{SessionId, Zxid, record::Stat};
 
-/// The client's side of the decision.
+/// What the client wants, and what it knows from earlier steps.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct View<'a> {
     pub(super) session: SessionId,
@@ -13,8 +16,14 @@ pub(super) struct View<'a> {
     pub(super) on_foreign: OnForeign,
     /// The edition of the data that the node should have.
     pub(super) edition: u64,
-    /// The edition that the node had when last seen, and the transaction that wrote it.
-    pub(super) known: Option<(u64, Zxid)>,
+    pub(super) known: Option<KnownData>,
+}
+
+/// The edition that the node had when last seen, and the transaction that wrote it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KnownData {
+    pub(super) edition: u64,
+    pub(super) mzxid: Zxid,
 }
 
 /// What to do next.
@@ -42,7 +51,7 @@ pub(super) fn next_action(stat: Option<&Stat>, view: &View<'_>) -> Action {
     let wanted_owner = if view.is_ephemeral { view.session } else { SessionId(0) };
     if stat.ephemeral_owner == wanted_owner {
         return match view.known {
-            Some((edition, set)) if set == stat.mzxid => {
+            Some(KnownData { edition, mzxid }) if mzxid == stat.mzxid => {
                 if edition == view.edition {
                     Action::Settled
                 } else {
@@ -72,7 +81,10 @@ mod tests {
     const OTHER: SessionId = SessionId(9);
     const NONE: SessionId = SessionId(0);
 
-    fn view(known: Option<(u64, Zxid)>) -> View<'static> {
+    const CURRENT: KnownData = KnownData { edition: 3, mzxid: Zxid(12) };
+    const OUTDATED: KnownData = KnownData { edition: 2, ..CURRENT };
+
+    fn view(known: Option<KnownData>) -> View<'static> {
         View { session: OURS, former: &[FORMER], is_ephemeral: true, on_foreign: OnForeign::Wait, edition: 3, known }
     }
 
@@ -82,25 +94,30 @@ mod tests {
 
     #[test]
     fn the_next_action_follows_from_the_owner_and_the_last_write() {
-        let table = [
-            (None, None, Action::Create),
-            (Some(node(OURS, 12)), Some((3, Zxid(12))), Action::Settled),
-            (Some(node(OURS, 12)), Some((2, Zxid(12))), Action::Write),
-            (Some(node(OURS, 13)), Some((3, Zxid(12))), Action::Read),
-            (Some(node(OURS, 13)), Some((2, Zxid(12))), Action::Read),
-            (Some(node(OURS, 12)), None, Action::Read),
-            (Some(node(FORMER, 12)), Some((3, Zxid(12))), Action::TakeOver),
-            (Some(node(OTHER, 12)), None, Action::Wait),
-            (Some(node(NONE, 12)), None, Action::Wait),
+        struct Case {
+            stat: Option<Stat>,
+            known: Option<KnownData>,
+            expected: Action,
+        }
+        let cases = [
+            Case { stat: None, known: None, expected: Action::Create },
+            Case { stat: Some(node(OURS, 12)), known: Some(CURRENT), expected: Action::Settled },
+            Case { stat: Some(node(OURS, 12)), known: Some(OUTDATED), expected: Action::Write },
+            Case { stat: Some(node(OURS, 13)), known: Some(CURRENT), expected: Action::Read },
+            Case { stat: Some(node(OURS, 13)), known: Some(OUTDATED), expected: Action::Read },
+            Case { stat: Some(node(OURS, 12)), known: None, expected: Action::Read },
+            Case { stat: Some(node(FORMER, 12)), known: Some(CURRENT), expected: Action::TakeOver },
+            Case { stat: Some(node(OTHER, 12)), known: None, expected: Action::Wait },
+            Case { stat: Some(node(NONE, 12)), known: None, expected: Action::Wait },
         ];
-        for (stat, known, expected) in table {
+        for Case { stat, known, expected } in cases {
             assert_eq!(next_action(stat.as_ref(), &view(known)), expected, "{stat:?}, {known:?}");
         }
     }
 
     #[test]
     fn a_persistent_node_belongs_to_every_client_and_an_ephemeral_one_to_its_session() {
-        let view = View { is_ephemeral: false, ..view(Some((3, Zxid(12)))) };
+        let view = View { is_ephemeral: false, ..view(Some(CURRENT)) };
         let table = [
             (node(NONE, 12), Action::Settled),
             (node(NONE, 13), Action::Read),

@@ -1,4 +1,4 @@
-//! The handle of a kept node.
+//! [`Kept`], the handle through which a program controls a running [`KeptNode`](super::KeptNode).
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     KeptSpec,
-    reconciler::{self, is_lasting},
+    reconciler::{self, is_permanent},
     status::{EndReason, KeptState, Presence, SharedStatus},
 };
 use crate::{
@@ -111,7 +111,7 @@ impl Kept {
     pub async fn established(&self) -> Result<Presence, Error> {
         let settled = |status: &SharedStatus| match &status.state {
             KeptState::Present(presence) if presence.is_current => Some(Ok(presence.clone())),
-            KeptState::Failed(error) if is_lasting(error) => Some(Err(error.clone())),
+            KeptState::Failed(error) if is_permanent(error) => Some(Err(error.clone())),
             KeptState::Ended => Some(Err(ended())),
             KeptState::Present(_) | KeptState::Pending | KeptState::Blocked { .. } | KeptState::Failed(_) => None,
         };
@@ -177,7 +177,13 @@ impl Kept {
     }
 
     fn end(&self, ending: EndReason) {
-        self.status.update(|status| status.ending.is_none() && status.ending.replace(ending).is_none());
+        self.status.update(|status| {
+            let is_first = status.ending.is_none();
+            if is_first {
+                status.ending = Some(ending);
+            }
+            is_first
+        });
     }
 }
 

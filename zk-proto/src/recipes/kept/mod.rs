@@ -278,13 +278,13 @@ impl KeptNode {
         self
     }
 
-    /// Creates a missing parent as a container, for a recipe whose own node that is.
+    /// Creates a missing parent as a container. For recipes that own the parent.
     pub(super) fn in_container(mut self) -> Self {
         self.spec.parent_mode = CreateMode::Container;
         self
     }
 
-    /// Lets the name in the path be a provisional one of `name`.
+    /// Replaces the last segment of the path with `name` when the first session begins.
     pub(super) fn named(mut self, name: &LateName) -> Self {
         self.spec.name = Some(name.clone());
         self

@@ -1,4 +1,4 @@
-//! Deletes a kept node, even if requests for it are still in doubt.
+//! Deletes the node of a [`KeptNode`](super::KeptNode), even if earlier writes to it got no reply.
 
 use super::{
     KeptMode, TOUCH,
@@ -24,18 +24,19 @@ use crate::{
 /// An ephemeral node that is no longer kept.
 struct Unkept {
     context: StepContext,
-    is_numbered: bool,
+    /// False for a sequential node whose number the client has not learned.
+    is_path_known: bool,
     /// The last transaction that the client had seen when it stopped keeping the node.
     until: Zxid,
     /// Covers every attempt to delete the node.
     write: LateWriteTracker,
 }
 
-/// A restore may bring the node back.
+/// Records the path, so that the client deletes the node again if a restore brings it back.
 impl Drop for Unkept {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;
-        if self.is_numbered {
+        if self.is_path_known {
             note_place(client, *session, Place::Node, path, Zxid(0)..=self.until);
         }
     }
@@ -47,7 +48,7 @@ impl Removable for Unkept {
     }
 
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
-        if self.is_numbered {
+        if self.is_path_known {
             self.context.try_to_remove(self.write).await?;
             self.context.remove_late_nodes(Naming::Fixed);
             return Ok(());
@@ -71,14 +72,14 @@ impl StepContext {
     ///
     /// Those of the server, except that the session may be over. The client keeps deleting an
     /// ephemeral node then. A persistent one stays, because any client may rely on it later.
-    pub(super) async fn remove(self, is_numbered: bool) -> Result<(), Error> {
+    pub(super) async fn remove(self, is_path_known: bool) -> Result<(), Error> {
         let client = self.client.clone();
         if self.spec.mode.is_ephemeral() {
             let session = self.session;
             let until = client.last_zxid();
             // No `with_remedy`: a background task may take over, and needs the handle too.
             let write = LateWriteTracker::begin(&client);
-            let unkept = Unkept { context: self, is_numbered, until, write };
+            let unkept = Unkept { context: self, is_path_known, until, write };
             return cleanup::remove(&client, session, unkept).await;
         }
         // No `with_remedy`: the handle must also cover the lost creates of earlier steps.
@@ -87,7 +88,7 @@ impl StepContext {
         retry_in_any_session(&client, remove).await?;
         // If the node was missing, nothing has kept a lost create from landing.
         if self.spec.lost_creates.oldest().is_some() && write.wait(&client).await {
-            let found = retry_in_any_session(&client, || Found::read(&client, &self.path, true)).await?;
+            let found = retry_in_any_session(&client, || Found::read_after_sync(&client, &self.path)).await?;
             if found.is_some_and(|found| self.spec.lost_creates.has_data(&found.data)) {
                 retry_in_any_session(&client, remove).await?;
             }

@@ -21,7 +21,7 @@ use crate::{
         observable::{Subscription, publish},
         retry::{RetryPolicy, demand::Demand},
         revision::Revision,
-        session::over,
+        session::client_ended_error,
     },
     record::{Acl, Stat},
 };
@@ -224,7 +224,7 @@ impl<C: ValueCodec> SharedMap<C> {
         let found = self
             .handle
             .find_or_end(|Published { observed, .. }| (!observed.is_same_as(known)).then(|| observed.clone()));
-        found.await.ok_or_else(|| over(&self.client))
+        found.await.ok_or_else(|| client_ended_error(&self.client))
     }
 
     /// Sets an entry if the key has none yet. Otherwise the outcome is
@@ -313,7 +313,7 @@ impl<C: ValueCodec> SharedMap<C> {
 
     fn update(&self, key: &str) -> Result<Update, Error> {
         // The nodes above may become entries.
-        let update = Update::new(&self.client, &child(&self.root, key))?.retry(self.retry).below_lasting();
+        let update = Update::new(&self.client, &child(&self.root, key))?.retry(self.retry).with_persistent_ancestors();
         let update = if self.has_unique_writes { update.unique_writes() } else { update };
         Ok(match &self.acl {
             Some(acl) => update.acl(acl),

@@ -49,12 +49,12 @@ impl<T> Clone for SharedMapView<T> {
 }
 
 impl<T> SharedMapView<T> {
-    pub(super) fn nothing() -> Self {
+    pub(super) fn empty() -> Self {
         Self(Arc::new(MapState { entries: Entries::default(), changes: 0, errors: BTreeMap::new(), is_stale: true }))
     }
 
     /// Returns the last view, for when no newer one can follow.
-    pub(super) fn when_over(&self) -> Self {
+    pub(super) fn to_stale(&self) -> Self {
         let MapState { entries, changes, errors, .. } = &*self.0;
         let entries = entries.clone();
         let errors = errors.clone();
@@ -76,7 +76,7 @@ impl<T> SharedMapView<T> {
         let known = &self.0.entries;
         let mut entries = if changed.is_some() { known.clone() } else { Entries::default() };
         let mut is_changed = false;
-        let mut look = |path: &str, node: Option<&Arc<CachedNode>>| {
+        let mut update_entry = |path: &str, node: Option<&Arc<CachedNode>>| {
             let Some(key) = key(root, path) else { return };
             let known = known.get_key_value(key);
             let Some(node) = node.filter(|node| !node.data.is_empty()) else {
@@ -97,8 +97,8 @@ impl<T> SharedMapView<T> {
             entries.insert(key, entry);
         };
         match changed {
-            Some(paths) => paths.iter().for_each(|path| look(path, view.get(path))),
-            None => view.iter().for_each(|(path, node)| look(path, Some(node))),
+            Some(paths) => paths.iter().for_each(|path| update_entry(path, view.get(path))),
+            None => view.iter().for_each(|(path, node)| update_entry(path, Some(node))),
         }
         is_changed |= entries.len() != known.len();
         let changes = self.0.changes + u64::from(is_changed);
@@ -207,13 +207,13 @@ pub(super) struct Published<T> {
 
 impl<T> Default for Published<T> {
     fn default() -> Self {
-        Self { observed: SharedMapView::nothing(), is_initialized: false }
+        Self { observed: SharedMapView::empty(), is_initialized: false }
     }
 }
 
 impl<T> Status for Published<T> {
     fn end(&mut self) {
-        self.observed = self.observed.when_over();
+        self.observed = self.observed.to_stale();
     }
 }
 
@@ -232,9 +232,9 @@ pub(super) async fn follow<C: ValueCodec>(
         let known = published.with(|published| published.observed.clone());
         let changed = before.and_then(|before| cache.changes(&before, &view));
         let on_rejected = |path: &str| Report::ValueRejected.emit(&client, path);
-        let (next, is_other) = known.next(cache.path(), &view, changed.as_deref(), &*codec, on_rejected);
+        let (next, has_changed) = known.next(cache.path(), &view, changed.as_deref(), &*codec, on_rejected);
         published.update(|published| {
-            let is_new = is_other || published.is_initialized != view.is_initialized();
+            let is_new = has_changed || published.is_initialized != view.is_initialized();
             if is_new {
                 published.observed = next;
                 published.is_initialized = view.is_initialized();
@@ -258,14 +258,20 @@ mod tests {
 
     #[test]
     fn a_key_is_the_path_below_the_root() {
-        for (root, path, expected) in [
-            ("/app", "/app", None),
-            ("/app", "/app/a", Some("a")),
-            ("/app", "/app/a/b", Some("a/b")),
-            ("/app", "/apple/a", None),
-            ("/", "/", None),
-            ("/", "/a/b", Some("a/b")),
-        ] {
+        struct Case<'a> {
+            root: &'a str,
+            path: &'a str,
+            expected: Option<&'a str>,
+        }
+        let cases = [
+            Case { root: "/app", path: "/app", expected: None },
+            Case { root: "/app", path: "/app/a", expected: Some("a") },
+            Case { root: "/app", path: "/app/a/b", expected: Some("a/b") },
+            Case { root: "/app", path: "/apple/a", expected: None },
+            Case { root: "/", path: "/", expected: None },
+            Case { root: "/", path: "/a/b", expected: Some("a/b") },
+        ];
+        for Case { root, path, expected } in cases {
             assert_eq!(key(root, path), expected, "{path} from {root}");
         }
     }

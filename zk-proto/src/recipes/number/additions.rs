@@ -1,15 +1,15 @@
-//! Combines the additions of one client to one number into one write.
+//! Batches a client's concurrent additions to an [`AtomicNumber`] into one write.
 //!
-//! Callers put their additions into the number's [`Line`]. A background task, the [`Writer`], reads
-//! the node, and writes the sum of all that are in the line by then: a batch. It does so by one
-//! [`Update`](super::Update), so conflicts, lost replies and refusals are those of a single change,
-//! and its outcome is that of each addition. No caller does the work for others, so a future that
-//! is dropped or not polled delays no other.
+//! Callers put their additions into the number's [`AdditionQueue`]. A background task, the
+//! [`Writer`], reads the node, and adds all queued additions as one *batch*. It uses a single
+//! [`Update`](super::Update), so the additions share its conflicts, lost replies, refusals and
+//! outcome. No caller does the work for others, so a future that is dropped or not polled delays no
+//! other.
 //!
-//! * Each attempt takes all additions that wait. Only if the policy counts attempts, a retry takes
-//!   no new ones, so that each addition gets all of its own.
-//! * The writer has no deadline. An addition that times out or is dropped leaves the line, and with
-//!   that every later sum.
+//! * Each attempt includes all queued additions. But if the retry policy limits the attempts, a
+//!   retry includes no new ones, so that each addition gets the full number of attempts.
+//! * The writer has no deadline. An addition that times out or is dropped leaves the queue, and is
+//!   not part of any later attempt.
 //! * An addition that is out of range is left out of the sum, and fails alone.
 
 use std::{
@@ -32,23 +32,24 @@ use crate::{
     },
 };
 
-/// The result of an addition. `None` if nothing was written, and the caller has to add alone.
+/// The result of an addition. `None` if nothing was written, and the caller must make its own
+/// update.
 type Verdict = Option<Result<Outcome<Counted>, NumberError>>;
 
-/// The lines of one client.
+/// The queues of one client.
 #[derive(Default)]
-struct Lines(Mutex<State>);
+struct AdditionQueues(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// By the path on the server. A line is here as long as its writer runs.
-    lines: BTreeMap<Arc<str>, Line>,
-    /// The id of the next addition, in any line.
+    /// By the path on the server. A queue is here as long as its writer runs.
+    queues: BTreeMap<Arc<str>, AdditionQueue>,
+    /// The id of the next addition, in any queue.
     next_id: u64,
 }
 
 /// The additions to one number that have no verdict yet.
-struct Line {
+struct AdditionQueue {
     /// The handle with the settings that all of them share.
     number: AtomicNumber,
     /// By id, which is the order of arrival.
@@ -70,14 +71,14 @@ impl Status for Option<Verdict> {
     }
 }
 
-impl Lines {
+impl AdditionQueues {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Adds `delta` together with the client's other additions. Returns `None` without a change if the
-/// caller has to add alone.
+/// caller must make its own update.
 pub(super) async fn add(number: &AtomicNumber, delta: i64) -> Verdict {
     let (publisher, verdict) = promise(None);
     let place = Place::take(number, Addition { delta, verdict: publisher })?;
@@ -88,67 +89,71 @@ pub(super) async fn add(number: &AtomicNumber, delta: i64) -> Verdict {
         Err(error) => error,
     };
     match (place.leave(), error) {
-        (Left::TooLate, _) => verdict.await,
-        (Left::InDoubt, _) => Some(Ok(Outcome::Unknown)),
-        (Left::NotApplied, Error::TimedOut { .. }) => Some(Ok(Outcome::NotApplied(Reason::GaveUp))),
-        (Left::NotApplied, ended) => Some(Err(ended.into())),
+        (Withdrawal::TooLate, _) => verdict.await,
+        (Withdrawal::InDoubt, _) => Some(Ok(Outcome::Unknown)),
+        (Withdrawal::NotApplied, Error::TimedOut { .. }) => Some(Ok(Outcome::NotApplied(Reason::GaveUp))),
+        (Withdrawal::NotApplied, ended) => Some(Err(ended.into())),
     }
 }
 
-/// What is known of an addition that leaves its line.
-enum Left {
+/// What is known of an addition that leaves its queue.
+enum Withdrawal {
     NotApplied,
     InDoubt,
     /// The writer has taken it out, and is about to publish its verdict.
     TooLate,
 }
 
-/// The place of an addition in its line. Dropping it withdraws the addition.
+/// The place of an addition in its queue. Dropping it withdraws the addition.
 struct Place {
-    lines: Arc<Lines>,
+    queues: Arc<AdditionQueues>,
     path: Arc<str>,
     id: u64,
 }
 
 impl Place {
-    /// Joins the number's line, and starts a writer if the line is new. `None` if the additions in
-    /// it have other settings.
+    /// Joins the number's queue, and starts a writer if the queue is new. `None` if the additions
+    /// in it have other settings.
     fn take(number: &AtomicNumber, addition: Addition) -> Option<Self> {
         let client = number.update.client();
-        let lines = client.shared_value::<Lines>();
+        let queues = client.shared_value::<AdditionQueues>();
         let path: Arc<str> = client.root().to_server(number.path()).into();
         let (id, is_new) = {
-            let mut state = lines.lock();
+            let mut state = queues.lock();
             let id = state.next_id;
             state.next_id += 1;
-            let is_new = !state.lines.contains_key(&path);
-            let new_line =
-                || Line { number: number.clone(), additions: BTreeMap::new(), in_doubt_until: 0, writer: None };
-            let line = state.lines.entry(path.clone()).or_insert_with(new_line);
-            if line.number.layout != number.layout || !line.number.update.writes_like(&number.update) {
+            let is_new = !state.queues.contains_key(&path);
+            let new_queue = || AdditionQueue {
+                number: number.clone(),
+                additions: BTreeMap::new(),
+                in_doubt_until: 0,
+                writer: None,
+            };
+            let queue = state.queues.entry(path.clone()).or_insert_with(new_queue);
+            if queue.number.layout != number.layout || !queue.number.update.writes_like(&number.update) {
                 return None;
             }
-            line.additions.insert(id, addition);
+            queue.additions.insert(id, addition);
             (id, is_new)
         };
         if is_new {
-            let writer = Writer { lines: lines.clone(), path: path.clone(), batch: Batch::default(), is_done: false };
+            let writer = Writer { queues: queues.clone(), path: path.clone(), batch: Batch::default(), is_done: false };
             // The writer uses the caller's client, so that closing it refuses further additions.
             client.spawn(|_| writer.run(number.clone()));
         }
-        Some(Self { lines, path, id })
+        Some(Self { queues, path, id })
     }
 
-    fn leave(&self) -> Left {
-        let mut state = self.lines.lock();
-        let Some(line) = state.lines.get_mut(&self.path) else { return Left::TooLate };
-        let Some(_addition) = line.additions.remove(&self.id) else { return Left::TooLate };
-        let left = if self.id < line.in_doubt_until { Left::InDoubt } else { Left::NotApplied };
-        let writer = line.writer.take_if(|_| line.additions.is_empty());
+    fn leave(&self) -> Withdrawal {
+        let mut state = self.queues.lock();
+        let Some(queue) = state.queues.get_mut(&self.path) else { return Withdrawal::TooLate };
+        let Some(_addition) = queue.additions.remove(&self.id) else { return Withdrawal::TooLate };
+        let withdrawal = if self.id < queue.in_doubt_until { Withdrawal::InDoubt } else { Withdrawal::NotApplied };
+        let writer = queue.writer.take_if(|_| queue.additions.is_empty());
         // The addition's `Drop` also wakes a task, so both happen outside the mutex.
         drop(state);
         writer.into_iter().for_each(Waker::wake);
-        left
+        withdrawal
     }
 }
 
@@ -163,28 +168,30 @@ impl Drop for Place {
 struct Batch {
     /// The additions with a lower id belong to it.
     end: u64,
-    /// What the latest sum makes of each addition.
+    /// The result of each addition, if the latest attempt is applied.
     counts: BTreeMap<u64, Result<Counted, NumberError>>,
+    /// False until the first attempt.
     has_sum: bool,
 }
 
 impl Batch {
     /// Returns the change that applies the batch to the node that was found.
     fn sum(&mut self, state: &mut State, path: &str, found: Option<&Found>) -> Change {
-        let Some(line) = state.lines.get_mut(path) else { return Change::None };
-        let AtomicNumber { update, layout } = &line.number;
-        if !std::mem::replace(&mut self.has_sum, true) || !update.counts_attempts() {
+        let Some(queue) = state.queues.get_mut(path) else { return Change::None };
+        let AtomicNumber { update, layout } = &queue.number;
+        if !self.has_sum || !update.counts_attempts() {
             self.end = state.next_id;
         }
+        self.has_sum = true;
         self.counts.clear();
         let mut number = layout.read_node(found);
         let mut change = Change::None;
-        for (&id, addition) in line.additions.range(..self.end) {
+        for (&id, addition) in queue.additions.range(..self.end) {
             let counted = number.clone().and_then(|before| {
                 let after = before.checked_add(addition.delta).ok_or(NumberError::Overflow)?;
                 change = Change::Set(layout.write(after).ok_or(NumberError::Overflow)?);
                 number = Ok(after);
-                line.in_doubt_until = line.in_doubt_until.max(id + 1);
+                queue.in_doubt_until = queue.in_doubt_until.max(id + 1);
                 Ok(Counted { before, after })
             });
             self.counts.insert(id, counted);
@@ -206,26 +213,30 @@ impl Batch {
     }
 }
 
-/// The background task of a line.
+/// The background task of a queue.
 struct Writer {
-    lines: Arc<Lines>,
+    queues: Arc<AdditionQueues>,
     path: Arc<str>,
     batch: Batch,
-    /// Whether it has removed its line. A line at its path is another writer's then.
+    /// Whether it has removed its queue. A queue at its path is another writer's then.
     is_done: bool,
 }
 
 impl Writer {
-    /// Writes one batch after another, until the line is empty.
+    /// Writes one batch after another, until the queue is empty.
     async fn run(mut self, number: AtomicNumber) {
         while self.begin_batch() {
-            let Self { lines, path, batch, .. } = &mut self;
-            let sum = |found: Option<&Found>| batch.sum(&mut lines.lock(), path, found);
-            let not_applied = || _ = lines.lock().lines.get_mut(path).map(|line| line.in_doubt_until = 0);
+            let Self { queues, path, batch, .. } = &mut self;
+            let sum = |found: Option<&Found>| batch.sum(&mut queues.lock(), path, found);
+            let not_applied = || {
+                if let Some(queue) = queues.lock().queues.get_mut(path) {
+                    queue.in_doubt_until = 0;
+                }
+            };
             let update = number.update.run_without_deadline(sum, &not_applied);
             let result = first! {
                 result = update => result,
-                () = abandoned(lines, path) => continue,
+                () = abandoned(queues, path) => continue,
             };
             for (id, addition) in self.take_batch() {
                 addition.conclude(self.batch.verdict(id, &result));
@@ -233,24 +244,24 @@ impl Writer {
         }
     }
 
-    /// Begins a batch with the additions that wait. If there are none, removes the line and returns
-    /// false.
+    /// Begins a batch with the additions that wait. If there are none, removes the queue and
+    /// returns false.
     fn begin_batch(&mut self) -> bool {
-        let mut state = self.lines.lock();
+        let mut state = self.queues.lock();
         self.batch = Batch { end: state.next_id, ..Batch::default() };
-        self.is_done = state.lines.get(&self.path).is_none_or(|line| line.additions.is_empty());
+        self.is_done = state.queues.get(&self.path).is_none_or(|queue| queue.additions.is_empty());
         if self.is_done {
-            state.lines.remove(&self.path);
+            state.queues.remove(&self.path);
         }
         !self.is_done
     }
 
-    /// Removes the additions of the batch from the line.
+    /// Removes the additions of the batch from the queue.
     fn take_batch(&self) -> BTreeMap<u64, Addition> {
-        let mut state = self.lines.lock();
-        let Some(line) = state.lines.get_mut(&self.path) else { return BTreeMap::new() };
-        let later = line.additions.split_off(&self.batch.end);
-        std::mem::replace(&mut line.additions, later)
+        let mut state = self.queues.lock();
+        let Some(queue) = state.queues.get_mut(&self.path) else { return BTreeMap::new() };
+        let later = queue.additions.split_off(&self.batch.end);
+        std::mem::replace(&mut queue.additions, later)
     }
 }
 
@@ -260,25 +271,25 @@ impl Drop for Writer {
         if self.is_done {
             return;
         }
-        let Some(line) = self.lines.lock().lines.remove(&self.path) else { return };
-        for (id, addition) in line.additions {
-            addition.conclude((id < line.in_doubt_until).then_some(Ok(Outcome::Unknown)));
+        let Some(queue) = self.queues.lock().queues.remove(&self.path) else { return };
+        for (id, addition) in queue.additions {
+            addition.conclude((id < queue.in_doubt_until).then_some(Ok(Outcome::Unknown)));
         }
     }
 }
 
 impl Addition {
-    /// Wakes the caller. Not under the mutex of the lines, because a waker may add again.
+    /// Wakes the caller. Not under the mutex of the queues, because a waker may add again.
     fn conclude(self, verdict: Verdict) {
         self.verdict.with(|slot| *slot = Some(verdict));
     }
 }
 
-/// Waits until all additions of a line have left.
-async fn abandoned(lines: &Lines, path: &str) {
-    poll_fn(|cx| match lines.lock().lines.get_mut(path) {
-        Some(line) if !line.additions.is_empty() => {
-            line.writer = Some(cx.waker().clone());
+/// Waits until all additions of a queue have left.
+async fn abandoned(queues: &AdditionQueues, path: &str) {
+    poll_fn(|cx| match queues.lock().queues.get_mut(path) {
+        Some(queue) if !queue.additions.is_empty() => {
+            queue.writer = Some(cx.waker().clone());
             Poll::Pending
         }
         Some(_) | None => Poll::Ready(()),

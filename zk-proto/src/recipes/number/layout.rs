@@ -49,6 +49,11 @@ mod tests {
 
     #[test]
     fn each_layout_reads_what_it_writes_and_what_others_write() {
+        struct Case<'a> {
+            layout: NumberLayout,
+            data: &'a [u8],
+            number: i64,
+        }
         for layout in LAYOUTS {
             assert_eq!(layout.read(b""), Some(0), "{layout:?}");
             for number in [0, 1, -1, 258, i64::from(i32::MIN), i64::from(i32::MAX)] {
@@ -56,17 +61,17 @@ mod tests {
                 assert_eq!(layout.read(&written), Some(number), "{layout:?}");
             }
         }
-        let table: [(NumberLayout, &[u8], i64); 8] = [
-            (CuratorLong, b"\0\0\0\0\0\0\x01\x02", 258),
-            (CuratorLong, b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFEwhat follows", -2),
-            (CuratorLong, &i64::MIN.to_be_bytes(), i64::MIN),
-            (CuratorInt, b"\0\0\0\x07", 7),
-            (CuratorInt, b"\x80\0\0\0\0", -0x8000_0000),
-            (Decimal, b"-17", -17),
-            (Decimal, b"+17", 17),
-            (Decimal, b"9223372036854775807", i64::MAX),
+        let cases = [
+            Case { layout: CuratorLong, data: b"\0\0\0\0\0\0\x01\x02", number: 258 },
+            Case { layout: CuratorLong, data: b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFEwhat follows", number: -2 },
+            Case { layout: CuratorLong, data: &i64::MIN.to_be_bytes(), number: i64::MIN },
+            Case { layout: CuratorInt, data: b"\0\0\0\x07", number: 7 },
+            Case { layout: CuratorInt, data: b"\x80\0\0\0\0", number: -0x8000_0000 },
+            Case { layout: Decimal, data: b"-17", number: -17 },
+            Case { layout: Decimal, data: b"+17", number: 17 },
+            Case { layout: Decimal, data: b"9223372036854775807", number: i64::MAX },
         ];
-        for (layout, data, number) in table {
+        for Case { layout, data, number } in cases {
             assert_eq!(layout.read(data), Some(number), "{data:?}");
         }
     }

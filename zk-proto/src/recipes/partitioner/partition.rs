@@ -53,7 +53,7 @@ impl Partition {
 
     /// Returns the guard of the partition's lock.
     pub fn held(&self) -> &LockGuard {
-        &self.acquired.held
+        &self.acquired.guard
     }
 
     /// Waits until the member should release the partition, and returns why. This method is cancel
@@ -64,10 +64,10 @@ impl Partition {
     /// partition keeps its node until it is released, if the session has survived.
     pub async fn ended(&self) -> PartitionEnd {
         first! {
-            loss = self.acquired.held.lost_keeping_node() => PartitionEnd::Lost(loss),
+            loss = self.acquired.guard.lost_keeping_node() => PartitionEnd::Lost(loss),
             reason = self.status.unwanted(&self.name) => match reason {
                 None => PartitionEnd::Reassigned,
-                Some(EndReason::Left | EndReason::Over) => PartitionEnd::Left,
+                Some(EndReason::Left | EndReason::ClientEnded) => PartitionEnd::Left,
             },
         }
     }
@@ -80,14 +80,14 @@ impl Partition {
     ///
     /// As [`LockGuard::release`].
     pub async fn release(self) -> Result<(), Error> {
-        let Self { acquired: Acquired { held, return_signal }, client, .. } = self;
-        let released = match held.status() {
+        let Self { acquired: Acquired { guard, return_signal }, client, .. } = self;
+        let released = match guard.status() {
             LockStatus::Held | LockStatus::InDoubt { .. } => first! {
-                released = client.limit_call(held.release()) => released,
+                released = client.limit_call(guard.release()) => released,
                 _ = client.sleep_until_lapse() => Ok(()),
             },
             LockStatus::Lost(_) => {
-                drop(held);
+                drop(guard);
                 Ok(())
             }
         };

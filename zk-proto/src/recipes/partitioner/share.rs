@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     client::{Client, Error},
-    recipes::{Membership, support::session::over},
+    recipes::{Membership, support::session::client_ended_error},
 };
 
 /// A member's share, until the member [leaves](Self::leave) or the share is dropped. Dropping the
@@ -47,7 +47,7 @@ impl Share {
         let status = &self.status.0;
         match status.take().await {
             Ok((name, acquired)) => Ok(Partition::new(self.client.clone(), name, acquired, status.clone())),
-            Err(EndReason::Left | EndReason::Over) => Err(over(&self.client)),
+            Err(EndReason::Left | EndReason::ClientEnded) => Err(client_ended_error(&self.client)),
         }
     }
 
@@ -62,7 +62,7 @@ impl Share {
     ///
     /// When the client has ended.
     pub async fn changed(&self, known: &ShareState) -> Result<ShareState, Error> {
-        self.status.0.changed(known).await.map_err(|_| over(&self.client))
+        self.status.0.changed(known).await.map_err(|_| client_ended_error(&self.client))
     }
 
     /// Returns the membership in the group of members.

@@ -1,4 +1,8 @@
-//! The state shared by a member's handles and its background tasks.
+//! The state that the handles of a [`Partitioner`](super::Partitioner)'s member share with its
+//! [background tasks](super::tasks).
+//!
+//! One task publishes which partitions the member should have. The task of each such partition
+//! acquires its lock, and *offers* the partition here. `Share::next` then takes it.
 
 use std::{
     collections::VecDeque,
@@ -38,14 +42,14 @@ pub(super) struct Published {
 pub(super) enum EndReason {
     Left,
     /// The client has ended.
-    Over,
+    ClientEnded,
 }
 
 /// A partition that was acquired.
 #[derive(Debug)]
 pub(super) struct Acquired {
     // In this order: the lock is released before the task learns that it was.
-    pub(super) held: LockGuard,
+    pub(super) guard: LockGuard,
     /// Tells the partition's task, when dropped, that the caller no longer has the partition.
     pub(super) return_signal: Publisher<()>,
 }
@@ -91,7 +95,8 @@ impl SharedStatus {
         self.published.find(outcome).await
     }
 
-    /// Waits until the member should not have the partition, which is also so at the end.
+    /// Waits until the member should no longer have the partition. Returns `None` if it was
+    /// reassigned, and otherwise why the member has ended.
     pub(super) async fn unwanted(&self, partition: &str) -> Option<EndReason> {
         self.published
             .find(|published| (published.end.is_some() || !published.wants(partition)).then_some(published.end))
@@ -129,7 +134,7 @@ impl SharedStatus {
             match (next, before.end) {
                 // Dropping the lost guard makes the partition's task acquire it again, if the
                 // member should still have it.
-                (Some((_, lost)), _) if matches!(lost.held.status(), LockStatus::Lost(_)) => continue,
+                (Some((_, lost)), _) if matches!(lost.guard.status(), LockStatus::Lost(_)) => continue,
                 (Some((name, _)), _) if !before.wants(&name) => continue,
                 (Some(taken), _) => return Ok(taken),
                 (None, Some(end)) => return Err(end),
@@ -147,7 +152,13 @@ impl SharedStatus {
 
     /// Ends all tasks of the member, and releases the partitions that were not yet taken.
     pub(super) fn leave(&self) {
-        self.published.update(|published| published.end.is_none() && published.end.replace(EndReason::Left).is_none());
+        self.published.update(|published| {
+            let is_first = published.end.is_none();
+            if is_first {
+                published.end = Some(EndReason::Left);
+            }
+            is_first
+        });
         let ready = std::mem::take(&mut *self.ready());
         drop(ready);
     }
@@ -155,7 +166,7 @@ impl SharedStatus {
 
 impl Status for Published {
     fn end(&mut self) {
-        self.end.get_or_insert(EndReason::Over);
+        self.end.get_or_insert(EndReason::ClientEnded);
         self.state.due = Arc::new([]);
     }
 }

@@ -1,5 +1,7 @@
-//! The background tasks of a member: one follows the members and computes the shares, and one for
-//! each partition acquires its lock.
+//! The background tasks of a [`Partitioner`](super::Partitioner)'s member.
+//!
+//! One task follows the member list, and computes this member's *share*: the partitions that it
+//! should have. Each partition has a further task, which acquires the partition's lock.
 
 use core::time::Duration;
 use std::sync::Arc;
@@ -110,8 +112,8 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
             _ = status.unwanted(partition) => continue,
             acquired = lock.acquire() => acquired,
         };
-        let held = match acquired {
-            Ok(held) => held,
+        let guard = match acquired {
+            Ok(guard) => guard,
             Err(Error::Ended { .. }) => return,
             Err(error) => {
                 status.refuse(error);
@@ -123,7 +125,7 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
         };
         backoff.reset();
         let (return_signal, returned) = promise(());
-        status.offer(partition.clone(), Acquired { held, return_signal });
+        status.offer(partition.clone(), Acquired { guard, return_signal });
         // A lost lock does not end this wait: the caller may still be working on the partition.
         first! {
             _ = returned.ended() => {},

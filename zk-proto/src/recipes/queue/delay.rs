@@ -8,9 +8,8 @@ use super::{
         name_format::{Label, NameFormat},
         store::Store,
     },
-    putting,
+    impl_consumer_methods, impl_producer_methods,
     take::{TakeOptions, WallClock, millis},
-    taking,
 };
 use crate::client::{Client, Error};
 
@@ -79,5 +78,5 @@ impl DelayQueue {
     }
 }
 
-putting!(DelayQueue);
-taking!(DelayQueue);
+impl_producer_methods!(DelayQueue);
+impl_consumer_methods!(DelayQueue);

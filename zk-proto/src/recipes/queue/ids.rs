@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::{
     Put, WhenFull,
-    entries::name_format::as_written,
+    entries::name_format::escape_id,
     work::{Delivery, WorkQueue},
 };
 use crate::{
@@ -125,7 +125,7 @@ impl IdQueue {
     ///
     #[doc = burst_docs!(takes)]
     pub async fn remove(&self, id: &str) -> Result<usize, Error> {
-        self.0.remove(&as_written(id)).await
+        self.0.remove(&escape_id(id)).await
     }
 
     /// Waits for a free item and claims it: see [`WorkQueue::take`].

@@ -6,9 +6,8 @@ use super::{
         name_format::{Label, NameFormat},
         store::Store,
     },
-    putting,
+    impl_consumer_methods, impl_producer_methods,
     take::TakeOptions,
-    taking,
 };
 use crate::client::{Client, Error};
 
@@ -98,5 +97,5 @@ impl PriorityQueue {
     }
 }
 
-putting!(PriorityQueue);
-taking!(PriorityQueue);
+impl_producer_methods!(PriorityQueue);
+impl_consumer_methods!(PriorityQueue);

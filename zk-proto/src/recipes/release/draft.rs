@@ -1,9 +1,15 @@
-//! Writes a large release in several transactions.
+//! Writes a release of [`ConfigReleases`](super::ConfigReleases) that is too large for one
+//! transaction. Until it is complete, such a release is a *draft*.
 //!
-//! While it is being written, an ephemeral node shows that a client is working on it. A client that
-//! wants to delete an incomplete release marks it in a transaction that proves that there is no
-//! such node. And the writer's transactions prove that the release was not marked; they are bound
-//! to the session of the ephemeral node.
+//! An ephemeral *marker* node shows that the draft's writer is alive. It keeps the writer from
+//! racing with a client that [prunes](super::prune) abandoned drafts:
+//!
+//! * The pruning client flags the draft for deletion, in a transaction that fails if the marker
+//!   exists.
+//! * The writer's transactions fail if the draft was flagged, and are bound to the marker's
+//!   session.
+//!
+//! [`layout`](super::layout) describes the nodes, including the *pointer* and the *manifest*.
 
 use bytes::Bytes;
 
@@ -58,7 +64,7 @@ impl Removable for RefusedDraft {
 }
 
 impl<'a> Draft<'a> {
-    /// Writes a release but for its manifest. The inner error is how the attempt has failed.
+    /// Writes all of a release except its manifest. The inner error is how the attempt has failed.
     pub(super) async fn begin(
         store: &'a Store,
         retries: &RetryLoop<'_>,

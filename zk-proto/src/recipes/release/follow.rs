@@ -1,4 +1,7 @@
-//! Reads the current release, and follows the pointer.
+//! The background task of a [`FollowedRelease`](super::FollowedRelease).
+//!
+//! It watches the *pointer*, the node that names the current release (see [`layout`]). Whenever the
+//! pointer changes, the task reads that release, decodes it, and publishes a new view.
 
 use std::{pin::pin, sync::Arc};
 
@@ -34,6 +37,7 @@ pub(super) struct Follower<C: ReleaseCodec> {
 /// The result of following the pointer.
 enum Followed {
     Release(Arc<str>, Settings),
+    /// The pointer is invalid, or a node is too large to read. The task starts no back-off.
     Broken(CodecError),
     /// Nodes of the release are missing or wrong. A copy of the tree may still be writing them.
     Damaged(CodecError),
@@ -53,7 +57,7 @@ impl Backoffs {
 }
 
 impl<C: ReleaseCodec> Follower<C> {
-    /// Reads until no handle is left, or nothing new can come.
+    /// Runs until all handles are dropped or the client has ended.
     pub(super) async fn run(self) {
         first! {
             () = self.publisher.unwanted() => {},
@@ -158,7 +162,7 @@ impl<C: ReleaseCodec> Follower<C> {
     fn publish(&self, view: &NodeView, newest: &NodeView, followed: Option<Followed>) {
         let is_forbidden = matches!(followed, Some(Followed::Refused(ErrorCode::NoAuth)));
         let is_read = followed.is_some() || view.revision().is_none();
-        // Decode outside the lock.
+        // Decode outside the lock. `Some(None)` means that the pointer has moved on.
         let read = followed.map(|followed| match followed {
             Followed::Release(name, settings) => {
                 Some(self.codec.read(&settings).map(|value| NamedRelease { name, value: Arc::new(value) }))
@@ -167,7 +171,7 @@ impl<C: ReleaseCodec> Follower<C> {
             Followed::Refused(code) => Some(Err(CodecError::new(code))),
             Followed::MovedOn => None,
         });
-        // A damaged release is read again and again.
+        // A damaged release is retried, so report it only once for each state of the pointer.
         if matches!(read, Some(Some(Err(_)))) && self.publisher.view().revision != view.revision() {
             Report::ValueRejected.emit(&self.client, &self.paths.current);
         }
@@ -190,7 +194,7 @@ impl<C: ReleaseCodec> Follower<C> {
             }
             observed.revision = view.revision();
             published.is_initialized |= view.is_initialized() && is_read && !is_forbidden;
-            published.trouble = is_forbidden.then_some(Error::Server(ErrorCode::NoAuth)).or(newest.trouble.clone());
+            published.read_error = is_forbidden.then_some(Error::Server(ErrorCode::NoAuth)).or(newest.trouble.clone());
             true
         });
     }

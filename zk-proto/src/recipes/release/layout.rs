@@ -1,4 +1,4 @@
-//! The nodes of releases.
+//! The nodes in which [`ConfigReleases`](super::ConfigReleases) stores its releases.
 //!
 //! ```text
 //! <path>/current                                   0000000007-<32 hex> <32 hex>
@@ -9,11 +9,11 @@
 //! <path>/releases/0000000001-<32 hex>              leaving
 //! ```
 //!
-//! `current` contains the name of the current release, and a unique value for each time that it is
-//! set. A published release contains the number of its settings and their checksum, and has a child
-//! for each setting. While a client writes a release, the release contains `writing`, and an
-//! ephemeral node below `writing` shows that this client is alive. A release with the data
-//! `leaving` will be deleted.
+//! `current` is the *pointer*. It contains the name of the current release, and a unique value for
+//! each time that it is set. A published release contains its *manifest*: the number of its
+//! settings and their checksum. It has a child for each setting. While a client writes a release,
+//! the release contains `writing`, and an ephemeral node below `writing` shows that this client is
+//! alive. A release with the data `leaving` will be deleted.
 
 use std::fmt::Write;
 
@@ -269,7 +269,8 @@ mod tests {
             ("\0", "%00"),
         ];
         for (text, name) in table {
-            assert_eq!((node_name(text), key(name)), (name.to_string(), Some(text.to_string())));
+            assert_eq!(node_name(text), name);
+            assert_eq!(key(name).as_deref(), Some(text));
         }
         for foreign in ["%2", "%zz", "%FF", "a b", "%2e", "%41", "%+1"] {
             assert_eq!(key(foreign), None, "{foreign}");

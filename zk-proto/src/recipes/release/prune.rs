@@ -1,4 +1,6 @@
-//! Deletes releases that are no longer needed.
+//! Deletes the old releases of [`ConfigReleases`](super::ConfigReleases), and abandoned *drafts*
+//! (incomplete releases). [`layout`] describes the nodes, including the *pointer* to the current
+//! release.
 //!
 //! A release is first marked, in a transaction that fails if the pointer or the release was set
 //! since they were read. From then on, the release cannot become current, and its nodes can be
@@ -6,7 +8,7 @@
 
 use super::{
     layout::{self, ReleaseState},
-    store::Store,
+    store::{Store, StoredRelease},
 };
 use crate::{
     client::Error,
@@ -25,8 +27,11 @@ use crate::{
     session::Sent,
 };
 
-/// How often a prune in the background is repeated while the server refuses it.
+/// How often a prune in the background is retried while the server refuses it.
 const RETRIES: usize = 5;
+
+/// The position of the marker's create in the transaction of [`Store::mark_for_deletion`].
+const CREATE_MARKER: usize = 2;
 
 impl Store {
     /// Prunes after a publish. The next publish deletes what the server still refuses in the end.
@@ -65,23 +70,21 @@ impl Store {
         let releases = self.releases().await?;
         // Read the pointer after the releases. A change between the two reads is seen here, and a
         // later one has increased the pointer's version.
-        let Some(current) = self.find(&self.paths.current, false).await? else { return Ok(()) };
+        let Some(current) = Found::read(&self.client, &self.paths.current).await? else { return Ok(()) };
         let pointed = layout::pointed(&current.data).unwrap_or_default();
         let mut kept = 0;
-        for (_, name, found) in releases.iter().rev() {
-            let is_to_go = match ReleaseState::read(&found.data) {
+        for StoredRelease { name, found, .. } in releases.iter().rev() {
+            let must_delete = match ReleaseState::read(&found.data) {
                 Some(ReleaseState::Published(_)) => {
                     kept += 1;
-                    name != pointed && kept > self.keep && self.mark_for_deletion(name, found, &current, false).await?
+                    name != pointed && kept > self.keep && self.mark_for_deletion(name, found, &current).await?
                 }
-                Some(ReleaseState::Writing) => {
-                    name != pointed && self.mark_for_deletion(name, found, &current, true).await?
-                }
+                Some(ReleaseState::Writing) => name != pointed && self.mark_for_deletion(name, found, &current).await?,
                 Some(ReleaseState::Leaving) => name != pointed,
                 // The node was not written by this recipe.
                 None => false,
             };
-            if is_to_go {
+            if must_delete {
                 delete_recursive(&self.client, &self.paths.release(name)).await?;
                 *deleted += 1;
             }
@@ -91,13 +94,8 @@ impl Store {
 
     /// Marks a release for deletion, unless it is current or being written. Returns whether it was
     /// marked.
-    async fn mark_for_deletion(
-        &self,
-        name: &str,
-        found: &Found,
-        current: &Found,
-        is_draft: bool,
-    ) -> Result<bool, Error> {
+    async fn mark_for_deletion(&self, name: &str, found: &Found, current: &Found) -> Result<bool, Error> {
+        let is_draft = matches!(ReleaseState::read(&found.data), Some(ReleaseState::Writing));
         let release = self.paths.release(name);
         let marker = self.paths.marker(name);
         let exactly = |found: &Found| Version::Exactly(found.stat.version);
@@ -118,7 +116,8 @@ impl Store {
             };
             let error = match failure.error {
                 // The parent of the markers is missing.
-                ErrorCode::NoNode if failure.index == 2 && !std::mem::replace(&mut has_ensured, true) => {
+                ErrorCode::NoNode if failure.index == CREATE_MARKER && !has_ensured => {
+                    has_ensured = true;
                     match ensure_container(&self.client, &self.paths.writing, self.acl.as_deref()).await {
                         Ok(()) => continue,
                         Err(error) => error,
@@ -127,15 +126,15 @@ impl Store {
                 ErrorCode::BadVersion | ErrorCode::NoNode | ErrorCode::NodeExists => return Ok(false),
                 code => Error::Server(code),
             };
-            if failure.index != 2 || error.code() != Some(ErrorCode::QuotaExceeded) {
+            if failure.index != CREATE_MARKER || error.code() != Some(ErrorCode::QuotaExceeded) {
                 return Err(error);
             }
             // The draft may be what fills the quota. Its marker was created with it and never comes
-            // back, so a read proves as much.
+            // back, so a read is proof enough. Retry without the marker's create and delete.
             if behind_sync(self.client.sync(&marker), self.client.exists(&marker)).await?.is_some() {
                 return Ok(false);
             }
-            ops.truncate(2);
+            ops.truncate(CREATE_MARKER);
         }
     }
 }

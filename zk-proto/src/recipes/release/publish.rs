@@ -1,4 +1,7 @@
-//! Publishes a release: in one transaction if it fits, otherwise as a draft.
+//! Publishes a release of [`ConfigReleases`](super::ConfigReleases): writes its settings, and sets
+//! the *pointer*, the node that names the current release.
+//!
+//! A small release takes one transaction. A large one is first written as a [`Draft`], in several.
 
 use bytes::Bytes;
 
@@ -29,16 +32,17 @@ impl Store {
     /// When the client has ended, or the server refuses a request.
     pub(super) async fn publish(&self, expected: Expected, settings: &Settings) -> Result<Outcome<String>, Error> {
         let mut retries = RetryLoop::begin(&self.client, self.retry).await?;
-        let published = ReleaseState::Published(Manifest::of(settings)).write();
-        // Writing a large release again after each lost race would fill the server's heap.
-        let mut kept: Option<(Draft<'_>, PriorState)> = None;
+        let manifest = ReleaseState::Published(Manifest::of(settings)).write();
+        // The draft of the last attempt, and the pointer state that it expected. It is reused,
+        // because writing a large release again after each lost race would fill the server's heap.
+        let mut last_draft: Option<(Draft<'_>, PriorState)> = None;
         loop {
             let before = match self.check_pointer(&retries, expected).await? {
                 Outcome::Applied(before) => before,
                 other => return Ok(other.map(|_| String::new())),
             };
             // If the pointer is as it was, the conflict was about the draft.
-            let draft = kept.take().filter(|(_, tried)| before != Some(*tried)).map(|(draft, _)| draft);
+            let draft = last_draft.take().filter(|(_, tried)| before != Some(*tried)).map(|(draft, _)| draft);
             let name = match &draft {
                 Some(draft) => draft.name.clone(),
                 None => match self.next_name(&retries).await? {
@@ -49,17 +53,17 @@ impl Store {
             let batches = self.batches(&name, settings);
             let attempt = match (before, &batches[..]) {
                 (None, _) => WriteAttempt::Conflict,
-                (Some(before), [] | [_]) => self.publish_at_once(&retries, before, &name, &published, &batches).await?,
+                (Some(before), [] | [_]) => self.publish_at_once(&retries, before, &name, &manifest, &batches).await?,
                 (Some(before), _) => {
                     let draft = match draft {
                         Some(draft) => Ok(draft),
                         None => Draft::begin(self, &retries, &name, &batches).await?,
                     };
                     let (attempt, draft) = match draft {
-                        Ok(draft) => draft.publish(&retries, before, published.clone()).await?,
+                        Ok(draft) => draft.publish(&retries, before, manifest.clone()).await?,
                         Err(attempt) => (attempt, None),
                     };
-                    kept = draft.map(|draft| (draft, before));
+                    last_draft = draft.map(|draft| (draft, before));
                     attempt
                 }
             };
@@ -91,11 +95,11 @@ impl Store {
         retries: &RetryLoop<'_>,
         before: PriorState,
         name: &str,
-        published: &Bytes,
+        manifest: &Bytes,
         batches: &[Vec<Part<'_>>],
     ) -> Result<WriteAttempt, Error> {
         let path = self.paths.release(name);
-        let release = self.create(&path, published.clone(), CreateMode::Persistent);
+        let release = self.create(&path, manifest.clone(), CreateMode::Persistent);
         let settings = batches.iter().flatten().map(|part| self.setting(part));
         let ops: Vec<_> = core::iter::once(release).chain(settings).collect();
         let switch = Switch { before, name, proof: Proof::Published, session: None };

@@ -1,4 +1,8 @@
-//! Writes releases, and sets the pointer to them.
+//! Lists the releases of [`ConfigReleases`](super::ConfigReleases), and switches between them.
+//!
+//! The *pointer* is the node that names the current release (see [`layout`]). A *switch* sets it by
+//! compare-and-set, in one transaction with a write to the release's own node. After a lost reply,
+//! either node can show whether the switch was applied.
 
 use std::sync::Arc;
 
@@ -45,7 +49,9 @@ pub(super) struct Store {
     pub(super) paths: Arc<Paths>,
     pub(super) acl: Option<Arc<[Acl]>>,
     pub(super) retry: RetryPolicy,
+    /// The maximum number of settings in one transaction.
     pub(super) batch: usize,
+    /// How many releases a prune keeps.
     pub(super) keep: usize,
 }
 
@@ -75,6 +81,13 @@ pub(super) enum Proof {
     Set(i32),
 }
 
+/// The node of a release, as it was read.
+pub(super) struct StoredRelease {
+    number: u64,
+    pub(super) name: String,
+    pub(super) found: Found,
+}
+
 /// How to set the pointer.
 pub(super) struct Switch<'a> {
     pub(super) before: PriorState,
@@ -98,7 +111,9 @@ impl Store {
                 other => return Ok(other.map(|_| ())),
             };
             let path = self.paths.release(name);
-            let Some(found) = retries.retry_step(|| self.find(&path, true)).await? else { return Ok(timed_out()) };
+            let Some(found) = retries.retry_step(|| Found::read_after_sync(&self.client, &path)).await? else {
+                return Ok(timed_out());
+            };
             let found =
                 found.filter(|found| matches!(ReleaseState::read(&found.data), Some(ReleaseState::Published(_))));
             let Some(Found { data, stat }) = found else { return Ok(Outcome::NotApplied(Reason::Declined)) };
@@ -122,8 +137,8 @@ impl Store {
         }
     }
 
-    /// Checks that the pointer is in the expected state. The inner value is `None` if its parent is
-    /// missing.
+    /// Checks that the pointer is in the expected state. If so, returns `Applied` with that state,
+    /// or with `None` if the pointer's parent is missing.
     pub(super) async fn check_pointer(
         &self,
         retries: &RetryLoop<'_>,
@@ -135,7 +150,7 @@ impl Store {
             // The server may lag behind the leader. Before the caller is told that the pointer has
             // changed, sync and read again.
             let read = || async {
-                if is_fresh { Found::read_latest(client, current).await } else { self.find(current, false).await }
+                if is_fresh { Found::read_latest(client, current).await } else { Found::read(client, current).await }
             };
             let Some(found) = retries.retry_step(read).await? else { return Ok(timed_out()) };
             if !expected.is_met_by(found.as_ref()) {
@@ -207,7 +222,7 @@ impl Store {
             }
         };
         let mut multi = ops.iter().cloned().fold(self.client.multi().op(set), |multi, op| multi.op(op));
-        // A repeat fails at the draft's marker, unless the draft's session lives on.
+        // A resend fails at the draft's marker, unless the draft's session lives on.
         if let Some(session) = switch.session.filter(|_| transmission == Transmission::First) {
             multi = multi.in_session(session);
         }
@@ -239,7 +254,10 @@ impl Store {
     /// Finds out whether the pointer was set, after the reply was lost.
     async fn check_effect(&self, switch: &Switch<'_>, pointer: &Bytes) -> Result<Verdict, Error> {
         let release = self.paths.release(switch.name);
-        let reads = join(self.find(&self.paths.current, true), self.find(&release, true));
+        let reads = join(
+            Found::read_after_sync(&self.client, &self.paths.current),
+            Found::read_after_sync(&self.client, &release),
+        );
         let (current, release) = reads.await;
         let current = current?;
         let release = release?;
@@ -261,10 +279,6 @@ impl Store {
         Ok(evidence::verdict(switch.before, Some(pointer), Content::Unique, now))
     }
 
-    pub(super) async fn find(&self, path: &str, is_fresh: bool) -> Result<Option<Found>, Error> {
-        Found::read(&self.client, path, is_fresh).await
-    }
-
     /// Returns the names of all releases, complete or not. Creates their parent if it is missing.
     pub(super) async fn names(&self) -> Result<Vec<String>, Error> {
         match self.client.get_children(&self.paths.releases).resend().await {
@@ -284,28 +298,28 @@ impl Store {
     /// # Errors
     ///
     /// Those of the client and of the server.
-    pub(super) async fn published(&self) -> Result<Vec<(u64, String, Found)>, Error> {
+    pub(super) async fn published(&self) -> Result<Vec<StoredRelease>, Error> {
         let mut published = self.releases().await?;
-        published.retain(|(_, _, found)| matches!(ReleaseState::read(&found.data), Some(ReleaseState::Published(_))));
+        published.retain(|release| matches!(ReleaseState::read(&release.found.data), Some(ReleaseState::Published(_))));
         Ok(published)
     }
 
     /// Returns all releases, complete or not, sorted by number.
-    pub(super) async fn releases(&self) -> Result<Vec<(u64, String, Found)>, Error> {
+    pub(super) async fn releases(&self) -> Result<Vec<StoredRelease>, Error> {
         let (names, _) = match self.client.get_children(&self.paths.releases).resend().await {
             Err(Error::Server(ErrorCode::NoNode)) => return Ok(Vec::new()),
             names => names?,
         };
         let numbered = names.iter().filter_map(|name| Some((layout::number(name)?, name)));
         let reads = numbered.map(|(number, name)| async move {
-            let found = self.find(&child(&self.paths.releases, name), false).await?;
-            Ok::<_, Error>(found.map(|found| (number, name.to_string(), found)))
+            let found = Found::read(&self.client, &child(&self.paths.releases, name)).await?;
+            Ok::<_, Error>(found.map(|found| StoredRelease { number, name: name.to_string(), found }))
         });
         let mut releases = Vec::new();
         for read in join_all(reads).await {
             releases.extend(read?);
         }
-        releases.sort_unstable_by(|one, other| (one.0, &one.1).cmp(&(other.0, &other.1)));
+        releases.sort_unstable_by(|one, other| (one.number, &one.name).cmp(&(other.number, &other.name)));
         Ok(releases)
     }
 }

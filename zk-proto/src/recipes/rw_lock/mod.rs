@@ -190,8 +190,8 @@ impl RwLock {
     ///
     #[doc = burst_docs!(contends)]
     pub async fn write(&self) -> Result<WriteGuard, Error> {
-        let held = LockGuard::acquire(&self.writers()).await?;
-        Ok(WriteGuard::new(held, self.readers()))
+        let guard = LockGuard::acquire(&self.writers()).await?;
+        Ok(WriteGuard::new(guard, self.readers()))
     }
 
     /// Acquires the lock for writing if no other contender holds it or waits for it. Returns `None`
@@ -205,8 +205,8 @@ impl RwLock {
     ///
     #[doc = burst_docs!(holds_node)]
     pub async fn try_write(&self) -> Result<Option<WriteGuard>, Error> {
-        let held = LockGuard::try_acquire(&self.writers()).await?;
-        Ok(held.map(|held| WriteGuard::new(held, self.readers())))
+        let guard = LockGuard::try_acquire(&self.writers()).await?;
+        Ok(guard.map(|guard| WriteGuard::new(guard, self.readers())))
     }
 
     /// Like [`write`](Self::write), but returns `None` if the lock is not acquired within `limit`.

@@ -18,14 +18,14 @@ use crate::{
 #[derive(Debug)]
 #[must_use = "dropping it releases the lock"]
 pub struct WriteGuard {
-    held: LockGuard,
+    guard: LockGuard,
     /// The lock's queue with the naming rules for readers, for use by a downgrade.
     readers: ContenderQueue,
 }
 
 impl WriteGuard {
-    pub(super) fn new(held: LockGuard, readers: ContenderQueue) -> Self {
-        Self { held, readers }
+    pub(super) fn new(guard: LockGuard, readers: ContenderQueue) -> Self {
+        Self { guard, readers }
     }
 
     /// Converts the write guard into a read guard, atomically. No other writer can acquire the lock
@@ -51,9 +51,9 @@ impl WriteGuard {
     }
 
     async fn downgrade_unlimited(self) -> Result<LockGuard, Error> {
-        let Self { held, readers } = self;
-        let number = held.number();
-        let write = held.into_own();
+        let Self { guard, readers } = self;
+        let number = guard.number();
+        let write = guard.into_own();
         let prefix = (readers.names.prefix)(tagged_name(&readers.client, write.session(), &readers.path));
         let name = number.map(|number| format!("{prefix}{}", number.for_successor()));
         let read = write.replaced_by(child(&readers.path, &name.expect("it stands in line, so it has a number")));
@@ -81,7 +81,7 @@ impl WriteGuard {
     ///
     /// The same as for [`LockGuard::release`].
     pub async fn release(self) -> Result<(), Error> {
-        self.held.release().await
+        self.guard.release().await
     }
 }
 
@@ -89,6 +89,6 @@ impl Deref for WriteGuard {
     type Target = LockGuard;
 
     fn deref(&self) -> &LockGuard {
-        &self.held
+        &self.guard
     }
 }

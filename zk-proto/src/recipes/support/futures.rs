@@ -153,7 +153,8 @@ mod tests {
                 () = ready(()) => 4,
             }
         });
-        assert_eq!((winner, is_polled), (Some(2), false));
+        assert_eq!(winner, Some(2));
+        assert!(!is_polled);
     }
 
     #[test]

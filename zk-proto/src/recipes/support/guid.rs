@@ -1,4 +1,4 @@
-//! Unique names.
+//! Generates unique node names, by which a client recognizes its own nodes.
 
 use std::{
     fmt::Write,
@@ -15,7 +15,7 @@ use crate::{
 /// A random name by which a client finds its own node after the reply to the create was lost.
 ///
 /// It has the form of a UUID of version 4. Its 122 random bits come from the client's
-/// [seed](crate::client::Builder::random_seed), mixed with what the servers have given it. So
+/// [seed](crate::client::Builder::random_seed), mixed with its session id and last zxid. So
 /// clients with equal seeds still have different names.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Guid([u8; 16]);
@@ -25,10 +25,11 @@ impl Guid {
     pub(crate) fn new(client: &Client, session: SessionId) -> Self {
         let mut bytes = [0; 16];
         client.fill_random(&mut bytes);
-        // The zxid tells a client from the one whose session it has resumed.
+        // The zxid distinguishes a client from the one whose session it has resumed.
         let session = session.0.to_le_bytes();
         let zxid = client.last_zxid().0.to_le_bytes();
         let salt = session.into_iter().chain(zxid);
+        // Bytes 6 and 8 hold the UUID's version and variant, which are set below.
         for (index, salt) in (0..16).filter(|index| !matches!(index, 6 | 8)).zip(salt) {
             bytes[index] ^= salt;
         }
@@ -55,7 +56,7 @@ impl Guid {
         HashKey::new([bits as u64, (bits >> 64) as u64])
     }
 
-    /// Replaces the last group. 74 random bits remain.
+    /// Replaces the UUID's last group with a [tag](super::orphans). 74 random bits remain.
     pub(super) fn with_tag(mut self, tag: [u8; 6]) -> Self {
         self.0[10..].copy_from_slice(&tag);
         self
@@ -129,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_written_as_a_uuid_with_dashes_and_without() {
+    fn formats_as_a_uuid_with_and_without_dashes() {
         let guid = Guid(*b"\x01\x23\x45\x67\x89\xAB\x4D\xEF\x80\x12\x34\x56\x78\x9A\xBC\xDE");
         assert_eq!(guid.dashed(), "01234567-89ab-4def-8012-3456789abcde");
         assert_eq!(guid.plain(), "0123456789ab4def80123456789abcde");

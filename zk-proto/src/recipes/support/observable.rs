@@ -1,8 +1,12 @@
-//! The status that a background task publishes, and its handles read.
+//! Shares a status between a recipe's background task and the recipe's handles, like a `watch`
+//! channel.
 //!
-//! The driver drops its tasks when the client ends, at any point of their work, and a panic ends a
-//! task too. So no task announces its own end. Every status has a [`Publisher`], and
-//! [ends](Status::end) when that is dropped, or when the client ends if that comes first.
+//! The task holds the [`Publisher`], and a handle holds the [`Subscription`]. Both dereference to
+//! an [`Observable`], which reads and changes the value.
+//!
+//! A task cannot announce its own end: it may panic, and the driver drops it at any await point
+//! when the client ends. So a status [ends](Status::end) automatically when its publisher is
+//! dropped, or when the client ends if that comes first.
 
 use std::{
     future::poll_fn,
@@ -16,11 +20,12 @@ use crate::client::{Client, EndHook};
 
 /// What a background task knows about the server.
 pub(crate) trait Status {
-    /// Withdraws what only a running task can vouch for: a lock is lost, and a view is stale.
+    /// Updates the status once no task maintains it. For example, a lock becomes lost, and a view
+    /// becomes stale.
     fn end(&mut self);
 }
 
-/// A status without content, for a signal that dropping the publisher gives.
+/// An empty status, which only signals that its publisher was dropped.
 impl Status for () {
     fn end(&mut self) {}
 }
@@ -28,15 +33,16 @@ impl Status for () {
 /// Returns the task's and the handle's side of a new status.
 pub(crate) fn publish<T: Status + Send + 'static>(client: &Client, value: T) -> (Publisher<T>, Subscription<T>) {
     let (mut publisher, subscription) = promise(value);
-    publisher.1 = Some(EndHook::new(client, Waker::from(publisher.0.0.clone())));
+    let end_status = Waker::from(publisher.observable.0.clone());
+    publisher.end_hook = Some(EndHook::new(client, end_status));
     (publisher, subscription)
 }
 
-/// As [`publish`], for a status that only the end of its publisher ends.
+/// As [`publish`], but the status ends only when its publisher is dropped, not with the client.
 pub(crate) fn promise<T: Status>(value: T) -> (Publisher<T>, Subscription<T>) {
-    let slot = Slot { value, end: T::end, is_over: false, is_wanted: true, publisher: None };
+    let slot = Slot { value, end: T::end, has_ended: false, is_wanted: true, publisher: None };
     let observable = Observable(Arc::new(Shared { slot: Mutex::new(slot), readers: Arc::default() }));
-    (Publisher(observable.clone(), None), Subscription(observable))
+    (Publisher { observable: observable.clone(), end_hook: None }, Subscription(observable))
 }
 
 /// Access to a status that keeps neither side alive. Readers see the newest value, and may miss
@@ -50,7 +56,7 @@ struct Shared<T> {
     readers: Arc<Wakers>,
 }
 
-/// The client wakes it when it ends.
+/// The waker of the [`EndHook`]: when the client ends, it ends the status.
 impl<T> Wake for Shared<T> {
     fn wake(self: Arc<Self>) {
         Observable(self).end();
@@ -59,7 +65,11 @@ impl<T> Wake for Shared<T> {
 
 /// The task's side. Dropping it ends the status.
 #[derive(Debug)]
-pub(crate) struct Publisher<T>(Observable<T>, Option<EndHook>);
+pub(crate) struct Publisher<T> {
+    observable: Observable<T>,
+    /// Ends the status when the client ends. `None` for a [`promise`].
+    end_hook: Option<EndHook>,
+}
 
 /// The handle's side. Dropping it tells the task that the status is
 /// [unwanted](Publisher::unwanted).
@@ -69,11 +79,13 @@ pub(crate) struct Subscription<T>(Observable<T>);
 #[derive(Debug)]
 struct Slot<T> {
     value: T,
+    /// [`Status::end`] of `T`.
     end: fn(&mut T),
     /// Whether the status has ended.
-    is_over: bool,
+    has_ended: bool,
     /// Whether the subscription exists.
     is_wanted: bool,
+    /// Wakes the task when the subscription is dropped.
     publisher: Option<Waker>,
 }
 
@@ -105,7 +117,7 @@ impl<T> Observable<T> {
         self.update_slot(|slot| {
             let has_changed = change(&mut slot.value);
             // A task may still run when its client has ended.
-            if slot.is_over {
+            if slot.has_ended {
                 (slot.end)(&mut slot.value);
             }
             has_changed
@@ -115,7 +127,7 @@ impl<T> Observable<T> {
     fn end(&self) {
         self.update_slot(|slot| {
             (slot.end)(&mut slot.value);
-            !std::mem::replace(&mut slot.is_over, true)
+            !std::mem::replace(&mut slot.has_ended, true)
         });
     }
 
@@ -126,20 +138,20 @@ impl<T> Observable<T> {
         }
     }
 
-    /// Waits until `look` returns something for the value. Use it only where the value after
-    /// [`Status::end`] gives `look` an answer, or the wait is meant to last.
-    pub(crate) async fn find<U>(&self, mut look: impl FnMut(&T) -> Option<U>) -> U {
+    /// Waits until `extract` returns `Some` for the value. This keeps waiting after the status has
+    /// ended, so `extract` must accept the ended value, unless the wait is meant to last for ever.
+    pub(crate) async fn find<U>(&self, mut extract: impl FnMut(&T) -> Option<U>) -> U {
         let mut wait = self.wait();
-        poll_fn(|cx| self.poll_slot(&mut wait, cx, |slot| look(&slot.value))).await
+        poll_fn(|cx| self.poll_slot(&mut wait, cx, |slot| extract(&slot.value))).await
     }
 
     /// As [`find`](Self::find), but returns `None` when the status has ended.
-    pub(crate) async fn find_or_end<U>(&self, mut look: impl FnMut(&mut T) -> Option<U>) -> Option<U> {
+    pub(crate) async fn find_or_end<U>(&self, mut extract: impl FnMut(&mut T) -> Option<U>) -> Option<U> {
         let mut wait = self.wait();
-        poll_fn(|cx| self.poll_find_or_end(&mut wait, cx, &mut look)).await
+        poll_fn(|cx| self.poll_find_or_end(&mut wait, cx, &mut extract)).await
     }
 
-    /// Returns the place of a reader that polls.
+    /// Returns the waker registration for a reader that polls by hand.
     pub(crate) fn wait(&self) -> Wait {
         self.0.readers.wait()
     }
@@ -149,9 +161,13 @@ impl<T> Observable<T> {
         &self,
         wait: &mut Wait,
         cx: &Context<'_>,
-        look: impl FnOnce(&mut T) -> Option<U>,
+        extract: impl FnOnce(&mut T) -> Option<U>,
     ) -> Poll<Option<U>> {
-        self.poll_slot(wait, cx, |slot| Some(look(&mut slot.value)).filter(|found| found.is_some() || slot.is_over))
+        self.poll_slot(wait, cx, |slot| {
+            let found = extract(&mut slot.value);
+            let is_ready = found.is_some() || slot.has_ended;
+            is_ready.then_some(found)
+        })
     }
 
     /// Waits until the status has ended.
@@ -159,13 +175,20 @@ impl<T> Observable<T> {
         self.find_or_end(|_| None::<()>).await;
     }
 
-    fn poll_slot<U>(&self, wait: &mut Wait, cx: &Context<'_>, look: impl FnOnce(&mut Slot<T>) -> Option<U>) -> Poll<U> {
+    fn poll_slot<U>(
+        &self,
+        wait: &mut Wait,
+        cx: &Context<'_>,
+        extract: impl FnOnce(&mut Slot<T>) -> Option<U>,
+    ) -> Poll<U> {
         let mut slot = self.slot();
-        if let Some(found) = look(&mut slot) {
+        if let Some(found) = extract(&mut slot) {
             return Poll::Ready(found);
         }
         let replaced = wait.register(cx);
-        drop((slot, replaced));
+        // Release the lock first: dropping a waker may drop a task.
+        drop(slot);
+        drop(replaced);
         Poll::Pending
     }
 }
@@ -223,7 +246,7 @@ impl<T> Deref for Publisher<T> {
     type Target = Observable<T>;
 
     fn deref(&self) -> &Observable<T> {
-        &self.0
+        &self.observable
     }
 }
 

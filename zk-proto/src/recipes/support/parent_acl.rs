@@ -1,7 +1,8 @@
-//! The access control list of a parent that the client creates for a node.
+//! Chooses the ACL of a missing parent that the client creates for a node.
 //!
-//! The right to create a node is a right on its parent. A parent with the list of a node that no
-//! client may change would stay empty for ever, and only the super user could repair it.
+//! The parent cannot simply get the node's ACL, because creating a node needs the `CREATE`
+//! permission on its parent. A parent with the ACL of a read-only node would stay empty for ever,
+//! and only the super user could repair it.
 
 use std::borrow::Cow;
 
@@ -13,16 +14,16 @@ use crate::{
     request::Create2,
 };
 
-/// Returns the list for the missing parent `path` of a node with the list `acl`. It is the first of
+/// Returns the ACL for the missing parent `path` of a node with the ACL `acl`. It is the first of
 /// these that lets this client create children:
 ///
 /// 1. `acl` itself;
-/// 2. `acl`, and all rights for the identities of this client;
-/// 3. if `acl` lets no client create children: all rights for those that it names.
+/// 2. `acl`, and all permissions for the identities of this client;
+/// 3. if `acl` lets no client create children: all permissions for the identities that it names.
 ///
 /// # Errors
 ///
-/// Those of creating `path`, and [`NoAuth`](ErrorCode::NoAuth) when no such list would do. Nothing
+/// Those of creating `path`, and [`NoAuth`](ErrorCode::NoAuth) when no such ACL would do. Nothing
 /// was created then.
 pub(super) async fn for_parent<'a>(client: &Client, path: &str, acl: &'a [Acl]) -> Result<Cow<'a, [Acl]>, Error> {
     let creators = || acl.iter().filter(|entry| entry.perms.contains(Perms::CREATE));
@@ -47,14 +48,15 @@ pub(super) async fn for_parent<'a>(client: &Client, path: &str, acl: &'a [Acl]) 
     Err(Error::Server(ErrorCode::NoAuth))
 }
 
-/// Returns whether this client could create children of `path`, if that had this list.
+/// Returns whether this client could create children of `path`, if that had this ACL.
 ///
-/// Only the server knows who the client is. It answers by a transaction that cannot succeed,
-/// because its last operation creates the child a second time.
+/// Only the server knows who the client is. So this sends a transaction that creates `path` and a
+/// child, and checks the error. The transaction never succeeds, because its last operation creates
+/// the child a second time.
 async fn admits_children(client: &Client, path: &str, acl: &[Acl]) -> Result<bool, Error> {
     let child = format!("{path}/child");
     let parent = Create2 { acl: Some(acl), ..Create2::new(path, b"") };
-    // The server could refuse the client's default list before it looks at the rights.
+    // The server could refuse the client's default ACL before it checks the permissions.
     let open = Acl::open();
     match client.multi().acl(&open).create_with(parent).create(&child, b"").create(&child, b"").await {
         Err(Error::Multi(failure)) if failure.index == 0 => Err(Error::Server(failure.error)),

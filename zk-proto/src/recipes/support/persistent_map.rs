@@ -2,19 +2,19 @@
 //!
 //! Most entries are in one sorted list, which is quick to fill and to search. Later changes are in
 //! a persistent tree above it, so a copy followed by a change costs no more in a large map. When
-//! the tree has grown to a part of the list, both become a new list.
+//! the tree grows beyond a fraction of the list's length, the two are merged into a new list.
 
 use core::{cmp::Ordering, ops::Bound};
 use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
-/// The tree never needs to be smaller than this.
+/// A tree with up to this many changes is never merged into the list.
 const MIN_CHANGES: usize = 256;
 
-/// The tree has at most this part of the list's length, so the list is copied once for as many
-/// changes.
-const CHANGED_PART: usize = 32;
+/// A larger tree is merged once it exceeds the list's length divided by this. That spreads the cost
+/// of copying the list over many changes.
+const ENTRIES_PER_CHANGE: usize = 32;
 
 /// A sorted map from names or paths.
 #[derive(Clone, Debug)]
@@ -140,7 +140,7 @@ impl<V: Clone> PersistentMap<V> {
     }
 
     fn merge_many_changes(&mut self) {
-        if self.changes.size() > MIN_CHANGES.max(self.list.len() / CHANGED_PART) {
+        if self.changes.size() > MIN_CHANGES.max(self.list.len() / ENTRIES_PER_CHANGE) {
             let mut list = Vec::with_capacity(self.len);
             list.extend(self.iter().map(|(key, value)| (key.clone(), value.clone())));
             self.list = Arc::new(list);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn random_changes_give_what_a_plain_map_has_and_leave_copies_alone() {
+    fn random_changes_match_a_btree_map_and_do_not_affect_copies() {
         for seed in 0..8 {
             let mut rng = Rng::new([seed as u8; 32]);
             let mut expected: BTreeMap<Arc<str>, u64> =

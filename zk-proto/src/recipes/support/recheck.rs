@@ -23,7 +23,7 @@ use crate::{
     wire::Text,
 };
 
-/// After so many checks in a row that the client may not make, the recipe reads again and reports
+/// After this many consecutive checks have failed with `NoAuth`, the recipe reads again and reports
 /// the error. Not after the first, so that a wait survives a short change of an ACL.
 const DENIED_CHECKS: u32 = 2;
 
@@ -32,6 +32,14 @@ pub(crate) struct CheckedWatcher {
     watcher: Watcher,
     /// `None` once it has found a change.
     checks: Option<Pin<Box<dyn Future<Output = WatchedEvent> + Send + Sync>>>,
+}
+
+/// The kind of recipe that makes a check. The checks of a client take turns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Checker {
+    /// A holder or a waiter. Its checks go first.
+    Waiter,
+    Cache,
 }
 
 /// What the read that set a watch has shown.
@@ -45,21 +53,21 @@ enum Seen {
 impl CheckedWatcher {
     /// Wraps the watcher of `get_data` or `exists`, which has returned `stat`.
     pub(crate) fn of_data(client: &Client, path: &str, stat: Option<Stat>, watcher: Watcher) -> Self {
-        Self::new(client, path, stat.map_or(Seen::Absent, Seen::Data), watcher, false)
+        Self::new(client, path, stat.map_or(Seen::Absent, Seen::Data), watcher, Checker::Waiter)
     }
 
-    /// As [`of_data`](Self::of_data), for a cache: holders and waiters check first.
+    /// As [`of_data`](Self::of_data), for a cache, whose checks have a lower priority.
     pub(crate) fn of_cached(client: &Client, path: &str, stat: Option<Stat>, watcher: Watcher) -> Self {
-        Self::new(client, path, stat.map_or(Seen::Absent, Seen::Data), watcher, true)
+        Self::new(client, path, stat.map_or(Seen::Absent, Seen::Data), watcher, Checker::Cache)
     }
 
     /// Wraps the watcher of `get_children`, which has returned `stat`.
     pub(crate) fn of_children(client: &Client, path: &str, stat: Stat, watcher: Watcher) -> Self {
-        Self::new(client, path, Seen::Children(stat), watcher, false)
+        Self::new(client, path, Seen::Children(stat), watcher, Checker::Waiter)
     }
 
-    fn new(client: &Client, path: &str, seen: Seen, watcher: Watcher, is_cache: bool) -> Self {
-        let checks = withheld_event(client.clone(), Text::from(path), seen, client.connections(), is_cache);
+    fn new(client: &Client, path: &str, seen: Seen, watcher: Watcher, checker: Checker) -> Self {
+        let checks = withheld_event(client.clone(), Text::from(path), seen, client.connections(), checker);
         Self { watcher, checks: Some(Box::pin(checks)) }
     }
 
@@ -91,8 +99,8 @@ impl Seen {
                 (Revision::of(&now) != Revision::of(&seen)).then_some(WatchedEventKind::NodeDataChanged)
             }
             (Self::Children(seen), Some(now)) if now.czxid == seen.czxid => {
-                let numbers = |stat: Stat| (stat.ctime, stat.pzxid, stat.cversion, stat.num_children);
-                (numbers(now) != numbers(seen)).then_some(WatchedEventKind::NodeChildrenChanged)
+                let child_counters = |stat: Stat| (stat.ctime, stat.pzxid, stat.cversion, stat.num_children);
+                (child_counters(now) != child_counters(seen)).then_some(WatchedEventKind::NodeChildrenChanged)
             }
             (Self::Data(_) | Self::Children(_), _) => Some(WatchedEventKind::NodeDeleted),
         }
@@ -100,12 +108,18 @@ impl Seen {
 }
 
 /// Checks a node until it differs from what was seen.
-async fn withheld_event(client: Client, path: Text, seen: Seen, mut connections: u64, is_cache: bool) -> WatchedEvent {
+async fn withheld_event(
+    client: Client,
+    path: Text,
+    seen: Seen,
+    mut connections: u64,
+    checker: Checker,
+) -> WatchedEvent {
     let mut denied = 0;
     let kind = loop {
         let check = async {
             pause(&client).await;
-            check_in_turn(&client, &path, is_cache).await
+            check_in_turn(&client, &path, checker).await
         };
         let checked = first! {
             () = reconnected(&client, &mut connections) => match client.exists(&path).send().await {
@@ -139,7 +153,7 @@ async fn withheld_event(client: Client, path: Text, seen: Seen, mut connections:
 /// Those of the read.
 pub(crate) async fn next_check(client: &Client, path: &str) -> Result<Option<Stat>, Error> {
     pause(client).await;
-    check_in_turn(client, path, false).await
+    check_in_turn(client, path, Checker::Waiter).await
 }
 
 /// As [`next_check`], until a check succeeds.
@@ -169,8 +183,8 @@ pub(crate) async fn pause(client: &Client) {
 /// # Errors
 ///
 /// Those of the read.
-pub(crate) async fn check_in_turn(client: &Client, path: &str, is_cache: bool) -> Result<Option<Stat>, Error> {
-    while let Some(turn) = client.recheck_turn(is_cache) {
+pub(crate) async fn check_in_turn(client: &Client, path: &str, checker: Checker) -> Result<Option<Stat>, Error> {
+    while let Some(turn) = client.recheck_turn(checker == Checker::Cache) {
         if turn.await.is_err() {
             break;
         }

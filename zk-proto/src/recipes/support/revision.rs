@@ -1,4 +1,4 @@
-//! Tells the states of a node's data apart.
+//! Identifies one state of a node's data, to detect changes.
 
 use crate::{Zxid, record::Stat};
 

@@ -1,4 +1,4 @@
-//! The tasks that wait for one thing. A wait that is given up leaves nothing behind.
+//! A list of the tasks that wait for the same event. A cancelled wait removes its waker.
 
 use std::{
     collections::BTreeMap,
@@ -7,7 +7,7 @@ use std::{
     task::{Context, Wake, Waker},
 };
 
-/// Waking it wakes all tasks that wait, in the order in which they began to.
+/// A waker that wakes all registered tasks, in the order of their registration.
 #[derive(Debug, Default)]
 pub(crate) struct Wakers(Mutex<Table>);
 
@@ -17,7 +17,7 @@ struct Table {
     last_key: u64,
 }
 
-/// The place of one wait. Dropping it removes the task's waker.
+/// One task's registration in [`Wakers`]. Dropping it removes the task's waker.
 #[derive(Debug)]
 pub(crate) struct Wait {
     wakers: Arc<Wakers>,

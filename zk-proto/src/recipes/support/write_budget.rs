@@ -1,5 +1,8 @@
-//! How large a transaction of combined writes may be, and how to keep it from filling a server's
-//! heap.
+//! Limits the size of the transactions into which recipes batch their writes.
+//!
+//! There are two limits. Each transaction must be small enough for the servers to accept. And the
+//! average must be much smaller, because a server keeps its recent transactions in its heap. The
+//! client lowers that average by sending *spacers*: tiny transactions without effect.
 
 use std::sync::Arc;
 
@@ -41,18 +44,23 @@ impl WriteBudget {
         op.logged_bytes(self.client.root(), self.default_acl.as_deref(), self.auth_bytes)
     }
 
-    /// Counts `ops`, which a server has applied in so many `transactions`. Sends transactions
-    /// without effect until the client is down to the average, or to that of single writes. They
-    /// check the one node that every user may read, because an audit log lists each failure. A
-    /// server without that node logs the failed check as a transaction too.
+    /// Accounts for `ops`, which a server has applied in this many `transactions`. Sends spacers
+    /// until the average size is down to [`AVERAGE_BYTES`], or to the size that unbatched writes
+    /// would have.
+    ///
+    /// Spacers check the one node that every user may read, because an audit log lists each
+    /// failure. A server without that node logs the failed check as a transaction too.
     ///
     /// Smaller transactions would each cost a round trip, because a second one in flight overtakes
     /// the first if that has to be sent again.
     pub(crate) fn settle(&self, ops: &[Op<'_>], transactions: usize) {
         let bytes: usize = ops.iter().map(|op| self.size(op)).sum();
         let spacers = self.client.with_write_credit(|credit| {
+            // `credit` is the allowance that earlier transactions have left unused.
             let allowed = *credit as usize + transactions * AVERAGE_BYTES;
-            let spacers = bytes.saturating_sub(allowed).div_ceil(AVERAGE_BYTES).min(ops.len() - transactions);
+            let excess = bytes.saturating_sub(allowed);
+            let max_spacers = ops.len() - transactions;
+            let spacers = excess.div_ceil(AVERAGE_BYTES).min(max_spacers);
             *credit = (allowed + spacers * AVERAGE_BYTES).saturating_sub(bytes).min(TRANSACTION_BYTES) as u32;
             spacers
         });

@@ -11,6 +11,7 @@ const DAY: u64 = 86_400;
 /// begin in March. The leap day is then the last day of its year.
 const DAYS_TO_1970: u64 = 719_468;
 
+/// An *era* is 400 years, after which the Gregorian calendar repeats.
 const DAYS_OF_ERA: u64 = 146_097;
 
 /// The last second of the year 9999.
@@ -60,13 +61,15 @@ pub(super) fn read(text: &str) -> Option<SystemTime> {
     Some(SystemTime::UNIX_EPOCH + Duration::from_secs(days * DAY + hour * 3_600 + minute * 60 + second))
 }
 
-/// Returns the date of a day, counted from 1970-01-01.
+/// Returns the year, month and day of a day number, counted from 1970-01-01.
 fn date(days: u64) -> (u64, u64, u64) {
     let days = days + DAYS_TO_1970;
     let era = days / DAYS_OF_ERA;
     let day_of_era = days % DAYS_OF_ERA;
+    // Leave out the leap days: one in 4 years, none in 100, but one in 400.
     let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    // From March on, the month lengths repeat every 5 months, which have 153 days.
     let from_march = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * from_march + 2) / 5 + 1;
     let month = if from_march < 10 { from_march + 3 } else { from_march - 9 };

@@ -40,7 +40,7 @@ impl Record {
     }
 
     pub(super) fn read(data: &[u8]) -> Read {
-        let fields = std::str::from_utf8(data).ok().and_then(|text| object(text.trim()));
+        let fields = std::str::from_utf8(data).ok().and_then(|text| parse_object(text.trim()));
         let Some(fields) = fields else { return Read::Unreadable };
         let field = |name: &str| fields.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value);
         match (field("version"), field("holder"), field("end")) {
@@ -62,14 +62,14 @@ enum Value {
 }
 
 /// Parses an object of strings and numbers.
-fn object(text: &str) -> Option<Vec<(String, Value)>> {
+fn parse_object(text: &str) -> Option<Vec<(String, Value)>> {
     let mut rest = text.strip_prefix('{')?.strip_suffix('}')?.trim();
     let mut fields = Vec::new();
     while !rest.is_empty() {
-        let (key, after) = string(rest)?;
+        let (key, after) = parse_string(rest)?;
         let after = after.trim_start().strip_prefix(':')?.trim_start();
         let (value, after) = if after.starts_with('"') {
-            let (text, after) = string(after)?;
+            let (text, after) = parse_string(after)?;
             (Value::Text(text), after)
         } else {
             let end = after.find(|char: char| char == ',' || char.is_whitespace()).unwrap_or(after.len());
@@ -90,7 +90,7 @@ fn object(text: &str) -> Option<Vec<(String, Value)>> {
 }
 
 /// Parses a string in quotes, and returns the rest of the text.
-fn string(text: &str) -> Option<(String, &str)> {
+fn parse_string(text: &str) -> Option<(String, &str)> {
     let mut units = Vec::new();
     let mut rest = text.strip_prefix('"')?.chars();
     loop {
@@ -104,7 +104,7 @@ fn string(text: &str) -> Option<(String, &str)> {
                     rest = rest.as_str()[4..].chars();
                 }
                 char => {
-                    let meant = match char {
+                    let unescaped = match char {
                         '"' | '\\' | '/' => char,
                         'b' => '\u{8}',
                         'f' => '\u{C}',
@@ -113,7 +113,7 @@ fn string(text: &str) -> Option<(String, &str)> {
                         't' => '\t',
                         _ => return None,
                     };
-                    units.extend_from_slice(meant.encode_utf16(&mut [0; 2]));
+                    units.extend_from_slice(unescaped.encode_utf16(&mut [0; 2]));
                 }
             },
             char => units.extend_from_slice(char.encode_utf16(&mut [0; 2])),

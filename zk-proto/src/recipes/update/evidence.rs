@@ -148,6 +148,7 @@ mod tests {
     const CHANGED: Children = Children { changed: Zxid(9), ..PARENT };
     const PRESENT: PriorState = PriorState::Present { created: Zxid(7), version: 3 };
 
+    /// Returns the verdict for unique content. `node` is the current `czxid`, version and data.
     fn judge(before: PriorState, wrote: Option<&[u8]>, node: Option<(i64, i32, &[u8])>, parent: Children) -> Verdict {
         let node = node.map(|(created, version, data)| NodeState { created: Zxid(created), version, data });
         let now = CurrentState { node, parent: Some(parent) };
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_has_not_happened_while_the_very_node_is_there() {
+    fn a_delete_was_not_applied_if_the_same_node_still_exists() {
         let delete = |node| judge(PRESENT, None, node, PARENT);
         assert_eq!(delete(Some((7, 3, b"old"))), Verdict::NotApplied);
         assert_eq!(delete(Some((7, 9, b"new"))), Verdict::NotApplied);

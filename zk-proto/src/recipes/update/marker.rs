@@ -1,5 +1,7 @@
-//! A node that shows whether a transaction was applied: the transaction creates it too. It is
-//! ephemeral and has a unique name.
+//! *Markers*: nodes that prove that the write of an [`Update`](super::Update) was applied.
+//!
+//! The write's transaction also creates the marker, an ephemeral node with a unique name below
+//! `<path>-ops`. After a lost reply, the client checks whether the marker exists.
 
 use crate::{
     SessionId,

@@ -1,4 +1,5 @@
-//! Proves by reads alone that several nodes were in certain states at one moment.
+//! Validates a read-only [`Transaction`](super::Transaction) with reads alone, for when the server
+//! refuses the `multi` that would check its nodes.
 
 use crate::{
     SessionId, Zxid,
@@ -8,10 +9,10 @@ use crate::{
     record::Stat,
 };
 
-/// Returns whether there was a moment during this call at which each node was as given. `None`
-/// stands for a missing node.
+/// Returns whether there was a moment during this call at which each node had the `mzxid` of its
+/// given `Stat`. `None` stands for a missing node.
 ///
-/// Reads all nodes twice. A node that shows the same transactions both times has not changed in
+/// Reads all nodes twice. A node that shows the same zxid both times has not changed in
 /// between, so all were as read between the two passes.
 pub(super) async fn is_unchanged(client: &Client, nodes: &[(&str, Option<Stat>)]) -> Result<bool, Error> {
     let session = session(client).await?;
@@ -19,8 +20,8 @@ pub(super) async fn is_unchanged(client: &Client, nodes: &[(&str, Option<Stat>)]
     Ok(first.is_some() && first == read_all(client, session, nodes).await?)
 }
 
-/// Returns for each node the transaction that last set it, or that could have created or deleted
-/// it. `None` when a node is not as given.
+/// Returns the zxid of each node's last change: its `mzxid`, or [`ancestor_pzxid`] for a missing
+/// node. Returns `None` if a node differs from its given state.
 async fn read_all(
     client: &Client,
     session: SessionId,
@@ -34,7 +35,7 @@ async fn read_all(
         }
         let change = match found {
             Some(stat) => stat.mzxid,
-            None => match absence(client, session, path).await? {
+            None => match ancestor_pzxid(client, session, path).await? {
                 Some(change) => change,
                 None => return Ok(None),
             },
@@ -44,9 +45,9 @@ async fn read_all(
     Ok(Some(changes))
 }
 
-/// Returns the last change of the children of the nearest node above a missing one. `None` when
+/// Returns the `pzxid` of a missing node's nearest existing ancestor. `None` when
 /// the missing node, or one between the two, was created meanwhile.
-async fn absence(client: &Client, session: SessionId, path: &str) -> Result<Option<Zxid>, Error> {
+async fn ancestor_pzxid(client: &Client, session: SessionId, path: &str) -> Result<Option<Zxid>, Error> {
     let mut missing = path;
     while let Some(parent) = path::parent(missing) {
         if let Some(stat) = exists(client, session, parent).await? {

@@ -13,7 +13,7 @@ use crate::{
             observable::{Observable, Publisher, Status},
             report::Report,
             retry::demand::Demand,
-            session::over,
+            session::client_ended_error,
         },
     },
 };
@@ -24,12 +24,12 @@ pub(in crate::recipes) struct Published<T> {
     pub(in crate::recipes) observed: SharedView<T>,
     pub(in crate::recipes) is_initialized: bool,
     /// Why the latest read of the node has failed.
-    pub(in crate::recipes) trouble: Option<Error>,
+    pub(in crate::recipes) read_error: Option<Error>,
 }
 
 impl<T> Default for Published<T> {
     fn default() -> Self {
-        Self { observed: SharedView::unread(), is_initialized: false, trouble: None }
+        Self { observed: SharedView::unread(), is_initialized: false, read_error: None }
     }
 }
 
@@ -47,7 +47,7 @@ impl<T> Observable<Published<T>> {
 
     /// Waits until the node was read, or the client may not or cannot read it.
     pub(in crate::recipes) async fn ready(&self, client: &Client, demand: &Demand) -> Result<SharedView<T>, Error> {
-        let found = demand.result(client, self, |published| match &published.trouble {
+        let found = demand.result(client, self, |published| match &published.read_error {
             _ if published.is_initialized => Some(Ok(published.observed.clone())),
             Some(error @ (Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. })) => Some(Err(error.clone())),
             Some(_) | None => None,
@@ -55,14 +55,14 @@ impl<T> Observable<Published<T>> {
         found.await
     }
 
-    /// Waits until `is_it` accepts the status, and returns the view.
+    /// Waits until `predicate` accepts the status, and returns the view.
     pub(in crate::recipes) async fn view_when(
         &self,
         client: &Client,
-        is_it: impl Fn(&Published<T>) -> bool,
+        predicate: impl Fn(&Published<T>) -> bool,
     ) -> Result<SharedView<T>, Error> {
-        let found = self.find_or_end(|published| is_it(published).then(|| published.observed.clone()));
-        found.await.ok_or_else(|| over(client))
+        let found = self.find_or_end(|published| predicate(published).then(|| published.observed.clone()));
+        found.await.ok_or_else(|| client_ended_error(client))
     }
 }
 
@@ -107,17 +107,23 @@ fn publish<C: ValueCodec>(
     published.update(|published| {
         let observed = &mut published.observed;
         match read {
-            Some(Ok(value)) => (observed.value, observed.rejected) = (Some(Arc::new(value)), None),
+            Some(Ok(value)) => {
+                observed.value = Some(Arc::new(value));
+                observed.rejected = None;
+            }
             Some(Err(why)) => {
                 observed.rejected = Some(why);
             }
-            None if revision.is_none() => (observed.value, observed.rejected) = (None, None),
+            None if revision.is_none() => {
+                observed.value = None;
+                observed.rejected = None;
+            }
             None => {}
         }
         observed.revision = revision;
         observed.is_stale = view.is_stale;
         published.is_initialized |= view.is_initialized();
-        published.trouble.clone_from(&view.trouble);
+        published.read_error.clone_from(&view.trouble);
         true
     });
 }

@@ -70,7 +70,7 @@ impl<C: ValueCodec> ValueCodec for Gzip<C> {
             return Err(CodecError::new("the data is not gzip"));
         }
         let mut unpacked = Vec::new();
-        // Java also reads on when several members follow each other.
+        // Like Java, accept several concatenated gzip members.
         let mut decoder = MultiGzDecoder::new(&data[..]).take((self.max_unpacked_bytes as u64).saturating_add(1));
         decoder
             .read_to_end(&mut unpacked)

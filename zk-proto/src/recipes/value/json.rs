@@ -76,7 +76,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> ValueCodec for Jso
     type Value = T;
 
     fn read(&self, data: &Bytes) -> Result<T, CodecError> {
-        serde_json::from_slice(&utf_8(data).map_err(CodecError::new)?).map_err(unreadable)
+        serde_json::from_slice(&utf_8(data).map_err(CodecError::new)?).map_err(redacted_error)
     }
 
     /// # Panics
@@ -88,7 +88,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> ValueCodec for Jso
     }
 
     fn try_write(&self, value: &T) -> Result<Bytes, CodecError> {
-        serde_json::to_vec(value).map(Bytes::from).map_err(unreadable)
+        serde_json::to_vec(value).map(Bytes::from).map_err(redacted_error)
     }
 }
 
@@ -103,7 +103,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> ReleaseCodec for J
             let value: Value = serde_json::from_slice(&text).map_err(|error| invalid(&error))?;
             fields.insert(key.clone(), value);
         }
-        serde_json::from_value(Value::Object(fields)).map_err(unreadable)
+        serde_json::from_value(Value::Object(fields)).map_err(redacted_error)
     }
 
     /// # Panics
@@ -114,7 +114,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> ReleaseCodec for J
     }
 
     fn try_write(&self, value: &T) -> Result<Settings, CodecError> {
-        match serde_json::to_value(value).map_err(unreadable)? {
+        match serde_json::to_value(value).map_err(redacted_error)? {
             Value::Object(fields) => {
                 Ok(fields.into_iter().map(|(key, value)| (key, value.to_string().into())).collect())
             }
@@ -138,7 +138,7 @@ fn utf_8(data: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
 
 /// Returns an error that says what is wrong and where, but leaves out the invalid value, which may
 /// be a password.
-fn unreadable(error: Error) -> CodecError {
+fn redacted_error(error: Error) -> CodecError {
     let text = error.to_string();
     let found = ["invalid type: ", "invalid value: "].iter().find(|begin| text.starts_with(**begin));
     match (found, text.rfind(", expected ")) {

@@ -1,4 +1,4 @@
-//! What a walk reads of each node.
+//! The parts of each node that a [`TreeWalk`](super::TreeWalk) reads.
 
 use crate::{
     record::{Acl, Stat},

@@ -1,8 +1,9 @@
-//! The order in which nodes are returned, and which of them are requested ahead.
+//! Decides the order in which a [`TreeWalk`](super::TreeWalk) returns nodes, and which of them it
+//! reads ahead.
 //!
-//! The queue contains the coming nodes in the order in which they are returned. Children that were
-//! not requested yet are in it by their names. Requesting ahead replaces the names at the front of
-//! the queue by requested nodes.
+//! A queue holds the upcoming nodes in that order. Siblings that were not requested yet share one
+//! item, which lists their paths. Reading ahead turns the paths at the front of the queue into
+//! requested nodes.
 
 use std::{collections::VecDeque, vec};
 
@@ -13,11 +14,11 @@ use super::{
 use crate::{client::Error, recipes::support::cleanup::child};
 
 /// How many nodes at the front of the queue are requested at most, which bounds the memory.
-const AHEAD: usize = 1024;
+const MAX_NODES_AHEAD: usize = 1024;
 
 /// When the received data and the expected size of the data in flight exceed this limit together,
 /// only the next node is requested.
-const AHEAD_BYTES: usize = 16 << 20;
+const MAX_BYTES_AHEAD: usize = 16 << 20;
 
 /// Returns whether to read the node at a path.
 type Filter = Box<dyn FnMut(&str) -> bool + Send>;
@@ -61,7 +62,7 @@ impl Window {
 
     /// Returns whether to request more nodes, even if the next one has arrived.
     pub(super) fn is_due(&self) -> bool {
-        self.yielded >= AHEAD / 4
+        self.yielded >= MAX_NODES_AHEAD / 4
     }
 
     /// Removes and returns the next node, if it is complete.
@@ -96,9 +97,9 @@ impl Window {
     pub(super) fn request_ahead(&mut self, replies: &mut Replies) -> usize {
         self.yielded = 0;
         let mut front = Vec::new();
-        let mut asked = 0;
+        let mut requested = 0;
         let room = replies.room();
-        while front.len() < AHEAD {
+        while front.len() < MAX_NODES_AHEAD {
             match self.queue.pop_front() {
                 Some(Item::Node(key)) => {
                     let children = self.children_of(key, replies);
@@ -110,7 +111,7 @@ impl Window {
                     children.into_iter().for_each(|children| self.queue.push_front(children));
                 }
                 Some(Item::Siblings { mut paths, depth }) => {
-                    let has_room = front.is_empty() || (asked < room && replies.bytes() < AHEAD_BYTES);
+                    let has_room = front.is_empty() || (requested < room && replies.bytes() < MAX_BYTES_AHEAD);
                     let next = if has_room { paths.next() } else { None };
                     let is_last = paths.len() == 0;
                     if !is_last {
@@ -118,14 +119,14 @@ impl Window {
                     }
                     let Some(path) = next else { break };
                     front.push(Item::Node(replies.request(path, depth, is_last)));
-                    asked += 1;
+                    requested += 1;
                 }
                 None => break,
             }
         }
         replies.request_acls();
         front.into_iter().rev().for_each(|item| self.queue.push_front(item));
-        asked
+        requested
     }
 
     /// Takes the children of a node that was read, if it has any.

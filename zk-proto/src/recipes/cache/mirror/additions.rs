@@ -1,13 +1,21 @@
-//! The pending reads that may add a node, which [removals](super::removals) wait for.
+//! Counts a cache's *additions*: the pending reads that may add a node.
+//!
+//! The cache [delays removals](super::removals) until earlier additions are answered. Such a *wait*
+//! covers the additions that are pending when it begins, which are then *awaited*.
+//!
+//! To begin a wait without visiting each read, every addition holds a [`Ticket`], a generation
+//! number. A wait advances the current generation, and all reads with an older ticket are awaited.
 
-/// Counts these reads. Each of them keeps a [`Ticket`].
+/// The numbers of pending and awaited additions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Additions {
     all: usize,
     awaited: usize,
-    /// Reads with any other ticket are awaited.
+    /// The current generation. Reads with any other ticket are awaited.
     ticket: Ticket,
+    /// Identifies the current wait.
     wait_number: u32,
+    /// Whether the current wait has had its one [extension](Self::extend_wait).
     is_extended: bool,
 }
 
@@ -44,7 +52,8 @@ impl Additions {
 
     /// Extends the wait to all reads so far. Only once, or short-lived nodes would make it endless.
     pub(super) fn extend_wait(&mut self) {
-        if !std::mem::replace(&mut self.is_extended, true) {
+        if !self.is_extended {
+            self.is_extended = true;
             self.await_all();
         }
     }
@@ -54,15 +63,18 @@ impl Additions {
         self.awaited = self.all;
     }
 
-    /// Counts a read, unless it has a ticket. An awaited read stays so.
+    /// Counts a read as an addition, and sets its ticket. A read is never counted twice, and an
+    /// awaited read stays awaited.
     pub(super) fn insert(&mut self, ticket: &mut Option<Ticket>, is_awaited: bool) {
         let is_awaited = is_awaited || self.is_awaited(*ticket);
         self.remove(ticket);
-        *ticket = Some(Ticket(self.ticket.0.wrapping_sub(is_awaited.into())));
+        let older = Ticket(self.ticket.0.wrapping_sub(1));
+        *ticket = Some(if is_awaited { older } else { self.ticket });
         self.all += 1;
         self.awaited += usize::from(is_awaited);
     }
 
+    /// Stops counting a read, and clears its ticket.
     pub(super) fn remove(&mut self, ticket: &mut Option<Ticket>) {
         self.awaited -= usize::from(self.is_awaited(*ticket));
         self.all -= usize::from(ticket.take().is_some());

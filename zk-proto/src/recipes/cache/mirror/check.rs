@@ -1,4 +1,5 @@
-//! Compares the copy with `Stat`s that were read without an event, and reads again what differs.
+//! Compares the cached nodes with the `Stat`s from the cache's periodic [`exists`
+//! checks](crate::recipes::cache::sweep), and queues a read of each node that differs.
 
 use std::sync::Arc;
 
@@ -22,9 +23,10 @@ impl Mirror {
         let round = self.pending_reads.round();
         match (self.nodes.get_mut(path), reply) {
             (Some(known), Ok(Some(stat))) if known.node.stat.czxid == stat.czxid => {
-                let is_outdated = if has_data { !known.is_as(stat) } else { stat.aversion != known.acl_version };
+                let is_outdated = if has_data { !known.matches_stat(stat) } else { stat.aversion != known.acl_version };
                 // A list that is not checked in this round is being read.
-                if known.list.checked == round && !known.list.is_of(stat) && self.scope.descends(path) {
+                if known.list.checked_in_round == round && !known.list.is_current_for(stat) && self.scope.descends(path)
+                {
                     known.list.forget(stat);
                     self.touch(path, ReadKind::Children);
                 }
@@ -32,6 +34,7 @@ impl Mirror {
                     self.touch(path, ReadKind::Node);
                 }
             }
+            // The node was deleted, replaced or created, or has become unreadable.
             (Some(_), Ok(_)) | (None, Ok(Some(_))) | (_, Err(Error::Server(ErrorCode::NoAuth))) => {
                 self.touch(path, ReadKind::Node);
             }

@@ -1,4 +1,4 @@
-//! The nodes of a copy, in the order of their paths.
+//! Stores the nodes of a cache in a map that is sorted by path.
 //!
 //! A node comes before all nodes below it. These are not one range of the map, because `/a-b` lies
 //! between `/a` and `/a/b`, but all paths that begin with `/a/` are.
@@ -28,8 +28,9 @@ pub struct CachedNode {
 #[derive(Debug)]
 pub(super) struct KnownNode {
     pub(super) node: Arc<CachedNode>,
+    /// Whether callers can see the node.
     pub(super) is_shown: bool,
-    pub(super) list: List,
+    pub(super) list: ChildListState,
     /// The version of the ACL at the last read that needed permission. Before 3.8.4 and 3.9.2,
     /// `exists` needs none.
     pub(super) acl_version: i32,
@@ -37,61 +38,62 @@ pub(super) struct KnownNode {
 
 impl KnownNode {
     pub(super) fn new(node: Arc<CachedNode>, is_shown: bool) -> Self {
-        Self { acl_version: node.stat.aversion, node, is_shown, list: List::default() }
+        Self { acl_version: node.stat.aversion, node, is_shown, list: ChildListState::default() }
     }
 
     /// Returns whether a node with this `Stat` has the known data and ACL.
-    pub(super) fn is_as(&self, stat: &Stat) -> bool {
+    pub(super) fn matches_stat(&self, stat: &Stat) -> bool {
         Revision::of(stat) == Revision::of(&self.node.stat) && stat.aversion == self.acl_version
     }
 }
 
 /// What is known about a node's list of children.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct List {
-    /// The node's numbers when the list was requested.
-    numbers: ListNumbers,
+pub(super) struct ChildListState {
+    /// The node's child counters when the list was requested.
+    counters: ChildCounters,
     /// Whether such a list was received and applied.
     is_applied: bool,
     /// Whether the list has set a watch that has not fired yet.
     pub(super) is_watched: bool,
-    /// The last round in which the list was known to be complete.
-    pub(super) checked: u32,
+    /// The last *round* (a reread of the whole tree) in which the list was known to be complete.
+    pub(super) checked_in_round: u32,
 }
 
-/// The numbers that change when a child is created or deleted. `pzxid` alone is not enough: when
-/// the counter of children is at its end, creating a child does not change it (ZOOKEEPER-3249).
+/// The `Stat` fields that change when a child is created or deleted. `pzxid` alone is not enough:
+/// when the sequence counter is exhausted, creating a child does not change it
+/// (ZOOKEEPER-3249).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct ListNumbers {
+struct ChildCounters {
     pzxid: Zxid,
     cversion: i32,
     num_children: i32,
 }
 
-impl ListNumbers {
+impl ChildCounters {
     fn of(stat: &Stat) -> Self {
         Self { pzxid: stat.pzxid, cversion: stat.cversion, num_children: stat.num_children }
     }
 }
 
-impl List {
+impl ChildListState {
     /// Returns whether the list that was applied is that of a node with this `Stat`.
-    pub(super) fn is_of(&self, stat: &Stat) -> bool {
-        self.is_applied && self.numbers == ListNumbers::of(stat)
+    pub(super) fn is_current_for(&self, stat: &Stat) -> bool {
+        self.is_applied && self.counters == ChildCounters::of(stat)
     }
 
     /// Returns how many children the node's last `Stat` has shown.
-    pub(super) fn names(&self) -> i32 {
-        self.numbers.num_children
+    pub(super) fn child_count(&self) -> i32 {
+        self.counters.num_children
     }
 
     /// Notes that a node with this `Stat` needs a new list.
     pub(super) fn expect(&mut self, stat: &Stat) {
-        self.numbers = ListNumbers::of(stat);
+        self.counters = ChildCounters::of(stat);
         self.is_applied = false;
     }
 
-    /// Notes that a node with this `Stat` may have children of which no event has told.
+    /// Notes that a node with this `Stat` may have children that no event has reported.
     pub(super) fn forget(&mut self, stat: &Stat) {
         *self = Self::default();
         self.expect(stat);
@@ -101,11 +103,11 @@ impl List {
     /// the list.
     pub(super) fn apply(&mut self, stat: Option<&Stat>, round: u32) {
         if let Some(stat) = stat {
-            self.numbers = ListNumbers::of(stat);
+            self.counters = ChildCounters::of(stat);
         }
         self.is_applied = true;
         self.is_watched = true;
-        self.checked = round;
+        self.checked_in_round = round;
     }
 }
 
@@ -113,7 +115,8 @@ impl List {
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
     nodes: BTreeMap<Arc<str>, KnownNode>,
-    /// A node that is there. Siblings mostly arrive together, and need no search for their parent.
+    /// The last parent that `has_parent` has found. Siblings mostly arrive together, and need no
+    /// search for their parent.
     recent_parent: Option<Arc<str>>,
 }
 
@@ -138,7 +141,7 @@ impl Nodes {
         self.nodes.insert(path, known);
     }
 
-    /// Returns the place of a node.
+    /// Returns the map entry of a node.
     pub(super) fn entry(&mut self, path: &Arc<str>) -> Entry<'_, Arc<str>, KnownNode> {
         self.nodes.entry(path.clone())
     }
@@ -171,19 +174,19 @@ impl Nodes {
 
     /// Returns the paths of a node's children, sorted.
     pub(super) fn children(&self, path: &str) -> impl Iterator<Item = &Arc<str>> {
-        let DescendantRange { from: above, to } = DescendantRange::of(path);
-        let mut from = Bound::Excluded(above.clone());
+        let DescendantRange { from: prefix, to } = DescendantRange::of(path);
+        let mut from = Bound::Excluded(prefix.clone());
         std::iter::from_fn(move || {
             loop {
                 let range = (from.as_ref().map(String::as_str), Bound::Excluded(&*to));
                 let (next, _) = self.nodes.range::<str, _>(range).next()?;
-                match next[above.len()..].split_once('/') {
+                match next[prefix.len()..].split_once('/') {
                     None => {
                         from = Bound::Excluded(next.to_string());
                         return Some(next);
                     }
-                    // Skips all nodes below a child that was already returned.
-                    Some((child, _)) => from = Bound::Included(format!("{above}{child}0")),
+                    // Skips all nodes below a child that was already returned: `0` follows `/`.
+                    Some((child, _)) => from = Bound::Included(format!("{prefix}{child}0")),
                 }
             }
         })
@@ -209,9 +212,9 @@ pub(crate) struct DescendantRange {
 
 impl DescendantRange {
     pub(crate) fn of(path: &str) -> Self {
-        let above = if path == "/" { "" } else { path };
-        // The character behind the slash.
-        Self { from: format!("{above}/"), to: format!("{above}0") }
+        let prefix = if path == "/" { "" } else { path };
+        // `0` is the character that follows `/` in ASCII.
+        Self { from: format!("{prefix}/"), to: format!("{prefix}0") }
     }
 }
 
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn children_are_found_between_the_nodes_below_their_siblings() {
+    fn children_skips_deeper_descendants() {
         let nodes = nodes(&["/", "/a", "/a-b", "/a/b", "/a/b/c", "/a/b0", "/a/d", "/a/d/e/f", "/a0"]);
         for (path, expected) in [
             ("/", &["/a", "/a-b", "/a0"][..]),
@@ -244,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_is_removed_without_its_neighbours_and_its_deepest_nodes_first() {
+    fn remove_tree_removes_the_deepest_nodes_first_and_keeps_siblings() {
         let mut nodes = nodes(&["/", "/a", "/a-b", "/a/b", "/a/b/c", "/a0"]);
         assert!(nodes.has_parent("/a/x"));
 

@@ -1,4 +1,10 @@
-//! What a cache has yet to read, and what it has requested.
+//! Tracks the reads of a cache from when they are queued until they are answered.
+//!
+//! There is at most one entry for each path and [`ReadKind`]. It is first *due* (queued), and then
+//! in flight. If the node changes while its read is in flight, the read becomes *dirty*, and is
+//! queued again after the reply.
+//!
+//! The entries are stored in a slab, so that a reply finds its entry by index.
 
 use std::{collections::VecDeque, fmt, sync::Arc};
 
@@ -11,8 +17,8 @@ use crate::{
     path,
 };
 
-/// When all reads of a larger table are settled, its memory is released.
-const KEPT: usize = 1024;
+/// A slab with more slots than this is freed when it becomes empty.
+const MAX_IDLE_SLOTS: usize = 1024;
 
 /// A read in flight. It has its index in the table, so its reply needs no search.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,26 +36,27 @@ pub(super) enum Expected {
     Anything,
     /// The known data, so the `Stat` is enough.
     Unchanged,
-    /// No node, as the last event has said, so it needs no request.
+    /// No node: an event has reported the deletion, so no request is needed.
     Deleted,
 }
 
 /// The reads that are due or in flight. Each is in flight at most once at a time.
 ///
 /// The cache begins a new round whenever it may have missed changes, and checks every node. It
-/// is complete when all reads that the present round requires are answered.
+/// is complete when all reads that the current round requires are answered.
 pub(super) struct PendingReads {
-    open: Vec<Option<State>>,
-    /// Which of `open` are not in use.
+    slots: Vec<Option<State>>,
+    /// Which of `slots` are not in use.
     free: Vec<u32>,
     hash_key: HashKey,
-    /// The indices of `open`, by the hashes of their paths.
+    /// The indices of `slots`, by the hashes of their paths.
     indices: Table,
     /// The indices in the order in which to request them.
     due: VecDeque<u32>,
     round: u32,
     /// How many reads wait for the server.
     in_flight: usize,
+    /// How many reads the current round still waits for.
     required: usize,
     pub(super) additions: Additions,
 }
@@ -59,8 +66,8 @@ struct State {
     read_kind: ReadKind,
     hash: u32,
     is_due: bool,
-    /// How many of its places in `due` are void, because it was moved to the end.
-    void_places: u32,
+    /// How many of its occurrences in `due` must be skipped, because it was moved to the end.
+    stale_occurrences: u32,
     /// For the next request.
     expected: Expected,
     /// Whether the cache is incomplete without the answer.
@@ -77,7 +84,7 @@ pub(super) struct InFlight {
     pub(super) round: u32,
     /// Whether the node may have changed since, so that the read has to be repeated.
     pub(super) is_dirty: bool,
-    /// Whether the present round requires the reads that follow from its reply.
+    /// Whether the current round requires the reads that follow from its reply.
     pub(super) is_required: bool,
     /// Whether removals wait for it, and for the reads that follow from its reply.
     pub(super) is_awaited: bool,
@@ -86,7 +93,7 @@ pub(super) struct InFlight {
 impl PendingReads {
     pub(super) fn new(hash_key: HashKey) -> Self {
         Self {
-            open: Vec::new(),
+            slots: Vec::new(),
             free: Vec::new(),
             hash_key,
             indices: Table::new(),
@@ -99,7 +106,7 @@ impl PendingReads {
     }
 
     fn len(&self) -> usize {
-        self.open.len() - self.free.len()
+        self.slots.len() - self.free.len()
     }
 
     pub(super) fn round(&self) -> u32 {
@@ -110,7 +117,7 @@ impl PendingReads {
         self.in_flight
     }
 
-    /// Returns whether all answers of the present round have come.
+    /// Returns whether all answers of the current round have come.
     pub(super) fn are_answered(&self) -> bool {
         self.required == 0
     }
@@ -119,7 +126,7 @@ impl PendingReads {
     /// count.
     pub(super) fn begin_round(&mut self) {
         self.round += 1;
-        for state in self.open.iter_mut().flatten() {
+        for state in self.slots.iter_mut().flatten() {
             state.is_required = true;
             if state.expected == Expected::Deleted {
                 state.expected = Expected::Anything;
@@ -133,10 +140,12 @@ impl PendingReads {
 
     /// Queues a read. If it is in flight, it is repeated after its reply.
     pub(super) fn add(&mut self, path: Arc<str>, read_kind: ReadKind, expected: Expected, may_add: bool) {
-        let Some((index, state)) = self.open(path, read_kind, false, |_| true) else { return };
+        let Some((index, state)) = self.enqueue(path, read_kind, false, |_| true) else { return };
         // Children are deleted before their parent, but have to be read after it.
-        if std::mem::replace(&mut state.expected, expected) == Expected::Deleted && state.is_due {
-            state.void_places += 1;
+        let was_deleted = state.expected == Expected::Deleted;
+        state.expected = expected;
+        if was_deleted && state.is_due {
+            state.stale_occurrences += 1;
             self.due.push_back(index);
         }
         if may_add {
@@ -145,14 +154,14 @@ impl PendingReads {
     }
 
     fn count_addition(&mut self, index: u32, is_awaited: bool) {
-        if let Some(state) = &mut self.open[index as usize] {
+        if let Some(state) = &mut self.slots[index as usize] {
             self.additions.insert(&mut state.ticket, is_awaited);
         }
     }
 
-    /// Makes the present round depend on the reads that may add a node.
+    /// Makes the current round depend on the reads that may add a node.
     pub(super) fn require_additions(&mut self) {
-        for state in self.open.iter_mut().flatten().filter(|state| state.ticket.is_some() && !state.is_required) {
+        for state in self.slots.iter_mut().flatten().filter(|state| state.ticket.is_some() && !state.is_required) {
             state.is_required = true;
             self.required += 1;
         }
@@ -160,7 +169,7 @@ impl PendingReads {
 
     /// Notes that a read was answered. `may_add` says whether a repeat follows that may add a node.
     pub(super) fn settle_addition(&mut self, pending: &PendingRead, may_add: bool) {
-        if let Some(state) = &mut self.open[pending.index as usize] {
+        if let Some(state) = &mut self.slots[pending.index as usize] {
             self.additions.remove(&mut state.ticket);
         }
         if may_add {
@@ -168,29 +177,31 @@ impl PendingReads {
         }
     }
 
-    /// Queues a read on which the present round depends.
+    /// Queues a read on which the current round depends.
     pub(super) fn require(&mut self, path: Arc<str>, read_kind: ReadKind, expected: Expected) {
-        if let Some((_, state)) = self.open(path, read_kind, true, |_| true) {
+        if let Some((_, state)) = self.enqueue(path, read_kind, true, |_| true) {
             state.expected = expected;
         }
     }
 
-    /// Queues a read that follows from the reply to `cause`, unless the present round has it in
+    /// Queues a read that follows from the reply to `cause`, unless the current round has it in
     /// flight.
     pub(super) fn follow_up(&mut self, path: Arc<str>, read_kind: ReadKind, cause: &InFlight) {
-        let present = self.round;
-        let is_required = cause.is_required && cause.round == present;
-        if let Some((index, _)) = self.open(path, read_kind, is_required, |flight| flight.round != present) {
+        let current_round = self.round;
+        let is_required = cause.is_required && cause.round == current_round;
+        if let Some((index, _)) = self.enqueue(path, read_kind, is_required, |flight| flight.round != current_round) {
             self.count_addition(index, cause.is_awaited);
         }
     }
 
     fn requires(&self, path: &str) -> bool {
-        let find = |read_kind| self.open[self.find(self.hash(path), path, read_kind)? as usize].as_ref();
+        let find = |read_kind| self.slots[self.find(self.hash(path), path, read_kind)? as usize].as_ref();
         [ReadKind::Node, ReadKind::Children].into_iter().filter_map(find).any(|state| state.is_required)
     }
 
-    fn open(
+    /// Finds or creates the entry of a read, and queues it. If it is in flight, marks it as dirty
+    /// instead, provided that `is_outdated` returns true.
+    fn enqueue(
         &mut self,
         path: Arc<str>,
         read_kind: ReadKind,
@@ -205,14 +216,14 @@ impl PendingReads {
                 read_kind,
                 hash,
                 is_due: false,
-                void_places: 0,
+                stale_occurrences: 0,
                 expected,
                 is_required: false,
                 ticket: None,
                 flight: None,
             })
         });
-        let state = self.open[index as usize].as_mut()?;
+        let state = self.slots[index as usize].as_mut()?;
         if is_required && !state.is_required {
             state.is_required = true;
             self.required += 1;
@@ -234,17 +245,17 @@ impl PendingReads {
     }
 
     fn find(&self, hash: u32, path: &str, read_kind: ReadKind) -> Option<u32> {
-        let is_the_one = |state: &State| state.read_kind == read_kind && *state.path == *path;
-        self.indices.find(hash, |index| self.open[index as usize].as_ref().is_some_and(is_the_one))
+        let is_match = |state: &State| state.read_kind == read_kind && *state.path == *path;
+        self.indices.find(hash, |index| self.slots[index as usize].as_ref().is_some_and(is_match))
     }
 
     fn insert(&mut self, state: State) -> u32 {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.open.push(None);
-            u32::try_from(self.open.len() - 1).expect("memory ends before four billion reads")
+            self.slots.push(None);
+            u32::try_from(self.slots.len() - 1).expect("memory ends before four billion reads")
         });
         self.indices.add(state.hash, index);
-        self.open[index as usize] = Some(state);
+        self.slots[index as usize] = Some(state);
         index
     }
 
@@ -253,12 +264,13 @@ impl PendingReads {
         self.find(self.hash(path), path, read_kind).is_some()
     }
 
-    /// Takes the next read to send. With `needs_request`, even that of a deleted node is a request.
+    /// Takes the next read to send. With `needs_request`, it asks the server even about a node that
+    /// an event has reported as deleted.
     pub(super) fn next(&mut self, needs_request: bool) -> Option<PendingRead> {
         let (index, state) = loop {
             let index = self.due.pop_front()?;
-            match self.open[index as usize].as_mut()? {
-                state if state.void_places > 0 => state.void_places -= 1,
+            match self.slots[index as usize].as_mut()? {
+                state if state.stale_occurrences > 0 => state.stale_occurrences -= 1,
                 state => break (index, state),
             }
         };
@@ -272,9 +284,9 @@ impl PendingReads {
         Some(PendingRead { path: state.path.clone(), read_kind: state.read_kind, expected, index })
     }
 
-    /// Takes the request that has come back.
+    /// Ends the in-flight state of a read whose reply has arrived, and returns that state.
     pub(super) fn take_in_flight(&mut self, pending: &PendingRead) -> Option<InFlight> {
-        let state = self.open[pending.index as usize].as_mut()?;
+        let state = self.slots[pending.index as usize].as_mut()?;
         let mut flight = state.flight.take()?;
         flight.is_awaited = self.additions.is_awaited(state.ticket);
         // A round does not wait for nodes that are created while it lasts, or it might never end.
@@ -287,23 +299,23 @@ impl PendingReads {
         Some(flight)
     }
 
-    /// Settles a read after its reply: `is_valid` says whether the answer counts in the present
-    /// round, and `asks_again` whether to request it again.
-    pub(super) fn finish(&mut self, pending: PendingRead, is_valid: bool, asks_again: bool) {
+    /// Settles a read after its reply: `is_valid` says whether the answer counts in the current
+    /// round, and `must_resend` whether to request it again.
+    pub(super) fn finish(&mut self, pending: PendingRead, is_valid: bool, must_resend: bool) {
         let index = pending.index;
-        let Some(state) = &mut self.open[index as usize] else { return };
+        let Some(state) = &mut self.slots[index as usize] else { return };
         if is_valid && std::mem::take(&mut state.is_required) {
             self.required -= 1;
         }
-        if asks_again && !state.is_due {
+        if must_resend && !state.is_due {
             state.is_due = true;
             self.due.push_back(index);
         } else if !state.is_due && !state.is_required {
             self.indices.remove(state.hash, index);
-            self.open[index as usize] = None;
+            self.slots[index as usize] = None;
             self.free.push(index);
         }
-        if self.len() == 0 && self.open.len() > KEPT {
+        if self.len() == 0 && self.slots.len() > MAX_IDLE_SLOTS {
             *self = Self { round: self.round, additions: self.additions, ..Self::new(self.hash_key) };
         }
     }

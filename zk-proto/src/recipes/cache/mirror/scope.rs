@@ -14,7 +14,9 @@ pub(crate) struct Scope {
     /// How many levels below the root.
     pub(crate) depth: usize,
     pub(crate) keeps_data: bool,
+    /// Selects the nodes that callers see.
     pub(crate) accept: Option<Filter>,
+    /// Selects the nodes whose children are read.
     pub(crate) descend: Option<Filter>,
 }
 
@@ -24,7 +26,7 @@ impl Scope {
         !self.shows_root && self.depth == 1
     }
 
-    /// Returns whether a node is shown.
+    /// Returns whether callers see this node.
     pub(crate) fn shows(&self, path: &str) -> bool {
         (self.shows_root || path != &*self.root) && self.accept.as_ref().is_none_or(|accept| accept(path))
     }
@@ -75,34 +77,47 @@ mod tests {
 
     #[test]
     fn a_depth_counts_from_the_root() {
-        for (root, depth, path, expected) in [
-            ("/a", 0, "/a", true),
-            ("/a", 0, "/a/b", false),
-            ("/a", 1, "/a/b", true),
-            ("/a", 1, "/a/b/c", false),
-            ("/a", 9, "/ab", false),
-            ("/a", 9, "/", false),
-            ("/", 0, "/", true),
-            ("/", 1, "/a", true),
-            ("/", 1, "/a/b", false),
-            ("/", 2, "/a/b", true),
-        ] {
+        struct Case<'a> {
+            root: &'a str,
+            depth: usize,
+            path: &'a str,
+            expected: bool,
+        }
+        let cases = [
+            Case { root: "/a", depth: 0, path: "/a", expected: true },
+            Case { root: "/a", depth: 0, path: "/a/b", expected: false },
+            Case { root: "/a", depth: 1, path: "/a/b", expected: true },
+            Case { root: "/a", depth: 1, path: "/a/b/c", expected: false },
+            Case { root: "/a", depth: 9, path: "/ab", expected: false },
+            Case { root: "/a", depth: 9, path: "/", expected: false },
+            Case { root: "/", depth: 0, path: "/", expected: true },
+            Case { root: "/", depth: 1, path: "/a", expected: true },
+            Case { root: "/", depth: 1, path: "/a/b", expected: false },
+            Case { root: "/", depth: 2, path: "/a/b", expected: true },
+        ];
+        for Case { root, depth, path, expected } in cases {
             assert_eq!(scope(root, depth).reaches(path), expected, "{path} from {root} to {depth}");
         }
     }
 
     #[test]
     fn a_node_that_is_not_accepted_still_leads_to_its_children() {
+        struct Case<'a> {
+            path: &'a str,
+            shows: bool,
+            reaches: bool,
+        }
         let accept: Filter = Arc::new(|path| !path.ends_with("hidden"));
         let descend: Filter = Arc::new(|path| !path.ends_with("closed"));
         let scope = Scope { accept: Some(accept), descend: Some(descend), ..scope("/a", 9) };
-        for (path, shows, reaches) in [
-            ("/a/hidden", false, true),
-            ("/a/hidden/b", true, true),
-            ("/a/closed", true, true),
-            ("/a/closed/b", true, false),
-            ("/a/closed/b/c", true, false),
-        ] {
+        let cases = [
+            Case { path: "/a/hidden", shows: false, reaches: true },
+            Case { path: "/a/hidden/b", shows: true, reaches: true },
+            Case { path: "/a/closed", shows: true, reaches: true },
+            Case { path: "/a/closed/b", shows: true, reaches: false },
+            Case { path: "/a/closed/b/c", shows: true, reaches: false },
+        ];
+        for Case { path, shows, reaches } in cases {
             assert_eq!((scope.shows(path), scope.reaches(path)), (shows, reaches), "{path}");
         }
         assert!(!Scope { depth: 1, ..scope }.reaches("/a/hidden"), "neither shown nor entered");

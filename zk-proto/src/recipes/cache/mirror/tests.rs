@@ -1,3 +1,5 @@
+//! Tests the [`Mirror`] without a server: each test takes the mirror's reads, and answers them by
+//! hand.
 use super::*;
 use crate::Zxid;
 
@@ -15,7 +17,7 @@ impl Mirror {
     }
 }
 
-/// A `Stat` with these transactions and number of children.
+/// Returns a `Stat` with these zxids and this number of children.
 fn stat(czxid: i64, mzxid: i64, children: i32, pzxid: i64) -> Stat {
     let czxid = Zxid(czxid);
     let mzxid = Zxid(mzxid);
@@ -33,15 +35,16 @@ fn list(names: &[&str], stat: Stat) -> Answer {
 
 /// Checks the next read, and answers it. The answer contains only what the read asks for.
 fn answer(mirror: &mut Mirror, path: &str, read_kind: ReadKind, answer: Answer) {
-    let pending = mirror.next().expect("something is asked");
+    let pending = mirror.next().expect("a read is queued");
     assert_eq!((&*pending.path, pending.read_kind), (path, read_kind));
     let answer = match (answer, mirror.read_mode(&pending)) {
-        (Answer::Children(names, _), ReadMode::Brief(_)) => Answer::Children(names, None),
+        (Answer::Children(names, _), ReadMode::NamesOnly(_)) => Answer::Children(names, None),
         (answer, _) => answer,
     };
     mirror.answer(pending, answer);
 }
 
+/// Returns the path, `czxid` and `mzxid` of each node that callers see.
 fn shown(mirror: &Mirror) -> Vec<(&str, i64, i64)> {
     mirror.nodes().map(|(path, node)| (&**path, node.stat.czxid.0, node.stat.mzxid.0)).collect()
 }
@@ -50,7 +53,7 @@ fn changed(mirror: &mut Mirror) -> Vec<String> {
     mirror.take_changed().iter().map(|path| path.to_string()).collect()
 }
 
-/// Reads `/r`, `/r/a` and `/r/a/b`.
+/// Returns a mirror that has loaded `/r`, `/r/a` and `/r/a/b`.
 fn filled(watching: Watching) -> Mirror {
     let mut mirror = mirror(watching);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
@@ -185,12 +188,12 @@ fn a_replaced_node_is_removed_and_added_with_its_children() {
 }
 
 #[test]
-fn each_round_lists_again_and_takes_what_it_finds() {
+fn a_round_lists_again_and_accepts_older_states() {
     for watching in [Watching::Recursive, Watching::PerNode] {
         let mut mirror = filled(watching);
         mirror.start_round(0);
         answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
-        // The numbers of the list are the same, and the data is older.
+        // The child counters are the same, and the data is older.
         answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(2, 1, 1, 3)));
         answer(&mut mirror, "/r/a/b", ReadKind::Node, node(stat(3, 3, 0, 3)));
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], stat(1, 1, 1, 2)));
@@ -242,17 +245,17 @@ fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
 
 #[test]
 fn a_missing_root_is_watched_by_exists_when_there_is_no_recursive_watch() {
-    let mut whole = mirror(Watching::Recursive);
-    answer(&mut whole, "/r", ReadKind::Node, Answer::Absent);
-    assert!(whole.is_complete() && whole.next().is_none());
+    let mut recursive = mirror(Watching::Recursive);
+    answer(&mut recursive, "/r", ReadKind::Node, Answer::Absent);
+    assert!(recursive.is_complete() && recursive.next().is_none());
 
-    let mut each = mirror(Watching::PerNode);
-    answer(&mut each, "/r", ReadKind::Node, Answer::Absent);
-    assert!(!each.is_complete());
-    answer(&mut each, "/r", ReadKind::Presence, Answer::Present);
-    answer(&mut each, "/r", ReadKind::Node, Answer::Absent);
-    answer(&mut each, "/r", ReadKind::Presence, Answer::Absent);
-    assert!(each.is_complete() && each.next().is_none());
+    let mut per_node = mirror(Watching::PerNode);
+    answer(&mut per_node, "/r", ReadKind::Node, Answer::Absent);
+    assert!(!per_node.is_complete());
+    answer(&mut per_node, "/r", ReadKind::Presence, Answer::Present);
+    answer(&mut per_node, "/r", ReadKind::Node, Answer::Absent);
+    answer(&mut per_node, "/r", ReadKind::Presence, Answer::Absent);
+    assert!(per_node.is_complete() && per_node.next().is_none());
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Reports a node that another client's node has kept out for too long.
+//! Warns when a [`KeptNode`](crate::recipes::KeptNode) stays *blocked* for too long: another
+//! client's node occupies its path.
 
 use super::{KeptState, Reconciler};
 use crate::{client::Error, code::ErrorCode, recipes::support::report::Report, session::State};
@@ -7,7 +8,7 @@ use crate::{client::Error, code::ErrorCode, recipes::support::report::Report, se
 /// crashed predecessor lasts for its own timeout, and up to one tick of the server.
 const BLOCKED_TIMEOUTS: u32 = 2;
 
-/// Stands for a blockage among the failures that were reported.
+/// The value of `status.reported` once the block has been reported.
 const BLOCKED: Error = Error::Server(ErrorCode::NodeExists);
 
 impl Reconciler {

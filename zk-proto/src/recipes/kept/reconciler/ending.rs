@@ -1,4 +1,5 @@
-//! Ends keeping a node by deleting it, whatever step is under way.
+//! Deletes the node of a [`KeptNode`](crate::recipes::KeptNode) when the caller removes it, even if
+//! a create or write is still in flight.
 
 use super::{Effect, FailedAction, Phase, Reconciler};
 use crate::{
@@ -13,9 +14,9 @@ impl Reconciler {
         if self.is_creation_in_doubt && !self.spec.is_protected {
             self.wait_for_number().await;
         }
-        // A read-only server would refuse even to look for a node that it has never admitted.
+        // A read-only server would refuse even to look for a node whose create it has refused.
         if self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.may_own_node {
-            // The server may have refused only the repeat of a lost create.
+            // The server may have refused only the resend of a lost create.
             if let Some(session) = self.session {
                 let naming = if self.path.is_some() { Naming::Fixed } else { Naming::Numbered { kept: None } };
                 self.context(session).remove_late_nodes(naming);
@@ -39,19 +40,19 @@ impl Reconciler {
         if let Phase::Stepping(step) = &mut self.phase {
             match step.await.effect {
                 Effect::Numbered { path, .. } => self.path = Some(path.into()),
-                Effect::Failed { of, .. } => self.is_creation_in_doubt = of == FailedAction::Find,
+                Effect::Failed { action, .. } => self.is_creation_in_doubt = action == FailedAction::Find,
                 Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
             }
         }
     }
 
     async fn remove_in(&mut self, session: SessionId) -> Result<(), Error> {
-        let is_numbered = self.path.is_some();
-        if !is_numbered && !self.is_creation_in_doubt {
-            // The server may have refused only the repeat of a lost create.
+        let is_path_known = self.path.is_some();
+        if !is_path_known && !self.is_creation_in_doubt {
+            // The server may have refused only the resend of a lost create.
             self.context(session).remove_late_nodes(Naming::Numbered { kept: None });
             return Ok(());
         }
-        self.context(session).remove(is_numbered).await
+        self.context(session).remove(is_path_known).await
     }
 }

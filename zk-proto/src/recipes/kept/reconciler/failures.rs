@@ -1,4 +1,6 @@
-//! Decides what follows a failed step: another step, a back-off, or a failure that the caller sees.
+//! Decides what a [`KeptNode`](crate::recipes::KeptNode) does after a failed
+//! [step](crate::recipes::kept::steps): take another step, back off, or report a failure to the
+//! caller.
 
 use super::{FailedAction, KeptState, Phase, Reconciler, StepContext};
 use crate::{
@@ -14,7 +16,7 @@ use crate::{
 };
 
 /// Returns whether the server would return the same error again, unless an operator steps in.
-pub(in crate::recipes::kept) fn is_lasting(error: &Error) -> bool {
+pub(in crate::recipes::kept) fn is_permanent(error: &Error) -> bool {
     match error {
         Error::Server(_) | Error::Multi(_) => matches!(
             error.code(),
@@ -36,11 +38,15 @@ pub(in crate::recipes::kept) fn is_lasting(error: &Error) -> bool {
 }
 
 impl Reconciler {
-    pub(super) fn handle_failure(&mut self, error: Error, of: FailedAction, has_observed: Result<bool, Error>) {
-        self.is_creation_in_doubt = of == FailedAction::Find;
+    /// Handles the `error` with which `action` has failed.
+    ///
+    /// `has_observed` is the result of the `exists` check that accompanied the step: `Ok(true)` if
+    /// it has updated `self.seen`, and `Ok(false)` if there was no check.
+    pub(super) fn handle_failure(&mut self, error: Error, action: FailedAction, has_observed: Result<bool, Error>) {
+        self.is_creation_in_doubt = action == FailedAction::Find;
         match ErrorClass::of(&error) {
             ErrorClass::InDoubt if has_observed == Ok(true) => self.decide(),
-            ErrorClass::InDoubt => match of {
+            ErrorClass::InDoubt => match action {
                 FailedAction::Touch => self.start(StepContext::touch),
                 _ => self.check(),
             },
@@ -50,12 +56,12 @@ impl Reconciler {
             }
             ErrorClass::Throttled => {
                 // An event may have reported that the node is gone.
-                if of == FailedAction::Check {
+                if action == FailedAction::Check {
                     self.publish(KeptState::Pending);
                 }
                 self.back_off(Phase::BackingOff(after_throttling(&self.client)));
             }
-            ErrorClass::Definite => match (error.code(), of) {
+            ErrorClass::Definite => match (error.code(), action) {
                 (Some(ErrorCode::NodeExists), FailedAction::Create | FailedAction::TakeOver) if self.path.is_some() => {
                     self.resume(has_observed);
                 }
@@ -76,12 +82,12 @@ impl Reconciler {
                     Some(stat) => self.repair(|reconciler| reconciler.write(stat)),
                     None => self.check(),
                 },
-                // Servers may refuse before they look whether the node exists.
+                // Servers may refuse before they check whether the node exists.
                 (_, FailedAction::Create) if is_refusal(&error) && has_observed == Ok(true) && self.seen.is_some() => {
                     self.decide();
                 }
                 _ if is_refusal(&error) => self.try_later(error, Phase::Refused),
-                _ if is_lasting(&error) => self.fail(error),
+                _ if is_permanent(&error) => self.fail(error),
                 _ => self.try_later(error, Phase::BackingOff),
             },
         }

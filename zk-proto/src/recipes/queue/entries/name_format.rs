@@ -1,4 +1,4 @@
-//! The names of a queue's entries, and their order.
+//! Formats, parses and sorts the names of a queue's *entries*, the nodes that store its items.
 
 use std::borrow::Cow;
 
@@ -66,14 +66,14 @@ impl NameFormat {
         let rank = |default| label.rank().unwrap_or(default);
         match self {
             Self::Native => format!("e-{guid}-"),
-            Self::NativePriority => format!("e-{}-{guid}-", written(rank(0))),
+            Self::NativePriority => format!("e-{}-{guid}-", format_priority(rank(0))),
             Self::Simple => "qn-".to_string(),
             Self::Kazoo => format!("entry-{:03}-", rank(KAZOO_DEFAULT).clamp(0, 999)),
             Self::Curator => "queue-".to_string(),
-            Self::CuratorPriority => format!("queue-{}", written(rank(0))),
+            Self::CuratorPriority => format!("queue-{}", format_priority(rank(0))),
             Self::Delay => format!("queue-|{:08X}|", rank(0).max(0)),
             Self::Id => match label {
-                Label::Id(id) => format!("queue-|{}|", as_written(id)),
+                Label::Id(id) => format!("queue-|{}|", escape_id(id)),
                 Label::Nothing | Label::Rank(_) => "queue-||".to_string(),
             },
         }
@@ -116,10 +116,10 @@ impl NameFormat {
     /// Parses a name. Returns `None` when it is not in this format.
     pub(crate) fn entry(self, name: &str) -> Option<Entry<'_>> {
         let (label, number) = match self {
-            Self::Native => (Label::Nothing, behind_guid(name.strip_prefix("e-")?)?),
+            Self::Native => (Label::Nothing, strip_guid(name.strip_prefix("e-")?)?),
             Self::NativePriority => {
                 let (priority, rest) = name.strip_prefix("e-")?.split_once('-')?;
-                (Label::Rank(read(priority)?), behind_guid(rest)?)
+                (Label::Rank(parse_priority(priority)?), strip_guid(rest)?)
             }
             Self::Simple => (Label::Nothing, name.strip_prefix("qn-")?),
             Self::Kazoo => {
@@ -130,11 +130,11 @@ impl NameFormat {
             Self::Curator => (Label::Nothing, name.strip_prefix("queue-")?),
             Self::CuratorPriority => {
                 let (priority, number) = name.strip_prefix("queue-")?.split_at_checked(PRIORITY_LENGTH)?;
-                (Label::Rank(read(priority)?), number)
+                (Label::Rank(parse_priority(priority)?), number)
             }
             Self::Delay => {
                 let (time, number) = name.strip_prefix("queue-|")?.split_once('|')?;
-                (Label::Rank(read_hex(time)?), number)
+                (Label::Rank(parse_hex(time)?), number)
             }
             Self::Id => {
                 let (id, number) = name.strip_prefix("queue-|")?.split_once('|')?;
@@ -176,33 +176,33 @@ impl Entry<'_> {
 }
 
 /// Returns an id as it is written in names.
-pub(crate) fn as_written(id: &str) -> Cow<'_, str> {
+pub(crate) fn escape_id(id: &str) -> Cow<'_, str> {
     if id.contains(['/', '|']) { id.replace(['/', '|'], "_").into() } else { id.into() }
 }
 
 /// Writes a priority so that it sorts as text: a digit for the sign, and the number in two's
 /// complement.
-fn written(priority: i64) -> String {
+fn format_priority(priority: i64) -> String {
     let priority = i32::try_from(priority).unwrap_or(if priority < 0 { i32::MIN } else { i32::MAX });
     format!("{}{priority:08X}", u8::from(priority >= 0))
 }
 
-/// Parses a priority in the notation of [`written`].
-fn read(text: &str) -> Option<i64> {
+/// Parses a priority in the notation of [`format_priority`].
+fn parse_priority(text: &str) -> Option<i64> {
     let (sign, digits) = text.split_at_checked(1)?;
-    let number = u32::try_from(read_hex(digits)?).ok().filter(|_| digits.len() == PRIORITY_LENGTH - 1)?;
+    let number = u32::try_from(parse_hex(digits)?).ok().filter(|_| digits.len() == PRIORITY_LENGTH - 1)?;
     let priority = i32::from_be_bytes(number.to_be_bytes());
     let is_consistent = sign == if priority < 0 { "0" } else { "1" };
     is_consistent.then_some(i64::from(priority))
 }
 
-fn read_hex(text: &str) -> Option<i64> {
+fn parse_hex(text: &str) -> Option<i64> {
     let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
     i64::from_str_radix(text, 16).ok().filter(|_| is_hex)
 }
 
 /// Returns the text after a UUID and a dash.
-fn behind_guid(text: &str) -> Option<&str> {
+fn strip_guid(text: &str) -> Option<&str> {
     let (guid, rest) = text.split_at_checked(GUID_LENGTH)?;
     let is_guid = guid.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
     rest.strip_prefix('-').filter(|_| is_guid)
@@ -214,7 +214,7 @@ mod tests {
 
     const GUID: &str = "3be498f4-e420-4aaa-bb40-031367eba665";
 
-    const FORMS: [NameFormat; 8] = [
+    const FORMATS: [NameFormat; 8] = [
         NameFormat::Native,
         NameFormat::NativePriority,
         NameFormat::Simple,
@@ -226,23 +226,40 @@ mod tests {
     ];
 
     #[test]
-    fn names_are_those_that_other_clients_give() {
-        let table = [
-            (NameFormat::Native, Label::Nothing, "e-3be498f4-e420-4aaa-bb40-031367eba665-0000000007"),
-            (
-                NameFormat::NativePriority,
-                Label::Rank(-1),
-                "e-0FFFFFFFF-3be498f4-e420-4aaa-bb40-031367eba665-0000000007",
-            ),
-            (NameFormat::Simple, Label::Nothing, "qn-0000000007"),
-            (NameFormat::Kazoo, Label::Rank(5), "entry-005-0000000007"),
-            (NameFormat::Curator, Label::Nothing, "queue-0000000007"),
-            (NameFormat::CuratorPriority, Label::Rank(5), "queue-1000000050000000007"),
-            (NameFormat::CuratorPriority, Label::Rank(-1), "queue-0FFFFFFFF0000000007"),
-            (NameFormat::Delay, Label::Rank(0x1A2_0296_A473), "queue-|1A20296A473|0000000007"),
-            (NameFormat::Id, Label::Id("my_id"), "queue-|my_id|0000000007"),
+    fn names_match_those_of_other_clients() {
+        struct Case<'a> {
+            name_format: NameFormat,
+            label: Label<'a>,
+            name: &'a str,
+        }
+        let cases = [
+            Case {
+                name_format: NameFormat::Native,
+                label: Label::Nothing,
+                name: "e-3be498f4-e420-4aaa-bb40-031367eba665-0000000007",
+            },
+            Case {
+                name_format: NameFormat::NativePriority,
+                label: Label::Rank(-1),
+                name: "e-0FFFFFFFF-3be498f4-e420-4aaa-bb40-031367eba665-0000000007",
+            },
+            Case { name_format: NameFormat::Simple, label: Label::Nothing, name: "qn-0000000007" },
+            Case { name_format: NameFormat::Kazoo, label: Label::Rank(5), name: "entry-005-0000000007" },
+            Case { name_format: NameFormat::Curator, label: Label::Nothing, name: "queue-0000000007" },
+            Case { name_format: NameFormat::CuratorPriority, label: Label::Rank(5), name: "queue-1000000050000000007" },
+            Case {
+                name_format: NameFormat::CuratorPriority,
+                label: Label::Rank(-1),
+                name: "queue-0FFFFFFFF0000000007",
+            },
+            Case {
+                name_format: NameFormat::Delay,
+                label: Label::Rank(0x1A2_0296_A473),
+                name: "queue-|1A20296A473|0000000007",
+            },
+            Case { name_format: NameFormat::Id, label: Label::Id("my_id"), name: "queue-|my_id|0000000007" },
         ];
-        for (name_format, label, name) in table {
+        for Case { name_format, label, name } in cases {
             assert_eq!(name_format.prefix(label, GUID) + "0000000007", name);
             let entry = name_format.entry(name).unwrap_or_else(|| panic!("{name} is one of {name_format:?}"));
             assert_eq!((entry.label, Some(entry.number)), (label, Number::parse("0000000007")));
@@ -251,24 +268,29 @@ mod tests {
 
     #[test]
     fn an_entry_without_a_label_gets_the_default_one() {
-        let table = [
-            (NameFormat::NativePriority, Label::Nothing, Label::Rank(0)),
-            (NameFormat::Kazoo, Label::Nothing, Label::Rank(100)),
-            (NameFormat::Kazoo, Label::Rank(-5), Label::Rank(0)),
-            (NameFormat::Kazoo, Label::Rank(1_000), Label::Rank(999)),
-            (NameFormat::CuratorPriority, Label::Nothing, Label::Rank(0)),
-            (NameFormat::Id, Label::Id("a/b|c"), Label::Id("a_b_c")),
-            (NameFormat::Id, Label::Nothing, Label::Id("")),
-            (NameFormat::Simple, Label::Rank(7), Label::Nothing),
+        struct Case<'a> {
+            name_format: NameFormat,
+            label: Label<'a>,
+            expected: Label<'a>,
+        }
+        let cases = [
+            Case { name_format: NameFormat::NativePriority, label: Label::Nothing, expected: Label::Rank(0) },
+            Case { name_format: NameFormat::Kazoo, label: Label::Nothing, expected: Label::Rank(100) },
+            Case { name_format: NameFormat::Kazoo, label: Label::Rank(-5), expected: Label::Rank(0) },
+            Case { name_format: NameFormat::Kazoo, label: Label::Rank(1_000), expected: Label::Rank(999) },
+            Case { name_format: NameFormat::CuratorPriority, label: Label::Nothing, expected: Label::Rank(0) },
+            Case { name_format: NameFormat::Id, label: Label::Id("a/b|c"), expected: Label::Id("a_b_c") },
+            Case { name_format: NameFormat::Id, label: Label::Nothing, expected: Label::Id("") },
+            Case { name_format: NameFormat::Simple, label: Label::Rank(7), expected: Label::Nothing },
         ];
-        for (name_format, label, written) in table {
+        for Case { name_format, label, expected } in cases {
             let name = name_format.prefix(label, GUID) + "0000000007";
-            assert_eq!(name_format.entry(&name).map(|entry| entry.label), Some(written), "{name}");
+            assert_eq!(name_format.entry(&name).map(|entry| entry.label), Some(expected), "{name}");
         }
     }
 
     #[test]
-    fn names_of_others_are_no_entries() {
+    fn names_in_other_formats_are_not_entries() {
         let table = [
             (NameFormat::Native, "e-0000000007"),
             (NameFormat::Native, "e-zbe498f4-e420-4aaa-bb40-031367eba665-0000000007"),
@@ -290,7 +312,7 @@ mod tests {
         for (name_format, name) in table {
             assert_eq!(name_format.entry(name), None, "{name_format:?}: {name}");
         }
-        for name_format in FORMS {
+        for name_format in FORMATS {
             for name in ["", "config", "receipts", "0000000007", "e-", "entry-", "queue-", "queue-|"] {
                 assert_eq!(name_format.entry(name), None, "{name_format:?}: {name}");
             }

@@ -25,10 +25,12 @@ pub(crate) fn skip_numbers<'a, T>(
 /// Returns whether the sequence counter of `parent` is exhausted, or will be after `more` further
 /// numbers. After the last number, the server's numbers are negative or repeat (ZOOKEEPER-3249).
 pub(crate) fn is_counter_exhausted(parent: &Stat, more: usize) -> bool {
-    // The `cversion` that clients see also counts deletions, and wraps.
+    // The `cversion` that clients see also counts deletions, and wraps. It is creates plus deletes,
+    // and `num_children` is creates minus deletes, so their sum is twice the counter.
     let changes = parent.cversion.wrapping_add(parent.num_children);
     let next = u32::from_be_bytes(changes.to_be_bytes()) / 2;
-    usize::try_from(i32::MAX.unsigned_abs() - next.min(i32::MAX.unsigned_abs())).is_ok_and(|left| left <= more)
+    let left = i32::MAX.unsigned_abs().saturating_sub(next);
+    usize::try_from(left).is_ok_and(|left| left <= more)
 }
 
 #[cfg(test)]
@@ -37,19 +39,29 @@ mod tests {
 
     #[test]
     fn numbers_are_skipped_until_the_counter_is_at_its_end() {
+        struct Case {
+            created: i32,
+            children: i32,
+            more: usize,
+            is_exhausted: bool,
+        }
         let stat = |created: i32, num_children: i32| {
             let cversion = created.wrapping_mul(2).wrapping_sub(num_children);
             Stat { cversion, num_children, ..Stat::default() }
         };
-        for (created, children, most) in
-            [(0, 0, usize::MAX >> 1), (5, 3, 16), (1 << 30, 7, 16), (i32::MAX - 3, 0, 2), (i32::MAX - 1, 1, 0)]
-        {
-            assert!(!is_counter_exhausted(&stat(created, children), most.min(1 << 30)), "{created}");
-        }
-        for (created, children, more) in
-            [(i32::MAX - 3, 0, 3), (i32::MAX - 1, 1, 1), (i32::MAX, 0, 0), (i32::MAX, 9, 1)]
-        {
-            assert!(is_counter_exhausted(&stat(created, children), more), "{created}");
+        let cases = [
+            Case { created: 0, children: 0, more: 1 << 30, is_exhausted: false },
+            Case { created: 5, children: 3, more: 16, is_exhausted: false },
+            Case { created: 1 << 30, children: 7, more: 16, is_exhausted: false },
+            Case { created: i32::MAX - 3, children: 0, more: 2, is_exhausted: false },
+            Case { created: i32::MAX - 1, children: 1, more: 0, is_exhausted: false },
+            Case { created: i32::MAX - 3, children: 0, more: 3, is_exhausted: true },
+            Case { created: i32::MAX - 1, children: 1, more: 1, is_exhausted: true },
+            Case { created: i32::MAX, children: 0, more: 0, is_exhausted: true },
+            Case { created: i32::MAX, children: 9, more: 1, is_exhausted: true },
+        ];
+        for Case { created, children, more, is_exhausted } in cases {
+            assert_eq!(is_counter_exhausted(&stat(created, children), more), is_exhausted, "{created} + {more}");
         }
     }
 }

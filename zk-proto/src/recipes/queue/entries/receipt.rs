@@ -154,25 +154,26 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &En
     let mut skipped = 0;
     let queue = path::parent(&entry.path).unwrap_or("/");
     let temporary_child = format!("{}-placeholder", entry.path);
-    let usable = |one: &Acl| if is_hidden(one) { Acl::creator(one.perms) } else { one.clone() };
-    let is_creator = |one: &Acl| has_scheme(one, "auth");
+    // A digest that the server has masked cannot be copied, so this consumer gets its permissions.
+    let usable = |acl_entry: &Acl| if is_hidden(acl_entry) { Acl::creator(acl_entry.perms) } else { acl_entry.clone() };
+    let is_creator = |acl_entry: &Acl| has_scheme(acl_entry, "auth");
     let mut acl: Option<Vec<_>> = entry.acl.as_ref().map(|acl| acl.iter().map(usable).collect());
     while exists_behind_sync(client, session, receipt).await?.is_some() {
         let path = if mode.is_sequential() { &entry.prefix } else { &entry.path };
         let mut create = Create2::new(path, &entry.data).mode(mode);
         create.acl = acl.as_deref();
-        let back = skip_numbers(client.multi(), &temporary_child, skipped)
+        let result = skip_numbers(client.multi(), &temporary_child, skipped)
             .create_with(create)
             .delete(receipt, None)
             .in_session(session)
             .await;
-        match back {
+        match result {
             Err(error) if error.code() == Some(ErrorCode::NoNode) => {
                 ensure_path_as(client, queue, entry.parent_acl.as_deref(), entry.parent_mode).await?;
             }
             // The consumer has no identity, and reads by its address.
             Err(error) if error.code() == Some(ErrorCode::InvalidAcl) && acl.iter().flatten().any(is_creator) => {
-                acl.iter_mut().for_each(|acl| acl.retain(|one| !is_creator(one)));
+                acl.iter_mut().for_each(|acl| acl.retain(|acl_entry| !is_creator(acl_entry)));
             }
             Err(error) if error.code() == Some(ErrorCode::NodeExists) && !mode.is_sequential() => {
                 mode = CreateMode::PersistentSequential;

@@ -26,6 +26,10 @@ use crate::{
     request::{Create2, Multi, Op, OpResult, SetData},
 };
 
+/// The positions of the operations in [`ClaimTarget::transaction`].
+const CHECK_ENTRY: usize = 0;
+const CREATE_CLAIM: usize = 1;
+
 /// The result of claiming an entry.
 #[derive(Debug)]
 pub(super) enum Claimed {
@@ -55,7 +59,7 @@ impl Created {
 
 /// What the reads that follow a claim have returned. A failed read leaves its field `None`.
 #[derive(Default)]
-struct Shown {
+struct ReadBack {
     /// The transaction that created the claim, if it is this worker's.
     created: Option<Zxid>,
     item: Option<Item>,
@@ -147,13 +151,13 @@ impl<'a> ClaimTarget<'a> {
     /// As [`claim`](Self::claim).
     pub(super) async fn adopt(&self, own: OwnNode, results: &[OpResult]) -> Result<Claimed, Error> {
         let client = &self.store.client;
-        let shown = self.read().await;
-        let created = match zxid_of(results).or(shown.created) {
+        let read_back = self.read().await;
+        let created = match zxid_of(results).or(read_back.created) {
             Some(created) => Some(created),
             None => retry_throttled(client, || search_shared(client, self.session, &self.claim, &self.token)).await?,
         };
         match created {
-            Some(created) => self.complete(own, created, shown.item).await,
+            Some(created) => self.complete(own, created, read_back.item).await,
             None => Ok(Claimed::Changed),
         }
     }
@@ -194,19 +198,19 @@ impl<'a> ClaimTarget<'a> {
 
     /// Creates the claim. Returns `None` when it is unknown which transaction has created it.
     async fn create(&self) -> Result<Option<Created>, Error> {
-        let (written, shown) = join(self.transaction().into_future(), self.read()).await;
+        let (written, read_back) = join(self.transaction().into_future(), self.read()).await;
         let results = match written {
             Ok(results) => results,
             Err(error) => return why_unclaimable(&error).map(|claimed| Some(Created::Refused(claimed))).ok_or(error),
         };
-        Ok(zxid_of(&results).or(shown.created).map(|created| Created::Done(created, shown.item)))
+        Ok(zxid_of(&results).or(read_back.created).map(|created| Created::Done(created, read_back.item)))
     }
 
     /// Reads the claim and the entry, unless claims are counted. The server executes the requests
     /// of a session in order, so these show a claim that was sent before them and has succeeded.
-    async fn read(&self) -> Shown {
+    async fn read(&self) -> ReadBack {
         if self.counted.is_some() {
-            return Shown::default();
+            return ReadBack::default();
         }
         let Self { store, session, token, .. } = self;
         let read = |path| store.client.get_data(path).in_session(*session).into_future();
@@ -214,7 +218,7 @@ impl<'a> ClaimTarget<'a> {
         let (claim, entry) = join(read(&self.claim), entry).await;
         let own = claim.ok().filter(|(data, stat)| stat.ephemeral_owner == *session && data == token);
         let item = entry.map(|(data, stat)| Item::new(self.entry.clone(), store.name_format, data, &stat));
-        Shown { created: own.map(|(_, stat)| stat.czxid), item }
+        ReadBack { created: own.map(|(_, stat)| stat.czxid), item }
     }
 
     /// Finishes a successful claim: reads the entry, unless the item is known already.
@@ -245,9 +249,9 @@ fn zxid_of(results: &[OpResult]) -> Option<Zxid> {
 pub(super) fn why_unclaimable(error: &Error) -> Option<Claimed> {
     let Error::Multi(failure) = error else { return None };
     match (failure.index, failure.error) {
-        (0, ErrorCode::NoNode) => Some(Claimed::Gone),
-        (0, ErrorCode::BadVersion) => Some(Claimed::Changed),
-        (1, ErrorCode::NodeExists) => Some(Claimed::Theirs),
+        (CHECK_ENTRY, ErrorCode::NoNode) => Some(Claimed::Gone),
+        (CHECK_ENTRY, ErrorCode::BadVersion) => Some(Claimed::Changed),
+        (CREATE_CLAIM, ErrorCode::NodeExists) => Some(Claimed::Theirs),
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! Repeats a write until its result is known, within the limits of a [`RetryPolicy`].
+//! Retries a write until its result is known, within the limits of a [`RetryPolicy`].
 
 use core::{future::Future, time::Duration};
 
@@ -22,6 +22,7 @@ pub(crate) enum WriteAttempt<T = ()> {
     Retry,
     /// The time limit has passed, and nothing was changed.
     TimedOut,
+    /// The write may or may not have been applied.
     Unknown,
 }
 
@@ -63,7 +64,7 @@ impl<'a> RetryLoop<'a> {
         self.policy.deadline.map(|limit| limit.saturating_sub(self.spent()))
     }
 
-    /// Counts a failed attempt and pauses. Returns false when there is to be no other.
+    /// Counts a failed attempt and backs off. Returns false if the policy gives up.
     ///
     /// # Errors
     ///
@@ -116,7 +117,7 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Waits for the next session, after the one of an attempt has ended before anything was
+    /// Waits for the next session, after an attempt's session has ended before anything was
     /// applied. Returns the result of that attempt.
     ///
     /// # Errors
@@ -137,8 +138,8 @@ impl<'a> RetryLoop<'a> {
         Ok(if waited.is_some() { WriteAttempt::Retry } else { WriteAttempt::TimedOut })
     }
 
-    /// Returns the outcome of the operation after this attempt, or `None` when there is to be
-    /// another attempt, before which it pauses.
+    /// Returns the outcome of the operation after this attempt, or `None` if the caller must retry.
+    /// Backs off first after a conflict.
     ///
     /// # Errors
     ///

@@ -26,7 +26,7 @@ use crate::{
     Instant,
     client::{Client, Error},
     code::ErrorCode,
-    recipes::support::{futures::first, observable::Observable, session::over as client_ended_error, wakers::Wakers},
+    recipes::support::{futures::first, observable::Observable, session::client_ended_error, wakers::Wakers},
 };
 
 /// The only error for which a caller triggers a retry. After other errors, a retry can cause a

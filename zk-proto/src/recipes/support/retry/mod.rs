@@ -1,7 +1,8 @@
-//! How often to retry, and how long to wait in between.
+//! Retry policies and back-offs.
 //!
-//! [`attempts`] repeats a write by such a policy. Background tasks never give up, and use
-//! [`pause`], which a caller can cut short on [`demand`].
+//! * [`attempts`] retries a write within the limits of a [`RetryPolicy`].
+//! * [`pause`] has the back-off of background tasks, which never give up.
+//! * [`demand`] lets a caller cut that back-off short.
 
 pub(crate) mod attempts;
 pub(crate) mod demand;
@@ -94,7 +95,7 @@ impl RetryPolicy {
             Pauses::Fixed(pause) => pause,
             Pauses::Exponential { base, cap } => match failures.checked_sub(2) {
                 None => Duration::ZERO,
-                Some(doublings) => part(window(base, doublings).min(cap), random),
+                Some(doublings) => part(doubled(base, doublings).min(cap), random),
             },
         };
         let is_in_time = self.deadline.is_none_or(|limit| elapsed.saturating_add(pause) < limit);
@@ -102,7 +103,7 @@ impl RetryPolicy {
     }
 }
 
-fn window(base: Duration, doublings: u32) -> Duration {
+fn doubled(base: Duration, doublings: u32) -> Duration {
     2_u32.checked_pow(doublings).map_or(Duration::MAX, |factor| base.saturating_mul(factor))
 }
 
@@ -122,32 +123,42 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// Nearly the whole window.
+    /// Random numbers that select nearly all, half and a quarter of the maximum pause.
     const ALL: u64 = u64::MAX;
+    const HALF: u64 = 1 << 63;
+    const QUARTER: u64 = 1 << 62;
 
     #[test]
     fn each_policy_pauses_and_gives_up_as_documented() {
+        struct Case {
+            policy: RetryPolicy,
+            failures: u32,
+            elapsed: Duration,
+            random: u64,
+            expected: Option<Duration>,
+        }
+        let fixed = RetryPolicy::fixed(ms(7));
         let exponential = RetryPolicy::exponential(ms(10), ms(1_000));
-        let table = [
-            (RetryPolicy::never(), 1, ms(0), ALL, None),
-            (RetryPolicy::fixed(ms(7)), 1, ms(0), 0, Some(ms(7))),
-            (RetryPolicy::fixed(ms(7)), u32::MAX, Duration::MAX, 0, Some(ms(7))),
-            (RetryPolicy::fixed(ms(7)).attempts(3), 2, ms(0), 0, Some(ms(7))),
-            (RetryPolicy::fixed(ms(7)).attempts(3), 3, ms(0), 0, None),
-            (RetryPolicy::fixed(ms(7)).deadline(ms(100)), 1, ms(92), 0, Some(ms(7))),
-            (RetryPolicy::fixed(ms(7)).deadline(ms(100)), 1, ms(93), 0, None),
-            (exponential, 1, ms(0), ALL, Some(ms(0))),
-            (exponential, 2, ms(0), 1 << 63, Some(ms(5))),
-            (exponential, 3, ms(0), 1 << 63, Some(ms(10))),
-            (exponential, 4, ms(0), 1 << 62, Some(ms(10))),
-            (exponential, 20, ms(0), 1 << 63, Some(ms(500))),
-            (exponential, u32::MAX, ms(0), 1 << 63, Some(ms(500))),
-            (exponential, 20, ms(0), 0, Some(ms(0))),
-            (exponential.deadline(ms(400)), 20, ms(0), 1 << 63, None),
-            (exponential.attempts(0), 1, ms(0), 0, None),
+        let cases = [
+            Case { policy: RetryPolicy::never(), failures: 1, elapsed: ms(0), random: ALL, expected: None },
+            Case { policy: fixed, failures: 1, elapsed: ms(0), random: 0, expected: Some(ms(7)) },
+            Case { policy: fixed, failures: u32::MAX, elapsed: Duration::MAX, random: 0, expected: Some(ms(7)) },
+            Case { policy: fixed.attempts(3), failures: 2, elapsed: ms(0), random: 0, expected: Some(ms(7)) },
+            Case { policy: fixed.attempts(3), failures: 3, elapsed: ms(0), random: 0, expected: None },
+            Case { policy: fixed.deadline(ms(100)), failures: 1, elapsed: ms(92), random: 0, expected: Some(ms(7)) },
+            Case { policy: fixed.deadline(ms(100)), failures: 1, elapsed: ms(93), random: 0, expected: None },
+            Case { policy: exponential, failures: 1, elapsed: ms(0), random: ALL, expected: Some(ms(0)) },
+            Case { policy: exponential, failures: 2, elapsed: ms(0), random: HALF, expected: Some(ms(5)) },
+            Case { policy: exponential, failures: 3, elapsed: ms(0), random: HALF, expected: Some(ms(10)) },
+            Case { policy: exponential, failures: 4, elapsed: ms(0), random: QUARTER, expected: Some(ms(10)) },
+            Case { policy: exponential, failures: 20, elapsed: ms(0), random: HALF, expected: Some(ms(500)) },
+            Case { policy: exponential, failures: u32::MAX, elapsed: ms(0), random: HALF, expected: Some(ms(500)) },
+            Case { policy: exponential, failures: 20, elapsed: ms(0), random: 0, expected: Some(ms(0)) },
+            Case { policy: exponential.deadline(ms(400)), failures: 20, elapsed: ms(0), random: HALF, expected: None },
+            Case { policy: exponential.attempts(0), failures: 1, elapsed: ms(0), random: 0, expected: None },
         ];
-        for (policy, failures, elapsed, random, expected) in table {
-            assert_eq!(policy.pause(failures, elapsed, random), expected, "{policy:?} behind {failures} failures");
+        for Case { policy, failures, elapsed, random, expected } in cases {
+            assert_eq!(policy.pause(failures, elapsed, random), expected, "{policy:?} after {failures} failures");
         }
     }
 
@@ -158,7 +169,7 @@ mod tests {
         for policy in policies {
             for failures in 1..200 {
                 for random in [0, 1, ALL / 3, ALL] {
-                    let pause = policy.pause(failures, ms(0), random).expect("it goes on for ever");
+                    let pause = policy.pause(failures, ms(0), random).expect("the policy never gives up");
                     assert!(policy.pauses != policies[0].pauses || pause <= ms(40), "{pause:?}");
                 }
             }

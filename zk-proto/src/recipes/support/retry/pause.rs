@@ -1,5 +1,5 @@
-//! How recipes back off when the server refuses: the delay doubles with each failure in a row, and
-//! a random part of up to half is left out.
+//! The exponential back-off of recipes after server errors. The delay doubles with each consecutive
+//! failure, and jitter shortens it by up to half.
 
 use core::time::Duration;
 
@@ -9,8 +9,8 @@ use crate::{
     client::{Client, Sleep},
 };
 
-/// The delays between the attempts of one task. They begin anew after a [success](Self::reset), and
-/// when no attempt has failed for as long as the longest one.
+/// The delays between the attempts of one task. They restart after a [success](Self::reset), and
+/// when no attempt has failed for as long as the longest delay.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     first: Duration,
@@ -22,13 +22,13 @@ pub(crate) struct Backoff {
 impl Backoff {
     /// For throttled requests, see [`after_throttling`], and workers that crowd a queue.
     pub(crate) const THROTTLED: Self = Self::new(Duration::from_millis(20), Duration::from_secs(1));
-    /// For a holder, which is in doubt meanwhile.
+    /// For the task of a guard, whose status is in doubt until a retry succeeds.
     pub(crate) const HOLDER: Self = Self::new(Duration::from_millis(20), Duration::from_secs(5));
     /// For a task that repeats a few requests.
     pub(crate) const TASK: Self = Self::new(Duration::from_millis(100), Duration::from_secs(10));
     /// For a task that may repeat a request for each of many nodes.
     pub(crate) const TREE: Self = Self::new(Duration::from_secs(1), Duration::from_secs(64));
-    /// For a read that costs the client several connections each time.
+    /// For a read that causes several disconnects each time.
     pub(crate) const COSTLY: Self = Self::new(Duration::from_secs(30), Duration::from_secs(960));
 
     const fn new(first: Duration, longest: Duration) -> Self {
@@ -40,7 +40,7 @@ impl Backoff {
         client.sleep(jittered(client, self.count(client.driver_time())))
     }
 
-    /// Counts a failure, and returns the whole delay.
+    /// Counts a failure, and returns the delay without jitter.
     pub(crate) fn count(&mut self, now: Instant) -> Duration {
         let delay = match self.last {
             Some((began, delay)) if now.saturating_since(began + delay) <= self.longest => self.longest.min(delay * 2),
@@ -57,7 +57,7 @@ impl Backoff {
 }
 
 /// Counts a throttled request, and returns how long to wait before it is sent again. The requests
-/// of a client share this back-off, because they meet one overload.
+/// of a client share this back-off, because the same overload has throttled them.
 pub(crate) fn throttling_delay(client: &Client) -> Duration {
     let now = client.driver_time();
     let delay = client.with_overload(|last| {
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_double_while_the_failures_last_and_begin_anew_after_them() {
+    fn delays_double_with_each_failure_and_restart_after_a_quiet_period() {
         let mut backoff = Backoff::THROTTLED;
         let mut now = Instant::ORIGIN;
         let mut delays = Vec::new();

@@ -90,8 +90,10 @@ struct KeptList {
 /// An entry's name with its sort key. Keys sort in the order in which entries are taken.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct EntryKey {
+    /// The priority or due time.
     rank: i64,
-    behind: i32,
+    /// The distance of the sequence number from the list's `reference_number`.
+    distance: i32,
     name: Arc<str>,
 }
 
@@ -157,8 +159,8 @@ impl Drop for Chosen {
 
 impl KeptList {
     fn key_of(&self, entry: &Entry<'_>) -> EntryKey {
-        let (rank, behind) = entry.sort_key(self.reference_number);
-        EntryKey { rank, behind, name: entry.name.into() }
+        let (rank, distance) = entry.sort_key(self.reference_number);
+        EntryKey { rank, distance, name: entry.name.into() }
     }
 
     /// Adds an entry, and returns whether it is new.
@@ -185,7 +187,7 @@ impl KeptList {
 
     /// Returns the names of the entries with an id, in the order in which they are taken.
     fn with_id(&self, id: &str) -> Vec<Arc<str>> {
-        let first = EntryKey { rank: i64::MIN, behind: i32::MIN, name: "".into() };
+        let first = EntryKey { rank: i64::MIN, distance: i32::MIN, name: "".into() };
         let from_first = self.by_id.range((id.into(), first)..);
         from_first.take_while(|(found, _)| **found == *id).map(|(_, key)| key.name.clone()).collect()
     }
@@ -234,33 +236,34 @@ impl Backlog {
         state.was_long && state.session_without_recursive_watches != Some(session)
     }
 
-    /// Applies all pending events to the kept list, and passes the list to `look`. Returns `None`
-    /// if there is no kept list, or if an event has invalidated it.
-    fn with_list<T>(&self, look: impl FnOnce(&mut KeptList) -> T) -> Option<T> {
+    /// Applies all pending events to the kept list, and passes the list to `use_list`. Returns
+    /// `None` if there is no kept list, or if an event has invalidated it.
+    fn with_list<T>(&self, use_list: impl FnOnce(&mut KeptList) -> T) -> Option<T> {
         let (result, outdated) = {
             let mut state = self.lock();
             let list = state.list.as_mut()?;
             let waker = Waker::from(self.waiters.clone());
             let mut cx = Context::from_waker(&waker);
-            let end = loop {
+            let mut is_unsupported = false;
+            let is_current = loop {
                 match Pin::new(&mut list.watcher).poll_next(&mut cx) {
-                    Poll::Pending => break None,
+                    Poll::Pending => break true,
                     Poll::Ready(Some(Ok(event))) if list.apply(&event) => {}
-                    Poll::Ready(Some(Err(end))) => break Some(Some(end)),
-                    Poll::Ready(Some(Ok(_)) | None) => break Some(None),
+                    Poll::Ready(Some(Err(WatchEnd::Unsupported))) => {
+                        is_unsupported = true;
+                        break false;
+                    }
+                    Poll::Ready(_) => break false,
                 }
             };
-            match end {
-                None => {
-                    list.is_used = true;
-                    (Some(look(list)), None)
+            if is_current {
+                list.is_used = true;
+                (Some(use_list(list)), None)
+            } else {
+                if is_unsupported {
+                    state.session_without_recursive_watches = Some(list.session);
                 }
-                Some(end) => {
-                    if end == Some(WatchEnd::Unsupported) {
-                        state.session_without_recursive_watches = Some(list.session);
-                    }
-                    (None, state.list.take())
-                }
+                (None, state.list.take())
             }
         };
         if outdated.is_some() {

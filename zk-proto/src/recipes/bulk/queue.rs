@@ -1,15 +1,19 @@
-//! The writes of a [`WriteBatcher`](super::WriteBatcher), from their call to their result.
+//! The queue of a [`WriteBatcher`](super::WriteBatcher), which tracks each write from its call to
+//! its result.
 //!
-//! A write gets a ticket and waits. It is admitted when there is room for a copy of its operation,
-//! is taken into a transaction, and is answered. Each of these steps follows the order of the
-//! tickets.
+//! A write gets a *ticket*, its position in the queue, and passes these steps in ticket order:
+//!
+//! 1. It is *admitted* when there is room for a copy of its operation. Its caller then deposits
+//!    that copy.
+//! 2. It is *taken* into a batch by the *sender*, the batcher's background task.
+//! 3. It is *answered* with its result.
 
 use core::task::{Poll, Waker};
 use std::collections::BTreeMap;
 
 use super::{
     Batch,
-    apply::{Outcome, is_of_one},
+    apply::{Outcome, may_be_caused_by_one_op},
 };
 use crate::{request::Op, session::Sent};
 
@@ -17,8 +21,8 @@ use crate::{request::Op, session::Sent};
 /// one.
 const ADMITTED_BYTES: usize = 2 << 20;
 
-/// How many rounds of writes go singly after one with a failure. So callers that keep failing cost
-/// the others at most one round trip in five.
+/// After a batch with a failure, this many batches are sent as single requests. So callers that
+/// keep failing cost the others at most one round trip in five.
 const SINGLE_ROUNDS: u32 = 4;
 
 /// The place of a write in the order.
@@ -26,7 +30,7 @@ pub(super) type Ticket = u64;
 
 /// State shared by callers and the task that sends.
 #[derive(Default)]
-pub(super) struct Line {
+pub(super) struct WriteQueue {
     next_ticket: Ticket,
     /// The writes whose callers have not left.
     writes: BTreeMap<Ticket, Write>,
@@ -37,7 +41,7 @@ pub(super) struct Line {
     latest: Vec<Ticket>,
     /// The first ticket that is not taken.
     taken_until: Ticket,
-    /// How many more rounds go singly.
+    /// How many more batches are sent as single requests.
     single_rounds: u32,
     sender: Sender,
     /// Wakers to call when the lock is released.
@@ -63,7 +67,7 @@ enum Sender {
     Stopped,
 }
 
-impl Line {
+impl WriteQueue {
     /// Adds a write of this size at the end.
     pub(super) fn join(&mut self, bytes: usize) -> Ticket {
         let ticket = self.next_ticket;
@@ -170,7 +174,7 @@ impl Line {
     pub(super) fn answer(&mut self, results: Vec<Outcome>) {
         self.single_rounds = self.single_rounds.saturating_sub(1);
         for (ticket, result) in self.latest.iter().zip(results) {
-            if result.as_ref().is_err_and(is_of_one) {
+            if result.as_ref().is_err_and(may_be_caused_by_one_op) {
                 self.single_rounds = SINGLE_ROUNDS;
             }
             if let Some(write) = self.writes.get_mut(ticket) {
