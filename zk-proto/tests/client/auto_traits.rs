@@ -1,5 +1,7 @@
-//! Which types are `Send` and `Sync`. Every public future can be awaited in a spawned task, with
-//! arguments that borrow from the task. All but a few are `Sync` too, which a box can hide.
+//! Compile-time checks of `Send` and `Sync`.
+//!
+//! Every public future can be awaited in a spawned task, with arguments that borrow from the task.
+//! Most are also `Sync`, which boxing a future can silently break.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -13,52 +15,53 @@ use zk_proto::{
     session::{Event, State, WatchedEvent},
 };
 
-fn both<T: Send + Sync + 'static>() {}
+fn assert_send_sync<T: Send + Sync + 'static>() {}
 
-fn sent<T: Send>(_: T) {}
+fn assert_send<T: Send>(_: T) {}
 
 #[test]
 fn handles_and_values_are_send_and_sync() {
-    both::<Client>();
-    both::<Background>();
-    both::<Watcher>();
-    both::<States>();
-    both::<Sleep>();
-    both::<ResponseFuture<Stat>>();
-    both::<Builder>();
-    both::<Event<u32, u32>>();
-    both::<Error>();
-    both::<State>();
-    both::<WatchedEvent>();
-    both::<Metrics>();
-    both::<(Config, ConnectString, SessionTicket, Server, Acl, Stat)>();
+    assert_send_sync::<Client>();
+    assert_send_sync::<Background>();
+    assert_send_sync::<Watcher>();
+    assert_send_sync::<States>();
+    assert_send_sync::<Sleep>();
+    assert_send_sync::<ResponseFuture<Stat>>();
+    assert_send_sync::<Builder>();
+    assert_send_sync::<Event<u32, u32>>();
+    assert_send_sync::<Error>();
+    assert_send_sync::<State>();
+    assert_send_sync::<WatchedEvent>();
+    assert_send_sync::<Metrics>();
+    assert_send_sync::<(Config, ConnectString, SessionTicket, Server, Acl, Stat)>();
 }
 
 #[test]
-fn machines_may_be_given_to_another_thread() {
+fn driver_and_session_are_send() {
     // Not `Sync`, because a SASL mechanism need not be.
-    sent::<Option<Driver>>(None);
-    sent::<Option<Session<u32>>>(None);
+    assert_send::<Option<Driver>>(None);
+    assert_send::<Option<Session<u32>>>(None);
 }
 
 #[test]
 fn recipes_and_guards_are_send_and_sync() {
-    both::<(Lock, LockGuard, RwLock, Semaphore, Lease, MultiLock, MultiLockGuard)>();
-    both::<(LeaderLatch, LeaderObserver, Candidate, Group, Membership, KeptNode, Kept)>();
-    both::<(NodeCache, ChildrenCache, TreeCache, SharedCount, AtomicNumber, Update)>();
-    both::<(Barrier, DoubleBarrier, DoubleBarrierGuard, Queue, IdQueue, Taken, WorkQueue, Delivery)>();
-    both::<WriteBatcher>();
+    assert_send_sync::<(Lock, LockGuard, RwLock, Semaphore, Lease, MultiLock, MultiLockGuard)>();
+    assert_send_sync::<(LeaderLatch, LeaderObserver, Candidate, Group, Membership, KeptNode, Kept)>();
+    assert_send_sync::<(NodeCache, ChildrenCache, TreeCache, SharedCount, AtomicNumber, Update)>();
+    assert_send_sync::<(Barrier, DoubleBarrier, DoubleBarrierGuard, Queue, IdQueue, Taken, WorkQueue, Delivery)>();
+    assert_send_sync::<WriteBatcher>();
 }
 
 /// Has the bounds of `tokio::spawn`.
 ///
-/// That a future is `Send` where it is made does not show that it meets them: the compiler forgets
-/// the lifetimes of what an `async` block holds, and may then fail to prove it.
+/// Asserting `Send` on the future alone is not enough: inside an `async` block the compiler erases
+/// lifetimes, and may then fail to prove it.
 fn spawn(_: impl Future<Output: Send> + Send + 'static) {}
 
 /// As [`spawn`], for a future that is also `Sync`.
 fn spawn_sync(_: impl Future<Output: Send> + Send + Sync + 'static) {}
 
+/// A placeholder for a value of any type.
 fn any<T>() -> T {
     unreachable!("the tasks are only compiled")
 }
@@ -150,8 +153,9 @@ methods! { |text|
     WriteBatcher: write(Op::Check { path: &text, version: any() });
 }
 
-/// What [`other_tasks`] covers. `transact` is the exception that `transact_owned` is for. `connect`
-/// and `dial` are as `Send` as the runtime that they are given.
+/// The functions that [`other_tasks`] covers, and three exceptions: spawned tasks use
+/// `transact_owned` instead of `transact`, and `connect` and `dial` are only `Send` if their
+/// runtime is.
 const OTHERS: [(&str, &str); 12] = [
     ("ConfigReleases", "prune"),
     ("TreeWalk", "next"),

@@ -1,4 +1,6 @@
-//! Background tasks, and timers.
+//! Background tasks (`Client::spawn`) and timers, which the client's driver runs.
+//!
+//! When the client closes, its background tasks get a grace period to finish.
 
 use std::{
     future::poll_fn,
@@ -7,102 +9,102 @@ use std::{
 
 use zk_proto::client::Background;
 
-use crate::{prelude::*, support::Count};
+use crate::{prelude::*, scripted::WakeCounter};
 
 #[test]
 fn the_driver_polls_background_tasks() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let read = Arc::new(Mutex::new(None));
     let result = read.clone();
-    world.task.take();
+    server.driver_wakes.take();
 
     client.chroot("/app").unwrap().spawn(|background| async move {
         let outcome = background.get_data("/a").await;
         *result.lock().unwrap() = Some(outcome.unwrap().0);
     });
 
-    assert_eq!(world.task.take(), 1);
-    world.turn();
-    assert_eq!(world.paths(), ["/app/a"]);
-    world.answer(&data("x"));
+    assert_eq!(server.driver_wakes.take(), 1);
+    server.run_until_idle();
+    assert_eq!(server.paths(), ["/app/a"]);
+    server.answer(&data("x"));
     assert_eq!(read.lock().unwrap().as_deref(), Some(&b"x"[..]));
 }
 
 #[test]
 fn background_tasks_do_not_keep_the_session_open() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     client.spawn(|background| async move {
         let _keeps_nothing_open = (background.clone(), Client::clone(&background));
         _ = background.delete("/mine").await;
         _ = background.delete("/mine-too").await;
         poll_fn(|_| Poll::<()>::Pending).await;
     });
-    world.turn();
-    assert_eq!(world.paths(), ["/mine"]);
+    server.run_until_idle();
+    assert_eq!(server.paths(), ["/mine"]);
 
     drop(client);
-    world.turn();
-    assert_eq!(world.ops(), [OpCode::Delete], "it gets some time");
-    world.answer(&Nothing);
-    assert_eq!(world.paths(), ["/mine-too"]);
-    world.answer(&Nothing);
-    world.advance(2 * SECOND);
+    server.run_until_idle();
+    assert_eq!(server.ops(), [OpCode::Delete], "the task gets a grace period");
+    server.answer(&EmptyRecord);
+    assert_eq!(server.paths(), ["/mine-too"]);
+    server.answer(&EmptyRecord);
+    server.advance(2 * SECOND);
 
-    assert_eq!(world.ops(), [OpCode::CloseSession]);
-    world.answer(&Nothing);
-    assert_eq!(world.driver.wants(), Wants::Nothing(End::Closed));
+    assert_eq!(server.ops(), [OpCode::CloseSession]);
+    server.answer(&EmptyRecord);
+    assert_eq!(server.driver.wants(), Wants::Nothing(End::Closed));
 }
 
 #[test]
-fn a_lost_link_ends_the_time_of_background_tasks_at_once() {
-    let (mut world, client) = World::connected();
+fn a_disconnect_ends_the_grace_period() {
+    let (mut server, client) = ScriptedServer::connected();
     client.spawn(|_| poll_fn(|_| Poll::<()>::Pending));
-    world.turn();
+    server.run_until_idle();
     let mut read = Task::pending(client.get_data("/a"));
     let mut closed = Task::pending(client.close());
 
-    world.cut();
+    server.disconnect();
 
     assert_eq!(read.result(), Err(Error::Ended { end: End::Closed, sent: Sent::No }));
     closed.result();
-    assert_eq!(world.driver.wants(), Wants::Nothing(End::Closed));
+    assert_eq!(server.driver.wants(), Wants::Nothing(End::Closed));
 }
 
 #[test]
 fn the_session_closes_as_soon_as_the_background_tasks_are_done() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     client.spawn(|background| async move { _ = background.delete("/mine").await });
-    world.turn();
+    server.run_until_idle();
     let mut closed = Task::pending(client.close());
-    assert_eq!(now(client.get_data("/a")), Err(Error::Ended { end: End::Closed, sent: Sent::No }));
+    assert_eq!(expect_ready(client.get_data("/a")), Err(Error::Ended { end: End::Closed, sent: Sent::No }));
 
-    world.answer(&Nothing);
+    server.answer(&EmptyRecord);
 
-    assert_eq!(world.ops(), [OpCode::CloseSession]);
-    world.answer(&Nothing);
+    assert_eq!(server.ops(), [OpCode::CloseSession]);
+    server.answer(&EmptyRecord);
     closed.result();
 }
 
 #[test]
-fn without_a_link_background_tasks_get_no_time() {
+fn a_disconnected_client_closes_without_a_grace_period() {
     for is_dropped_first in [false, true] {
-        let (mut world, client) = World::connected();
+        let (mut server, client) = ScriptedServer::connected();
         client.spawn(|background| async move { _ = background.delete("/mine").await });
-        world.turn();
+        server.run_until_idle();
         let client = (!is_dropped_first).then_some(client);
-        world.turn();
+        server.run_until_idle();
 
-        world.cut();
+        server.disconnect();
         drop(client);
-        world.turn();
+        server.run_until_idle();
 
-        assert_eq!(world.driver.wants(), Wants::Nothing(End::Closed));
+        assert_eq!(server.driver.wants(), Wants::Nothing(End::Closed));
     }
 }
 
 #[test]
-fn a_turn_polls_a_bounded_number_of_background_tasks() {
-    let (mut world, client) = World::connected();
+fn poll_work_polls_a_self_waking_task_only_once() {
+    let (mut server, client) = ScriptedServer::connected();
     let polls = Arc::new(AtomicUsize::new(0));
     let counter = polls.clone();
     client.spawn(|_| {
@@ -112,42 +114,42 @@ fn a_turn_polls_a_bounded_number_of_background_tasks() {
             Poll::<()>::Pending
         })
     });
-    let waker = Waker::from(Arc::<Count>::default());
+    let waker = Waker::from(Arc::<WakeCounter>::default());
     let mut cx = Context::from_waker(&waker);
 
-    for turn in 1..=3 {
-        assert!(world.driver.poll_work(&mut cx, world.now).is_ready(), "it wants another turn");
-        assert_eq!(polls.load(Ordering::SeqCst), turn);
+    for iteration in 1..=3 {
+        assert!(server.driver.poll_work(&mut cx, server.now).is_ready(), "there is more work");
+        assert_eq!(polls.load(Ordering::SeqCst), iteration);
     }
 }
 
 #[test]
-fn many_background_tasks_are_polled_over_several_turns() {
-    let (mut world, client) = World::connected();
+fn a_thousand_background_tasks_all_complete() {
+    let (mut server, client) = ScriptedServer::connected();
     for _ in 0..1_000 {
         client.spawn(|background| async move { _ = background.sleep(SECOND).await });
     }
-    world.turn();
-    world.advance(SECOND);
+    server.run_until_idle();
+    server.advance(SECOND);
     drop(client);
-    world.turn();
+    server.run_until_idle();
 
-    assert_eq!(world.ops(), [OpCode::CloseSession], "none is left");
+    assert_eq!(server.ops(), [OpCode::CloseSession], "no task is left");
 }
 
 #[test]
 fn a_panic_in_a_background_task_harms_no_other_task() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     client.spawn(|_| async { panic!("this panic is part of a test") });
-    world.turn();
+    server.run_until_idle();
 
     let request = client.get_data("/a").send();
-    world.turn();
+    server.run_until_idle();
 
-    assert_eq!(world.paths(), ["/a"]);
+    assert_eq!(server.paths(), ["/a"]);
     drop((request, client));
-    world.turn();
-    assert_eq!(world.ops(), [OpCode::GetData, OpCode::CloseSession]);
+    server.run_until_idle();
+    assert_eq!(server.ops(), [OpCode::GetData, OpCode::CloseSession]);
 }
 
 /// Uses the client while it is dropped.
@@ -161,17 +163,17 @@ impl Drop for CallsOnDrop {
 
 #[test]
 fn a_background_task_may_use_the_client_while_it_is_dropped() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     for has_begun in [true, false] {
         client.spawn(|background| async move {
-            let _farewell = CallsOnDrop(background);
+            let _calls_on_drop = CallsOnDrop(background);
             poll_fn(|_| Poll::<()>::Pending).await;
         });
         if has_begun {
-            world.turn();
+            server.run_until_idle();
         }
     }
-    let World { driver, .. } = world;
+    let ScriptedServer { driver, .. } = server;
 
     drop(driver);
 
@@ -180,52 +182,52 @@ fn a_background_task_may_use_the_client_while_it_is_dropped() {
 
 #[test]
 fn sleep_completes_at_the_drivers_deadline() {
-    let (mut world, client) = World::connected();
-    world.now = world.now + SECOND;
+    let (mut server, client) = ScriptedServer::connected();
+    server.now = server.now + SECOND;
     let mut sleep = Task::pending(client.sleep(SECOND));
-    // The driver has not passed in the time since. The sleep counts from when it does.
-    world.turn();
+    // The driver has not seen the new time yet. The sleep starts when it does.
+    server.run_until_idle();
 
-    world.advance(SECOND - Duration::from_nanos(1));
+    server.advance(SECOND - Duration::from_nanos(1));
     assert!(sleep.is_pending() && sleep.wakes.take() == 0);
-    assert_eq!(world.driver.poll_timeout(), Some(world.now + Duration::from_nanos(1)));
-    world.advance(Duration::from_nanos(1));
+    assert_eq!(server.driver.poll_timeout(), Some(server.now + Duration::from_nanos(1)));
+    server.advance(Duration::from_nanos(1));
 
     assert_eq!(sleep.result(), Ok(()));
 }
 
 #[test]
 fn sleep_wakes_the_driver_and_is_forgotten_when_dropped() {
-    let (mut world, client) = World::connected();
-    let before = world.driver.poll_timeout();
-    world.task.take();
+    let (mut server, client) = ScriptedServer::connected();
+    let before = server.driver.poll_timeout();
+    server.driver_wakes.take();
 
     let sleep = client.sleep(Duration::from_millis(1));
-    assert_eq!(world.task.take(), 1);
-    world.turn();
-    assert_ne!(world.driver.poll_timeout(), before);
+    assert_eq!(server.driver_wakes.take(), 1);
+    server.run_until_idle();
+    assert_ne!(server.driver.poll_timeout(), before);
     drop(sleep);
 
-    assert_eq!(world.driver.poll_timeout(), before);
+    assert_eq!(server.driver.poll_timeout(), before);
 }
 
 #[test]
-fn sleep_until_a_past_time_completes_in_the_next_turn() {
-    let (mut world, client) = World::connected();
+fn sleep_until_a_past_time_completes_when_the_driver_runs() {
+    let (mut server, client) = ScriptedServer::connected();
     let mut sleep = Task::pending(client.sleep_until(client.driver_time()));
 
-    world.turn();
+    server.run_until_idle();
 
     assert_eq!(sleep.result(), Ok(()));
 }
 
 #[test]
 fn a_timeout_returns_the_output_of_a_future_that_finishes_in_time() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let mut in_time = Task::pending(client.timeout(SECOND, client.sleep(SECOND / 2)));
-    let mut late = world.start(client.timeout(SECOND / 2, client.sleep(SECOND)));
+    let mut late = server.start(client.timeout(SECOND / 2, client.sleep(SECOND)));
 
-    world.advance(SECOND / 2);
+    server.advance(SECOND / 2);
 
     assert_eq!(in_time.result(), Ok(Ok(())));
     assert_eq!(late.result(), Err(Error::TimedOut { sent: Sent::Perhaps }));
@@ -233,31 +235,31 @@ fn a_timeout_returns_the_output_of_a_future_that_finishes_in_time() {
 
 #[test]
 fn a_timeout_returns_the_output_of_a_future_that_finishes_with_the_session() {
-    let (mut world, client) = World::connected_with(Builder::from_config(config()).on_expiry(OnExpiry::End));
+    let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config()).on_expiry(OnExpiry::End));
     let mut is_over = false;
     // The session ends in another thread, right after the future was polled.
     let future = poll_fn(|_| {
         if is_over {
-            return Poll::Ready("it says why");
+            return Poll::Ready("output");
         }
         is_over = true;
-        world.expire();
+        server.expire();
         Poll::Pending
     });
 
-    assert_eq!(now(client.timeout(SECOND, future)), Ok("it says why"));
+    assert_eq!(expect_ready(client.timeout(SECOND, future)), Ok("output"));
 }
 
 #[test]
 fn a_caller_can_sleep_until_the_session_may_have_expired() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let until = client.valid_until().unwrap();
-    world.cut();
-    let mut doubt = Task::pending(client.sleep_until(until));
-    world.now = until;
+    server.disconnect();
+    let mut sleep = Task::pending(client.sleep_until(until));
+    server.now = until;
 
-    world.driver.handle_timeout(until);
+    server.driver.handle_timeout(until);
 
-    assert_eq!(doubt.result(), Ok(()));
+    assert_eq!(sleep.result(), Ok(()));
     assert_eq!(client.session(), Some(SESSION));
 }

@@ -1,4 +1,5 @@
-//! Code of callers that runs inside the client or beside it: wakers, requests that panic, threads.
+//! The client stays consistent when user code re-enters it from a waker, panics, or calls it from
+//! many threads.
 
 use std::{panic::resume_unwind, task::Wake, thread};
 
@@ -26,16 +27,16 @@ impl Wake for Reentrant {
 
 #[test]
 fn a_waker_may_use_the_client() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let reentrant = Arc::new(Reentrant { client: client.clone(), made: Mutex::default() });
     let waker = Waker::from(reentrant.clone());
     let mut request = Box::pin(client.get_data("/a").into_future());
     assert!(request.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-    world.turn();
+    server.run_until_idle();
 
-    world.answer(&data("x"));
+    server.answer(&data("x"));
 
-    assert_eq!(world.paths(), ["/from-the-waker"]);
+    assert_eq!(server.paths(), ["/from-the-waker"]);
     assert!(matches!(request.as_mut().poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_))));
     reentrant.made.lock().unwrap().clear();
 }
@@ -49,24 +50,24 @@ impl Wake for Owner {
 
 #[test]
 fn a_waker_may_own_a_request_and_be_dropped_by_the_client() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let mut request = Box::pin(client.get_data("/a").into_future());
     let mut poll_with = |waker: &Waker| request.as_mut().poll(&mut Context::from_waker(waker)).is_pending();
 
     // One waker is replaced, one is called, and one is dropped with its request.
     assert!(poll_with(&Waker::from(Arc::new(Owner(Mutex::new(client.get_data("/1").send()))))));
     assert!(poll_with(&Waker::from(Arc::new(Owner(Mutex::new(client.get_data("/2").send()))))));
-    world.turn();
-    assert_eq!(world.paths(), ["/a", "/2"]);
-    world.answer(&data("x"));
+    server.run_until_idle();
+    assert_eq!(server.paths(), ["/a", "/2"]);
+    server.answer(&data("x"));
     let mut other = Box::pin(client.get_data("/b").into_future());
     let waker = Waker::from(Arc::new(Owner(Mutex::new(client.get_data("/3").send()))));
     assert!(other.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     drop(waker);
     drop(other);
 
-    world.turn();
-    assert_eq!(world.paths(), ["/2"]);
+    server.run_until_idle();
+    assert_eq!(server.paths(), ["/2"]);
 }
 
 /// A request that panics in its own code.
@@ -113,24 +114,24 @@ impl Watched for Panicking {
 
 #[test]
 fn a_request_that_panics_harms_no_other() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let before = client.get_data("/before").send();
 
     let panicked = catch_unwind(AssertUnwindSafe(|| client.request(Panicking::InEncode).send().detach()));
     let mut behind = Task::new(client.get_data("/behind"));
     assert!(panicked.is_err() && behind.is_pending());
-    world.turn();
+    server.run_until_idle();
 
-    assert_eq!(world.paths(), ["/before", "/behind"]);
+    assert_eq!(server.paths(), ["/before", "/behind"]);
     drop(before);
-    world.answer(&data("before"));
-    world.answer(&data("behind"));
+    server.answer(&data("before"));
+    server.answer(&data("behind"));
     assert_eq!(behind.result().unwrap().0, "behind");
 }
 
 #[test]
 fn a_request_that_panics_leaves_nothing_behind() {
-    let (_world, client) = World::connected();
+    let (_server, client) = ScriptedServer::connected();
     let plain = |_| client.request(Panicking::InEncode).send().detach();
     let watched = |panicking| client.request_watched(panicking).send().detach();
     let attempts: [(&dyn Fn(Panicking), _); 3] =
@@ -146,52 +147,52 @@ fn a_request_that_panics_leaves_nothing_behind() {
 
 #[test]
 fn after_a_waker_panics_the_others_are_still_called() {
-    struct Bad;
-    impl Wake for Bad {
+    struct PanickingWaker;
+    impl Wake for PanickingWaker {
         fn wake(self: Arc<Self>) {
             panic!("a bad waker");
         }
     }
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let mut bad = Box::pin(client.get_data("/a").send());
     let mut good = Task::new(client.get_data("/b").send());
-    let waker = Waker::from(Arc::new(Bad));
+    let waker = Waker::from(Arc::new(PanickingWaker));
     assert!(bad.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     assert!(good.is_pending());
-    world.turn();
-    for asked in std::mem::take(&mut world.asked) {
-        world.write_reply(asked.xid, ErrorCode::Ok, &data("x"));
+    server.run_until_idle();
+    for request in std::mem::take(&mut server.requests) {
+        server.write_reply(request.xid, ErrorCode::Ok, &data("x"));
     }
 
-    let reported = catch_unwind(AssertUnwindSafe(|| world.deliver()));
+    let reported = catch_unwind(AssertUnwindSafe(|| server.deliver()));
 
-    assert!(reported.is_err(), "the panic goes on to whoever drives");
+    assert!(reported.is_err(), "the panic propagates to the driver's caller");
     assert_eq!(good.result().map(|(data, _)| data), Ok("x".into()));
 }
 
-fn wait<F: IntoFuture>(future: F) -> F::Output {
+fn block_on<F: IntoFuture>(future: F) -> F::Output {
     smol::future::block_on(future.into_future())
 }
 
 const THREADS: usize = 4;
 const ROUNDS: usize = 500;
 
-/// Reads, gives up reads, sets watches and gives them up.
+/// Reads nodes and sets watches, and drops some of each early.
 fn caller(client: &Client) {
     for round in 0..ROUNDS {
         let many: Vec<_> = (0..round % 5).map(|_| client.get_data("/many").send()).collect();
         drop(client.get_data("/dropped").watch().send());
-        assert_eq!(wait(client.get_data("/a")).unwrap().0, "x");
-        let (_, _, mut watcher) = wait(client.get_data("/watched").watch()).unwrap();
+        assert_eq!(block_on(client.get_data("/a")).unwrap().0, "x");
+        let (_, _, mut watcher) = block_on(client.get_data("/watched").watch()).unwrap();
         if round % 2 == 0 {
-            assert_eq!(wait(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
+            assert_eq!(block_on(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
         }
         if round % 7 == 0 {
-            drop(wait(client.add_watch("/tree", AddWatchMode::Persistent)).unwrap());
+            drop(block_on(client.add_watch("/tree", AddWatchMode::Persistent)).unwrap());
         }
         for request in many {
             // A full session refuses some requests.
-            _ = wait(request);
+            _ = block_on(request);
         }
     }
 }
@@ -201,31 +202,33 @@ fn many_threads_share_a_client() {
     let mut config = config();
     config.limits.backlog_requests = 8;
     config.limits.in_flight_requests = 4;
-    let (mut world, client) = World::connected_with(Builder::from_config(config));
+    let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config));
     let threads: Vec<_> = vec![client; THREADS].into_iter().map(|one| thread::spawn(move || caller(&one))).collect();
 
     let mut is_closed = false;
     while !is_closed {
-        world.turn();
+        server.run_until_idle();
         let mut has_watch = false;
-        while let Some(asked) = world.asked.pop_front() {
-            match asked.op {
+        while let Some(request) = server.requests.pop_front() {
+            match request.op {
                 OpCode::GetData => {
-                    has_watch |= asked.path == "/watched";
-                    world.write_reply(asked.xid, ErrorCode::Ok, &data("x"));
+                    has_watch |= request.path == "/watched";
+                    server.write_reply(request.xid, ErrorCode::Ok, &data("x"));
                 }
-                OpCode::AddWatch => world.write_reply(asked.xid, ErrorCode::Ok, &ErrorResponse { err: ErrorCode::Ok }),
+                OpCode::AddWatch => {
+                    server.write_reply(request.xid, ErrorCode::Ok, &ErrorResponse { err: ErrorCode::Ok })
+                }
                 OpCode::CloseSession => {
                     is_closed = true;
-                    world.write_reply(asked.xid, ErrorCode::Ok, &Nothing);
+                    server.write_reply(request.xid, ErrorCode::Ok, &EmptyRecord);
                 }
-                _ => world.write_reply(asked.xid, ErrorCode::Ok, &Nothing),
+                _ => server.write_reply(request.xid, ErrorCode::Ok, &EmptyRecord),
             }
         }
         if has_watch {
-            world.write_event(EventType::NodeDataChanged, "/watched");
+            server.write_event(EventType::NodeDataChanged, "/watched");
         }
-        world.deliver();
+        server.deliver();
         thread::yield_now();
     }
 

@@ -1,4 +1,4 @@
-//! Codecs, with data as other programs write it.
+//! The `Json` and `Gzip` value codecs, including encodings that other programs write.
 
 use std::collections::BTreeMap;
 
@@ -71,6 +71,7 @@ fn gzip_refuses_plain_truncated_and_changed_data() {
     let codec = Gzip::new(Utf8);
     let data = codec.write(&"some text".into());
     let mut changed = data.to_vec();
+    // Corrupts the CRC in the gzip trailer.
     changed[data.len() - 8] ^= 1;
 
     assert_refused(codec.read(&"some text".into()), "not gzip");

@@ -1,4 +1,6 @@
 //! The nodes that calls and recipes create: their access control lists, and which are containers.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
 use zk_proto::{
     recipes::discovery::{Discovery, ServiceInstance},
@@ -9,21 +11,22 @@ use crate::prelude::*;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Returns a list that admits the clients of a scene, and that `mark` tells from others.
-fn list(mark: u8) -> Vec<Acl> {
+/// Returns an ACL that gives the test clients all permissions. `mark` makes it distinguishable.
+fn marked_acl(mark: u8) -> Vec<Acl> {
     vec![Acl::ip(Perms::ALL, "127.0.0.1"), Acl::ip(Perms::READ, &format!("10.0.0.{mark}"))]
 }
 
-fn protected(builder: Builder) -> Builder {
-    builder.default_acl(&list(0))
+fn with_default_acl(builder: Builder) -> Builder {
+    builder.default_acl(&marked_acl(0))
 }
 
 #[track_caller]
-fn expect_tree<const N: usize>(scene: &Scene, expected: [(&str, Vec<Acl>); N]) {
+fn assert_acls<const N: usize>(scene: &Scene, expected: [(&str, Vec<Acl>); N]) {
     assert_eq!(scene.acls(), BTreeMap::from(expected.map(|(path, acl)| (path.to_string(), acl))));
 }
 
-/// Lets each recipe create nodes below a node of its name. Returns what keeps them.
+/// Lets each recipe create nodes below a node of its name. Returns the handles that keep those
+/// nodes alive.
 async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn std::error::Error>> {
     let clock = || SystemTime::UNIX_EPOCH;
     let lock = Lock::new(client, "/lock/a")?.acquire().await?;
@@ -97,8 +100,8 @@ fn no_recipe_leaves_an_open_node() {
 }
 
 #[test]
-fn calls_get_the_default_unless_they_give_a_list_even_the_open_one() {
-    run_with(protected, async |scene| {
+fn an_explicit_acl_overrides_the_default_even_if_it_is_open() {
+    run_with(with_default_acl, async |scene| {
         let client = &scene.client;
         let open = Acl::open();
         client.create("/a", b"").await.unwrap();
@@ -107,66 +110,84 @@ fn calls_get_the_default_unless_they_give_a_list_even_the_open_one() {
         let explicit = Op::Create(Create2::new("/f", b"").acl(&open)).into_owned();
         client.multi().create("/d", b"").ops([Op::create("/e", b""), explicit]).await.unwrap();
 
-        let default = || list(0);
-        let expected = [("/a", default()), ("/b", default()), ("/c", open.clone()), ("/d", default())];
-        let [a, b, c, d] = expected;
-        expect_tree(&scene, [a, b, c, d, ("/e", default()), ("/f", open)]);
+        assert_acls(
+            &scene,
+            [
+                ("/a", marked_acl(0)),
+                ("/b", marked_acl(0)),
+                ("/c", open.clone()),
+                ("/d", marked_acl(0)),
+                ("/e", marked_acl(0)),
+                ("/f", open),
+            ],
+        );
     });
 }
 
 #[test]
-fn the_list_of_a_multi_covers_nodes_that_are_added_before_and_after_it() {
-    run_with(protected, async |scene| {
-        let ours = list(1);
+fn a_multi_acl_applies_to_earlier_and_later_creates() {
+    run_with(with_default_acl, async |scene| {
+        let ours = marked_acl(1);
         let open = Acl::open();
         let multi = scene.client.multi().create("/a", b"").op(Op::create("/b", b"")).acl(&ours);
         let multi = multi.create("/c", b"").ops([Op::create("/d", b"")]);
         multi.create_with(Create2::new("/e", b"").acl(&open)).await.unwrap();
 
-        expect_tree(&scene, [("/a", list(1)), ("/b", list(1)), ("/c", list(1)), ("/d", list(1)), ("/e", open)]);
+        assert_acls(
+            &scene,
+            [("/a", marked_acl(1)), ("/b", marked_acl(1)), ("/c", marked_acl(1)), ("/d", marked_acl(1)), ("/e", open)],
+        );
     });
 }
 
 #[test]
-fn a_transaction_and_time_leases_take_a_list() {
-    run_with(protected, async |scene| {
+fn transactions_and_time_leases_accept_an_acl() {
+    run_with(with_default_acl, async |scene| {
         let written = transact_owned(&scene.client, RetryPolicy::never(), async |mut nodes| {
             nodes.write("/a", "1")?;
-            nodes.acl(&list(1));
+            nodes.acl(&marked_acl(1));
             nodes.read("/a").await
         });
         assert_eq!(written.await, Ok(Outcome::Applied(Some("1".into()))));
         let leases = MultiTimeLease::new(&scene.client, "/b", 1, "us", || SystemTime::UNIX_EPOCH).unwrap();
-        leases.acl(&list(2)).try_obtain(HOUR).await.unwrap();
+        leases.acl(&marked_acl(2)).try_obtain(HOUR).await.unwrap();
 
-        expect_tree(&scene, [("/a", list(1)), ("/b", list(2)), ("/b/0", list(2)), ("/b/0/lease_holder", list(2))]);
+        assert_acls(
+            &scene,
+            [
+                ("/a", marked_acl(1)),
+                ("/b", marked_acl(2)),
+                ("/b/0", marked_acl(2)),
+                ("/b/0/lease_holder", marked_acl(2)),
+            ],
+        );
     });
 }
 
 #[test]
-fn the_choice_by_path_sees_the_path_of_the_server() {
+fn default_acl_by_path_gets_the_path_with_its_chroot() {
     let choose = |path: &str| match path {
         "/services" => Some(Acl::open()),
-        "/services/app/" => Some(list(1)),
-        "/services/app/own" => Some(list(2)),
+        "/services/app/" => Some(marked_acl(1)),
+        "/services/app/own" => Some(marked_acl(2)),
         _ => None,
     };
     run_with(
-        |builder| protected(builder.default_acl_by_path(choose)),
+        |builder| with_default_acl(builder.default_acl_by_path(choose)),
         async |scene| {
             let client = scene.client.chroot("/services/app").unwrap();
             ensure_path(&client, "/", None).await.unwrap();
             client.create("/", b"").sequential().await.unwrap();
             client.multi().create("/own", b"").create("/services", b"").await.unwrap();
 
-            expect_tree(
+            assert_acls(
                 &scene,
                 [
                     ("/services", Acl::open()),
-                    ("/services/app", list(0)),
-                    ("/services/app/0000000000", list(1)),
-                    ("/services/app/own", list(2)),
-                    ("/services/app/services", list(0)),
+                    ("/services/app", marked_acl(0)),
+                    ("/services/app/0000000000", marked_acl(1)),
+                    ("/services/app/own", marked_acl(2)),
+                    ("/services/app/services", marked_acl(0)),
                 ],
             );
         },
@@ -175,41 +196,49 @@ fn the_choice_by_path_sees_the_path_of_the_server() {
 
 #[test]
 fn an_open_node_does_not_open_its_parents() {
-    run_with(protected, async |scene| {
+    run_with(with_default_acl, async |scene| {
         let client = &scene.client;
         let open = Acl::open();
-        let theirs = list(1);
+        let theirs = marked_acl(1);
         client.create("/a/b", b"").acl(&open).parents().await.unwrap();
         ensure_path(client, "/c/d", Some(&open)).await.unwrap();
         client.create("/e/f", b"").parents().parents_acl(&theirs).await.unwrap();
 
-        expect_tree(
+        assert_acls(
             &scene,
             [
-                ("/a", list(0)),
+                ("/a", marked_acl(0)),
                 ("/a/b", open.clone()),
-                ("/c", list(0)),
+                ("/c", marked_acl(0)),
                 ("/c/d", open),
                 ("/e", theirs),
-                ("/e/f", list(0)),
+                ("/e/f", marked_acl(0)),
             ],
         );
     });
 }
 
 #[test]
-fn the_list_of_a_recipe_covers_its_parents_but_not_the_chroot_or_a_chosen_path() {
-    let choose = |path: &str| (path == "/app/shared").then(|| list(2));
+fn a_recipe_acl_applies_to_parents_except_the_chroot_and_paths_with_a_rule() {
+    let choose = |path: &str| (path == "/app/shared").then(|| marked_acl(2));
     run_with(
-        |builder| protected(builder).default_acl_by_path(choose),
+        |builder| with_default_acl(builder).default_acl_by_path(choose),
         async |scene| {
             let client = scene.client.chroot("/app").unwrap();
-            let kept = KeptNode::new(&client, "/shared/a/b").unwrap().acl(&list(1)).keep();
+            let kept = KeptNode::new(&client, "/shared/a/b").unwrap().acl(&marked_acl(1)).keep();
             kept.established().await.unwrap();
 
             let parent = "/app/shared/a";
             let node = "/app/shared/a/b";
-            expect_tree(&scene, [("/app", list(0)), ("/app/shared", list(2)), (parent, list(1)), (node, list(1))]);
+            assert_acls(
+                &scene,
+                [
+                    ("/app", marked_acl(0)),
+                    ("/app/shared", marked_acl(2)),
+                    (parent, marked_acl(1)),
+                    (node, marked_acl(1)),
+                ],
+            );
         },
     );
 }
@@ -223,16 +252,16 @@ fn a_default_that_the_server_refuses_creates_nothing() {
                 let refused = Error::Server(ErrorCode::InvalidAcl);
                 assert_eq!(scene.client.create("/a", b"").await.unwrap_err(), refused);
                 assert_eq!(ensure_path(&scene.client, "/b/c", None).await.unwrap_err(), refused);
-                expect_tree(&scene, []);
+                assert_acls(&scene, []);
             },
         );
     }
 }
 
 #[test]
-fn batches_count_the_bytes_of_the_default() {
+fn batch_sizes_include_the_default_acl() {
     const NODES: usize = 100;
-    let large = [list(0), vec![Acl::digest(Perms::READ, &format!("{}:AA==", "u".repeat(12_000)))]].concat();
+    let large = [marked_acl(0), vec![Acl::digest(Perms::READ, &format!("{}:AA==", "u".repeat(12_000)))]].concat();
     run_with(
         |builder| builder.default_acl(&large),
         async |scene| {
@@ -250,13 +279,13 @@ fn batches_count_the_bytes_of_the_default() {
     );
 }
 
-/// Runs every recipe, and deletes all nodes that never had children. Returns the nodes at the top
-/// before that, and all nodes that the server has not deleted in turn.
-fn before_and_after(configure: fn(Builder) -> Builder) -> (Vec<String>, Vec<String>) {
+/// Runs every recipe, and deletes all nodes that never had children. Returns the top-level parents
+/// before that, and all nodes that remain after the server has removed empty containers.
+fn nodes_around_container_cleanup(configure: fn(Builder) -> Builder) -> (Vec<String>, Vec<String>) {
     run_with(configure, async |scene| {
         let running = run_every_recipe(&scene.client).await.unwrap();
         let is_parent = |path: &String| path != "/zookeeper" && !scene.children(path).is_empty();
-        let tops = scene.children("/").iter().map(|name| format!("/{name}")).filter(is_parent).collect();
+        let top_level = scene.children("/").iter().map(|name| format!("/{name}")).filter(is_parent).collect();
         drop(running);
         scene.client.close().await;
         for path in scene.acls().keys() {
@@ -264,33 +293,33 @@ fn before_and_after(configure: fn(Builder) -> Builder) -> (Vec<String>, Vec<Stri
                 scene.other.delete(path).await.unwrap();
             }
         }
-        scene.sleep(60_000).await;
-        (tops, scene.acls().into_keys().collect())
+        scene.sleep_ms(60_000).await;
+        (top_level, scene.acls().into_keys().collect())
     })
 }
 
 #[test]
 fn only_the_own_node_of_a_recipe_is_a_container() {
-    let (tops, left) = before_and_after(|builder| builder);
+    let (top_level, remaining) = nodes_around_container_cleanup(|builder| builder);
 
-    assert!(tops.len() > 20, "{tops:?}");
-    for ancestor in tops.iter().map(String::as_str).chain(["/kept/a", "/work_queue/a"]) {
-        assert!(left.iter().any(|path| path == ancestor), "{ancestor} is gone");
+    assert!(top_level.len() > 20, "{top_level:?}");
+    for ancestor in top_level.iter().map(String::as_str).chain(["/kept/a", "/work_queue/a"]) {
+        assert!(remaining.iter().any(|path| path == ancestor), "{ancestor} is gone");
     }
     for own in ["/lock/a", "/semaphore/a", "/election/a", "/group/a", "/queue/a", "/discovery/search", "/number/a-ops"]
     {
-        assert!(!left.iter().any(|path| path == own), "{own} is left");
+        assert!(!remaining.iter().any(|path| path == own), "{own} is left");
     }
 }
 
 #[test]
 fn an_option_makes_the_ancestors_containers_too() {
-    let (mut tops, left) = before_and_after(Builder::container_ancestors);
+    let (mut top_level, remaining) = nodes_around_container_cleanup(Builder::container_ancestors);
 
-    tops.retain(|top| left.contains(top));
-    tops.sort();
+    top_level.retain(|top| remaining.contains(top));
+    top_level.sort();
     // These are no recipe, or have a persistent node of their own below them.
-    assert_eq!(tops, ["/delay_queue", "/ensure_path", "/id_queue", "/kept", "/map", "/releases", "/semaphore"]);
+    assert_eq!(top_level, ["/delay_queue", "/ensure_path", "/id_queue", "/kept", "/map", "/releases", "/semaphore"]);
 }
 
 #[test]
@@ -304,7 +333,7 @@ fn a_semaphore_whose_path_stores_its_maximum_keeps_that_node() {
             semaphore.acquire().await.unwrap_err();
             scene.other.set_data("/limit", &2_i32.to_be_bytes()).await.unwrap();
 
-            scene.sleep(60_000).await;
+            scene.sleep_ms(60_000).await;
 
             assert!(semaphore.try_acquire().await.unwrap().is_some());
         },

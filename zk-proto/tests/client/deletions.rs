@@ -1,4 +1,6 @@
-//! Where `delete_recursive` stops.
+//! `delete_recursive` spares a tree that is recreated concurrently, and the root of a chroot.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
 use crate::prelude::*;
 
@@ -7,7 +9,7 @@ fn a_tree_that_is_created_right_after_the_deletion_stays() {
     run(async |scene| {
         ensure_path(&scene.other, "/job/old", None).await.unwrap();
         let (_, mut watcher) = scene.other.exists("/job").watch().await.unwrap();
-        scene.limit_replies(10);
+        scene.limit_replies_per_second(10);
         let next_job = async {
             watcher.changed().await.unwrap();
             ensure_path(&scene.other, "/job/new", None).await.unwrap();
@@ -23,14 +25,14 @@ fn a_tree_that_is_created_right_after_the_deletion_stays() {
 #[test]
 fn a_new_tree_stays_once_a_delete_has_found_the_old_one_gone() {
     run(async |scene| {
-        scene.limit_replies(10);
+        scene.limit_replies_per_second(10);
         scene.client.create("/job", b"old").await.unwrap();
         let rival = async {
             // The call has listed the node, and gets that reply at 100 ms.
-            scene.sleep(50).await;
+            scene.sleep_ms(50).await;
             scene.other.delete("/job").await.unwrap();
             // Its delete has failed, and it gets that reply at 200 ms.
-            scene.sleep(100).await;
+            scene.sleep_ms(100).await;
             scene.other.create("/job", b"new").await.unwrap();
         };
 

@@ -94,14 +94,14 @@ fn caches_keep_only_the_data_alive() {
 
 /// Answers the oldest request with `data_bytes` of data. Returns how often the client copies them
 /// until `then` has returned.
-fn copies(world: &mut World, data_bytes: usize, then: impl FnOnce()) -> usize {
-    let request = world.asked.pop_front().unwrap();
+fn copies(server: &mut ScriptedServer, data_bytes: usize, then: impl FnOnce()) -> usize {
+    let request = server.requests.pop_front().unwrap();
     assert_eq!(request.op, OpCode::GetData);
     let reply = GetDataResponse { data: Some(vec![1; data_bytes].into()), ..data("") };
-    world.write_reply(request.xid, ErrorCode::Ok, &reply);
+    server.write_reply(request.xid, ErrorCode::Ok, &reply);
     let used = measure(|| {
-        world.deliver();
-        world.turn();
+        server.deliver();
+        server.run_until_idle();
         then();
     });
     usize::try_from(used.bytes_total).unwrap() / data_bytes
@@ -110,10 +110,10 @@ fn copies(world: &mut World, data_bytes: usize, then: impl FnOnce()) -> usize {
 #[test]
 fn large_data_is_not_copied() {
     for (data_bytes, expected) in [(60_000, 1), (70_000, 0)] {
-        let (mut world, client) = World::connected();
-        let mut read = world.start(client.get_data("/a"));
+        let (mut server, client) = ScriptedServer::connected();
+        let mut read = server.start(client.get_data("/a"));
 
-        let copies = copies(&mut world, data_bytes, || assert_eq!(read.result().unwrap().0.len(), data_bytes));
+        let copies = copies(&mut server, data_bytes, || assert_eq!(read.result().unwrap().0.len(), data_bytes));
 
         assert_eq!(copies, expected, "{data_bytes} bytes");
     }
@@ -122,11 +122,11 @@ fn large_data_is_not_copied() {
 #[test]
 fn a_cache_copies_data_once() {
     for data_bytes in [60_000, 70_000] {
-        let (mut world, client) = World::connected();
+        let (mut server, client) = ScriptedServer::connected();
         let cache = NodeCache::new(&client, "/a").unwrap();
-        world.turn();
+        server.run_until_idle();
 
-        let copies = copies(&mut world, data_bytes, || assert_eq!(cache.current().data().unwrap().len(), data_bytes));
+        let copies = copies(&mut server, data_bytes, || assert_eq!(cache.current().data().unwrap().len(), data_bytes));
 
         assert_eq!(copies, 1, "{data_bytes} bytes");
     }
@@ -180,9 +180,9 @@ fn the_futures_of_common_recipes_are_small() {
 
 #[test]
 fn a_plain_call_is_not_boxed() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     // Lets the client's queues grow.
-    world.call(client.get_data("/a"), &data("")).unwrap();
+    server.call(client.get_data("/a"), &data("")).unwrap();
 
     let used = measure(|| {
         let mut read = client.get_data("/a").into_future();
@@ -219,7 +219,7 @@ fn a_cache_of_one_node_does_not_grow_with_its_updates() {
             let cache = TreeCache::new(&scene.client, "/a").unwrap();
             for _ in 0..updates {
                 scene.other.set_data("/a", b"new").await.unwrap();
-                scene.sleep(1).await;
+                scene.sleep_ms(1).await;
             }
             assert_eq!(cache.get("/a").unwrap().stat.version, updates);
             cache

@@ -1,8 +1,10 @@
-//! Work that a guard runs by `run`.
+//! A guard's `run` method, which polls a future only until the guard is lost.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
 use std::{cell::Cell, future::pending};
 
-use crate::{load::run_short, prelude::*};
+use crate::prelude::*;
 
 type Work<'a> = Pin<Box<dyn Future<Output = u32> + 'a>>;
 
@@ -40,7 +42,7 @@ impl Guard {
 
 fn with_each_guard(script: impl AsyncFn(&Scene, Guard)) {
     for kind in 0..5 {
-        run_short(async |scene| {
+        run_with_short_session(async |scene| {
             let client = &scene.client;
             let guard = match kind {
                 0 => Guard::Lock(Lock::new(client, "/l").unwrap().acquire().await.unwrap()),
@@ -53,18 +55,18 @@ fn with_each_guard(script: impl AsyncFn(&Scene, Guard)) {
                     Guard::Delivery(queue.take().await.unwrap())
                 }
             };
-            scene.sleep(1).await;
+            scene.sleep_ms(1).await;
             script(&scene, guard).await;
         });
     }
 }
 
 #[test]
-fn work_goes_on_through_a_short_outage_and_the_guard_keeps_its_node() {
+fn work_and_node_survive_a_short_outage() {
     with_each_guard(async |scene, guard| {
         let nodes = scene.ephemerals();
         let work = async {
-            scene.offline(scene.sleep(1_000)).await;
+            scene.offline(scene.sleep_ms(1_000)).await;
             7
         };
 
@@ -77,17 +79,17 @@ fn work_goes_on_through_a_short_outage_and_the_guard_keeps_its_node() {
 }
 
 #[test]
-fn work_takes_no_step_after_the_deadline_of_a_blocked_client() {
+fn work_is_not_polled_past_the_deadline_while_the_driver_is_blocked() {
     with_each_guard(async |scene, guard| {
         let deadline = scene.client.valid_until().unwrap();
         let last_step = Cell::new(scene.now());
         let work = async {
             loop {
                 last_step.set(scene.now());
-                scene.sleep(100).await;
+                scene.sleep_ms(100).await;
             }
         };
-        scene.set_blocked(true);
+        scene.set_driver_blocked(true);
 
         assert_eq!(guard.run(Box::pin(work)).await, Err(Loss::Presumed));
 
@@ -103,7 +105,8 @@ fn a_loss_gives_up_the_node_and_later_work_never_begins() {
         assert_eq!(scene.offline(guard.run(Box::pin(pending()))).await, Err(Loss::Presumed));
         scene.settle().await;
 
-        assert_eq!((scene.client.session(), scene.ephemerals()), (session, vec![]));
+        assert_eq!(scene.client.session(), session);
+        assert_eq!(scene.ephemerals(), [""; 0]);
         assert_eq!(guard.run(Box::pin(async { unreachable!("the guard is lost") })).await, Err(Loss::Presumed));
     });
 }
@@ -133,7 +136,7 @@ fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
         }
     }
 
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let lock = Lock::new(&scene.client, "/l").unwrap();
         let held = lock.acquire().await.unwrap();
         let work = async {
@@ -208,7 +211,7 @@ fn the_future_of_run_does_not_grow_with_its_work() {
 
 #[test]
 fn two_locks_are_free_again_after_a_loss_once_both_guards_are_dropped() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let session = scene.client.session();
         for _ in 0..2 {
             let outer = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();

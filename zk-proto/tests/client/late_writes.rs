@@ -1,53 +1,47 @@
-//! Writes that a stalled server delivers after the client has gone on elsewhere.
+//! Recipes stay correct with *late writes*: a stalled server holds a request, the client reconnects
+//! and continues, and only then is the request applied.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
 use smol::future::FutureExt;
 
-use crate::{
-    load::{run_short, timed},
-    network::server::Loss::{self, ReplyInStall, RequestInStall},
-    prelude::*,
-};
+use crate::prelude::*;
 
-/// Loses the next request of this operation.
-pub(crate) fn lose_next(scene: &Scene, op: OpCode, loss: Loss) {
-    let mut fault = Some(Fault::Lose(loss));
-    scene.set_filter(move |_, request| fault.take_if(|_| request.op == op));
-}
-
-/// Runs `work`, whose first request of this operation lands 10 s late.
-async fn with_late<T>(scene: &Scene, op: OpCode, work: impl Future<Output = T>) -> T {
-    lose_next(scene, op, RequestInStall);
+/// Runs `work`, whose first request of this operation is applied 10 s late.
+async fn with_late_write<T>(scene: &Scene, op: OpCode, work: impl Future<Output = T>) -> T {
+    scene.lose_next(op, Lost::RequestInStall);
     let stall = async {
-        scene.sleep(10_000).await;
+        scene.sleep_ms(10_000).await;
         let now = scene.now();
         scene.server().end_stall(now);
     };
     let (result, ()) = zip(work, stall).await;
-    scene.sleep(60_000).await;
+    scene.sleep_ms(60_000).await;
     result
 }
 
-pub(crate) fn named_lock(client: &Client) -> Lock {
+/// Returns a lock whose node names have no unique part, so that a name can be reused.
+pub(crate) fn prefixed_lock(client: &Client) -> Lock {
     Lock::new(client, "/l").unwrap().node_prefix("n_").unwrap()
 }
 
 /// Passes the lock to the other client, whose node gets the same name.
-async fn pass_on(scene: &Scene, held: LockGuard) -> LockGuard {
+async fn hand_over(scene: &Scene, held: LockGuard) -> LockGuard {
     let path = held.path().to_owned();
     held.release().await.unwrap();
     // A server deletes an empty container in the same way.
     scene.other.delete("/l").await.unwrap();
-    let next = named_lock(&scene.other).acquire().await.unwrap();
+    let next = prefixed_lock(&scene.other).acquire().await.unwrap();
     assert_eq!(next.path(), path);
     next
 }
 
 #[test]
 fn a_late_release_leaves_the_next_holder_of_that_name_alone() {
-    run_short(async |scene| {
-        let held = named_lock(&scene.client).acquire().await.unwrap();
+    run_with_short_session(async |scene| {
+        let held = prefixed_lock(&scene.client).acquire().await.unwrap();
 
-        let next = with_late(&scene, OpCode::Delete, pass_on(&scene, held)).await;
+        let next = with_late_write(&scene, OpCode::Delete, hand_over(&scene, held)).await;
 
         assert_eq!(next.status(), LockStatus::Held);
     });
@@ -55,13 +49,13 @@ fn a_late_release_leaves_the_next_holder_of_that_name_alone() {
 
 #[test]
 fn a_late_transaction_does_not_overwrite_the_next_holder_of_that_name() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         scene.other.create("/x", b"").await.unwrap();
-        let held = named_lock(&scene.client).acquire().await.unwrap();
+        let held = prefixed_lock(&scene.client).acquire().await.unwrap();
 
-        let _next = with_late(&scene, OpCode::Multi, async {
+        let _next = with_late_write(&scene, OpCode::Multi, async {
             assert_eq!(held.transaction().set_data("/x", b"first", None).await, Err(Error::Lost));
-            let next = pass_on(&scene, held).await;
+            let next = hand_over(&scene, held).await;
             next.transaction().set_data("/x", b"next", None).await.unwrap();
             next
         })
@@ -72,41 +66,55 @@ fn a_late_transaction_does_not_overwrite_the_next_holder_of_that_name() {
 }
 
 #[test]
-fn a_release_waits_only_for_a_shared_name_and_an_abandoned_handshake() {
-    for (is_named, loss, seconds) in [(true, RequestInStall, 12), (true, Loss::Request, 0), (false, RequestInStall, 2)]
-    {
-        run_short(async |scene| {
-            let lock = if is_named { named_lock(&scene.client) } else { Lock::new(&scene.client, "/l").unwrap() };
+fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
+    #[derive(Debug)]
+    struct Case {
+        is_prefixed: bool,
+        loss: Lost,
+        release_secs: u64,
+    }
+    let cases = [
+        Case { is_prefixed: true, loss: Lost::RequestInStall, release_secs: 12 },
+        Case { is_prefixed: true, loss: Lost::Request, release_secs: 0 },
+        Case { is_prefixed: false, loss: Lost::RequestInStall, release_secs: 2 },
+    ];
+    for case in cases {
+        println!("{case:?}");
+        let Case { is_prefixed, loss, release_secs } = case;
+        run_with_short_session(async |scene| {
+            let lock = if is_prefixed { prefixed_lock(&scene.client) } else { Lock::new(&scene.client, "/l").unwrap() };
             let held = lock.acquire().await.unwrap();
-            scene.sleep(2_000).await;
-            lose_next(&scene, OpCode::Delete, loss);
+            scene.sleep_ms(2_000).await;
+            scene.lose_next(OpCode::Delete, loss);
 
             let took = timed(&scene, async { held.release().await.unwrap() }).await;
 
-            assert_eq!((took.as_secs(), scene.ephemerals()), (seconds, vec![]), "{is_named}, {loss:?}");
+            assert_eq!(took.as_secs(), release_secs);
+            assert_eq!(scene.ephemerals(), [""; 0]);
         });
     }
 }
 
 #[test]
 fn a_late_nack_leaves_the_next_claim_alone() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let [first, second] = [&scene.client, &scene.other].map(|client| WorkQueue::new(client, "/q").unwrap());
         assert_eq!(first.put(b"job").await, Ok(Put::Done));
         let delivery = first.take().await.unwrap();
 
-        let (nacked, next) = with_late(&scene, OpCode::Delete, zip(delivery.nack(), second.take())).await;
+        let (nacked, next) = with_late_write(&scene, OpCode::Delete, zip(delivery.nack(), second.take())).await;
 
-        assert_eq!((nacked, next.unwrap().ack().await), (Ok(()), Ok(Settled::Done)));
+        assert_eq!(nacked, Ok(()));
+        assert_eq!(next.unwrap().ack().await, Ok(Settled::Done));
     });
 }
 
 #[test]
 fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let [ours, theirs] = [&scene.client, &scene.other].map(|client| Barrier::new(client, "/b").unwrap());
 
-        with_late(&scene, OpCode::Create2, async {
+        with_late_write(&scene, OpCode::Create2, async {
             ours.set().await.unwrap();
             assert_eq!(theirs.remove().await, Ok(true));
         })
@@ -114,7 +122,7 @@ fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
         assert_eq!(theirs.is_set().await, Ok(false));
 
         theirs.set().await.unwrap();
-        with_late(&scene, OpCode::Delete, async {
+        with_late_write(&scene, OpCode::Delete, async {
             assert_eq!(ours.remove().await, Ok(true));
             theirs.set().await.unwrap();
         })
@@ -126,7 +134,7 @@ fn a_late_write_does_not_undo_the_next_change_of_a_barrier() {
 #[test]
 fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier() {
     for is_dropped in [false, true] {
-        run_short(async |scene| {
+        run_with_short_session(async |scene| {
             scene.other.create("/b", b"").await.unwrap();
             let [ours, theirs] =
                 [&scene.client, &scene.other].map(|client| DoubleBarrier::new(client, "/b", 2).unwrap());
@@ -138,7 +146,7 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
             };
             let stall_end = scene.now() + SECOND * 10;
 
-            let alone = with_late(&scene, OpCode::Create2, async {
+            let alone = with_late_write(&scene, OpCode::Create2, async {
                 zip(pass(&ours), pass(&theirs)).await;
                 let round = scene.zxid();
                 scene.other.sleep_until(stall_end).await.unwrap();
@@ -146,9 +154,9 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
                 while scene
                     .children("/b")
                     .iter()
-                    .any(|name| name != "ready" && scene.created(&format!("/b/{name}")) <= Some(round))
+                    .any(|name| name != "ready" && scene.czxid(&format!("/b/{name}")) <= Some(round))
                 {
-                    scene.sleep(10).await;
+                    scene.sleep_ms(10).await;
                 }
                 theirs.enter_timeout(SECOND).await.unwrap()
             })
@@ -160,25 +168,25 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
 }
 
 #[test]
-fn an_ack_that_may_land_late_still_reports_a_deleted_item() {
-    run_short(async |scene| {
+fn an_ack_that_may_be_applied_late_still_reports_a_deleted_item() {
+    run_with_short_session(async |scene| {
         let queue = WorkQueue::new(&scene.client, "/q").unwrap();
         assert_eq!(queue.put(b"job").await, Ok(Put::Done));
         let delivery = queue.take().await.unwrap();
         scene.other.delete(delivery.item().path()).await.unwrap();
 
-        assert_eq!(with_late(&scene, OpCode::Multi, delivery.ack()).await, Ok(Settled::Gone));
+        assert_eq!(with_late_write(&scene, OpCode::Multi, delivery.ack()).await, Ok(Settled::Gone));
     });
 }
 
 #[test]
 fn a_late_proclamation_does_not_replace_the_next_one() {
     for (limit, is_in_time) in [(SECOND, false), (SECOND * 5, true)] {
-        run_short(async |scene| {
+        run_with_short_session(async |scene| {
             let leader = LeaderLatch::new(&scene.client, "/e").unwrap().campaign();
             let term = leader.gained().await.unwrap();
 
-            with_late(&scene, OpCode::SetData, async {
+            with_late_write(&scene, OpCode::SetData, async {
                 assert_eq!(scene.client.timeout(limit, leader.proclaim(&term, b"starting")).await.is_ok(), is_in_time);
                 leader.proclaim(&term, b"ready").await.unwrap();
             })
@@ -192,14 +200,14 @@ fn a_late_proclamation_does_not_replace_the_next_one() {
 #[test]
 fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
     for mode in [KeptMode::Persistent, KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
-        run_short(async |scene| {
+        run_with_short_session(async |scene| {
             scene.other.create("/k", b"").await.unwrap();
 
-            with_late(&scene, OpCode::Create2, async {
+            with_late_write(&scene, OpCode::Create2, async {
                 let kept = KeptNode::new(&scene.client, "/k/n").unwrap().mode(mode).keep();
                 kept.established().await.unwrap();
                 kept.remove().await.unwrap();
-                // The numbers begin again.
+                // Resets the sequence counter.
                 scene.other.multi().delete("/k", None).create("/k", b"").await.unwrap();
             })
             .await;
@@ -212,50 +220,52 @@ fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
 #[test]
 fn an_exact_update_does_not_bring_a_deleted_node_back() {
     for has_parent in [false, true] {
-        run_short(async |scene| {
+        run_with_short_session(async |scene| {
             if has_parent {
                 scene.other.create("/x-ops", b"").await.unwrap();
             }
             let exact = Update::new(&scene.client, "/x").unwrap().effect(Effect::ExactlyOnce);
 
-            with_late(&scene, OpCode::Multi, async {
+            with_late_write(&scene, OpCode::Multi, async {
                 assert!(exact.run(|_| Change::set("once")).await.unwrap().applied().is_some());
                 scene.other.delete("/x").await.unwrap();
             })
             .await;
 
-            assert_eq!((scene.data("/x"), scene.ephemerals()), (None, vec![]));
+            assert_eq!(scene.data("/x"), None);
+            assert_eq!(scene.ephemerals(), [""; 0]);
         });
     }
 }
 
 #[test]
 fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
-    // While the second write is throttled, the first one lands.
-    for fault in [Fault::Refuse(ErrorCode::ThrottledOp), Fault::Lose(Loss::Reply)] {
-        run_short(async |scene| {
+    // While the second write is throttled, the first one is applied.
+    for fault in [Fault::Refuse(ErrorCode::ThrottledOp), Fault::Lose(Lost::Reply)] {
+        run_with_short_session(async |scene| {
             scene.other.create("/n-ops", b"").await.unwrap();
             let number = AtomicNumber::new(&scene.client, "/n").unwrap().effect(Effect::ExactlyOnce);
             let disturb = async {
-                scene.sleep(1_000).await;
-                scene.set_filter(move |_, request| (request.op == OpCode::Create2).then_some(fault));
-                scene.sleep(9_500).await;
-                scene.stop_refusing();
+                scene.sleep_ms(1_000).await;
+                scene.set_fault_filter(move |_, request| (request.op == OpCode::Create2).then_some(fault));
+                scene.sleep_ms(9_500).await;
+                scene.clear_fault_filter();
             };
 
-            let (added, ()) = with_late(&scene, OpCode::Multi, zip(number.add(1), disturb)).await;
+            let (added, ()) = with_late_write(&scene, OpCode::Multi, zip(number.add(1), disturb)).await;
 
             assert_eq!(added.unwrap().map(|counted| counted.after), Outcome::Applied(1), "{fault:?}");
-            assert_eq!((number.get().await.unwrap(), scene.ephemerals()), (1, vec![]), "{fault:?}");
+            assert_eq!(number.get().await.unwrap(), 1, "{fault:?}");
+            assert_eq!(scene.ephemerals(), [""; 0], "{fault:?}");
         });
     }
 }
 
 #[test]
-fn an_update_repeats_a_late_write_only_if_that_raises_a_version() {
-    run_short(async |scene| {
+fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
+    run_with_short_session(async |scene| {
         let change = async |change: Change| {
-            let outcome = with_late(&scene, OpCode::Multi, update(&scene.client, "/x", |_| change.clone())).await;
+            let outcome = with_late_write(&scene, OpCode::Multi, update(&scene.client, "/x", |_| change.clone())).await;
             (outcome.unwrap().map(drop), scene.other.exists("/x").await.unwrap().map(|stat| stat.version))
         };
 
@@ -266,14 +276,14 @@ fn an_update_repeats_a_late_write_only_if_that_raises_a_version() {
 }
 
 #[test]
-fn a_transaction_repeats_a_late_write_only_if_that_raises_a_version() {
-    run_short(async |scene| {
+fn a_transaction_retries_a_late_write_only_if_it_increments_a_version() {
+    run_with_short_session(async |scene| {
         for (expected, version) in [(Outcome::Unknown, 0), (Outcome::Applied(()), 1)] {
             let write = transact(&scene.client, RetryPolicy::default(), async |transaction: &mut Transaction| {
                 transaction.write("/x", "data")
             });
 
-            assert_eq!(with_late(&scene, OpCode::Multi, write).await, Ok(expected));
+            assert_eq!(with_late_write(&scene, OpCode::Multi, write).await, Ok(expected));
             assert_eq!(scene.other.exists("/x").await.unwrap().unwrap().version, version);
         }
     });
@@ -281,21 +291,19 @@ fn a_transaction_repeats_a_late_write_only_if_that_raises_a_version() {
 
 #[test]
 fn the_first_addition_to_a_number_is_applied_once() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let number = AtomicNumber::new(&scene.client, "/n").unwrap();
 
-        let added = with_late(&scene, OpCode::Multi, number.add(1)).await;
+        let added = with_late_write(&scene, OpCode::Multi, number.add(1)).await;
 
-        assert_eq!(
-            (added.unwrap().map(|counted| counted.after), number.get().await.unwrap()),
-            (Outcome::Applied(1), 1)
-        );
+        assert_eq!(added.unwrap().map(|counted| counted.after), Outcome::Applied(1));
+        assert_eq!(number.get().await.unwrap(), 1);
     });
 }
 
 #[test]
-fn no_call_waits_for_a_write_that_has_landed() {
-    run_short(async |scene| {
+fn no_call_waits_for_a_write_that_is_already_applied() {
+    run_with_short_session(async |scene| {
         let client = &scene.client;
         let kept = KeptNode::new(client, "/k").unwrap().mode(KeptMode::Persistent).keep();
         kept.established().await.unwrap();
@@ -308,11 +316,11 @@ fn no_call_waits_for_a_write_that_has_landed() {
             (OpCode::Delete, kept.remove().boxed_local()),
             (OpCode::Delete, async { barrier.remove().await.map(drop) }.boxed_local()),
             (OpCode::Create2, async { double.enter().await?.leave().await }.boxed_local()),
-            (OpCode::Delete, async { named_lock(client).acquire().await?.release().await }.boxed_local()),
+            (OpCode::Delete, async { prefixed_lock(client).acquire().await?.release().await }.boxed_local()),
         ];
         for (index, (op, call)) in calls.into_iter().enumerate() {
-            scene.sleep(60_000).await;
-            lose_next(&scene, op, ReplyInStall);
+            scene.sleep_ms(60_000).await;
+            scene.lose_next(op, Lost::ReplyInStall);
 
             let took = timed(&scene, async { call.await.unwrap() }).await;
 
@@ -326,16 +334,16 @@ fn no_call_waits_for_a_write_that_has_landed() {
 #[test]
 fn a_late_removal_of_a_kept_node_spares_its_successor() {
     for mode in [KeptMode::Persistent, KeptMode::Ephemeral] {
-        run_short(async |scene| {
+        run_with_short_session(async |scene| {
             let kept = KeptNode::new(&scene.client, "/k").unwrap().mode(mode).keep();
             kept.established().await.unwrap();
             let successor = async {
                 while scene.other.create("/k", b"next").await.is_err() {
-                    scene.sleep(500).await;
+                    scene.sleep_ms(500).await;
                 }
             };
 
-            let (removed, ()) = with_late(&scene, OpCode::Delete, zip(kept.remove(), successor)).await;
+            let (removed, ()) = with_late_write(&scene, OpCode::Delete, zip(kept.remove(), successor)).await;
 
             assert_eq!((removed, scene.data("/k")), (Ok(()), Some("next".into())), "{mode:?}");
         });
@@ -348,63 +356,65 @@ fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
         |builder| builder.session_timeout(SECOND * 10).request_timeout(SECOND * 5),
         async |scene| {
             let barrier = Barrier::new(&scene.client, "/b").unwrap();
-            lose_next(&scene, OpCode::Create2, RequestInStall);
+            scene.lose_next(OpCode::Create2, Lost::RequestInStall);
 
             let took = timed(&scene, async { barrier.set().await.unwrap() }).await;
 
-            assert_eq!((took, barrier.is_set().await), (SECOND * 5, Ok(true)));
+            assert_eq!(took, SECOND * 5);
+            assert_eq!(barrier.is_set().await, Ok(true));
         },
     );
 }
 
 #[test]
-fn the_sweep_for_a_late_membership_leaves_the_clients_next_node_alone() {
+fn cleanup_of_a_late_join_spares_the_clients_next_node() {
     for is_plain in [false, true] {
-        run_short(async |scene| {
+        run_with_short_session(async |scene| {
             scene.other.create("/g", b"").await.unwrap();
             let join = || Group::new(&scene.client, "/g").unwrap().join("me", "address").unwrap();
-            lose_next(&scene, OpCode::Create2, ReplyInStall);
+            scene.lose_next(OpCode::Create2, Lost::ReplyInStall);
             let given_up = join();
-            scene.sleep(100).await;
+            scene.sleep_ms(100).await;
             drop(given_up);
             let _next = (!is_plain).then(join);
-            scene.sleep(8_000).await;
+            scene.sleep_ms(8_000).await;
             if is_plain {
                 scene.client.create("/g/me", "address").ephemeral().await.unwrap();
             }
-            let created = scene.created("/g/me").unwrap();
+            let created = scene.czxid("/g/me").unwrap();
 
-            scene.sleep(60_000).await;
+            scene.sleep_ms(60_000).await;
 
-            assert_eq!(scene.created("/g/me"), Some(created));
+            assert_eq!(scene.czxid("/g/me"), Some(created));
         });
     }
 }
 
 #[test]
-fn a_kept_node_whose_repeat_was_refused_is_swept_after_its_removal() {
+fn a_late_create_of_a_removed_kept_node_is_deleted_even_if_the_retry_was_refused() {
     for mode in [KeptMode::Ephemeral, KeptMode::EphemeralSequential] {
-        run_short(async |scene| {
-            with_late(&scene, OpCode::Create2, async {
+        run_with_short_session(async |scene| {
+            with_late_write(&scene, OpCode::Create2, async {
                 let kept = KeptNode::new(&scene.client, "/n").unwrap().mode(mode).keep();
-                scene.sleep(1).await;
+                scene.sleep_ms(1).await;
                 scene.refuse_all(&[OpCode::Create2], ErrorCode::QuotaExceeded);
                 assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::QuotaExceeded));
                 kept.remove().await.unwrap();
             })
             .await;
 
-            assert_eq!((scene.sent(OpCode::Delete), scene.ephemerals()), (1, vec![]), "{mode:?}");
+            assert_eq!(scene.sent_count(OpCode::Delete), 1, "{mode:?}");
+            assert_eq!(scene.ephemerals(), [""; 0], "{mode:?}");
         });
     }
 }
 
 #[test]
-fn a_kept_node_that_has_failed_for_a_foreign_one_notices_its_late_create() {
-    run_short(async |scene| {
-        let kept = with_late(&scene, OpCode::Create2, async {
+fn a_kept_node_adopts_its_late_create_after_a_conflict() {
+    run_with_short_session(async |scene| {
+        let kept = with_late_write(&scene, OpCode::Create2, async {
             let kept = KeptNode::new(&scene.client, "/n").unwrap().on_foreign(OnForeign::Fail).keep();
-            scene.sleep(1).await;
+            scene.sleep_ms(1).await;
             scene.other.create("/n", b"").ephemeral().await.unwrap();
             assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::NodeExists));
             scene.other.delete("/n").await.unwrap();
@@ -412,6 +422,7 @@ fn a_kept_node_that_has_failed_for_a_foreign_one_notices_its_late_create() {
         })
         .await;
 
-        assert_eq!((kept.presence().is_some(), scene.ephemerals()), (true, vec!["/n".into()]));
+        assert!(kept.presence().is_some());
+        assert_eq!(scene.ephemerals(), ["/n"]);
     });
 }

@@ -1,17 +1,19 @@
-//! A client with more work than its server answers at once.
+//! A client that submits requests faster than its server answers them.
+//!
+//! The *window* limits the requests in flight, so that a backlog cannot delay the replies that keep
+//! a lock valid.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
-use crate::{prelude::*, scene::Loss as Lost};
+use crate::prelude::*;
 
-/// Runs a script with a session of 10 s.
-pub(crate) fn run_short<F: Future>(script: impl FnOnce(Scene) -> F) -> F::Output {
-    run_with(|builder| builder.session_timeout(10 * SECOND), script)
-}
-
-/// Returns how long a future takes.
-pub(crate) async fn timed(scene: &Scene, future: impl IntoFuture) -> Duration {
-    let began = scene.now();
-    future.await;
-    scene.now().saturating_since(began)
+/// Sets a session timeout of 10 s, and the close timeout if there is one.
+fn with_close_timeout(builder: Builder, timeout: Option<Duration>) -> Builder {
+    let builder = builder.session_timeout(10 * SECOND);
+    match timeout {
+        Some(timeout) => builder.close_timeout(timeout),
+        None => builder,
+    }
 }
 
 async fn create_tree(scene: &Scene, nodes: usize) {
@@ -19,20 +21,16 @@ async fn create_tree(scene: &Scene, nodes: usize) {
     scene.other.multi().create("/t", b"").ops(children).await.unwrap();
 }
 
-fn count(scene: &Scene, op: OpCode) -> usize {
-    scene.requests().iter().filter(|request| request.op == op).count()
-}
-
 #[test]
 fn a_busy_holder_keeps_its_lock_only_with_the_window() {
-    for (floor, status) in [(32, LockStatus::Held), (usize::MAX, LockStatus::Lost(Loss::Presumed))] {
+    for (min_window, status) in [(32, LockStatus::Held), (usize::MAX, LockStatus::Lost(Loss::Presumed))] {
         let mut limits = zk_proto::Limits::default();
-        limits.min_in_flight_requests = floor;
+        limits.min_in_flight_requests = min_window;
         run_with(
             |builder| builder.session_timeout(10 * SECOND).limits(limits),
             async |scene| {
                 let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
-                scene.limit_replies(100);
+                scene.limit_replies_per_second(100);
 
                 for read in Vec::from_iter((0..1_500).map(|_| scene.client.get_data("/").send())) {
                     read.await.unwrap();
@@ -45,10 +43,10 @@ fn a_busy_holder_keeps_its_lock_only_with_the_window() {
 }
 
 #[test]
-fn a_holder_keeps_its_lock_through_a_burst_of_writes_behind_one_of_reads() {
-    run_short(async |scene| {
+fn a_lock_survives_a_read_burst_followed_by_a_write_burst() {
+    run_with_short_session(async |scene| {
         let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
-        scene.limit_replies(200);
+        scene.limit_replies_per_second(200);
 
         for read in Vec::from_iter((0..600).map(|_| scene.client.get_data("/").send())) {
             read.await.unwrap();
@@ -69,16 +67,16 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
         |builder| builder.session_timeout(10 * SECOND).limits(limits),
         async |scene| {
             let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
-            scene.limit_replies(100);
+            scene.limit_replies_per_second(100);
             let read = |client: Client| scene.spawn(async move { client.get_data("/").await });
             let _reads = Vec::from_iter((0..4_000).map(|_| read(scene.client.clone())));
 
             scene.offline(async { assert_ne!(held.status(), LockStatus::Held) }).await;
-            scene.sleep(1_500).await;
+            scene.sleep_ms(1_500).await;
             assert_eq!(held.status(), LockStatus::Held);
 
-            scene.set_filter(|_, request| (request.op == OpCode::Sync).then_some(Fault::Stall));
-            scene.sleep(1_300).await;
+            scene.set_fault_filter(|_, request| (request.op == OpCode::Sync).then_some(Fault::Stall));
+            scene.sleep_ms(1_300).await;
             assert_eq!(scene.faults().len(), 1, "the sync has reached the server");
             assert!(scene.client.metrics().waiting > 0);
         },
@@ -89,23 +87,23 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
 fn a_server_holds_about_8_mib_of_large_replies() {
     run(async |scene| {
         scene.other.create("/n", vec![0; 100_000]).await.unwrap();
-        scene.limit_replies(1_000);
+        scene.limit_replies_per_second(1_000);
 
-        let mut most = 0;
+        let mut peak = 0;
         for read in Vec::from_iter((0..500).map(|_| scene.client.get_data("/n").send())) {
             read.await.unwrap();
-            most = most.max(scene.client.metrics().in_flight);
+            peak = peak.max(scene.client.metrics().in_flight);
         }
 
-        assert!((64..=96).contains(&most), "{most} in flight");
+        assert!((64..=96).contains(&peak), "{peak} in flight");
     });
 }
 
 #[test]
 fn a_call_beside_caches_and_a_walk_waits_about_one_window() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         create_tree(&scene, 500).await;
-        scene.limit_replies(100);
+        scene.limit_replies_per_second(100);
         let caches = [(); 5].map(|()| TreeCache::new(&scene.client, "/t").unwrap());
         let mut walk = TreeWalk::new(&scene.client, "/t").unwrap();
         let walk = scene.spawn(async move { while walk.next().await.transpose().unwrap().is_some() {} });
@@ -123,10 +121,10 @@ fn a_call_beside_caches_and_a_walk_waits_about_one_window() {
 }
 
 #[test]
-fn the_time_limit_of_a_walk_counts_only_silence() {
-    run_short(async |scene| {
+fn a_walk_times_out_only_when_replies_stop() {
+    run_with_short_session(async |scene| {
         create_tree(&scene, 500).await;
-        scene.limit_replies(10);
+        scene.limit_replies_per_second(10);
         let mut walk = TreeWalk::new(&scene.client, "/t").unwrap().request_timeout(SECOND);
         for _ in 0..200 {
             walk.next().await.unwrap().unwrap();
@@ -140,12 +138,13 @@ fn the_time_limit_of_a_walk_counts_only_silence() {
 }
 
 #[test]
-fn a_lost_multi_read_is_repeated_unless_it_is_huge_or_has_no_caller() {
+fn a_lost_multi_read_is_resent_unless_it_is_huge_or_detached() {
     run(async |scene| {
         scene.other.create("/huge", vec![0; 1_000_000]).await.unwrap();
         let lose = |times| {
             let mut faults = std::iter::repeat_n(Fault::Lose(Lost::Request), times);
-            scene.set_filter(move |_, request| if request.op == OpCode::MultiRead { faults.next() } else { None });
+            scene
+                .set_fault_filter(move |_, request| if request.op == OpCode::MultiRead { faults.next() } else { None });
         };
         let read = |path| (0..80).fold(scene.client.multi_read(), |call, _| call.get_data(path));
 
@@ -168,8 +167,7 @@ fn a_lost_multi_read_is_judged_by_the_sizes_of_all_its_nodes() {
             scene.other.create("/huge", vec![0; 1_000_000]).await.unwrap();
             let paths = (0..500).map(|index| if index % 14 == 0 && index / 14 < large_nodes { "/huge" } else { "/" });
             for _ in 0..5 {
-                let mut fault = Some(Fault::Lose(Lost::Request));
-                scene.set_filter(move |_, request| fault.take_if(|_| request.op == OpCode::MultiRead));
+                scene.lose_next(OpCode::MultiRead, Lost::Request);
 
                 let read = paths.clone().fold(scene.client.multi_read(), |call, path| call.get_data(path));
 
@@ -180,10 +178,10 @@ fn a_lost_multi_read_is_judged_by_the_sizes_of_all_its_nodes() {
 }
 
 #[test]
-fn the_writes_behind_a_lost_write_fail_and_the_reads_go_on() {
+fn a_lost_write_fails_later_writes_but_not_reads() {
     run(async |scene| {
         create_tree(&scene, 0).await;
-        scene.set_filter(|position, _| (position == 50).then_some(Fault::Lose(Lost::Request)));
+        scene.set_fault_filter(|position, _| (position == 50).then_some(Fault::Lose(Lost::Request)));
 
         let writes = Vec::from_iter((0..2_000).map(|number| scene.client.create(&format!("/t/{number}"), b"").send()));
         let (children, _) = scene.client.get_children("/t").await.unwrap();
@@ -196,15 +194,15 @@ fn the_writes_behind_a_lost_write_fail_and_the_reads_go_on() {
 }
 
 #[test]
-fn a_holder_keeps_its_lock_beside_a_burst_of_writes_at_80_a_second_or_with_a_lower_floor() {
-    for (rate, floor) in [(80, 32), (20, 4)] {
+fn a_lock_survives_a_write_burst_if_the_minimum_window_suits_the_server() {
+    for (rate, min_window) in [(80, 32), (20, 4)] {
         let mut limits = zk_proto::Limits::default();
-        limits.min_in_flight_requests = floor;
+        limits.min_in_flight_requests = min_window;
         run_with(
             |builder| builder.session_timeout(10 * SECOND).limits(limits),
             async |scene| {
                 let held = Lock::new(&scene.client, "/l").unwrap().acquire().await.unwrap();
-                scene.limit_replies(rate);
+                scene.limit_replies_per_second(rate);
 
                 for write in Vec::from_iter((0..rate * 100).map(|_| scene.client.set_data("/", b"").send())) {
                     write.await.unwrap();
@@ -226,11 +224,11 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
         run_with(
             |builder| builder.session_timeout(10 * SECOND).limits(limits).request_timeout(2 * SECOND),
             async |scene| {
-                scene.limit_replies(250);
+                scene.limit_replies_per_second(250);
                 let mut writes = Vec::new();
                 for _ in 0..2_000 {
                     writes.extend((0..3).map(|_| scene.client.set_data("/", b"").send()));
-                    scene.sleep(10).await;
+                    scene.sleep_ms(10).await;
                 }
 
                 let mut succeeded = 0;
@@ -278,50 +276,75 @@ fn combined_writes_average_64_kib_a_transaction() {
 }
 
 #[test]
-fn close_goes_on_while_writes_are_answered_and_reports_the_rest() {
-    for (writes, limit, seconds, is_complete) in
-        [(500, None, 5, true), (2_000, None, 10, false), (500, Some(2 * SECOND), 2, false)]
-    {
-        let configure =
-            |builder: Builder| limit.into_iter().fold(builder.session_timeout(10 * SECOND), Builder::close_timeout);
+fn close_flushes_writes_until_its_timeout_and_counts_the_rest() {
+    #[derive(Debug)]
+    struct Case {
+        writes: usize,
+        close_timeout: Option<Duration>,
+        close_secs: u64,
+        is_complete: bool,
+    }
+    let cases = [
+        Case { writes: 500, close_timeout: None, close_secs: 5, is_complete: true },
+        Case { writes: 2_000, close_timeout: None, close_secs: 10, is_complete: false },
+        Case { writes: 500, close_timeout: Some(2 * SECOND), close_secs: 2, is_complete: false },
+    ];
+    for case in cases {
+        println!("{case:?}");
+        let Case { writes, close_timeout, close_secs, is_complete } = case;
+        let configure = |builder| with_close_timeout(builder, close_timeout);
         run_with(configure, async |scene| {
-            scene.limit_replies(100);
+            scene.limit_replies_per_second(100);
             let writes = Vec::from_iter((0..writes).map(|_| scene.client.set_data("/", b"").send()));
 
-            assert_eq!(timed(&scene, scene.client.close()).await.as_secs(), seconds);
+            assert_eq!(timed(&scene, scene.client.close()).await.as_secs(), close_secs);
 
             let mut failed = 0;
             for write in writes {
                 failed += u64::from(write.await.is_err());
             }
-            assert_eq!((scene.client.metrics().abandoned_writes, failed == 0), (failed, is_complete));
+            assert_eq!(scene.client.metrics().abandoned_writes, failed);
+            assert_eq!(failed == 0, is_complete);
         });
     }
 }
 
 #[test]
-fn close_tells_the_server_behind_a_backlog_of_reads_and_removes_no_watches() {
-    run_short(async |scene| {
+fn close_ends_the_session_despite_a_read_backlog_and_removes_no_watches() {
+    run_with_short_session(async |scene| {
         scene.client.create("/alive", b"").ephemeral().await.unwrap();
         let watched = scene.client.exists("/alive").watch().await.unwrap();
-        scene.limit_replies(100);
+        scene.limit_replies_per_second(100);
         drop(watched);
         let _reads = Vec::from_iter((0..5_000).map(|_| scene.client.get_data("/").send()));
 
         assert!(timed(&scene, scene.client.close()).await < 4 * SECOND);
 
-        assert_eq!((scene.ephemerals().len(), count(&scene, OpCode::RemoveWatches)), (0, 0));
+        assert_eq!(scene.ephemerals().len(), 0);
+        assert_eq!(scene.sent_count(OpCode::RemoveWatches), 0);
     });
 }
 
 #[test]
 fn close_gives_reads_all_its_time_unless_a_write_waits_behind_them() {
     for limit in [None, Some(2 * SECOND)] {
-        for (reads_before, reads_after, are_all_answered) in [(0, 1_900, true), (900, 900, true), (5_000, 0, false)] {
-            let configure =
-                |builder: Builder| limit.into_iter().fold(builder.session_timeout(10 * SECOND), Builder::close_timeout);
+        #[derive(Debug)]
+        struct Case {
+            reads_before: usize,
+            reads_after: usize,
+            are_all_answered: bool,
+        }
+        let cases = [
+            Case { reads_before: 0, reads_after: 1_900, are_all_answered: true },
+            Case { reads_before: 900, reads_after: 900, are_all_answered: true },
+            Case { reads_before: 5_000, reads_after: 0, are_all_answered: false },
+        ];
+        for case in cases {
+            println!("{case:?}");
+            let Case { reads_before, reads_after, are_all_answered } = case;
+            let configure = |builder| with_close_timeout(builder, limit);
             run_with(configure, async |scene| {
-                scene.limit_replies(1_000);
+                scene.limit_replies_per_second(1_000);
                 let read = |_| scene.client.get_data("/").send();
                 let mut reads = Vec::from_iter((0..reads_before).map(read));
                 let write = scene.client.create("/alive", b"").ephemeral().send();

@@ -1,35 +1,39 @@
-//! What one lost connection does to many writes of recipes and of the program.
+//! Which writes of a burst fail when the connection is lost, and how `close` counts them.
+//!
+//! The *window* is the limit on requests in flight. It bounds how many outcomes become unknown.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
-use crate::{load::run_short, prelude::*, scene::Loss};
+use crate::prelude::*;
 
 const BURST: usize = 800;
 
-/// How many writes the floor of the window admits, if a recipe gives them up when they are lost.
-const AT_MOST_ONCE_FLOOR: usize = 64;
+/// The minimum window for writes that a recipe does not retry.
+const MIN_WINDOW: usize = 64;
 
 type Spawned<T> = Vec<smol::Task<T>>;
 
-/// Returns an empty queue at `/q`, when the window of the first client is back at its floor.
+/// Returns an empty queue at `/q`, when the window of the first client is back at its minimum.
 async fn idle_queue(scene: &Scene) -> Queue {
     scene.other.multi().create("/q", b"").create("/t", b"").await.unwrap();
     // The session learns which operations its server supports.
     scene.client.create("/first", b"").await.unwrap();
     scene.client.multi().check("/first", None).await.unwrap();
-    scene.sleep(2_000).await;
+    scene.sleep_ms(2_000).await;
     Queue::new(&scene.client, "/q").unwrap()
 }
 
 /// Lets the server fall silent at the next write, until the client connects again.
 fn stall_at_next_write(scene: &Scene) {
     let mut fault = Some(Fault::Stall);
-    scene.set_filter(move |_, request| fault.take_if(|_| request.op.is_write()));
+    scene.set_fault_filter(move |_, request| fault.take_if(|_| request.op.is_write()));
 }
 
 /// Starts puts, and returns when they are queued or in flight.
 async fn spawn_puts(scene: &Scene, queue: &Queue, puts: usize) -> Spawned<Result<Put, Error>> {
     let spawn = |queue: Queue| scene.spawn(async move { queue.put(b"item").await });
     let tasks = vec![queue.clone(); puts].into_iter().map(spawn).collect();
-    scene.sleep(1).await;
+    scene.sleep_ms(1).await;
     tasks
 }
 
@@ -42,14 +46,14 @@ async fn count_done(puts: Spawned<Result<Put, Error>>) -> usize {
 }
 
 #[test]
-fn a_silent_server_costs_only_the_64_puts_in_flight() {
-    run_short(async |scene| {
+fn a_silent_server_fails_only_the_64_puts_in_flight() {
+    run_with_short_session(async |scene| {
         let queue = idle_queue(&scene).await;
         stall_at_next_write(&scene);
 
         let done = count_done(spawn_puts(&scene, &queue, BURST).await).await;
 
-        assert_eq!(done, BURST - AT_MOST_ONCE_FLOOR);
+        assert_eq!(done, BURST - MIN_WINDOW);
         assert_eq!(scene.children("/q").len(), done);
     });
 }
@@ -57,7 +61,7 @@ fn a_silent_server_costs_only_the_64_puts_in_flight() {
 #[test]
 fn puts_that_are_retried_use_the_whole_window_and_all_arrive() {
     for setting in [Queue::exact, Queue::put_again] {
-        run_short(async |scene| {
+        run_with_short_session(async |scene| {
             let queue = setting(idle_queue(&scene).await);
             scene.other.create("/q-receipts", b"").await.unwrap();
             stall_at_next_write(&scene);
@@ -81,16 +85,16 @@ async fn create_after_read(client: Client, path: String, is_transaction: bool) -
 }
 
 #[test]
-fn a_lost_connection_costs_only_the_updates_and_transactions_in_flight() {
+fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
     const CALLS: usize = 300;
     for is_transaction in [false, true] {
-        run_short(async |scene| {
+        run_with_short_session(async |scene| {
             idle_queue(&scene).await;
             // The replies to the reads come slowly, so that they hardly widen the window.
-            scene.limit_replies(20);
+            scene.limit_replies_per_second(20);
             // One write changes the parent, so that a missing node no longer proves anything.
             let mut faults = [None, Some(Fault::Stall)].into_iter();
-            scene.set_filter(move |_, request| if request.op.is_write() { faults.next()? } else { None });
+            scene.set_fault_filter(move |_, request| if request.op.is_write() { faults.next()? } else { None });
             let create = |number| create_after_read(scene.client.clone(), format!("/t/{number}"), is_transaction);
             let calls = Vec::from_iter((0..CALLS).map(|number| scene.spawn(create(number))));
 
@@ -100,14 +104,14 @@ fn a_lost_connection_costs_only_the_updates_and_transactions_in_flight() {
             }
 
             let given_up = CALLS - applied;
-            assert!((AT_MOST_ONCE_FLOOR..2 * AT_MOST_ONCE_FLOOR).contains(&given_up), "{given_up} were given up");
+            assert!((MIN_WINDOW..2 * MIN_WINDOW).contains(&given_up), "{given_up} were given up");
             assert_eq!(scene.children("/t").len(), applied);
         });
     }
 }
 
 #[test]
-fn a_put_fails_behind_a_write_of_the_program_and_stays_before_it() {
+fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
     for kind in ["plain", "fenced", "bulk", "batcher"] {
         run(async |scene| {
             let guard = Lock::new(&scene.client, "/lock").unwrap().acquire().await.unwrap();
@@ -126,14 +130,15 @@ fn a_put_fails_behind_a_write_of_the_program_and_stays_before_it() {
                     _ => WriteBatcher::new(&client).write(create).await.err(),
                 }
             });
-            scene.sleep(10).await;
+            scene.sleep_ms(10).await;
             let behind = spawn_puts(&scene, &queue, 10).await;
 
-            scene.offline(async {}).await;
+            scene.drop_connection().await;
 
             assert_eq!(own.await, Some(Error::Lost), "{kind}");
             assert_eq!((count_done(before).await, count_done(behind).await), (100 - lost, 0), "{kind}");
-            assert_eq!((scene.children("/q").len(), scene.data("/own")), (100 - lost, None), "{kind}");
+            assert_eq!(scene.children("/q").len(), 100 - lost, "{kind}");
+            assert_eq!(scene.data("/own"), None, "{kind}");
             assert!(lost < 100);
         });
     }
@@ -141,99 +146,104 @@ fn a_put_fails_behind_a_write_of_the_program_and_stays_before_it() {
 
 #[test]
 fn a_put_is_not_stored_behind_a_plain_write_that_was_lost_in_flight() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let queue = idle_queue(&scene).await;
         stall_at_next_write(&scene);
         let data = scene.client.create("/t/data", b"").send();
 
         let done = count_done(spawn_puts(&scene, &queue, 100).await).await;
 
-        assert_eq!((data.await.err(), done, scene.children("/q").len()), (Some(Error::Lost), 0, 0));
+        assert_eq!(data.await.err(), Some(Error::Lost));
+        assert_eq!(done, 0);
+        assert_eq!(scene.children("/q").len(), 0);
     });
 }
 
 /// Starts puts that the server applies, and cuts the connection before most of their replies.
 async fn lose_replies(scene: &Scene, puts: usize) -> Spawned<Result<Put, Error>> {
-    scene.limit_replies(1);
+    scene.limit_replies_per_second(1);
     let mut tasks = Vec::new();
     for _ in 0..puts {
         tasks.extend(spawn_puts(scene, &Queue::new(&scene.client, "/q").unwrap(), 1).await);
     }
-    scene.offline(async {}).await;
+    scene.drop_connection().await;
     tasks
 }
 
 #[test]
-fn puts_that_were_lost_together_share_one_list() {
+fn puts_that_were_lost_together_share_one_child_list() {
     run(async |scene| {
         idle_queue(&scene).await;
 
         for losses in 1..=2 {
             let done = count_done(lose_replies(&scene, 50).await).await;
 
-            assert_eq!((done, scene.children("/q").len()), (50, 50 * losses));
-            assert_eq!(scene.sent(OpCode::GetChildren2), losses);
+            assert_eq!(done, 50);
+            assert_eq!(scene.children("/q").len(), 50 * losses);
+            assert_eq!(scene.sent_count(OpCode::GetChildren2), losses);
         }
     });
 }
 
 #[test]
-fn a_put_that_is_not_polled_neither_delays_others_nor_lends_them_an_old_list() {
+fn an_unpolled_put_neither_delays_others_nor_shares_a_stale_child_list() {
     run(async |scene| {
         let queue = idle_queue(&scene).await;
         stall_at_next_write(&scene);
         let mut stuck = Box::pin(queue.put(b"stuck"));
         let mut same_loss = Box::pin(queue.put(b"not applied"));
         assert!(poll_once(zip(&mut stuck, &mut same_loss)).await.is_none());
-        scene.sleep(1).await;
+        scene.sleep_ms(1).await;
         // The first put asks for the list, and is then not polled.
         assert!(scene.offline(poll_once(&mut stuck)).await.is_none());
 
         assert_eq!(same_loss.await, Ok(Put::Unknown));
 
-        let mut fault = Some(Fault::Lose(Loss::Reply));
-        scene.set_filter(move |_, _| fault.take());
+        let mut fault = Some(Fault::Lose(Lost::Reply));
+        scene.set_fault_filter(move |_, _| fault.take());
         assert_eq!(queue.put(b"applied").await, Ok(Put::Done));
-        assert_eq!(scene.sent(OpCode::GetChildren2), 2);
+        assert_eq!(scene.sent_count(OpCode::GetChildren2), 2);
     });
 }
 
 #[test]
 fn close_counts_the_writes_that_a_lost_connection_fails() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         idle_queue(&scene).await;
         let lost_at = scene.requests().len() + 50;
-        scene.set_filter(move |position, _| (position == lost_at).then_some(Fault::Lose(Loss::Request)));
+        scene.set_fault_filter(move |position, _| (position == lost_at).then_some(Fault::Lose(Lost::Request)));
         (0..2_000).for_each(|number| scene.client.create(&format!("/t/{number}"), b"").send().detach());
 
         scene.client.close().await;
 
-        assert_eq!((scene.children("/t").len(), scene.client.metrics().abandoned_writes), (50, 1_950));
+        assert_eq!(scene.children("/t").len(), 50);
+        assert_eq!(scene.client.metrics().abandoned_writes, 1_950);
     });
 }
 
 #[test]
 fn close_counts_lost_puts_that_it_leaves_no_time_to_retry() {
     for configure in [WorkQueue::exact, WorkQueue::put_again] {
-        run_short(async |scene| {
+        run_with_short_session(async |scene| {
             let queue = configure(WorkQueue::new(&scene.client, "/q").unwrap());
             assert_eq!(queue.put(b"first").await, Ok(Put::Done));
             scene.settle().await;
-            let mut fault = Some(Fault::Lose(Loss::Request));
-            scene.set_filter(move |_, request| fault.take_if(|_| request.op.is_write()));
+            let mut fault = Some(Fault::Lose(Lost::Request));
+            scene.set_fault_filter(move |_, request| fault.take_if(|_| request.op.is_write()));
             let mut put = Box::pin(queue.put(b"second"));
             assert_eq!(poll_once(&mut put).await, None);
 
             scene.client.close().await;
 
-            assert_eq!((put.await, scene.client.metrics().abandoned_writes), (Ok(Put::Unknown), 1));
+            assert_eq!(put.await, Ok(Put::Unknown));
+            assert_eq!(scene.client.metrics().abandoned_writes, 1);
         });
     }
 }
 
 #[test]
 fn close_counts_a_queued_write_that_times_out() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let write = scene.offline(async {
             let write = scene.client.create("/a", b"").timeout(SECOND).send();
             scene.client.close().await;
@@ -247,23 +257,24 @@ fn close_counts_a_queued_write_that_times_out() {
 
 #[test]
 fn close_counts_neither_earlier_losses_nor_writes_that_a_recipe_retries() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let guard = Lock::new(&scene.client, "/lock").unwrap().acquire().await.unwrap();
-        let mut faults = std::iter::repeat_n(Fault::Lose(Loss::Request), 2);
-        scene.set_filter(move |_, request| if request.op.is_write() { faults.next() } else { None });
+        let mut faults = std::iter::repeat_n(Fault::Lose(Lost::Request), 2);
+        scene.set_fault_filter(move |_, request| if request.op.is_write() { faults.next() } else { None });
         assert_eq!(scene.client.create("/a", b"").await, Err(Error::Lost));
-        scene.sleep(1_000).await;
+        scene.sleep_ms(1_000).await;
 
         drop(guard);
         scene.client.close().await;
 
-        assert_eq!((scene.faults().len(), scene.client.metrics().abandoned_writes), (2, 0));
+        assert_eq!(scene.faults().len(), 2);
+        assert_eq!(scene.client.metrics().abandoned_writes, 0);
     });
 }
 
 #[test]
 fn puts_that_closing_keeps_from_creating_a_parent_count_as_abandoned() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let queue = idle_queue(&scene).await.exact();
         let mut puts = Box::pin(futures_util::future::join_all((0..20).map(|_| queue.put(b"item"))));
         assert!(poll_once(&mut puts).await.is_none());

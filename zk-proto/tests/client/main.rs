@@ -1,15 +1,18 @@
 //! Tests of the asynchronous client and its recipes in virtual time.
 //!
-//! All use one [`network`]. With [`support`], a test writes each reply itself. A [`scene`] runs a
-//! script on the server in memory, and [`drive`] has the library's own loop.
+//! There are three fixtures, all built on the in-memory [`network`]:
+//!
+//! * With [`scripted`], the test plays the server and writes each reply.
+//! * A [`scene`] runs clients against the in-memory server, and injects faults.
+//! * [`drive`] runs the library's own event loop, with fake DNS and sockets.
 
 mod auto_traits;
 mod background;
 mod callers_code;
 mod codecs;
-mod costly_nodes;
 mod created_nodes;
 mod deletions;
+mod disconnecting_reads;
 mod drive;
 mod every_recipe;
 mod footprint;
@@ -31,13 +34,13 @@ mod requests;
 mod returned_items;
 mod sasl;
 mod scene;
+mod scripted;
 mod sessions;
 mod slow_readers;
 mod successors;
-mod support;
 #[cfg(feature = "tracing")]
 mod tracing;
-mod tries;
+mod try_acquire;
 mod views;
 mod watchers;
 mod withheld;

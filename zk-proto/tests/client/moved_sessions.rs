@@ -1,4 +1,4 @@
-//! Holders whose session moves between servers before 3.6.
+//! Locks stay held when their session moves between servers older than ZooKeeper 3.6.
 
 use zk_proto::{
     client::Error,
@@ -10,12 +10,12 @@ use zk_testing::server::Version;
 use crate::scene::{Fault, run, run_unconnected};
 
 #[test]
-fn a_multi_that_says_that_the_session_has_moved_makes_the_client_reconnect() {
+fn session_moved_inside_a_multi_causes_a_reconnect() {
     for index in [0, 1] {
         run(async |scene| {
             let guard = Lock::new(&scene.client, "/lock").unwrap().acquire().await.unwrap();
             let moved = Fault::RefuseEntry(index, ErrorCode::SessionMoved);
-            scene.set_filter(move |_, request| (request.op == OpCode::Multi).then_some(moved));
+            scene.set_fault_filter(move |_, request| (request.op == OpCode::Multi).then_some(moved));
 
             let written = guard.transaction().set_data("/lock", b"", None).await;
             scene.settle().await;
@@ -26,7 +26,7 @@ fn a_multi_that_says_that_the_session_has_moved_makes_the_client_reconnect() {
 }
 
 #[test]
-fn a_holder_asks_an_old_server_nothing_unsupported() {
+fn a_holder_sends_no_unsupported_request_to_an_old_server() {
     run_unconnected(
         Version::V3_5,
         |builder| builder,
@@ -39,7 +39,7 @@ fn a_holder_asks_an_old_server_nothing_unsupported() {
             let _named =
                 Lock::new(&scene.client, "/named").unwrap().node_prefix("job_").unwrap().acquire().await.unwrap();
 
-            scene.offline(async {}).await;
+            scene.drop_connection().await;
             scene.settle().await;
 
             assert_eq!(guard.status(), LockStatus::Held);

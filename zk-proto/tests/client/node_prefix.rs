@@ -1,21 +1,21 @@
-//! Contenders of one client whose nodes have the same prefix, and so cannot be told apart by name.
+//! Concurrent acquires of one client on a lock with `node_prefix`.
+//!
+//! Their node names have no unique part. An acquire that searches for its node, after a lost reply
+//! or a cancellation, must not take or delete the node of another.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
-use crate::{
-    late_writes::{lose_next, named_lock},
-    load::run_short,
-    network::server::Loss,
-    prelude::*,
-};
+use crate::{late_writes::prefixed_lock, prelude::*};
 
 type Acquire = Pin<Box<dyn Future<Output = LockGuard>>>;
 
 /// Starts an acquire, and does not poll it after it has sent its create.
 async fn start_acquire(scene: &Scene) -> Acquire {
     ensure_path(&scene.other, "/l", None).await.unwrap();
-    let lock = named_lock(&scene.client);
+    let lock = prefixed_lock(&scene.client);
     let mut acquire = Box::pin(async move { lock.acquire().await.unwrap() });
     assert!(poll_once(&mut acquire).await.is_none());
-    scene.sleep(1).await;
+    scene.sleep_ms(1).await;
     acquire
 }
 
@@ -37,7 +37,7 @@ fn a_cancelled_acquire_spares_the_node_of_an_unpolled_one() {
                 scene.client.create("/l", b"").await.unwrap();
                 let unpolled = start_acquire(&scene).await;
                 if !is_answered {
-                    lose_next(&scene, OpCode::Create2, Loss::Reply);
+                    scene.lose_next(OpCode::Create2, Lost::Reply);
                 }
 
                 drop(start_acquire(&scene).await);
@@ -52,10 +52,10 @@ fn a_cancelled_acquire_spares_the_node_of_an_unpolled_one() {
 #[test]
 fn a_candidate_that_withdraws_spares_the_node_of_an_unpolled_acquire() {
     run(async |scene| {
-        scene.limit_replies(10);
+        scene.limit_replies_per_second(10);
         let unpolled = start_acquire(&scene).await;
         let candidate = LeaderLatch::new(&scene.client, "/l").unwrap().node_prefix("n_").unwrap().campaign();
-        scene.sleep(1).await;
+        scene.sleep_ms(1).await;
         assert_eq!(scene.ephemerals().len(), 2);
 
         drop(candidate);
@@ -68,9 +68,9 @@ fn a_candidate_that_withdraws_spares_the_node_of_an_unpolled_acquire() {
 fn an_acquire_that_lost_its_reply_does_not_take_the_node_of_an_unpolled_one() {
     run(async |scene| {
         let unpolled = start_acquire(&scene).await;
-        lose_next(&scene, OpCode::Create2, Loss::Reply);
+        scene.lose_next(OpCode::Create2, Lost::Reply);
 
-        let held = named_lock(&scene.client).acquire_timeout(10 * SECOND).await.unwrap();
+        let held = prefixed_lock(&scene.client).acquire_timeout(10 * SECOND).await.unwrap();
 
         assert!(held.is_none());
         assert_keeps_node(&scene, unpolled, 0).await;
@@ -79,10 +79,10 @@ fn an_acquire_that_lost_its_reply_does_not_take_the_node_of_an_unpolled_one() {
 
 #[test]
 fn the_search_for_a_late_create_spares_the_node_of_an_unpolled_acquire() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         scene.other.create("/l", b"").await.unwrap();
-        lose_next(&scene, OpCode::Create2, Loss::RequestInStall);
-        drop(named_lock(&scene.client).acquire().await.unwrap());
+        scene.lose_next(OpCode::Create2, Lost::RequestInStall);
+        drop(prefixed_lock(&scene.client).acquire().await.unwrap());
 
         let unpolled = start_acquire(&scene).await;
 
@@ -96,10 +96,10 @@ fn an_acquire_that_is_cancelled_during_the_search_of_another_leaves_no_node() {
     for polls in 0..8 {
         run(async |scene| {
             let cancelled = start_acquire(&scene).await;
-            lose_next(&scene, OpCode::Create2, Loss::Reply);
+            scene.lose_next(OpCode::Create2, Lost::Reply);
             let mut searching = start_acquire(&scene).await;
             for _ in 0..polls {
-                scene.sleep(1_000).await;
+                scene.sleep_ms(1_000).await;
                 assert!(poll_once(&mut searching).await.is_none());
             }
 
@@ -115,12 +115,12 @@ fn an_acquire_that_is_cancelled_during_the_search_of_another_leaves_no_node() {
 #[test]
 fn a_try_right_after_a_cancelled_acquire_gets_the_lock() {
     run(async |scene| {
-        scene.limit_replies(100);
+        scene.limit_replies_per_second(100);
         scene.client.create("/l", b"").await.unwrap();
 
         drop(start_acquire(&scene).await);
 
-        assert!(named_lock(&scene.client).try_acquire().await.unwrap().is_some());
+        assert!(prefixed_lock(&scene.client).try_acquire().await.unwrap().is_some());
     });
 }
 
@@ -130,7 +130,7 @@ fn an_acquire_that_is_cancelled_before_the_driver_runs_writes_nothing() {
         scene.client.create("/l", b"").await.unwrap();
         let before = scene.zxid();
 
-        assert!(poll_once(named_lock(&scene.client).acquire()).await.is_none());
+        assert!(poll_once(prefixed_lock(&scene.client).acquire()).await.is_none());
         scene.settle().await;
 
         assert_eq!(scene.zxid(), before);

@@ -25,6 +25,8 @@ pub(crate) use zk_proto::{
 pub(crate) use zk_testing::server::Version;
 
 pub(crate) use crate::{
-    scene::{Fault, Scene, run, run_unconnected, run_with},
-    support::{HeldDriver, Nothing, SECOND, SESSION, TIMEOUT, Task, World, config, data, now},
+    scene::{Fault, Lost, Scene, run, run_unconnected, run_with, run_with_short_session, timed},
+    scripted::{
+        EmptyRecord, ManualRuntime, SECOND, SESSION, ScriptedServer, TIMEOUT, Task, config, data, expect_ready,
+    },
 };

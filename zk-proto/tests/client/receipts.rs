@@ -1,10 +1,16 @@
-//! Bursts of writes with receipts must not make the transaction that ends the session too large.
+//! Bursts of exactly-once writes must not pile up receipts.
+//!
+//! A *receipt* (for updates, a *marker*) is an ephemeral node that is created with a write, to
+//! prove that it was applied. The transaction that closes a session lists all its ephemeral paths,
+//! and must not become too large.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
 use std::cell::Cell;
 
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 
-use crate::{prelude::*, scene::Loss};
+use crate::prelude::*;
 
 /// With the length of [`long_path`], so many receipts take 1.3 MB.
 const BURST: usize = 4_000;
@@ -15,14 +21,14 @@ fn long_path(number: usize) -> String {
     format!("/{number:0280}")
 }
 
-/// Returns the size of the largest transaction, had the session ended at the worst time of `work`.
+/// Returns the peak encoded size of all ephemeral paths while `work` runs.
 async fn peak_bytes(scene: &Scene, work: impl Future<Output = ()>) -> usize {
-    scene.limit_replies(10_000);
+    scene.limit_replies_per_second(10_000);
     let peak = Cell::new(0);
     let sample = async {
         loop {
             peak.set(peak.get().max(scene.ephemerals().iter().map(|path| 4 + path.len()).sum()));
-            scene.sleep(20).await;
+            scene.sleep_ms(20).await;
         }
     };
     smol::future::or(work, sample).await;
@@ -51,7 +57,7 @@ fn the_receipts_of_puts_stay_few_even_while_the_client_closes() {
     run(async |scene| {
         let queue = exact_queue(&scene.client, &long_path(0)).await;
         let close = async {
-            scene.sleep(1).await;
+            scene.sleep_ms(1).await;
             scene.client.close().await;
         };
 
@@ -90,7 +96,7 @@ fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemer
         let request_after_write = async || {
             let before = scene.requests().len();
             assert!(update.run(|_| Change::set("new")).await.unwrap().applied().is_some());
-            scene.sleep(1).await;
+            scene.sleep_ms(1).await;
             scene.requests()[before..].iter().map(|request| request.op).skip_while(|op| *op != OpCode::Multi).nth(1)
         };
 
@@ -110,7 +116,7 @@ fn a_take_that_is_dropped_after_its_reply_puts_the_item_back_in_spite_of_many_ep
         let mut take = Box::pin(queue.take());
         while !scene.children("/q").is_empty() {
             assert!(poll_once(&mut take).await.is_none());
-            scene.sleep(1).await;
+            scene.sleep_ms(1).await;
         }
 
         drop(take);
@@ -122,14 +128,13 @@ fn a_take_that_is_dropped_after_its_reply_puts_the_item_back_in_spite_of_many_ep
 
 #[test]
 fn the_receipt_of_a_resent_put_stays_to_make_the_late_copy_fail() {
-    crate::load::run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let queue = exact_queue(&scene.client, "/q").await;
         create_many_ephemerals(&scene).await;
-        let mut fault = Some(Fault::Lose(Loss::RequestInStall));
-        scene.set_filter(move |_, request| fault.take_if(|_| request.op == OpCode::Multi));
+        scene.lose_next(OpCode::Multi, Lost::RequestInStall);
 
         put_all(&queue, 1).await;
-        scene.sleep(100).await;
+        scene.sleep_ms(100).await;
 
         assert_eq!(scene.children("/q-receipts").len(), 1);
     });

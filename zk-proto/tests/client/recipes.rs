@@ -1,4 +1,4 @@
-//! The requests that recipes make, and the names in them.
+//! The exact requests that recipes and `follow_ensemble` send, and the node names that they choose.
 
 use zk_proto::{
     Zxid,
@@ -7,7 +7,7 @@ use zk_proto::{
     wire::Text,
 };
 
-use crate::{prelude::*, support::ReceivedRequest};
+use crate::{prelude::*, scripted::ReceivedRequest};
 
 fn created(path: &str, zxid: i64) -> Create2Response {
     let stat = Stat { czxid: Zxid(zxid), ephemeral_owner: SESSION, ..Stat::default() };
@@ -23,51 +23,51 @@ fn children(names: &[&str]) -> GetChildren2Response {
 
 #[test]
 fn an_uncontended_lock_costs_one_round_trip() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let lock = Lock::new(&client, "/lock").unwrap();
     let mut acquire = Task::new(lock.acquire());
 
     assert!(acquire.is_pending());
-    world.turn();
-    let ops: Vec<OpCode> = world.asked.iter().map(|asked| asked.op).collect();
-    assert_eq!(ops, [OpCode::Create2, OpCode::GetChildren2], "both are on their way before anything comes back");
-    let name = format!("{}0000000007", world.asked[0].path.strip_prefix("/lock/").unwrap());
-    world.answer(&created(&format!("/lock/{name}"), 42));
-    world.answer(&children(&["unrelated", &name]));
+    server.run_until_idle();
+    let ops: Vec<OpCode> = server.requests.iter().map(|request| request.op).collect();
+    assert_eq!(ops, [OpCode::Create2, OpCode::GetChildren2], "both are sent before the first reply");
+    let name = format!("{}0000000007", server.requests[0].path.strip_prefix("/lock/").unwrap());
+    server.answer(&created(&format!("/lock/{name}"), 42));
+    server.answer(&children(&["unrelated", &name]));
 
     let held = acquire.result().unwrap();
     assert_eq!(held.fencing_token().0, 42);
     assert_eq!(held.path(), format!("/lock/{name}"));
 
-    world.turn();
-    let ops: Vec<(OpCode, String)> = world.asked.iter().map(|asked| (asked.op, asked.path.clone())).collect();
-    assert_eq!(ops, [(OpCode::GetData, held.path().to_string())], "it is watched over, and nothing else");
+    server.run_until_idle();
+    let ops: Vec<(OpCode, String)> = server.requests.iter().map(|request| (request.op, request.path.clone())).collect();
+    assert_eq!(ops, [(OpCode::GetData, held.path().to_string())], "the holder only watches its node");
     let stat = Stat { ephemeral_owner: SESSION, ..Stat::default() };
-    world.answer(&GetDataResponse { data: None, stat });
-    assert!(world.asked.is_empty());
+    server.answer(&GetDataResponse { data: None, stat });
+    assert!(server.requests.is_empty());
     assert_ne!(held.session(), SessionId(0));
 }
 
 #[test]
 fn a_lock_on_a_new_path_costs_three_round_trips() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let lock = Lock::new(&client, "/lock").unwrap();
     let mut acquire = Task::new(lock.acquire());
-    let mut next_requests = |world: &mut World| {
+    let mut next_requests = |server: &mut ScriptedServer| {
         assert!(acquire.is_pending());
-        world.turn();
-        Vec::from_iter(world.asked.iter().map(|asked| asked.op))
+        server.run_until_idle();
+        Vec::from_iter(server.requests.iter().map(|request| request.op))
     };
 
-    assert_eq!(next_requests(&mut world), [OpCode::Create2, OpCode::GetChildren2]);
-    world.refuse(ErrorCode::NoNode);
-    world.refuse(ErrorCode::NoNode);
-    assert_eq!(next_requests(&mut world), [OpCode::CreateContainer]);
-    world.answer(&created("/lock", 41));
-    assert_eq!(next_requests(&mut world), [OpCode::Create2, OpCode::GetChildren2]);
-    let name = format!("{}0000000000", world.asked[0].path.strip_prefix("/lock/").unwrap());
-    world.answer(&created(&format!("/lock/{name}"), 42));
-    world.answer(&children(&[&name]));
+    assert_eq!(next_requests(&mut server), [OpCode::Create2, OpCode::GetChildren2]);
+    server.refuse(ErrorCode::NoNode);
+    server.refuse(ErrorCode::NoNode);
+    assert_eq!(next_requests(&mut server), [OpCode::CreateContainer]);
+    server.answer(&created("/lock", 41));
+    assert_eq!(next_requests(&mut server), [OpCode::Create2, OpCode::GetChildren2]);
+    let name = format!("{}0000000000", server.requests[0].path.strip_prefix("/lock/").unwrap());
+    server.answer(&created(&format!("/lock/{name}"), 42));
+    server.answer(&children(&[&name]));
 
     assert_eq!(acquire.result().unwrap().fencing_token().0, 42);
 }
@@ -75,159 +75,160 @@ fn a_lock_on_a_new_path_costs_three_round_trips() {
 #[test]
 fn creating_parents_with_an_ended_client_fails() {
     let builder = Builder::from_config(config()).on_expiry(OnExpiry::End);
-    let (mut world, client) = World::connected_with(builder);
+    let (mut server, client) = ScriptedServer::connected_with(builder);
     let mut made = Task::pending(ensure_path(&client, "/a/b", None));
 
-    world.expire();
+    server.expire();
 
     assert!(matches!(made.result(), Err(Error::Ended { end: End::Expired, .. })));
-    assert!(matches!(now(ensure_path(&client, "/a/b", None)), Err(Error::Ended { end: End::Expired, .. })));
+    assert!(matches!(expect_ready(ensure_path(&client, "/a/b", None)), Err(Error::Ended { end: End::Expired, .. })));
 }
 
 /// Returns the path of the receipt that a transaction creates.
-fn receipt(asked: &ReceivedRequest) -> String {
-    let body = String::from_utf8_lossy(&asked.body);
-    let start = body.find("/queue-receipts/").unwrap_or_else(|| panic!("no receipt in {asked:?}"));
+fn receipt(request: &ReceivedRequest) -> String {
+    let body = String::from_utf8_lossy(&request.body);
+    let start = body.find("/queue-receipts/").unwrap_or_else(|| panic!("no receipt in {request:?}"));
     body[start..].split('\0').next().unwrap().to_owned()
 }
 
 #[test]
 fn the_receipt_of_a_retried_put_survives_the_first_attempt() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let queue = Queue::new(&client, "/queue").unwrap().exact();
-    let mut put = world.start(queue.put(b"once"));
-    let first = receipt(&world.asked[0]);
+    let mut put = server.start(queue.put(b"once"));
+    let first = receipt(&server.requests[0]);
 
     // The request has not reached the server, and the client finds that out.
-    world.reconnect();
+    server.reconnect();
     assert!(put.is_pending());
-    world.turn();
-    assert_eq!((world.ops(), world.paths()), (vec![OpCode::Sync, OpCode::Exists], vec![first.as_str(); 2]));
-    world.answer(&SyncResponse { path: Some(Text::from(first.as_str())) });
-    world.refuse(ErrorCode::NoNode);
+    server.run_until_idle();
+    assert_eq!((server.ops(), server.paths()), (vec![OpCode::Sync, OpCode::Exists], vec![first.as_str(); 2]));
+    server.answer(&SyncResponse { path: Some(Text::from(first.as_str())) });
+    server.refuse(ErrorCode::NoNode);
     assert!(put.is_pending());
-    world.turn();
+    server.run_until_idle();
 
-    assert_ne!(receipt(&world.asked[0]), first);
-    let is_other = |asked: &ReceivedRequest| asked.op == OpCode::Delete && asked.path != first;
-    assert!(!world.asked.iter().any(is_other), "only the first one is cleared away: {:?}", world.asked);
+    assert_ne!(receipt(&server.requests[0]), first);
+    let is_other = |request: &ReceivedRequest| request.op == OpCode::Delete && request.path != first;
+    assert!(!server.requests.iter().any(is_other), "only the first one is deleted: {:?}", server.requests);
 }
 
 #[test]
 fn a_sequential_node_is_not_created_again_while_its_search_fails() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let kept = KeptNode::new(&client, "/job-").unwrap().mode(KeptMode::EphemeralSequential).keep();
-    world.turn();
-    assert_eq!(world.ops(), [OpCode::Create2]);
-    world.reconnect();
+    server.run_until_idle();
+    assert_eq!(server.ops(), [OpCode::Create2]);
+    server.reconnect();
     for _ in 0..3 {
-        world.turn();
-        assert_eq!(world.ops(), [OpCode::Sync, OpCode::GetEphemerals], "what may be there is looked for");
-        world.answer(&SyncResponse { path: Some(Text::from("/")) });
-        world.answer(&GetEphemeralsResponse { ephemerals: Some(vec![Some(Text::from("/job-0000000007"))]) });
-        world.turn();
-        // There is no reply. After two lost connections, the request is not sent again.
+        server.run_until_idle();
+        assert_eq!(server.ops(), [OpCode::Sync, OpCode::GetEphemerals], "the client searches for the node");
+        server.answer(&SyncResponse { path: Some(Text::from("/")) });
+        server.answer(&GetEphemeralsResponse { ephemerals: Some(vec![Some(Text::from("/job-0000000007"))]) });
+        server.run_until_idle();
+        // A reply with the wrong xid breaks the connection. After two of those, the request is not
+        // resent.
         for _ in 0..2 {
-            assert_eq!((world.ops(), world.paths()), (vec![OpCode::Exists], vec!["/job-0000000007"]));
-            let asked = world.asked.pop_front().unwrap();
-            world.write_reply(asked.xid + 1, ErrorCode::Ok, &Nothing);
-            world.deliver();
-            world.connect(SESSION);
+            assert_eq!((server.ops(), server.paths()), (vec![OpCode::Exists], vec!["/job-0000000007"]));
+            let request = server.requests.pop_front().unwrap();
+            server.write_reply(request.xid + 1, ErrorCode::Ok, &EmptyRecord);
+            server.deliver();
+            server.connect(SESSION);
         }
     }
     assert!(!matches!(kept.state(), KeptState::Present(_)));
 }
 
-/// Answers requests about a lock whose nodes were created by these transactions, up to the first
-/// `unanswered` one.
-fn serve_lock(world: &mut World, nodes: &[(&str, i64)], unanswered: Option<OpCode>) {
-    while let Some(asked) = world.asked.front().filter(|asked| Some(asked.op) != unanswered) {
+/// Answers requests about a lock with these `(name, czxid)` nodes. Stops at the first `unanswered`
+/// operation.
+fn serve_lock(server: &mut ScriptedServer, nodes: &[(&str, i64)], unanswered: Option<OpCode>) {
+    while let Some(request) = server.requests.front().filter(|request| Some(request.op) != unanswered) {
         let names: Vec<&str> = nodes.iter().map(|(name, _)| *name).collect();
-        let node = nodes.iter().find(|(name, _)| asked.path == format!("/lock/{name}"));
+        let node = nodes.iter().find(|(name, _)| request.path == format!("/lock/{name}"));
         let stat = node.map(|(_, czxid)| Stat { czxid: Zxid(*czxid), ephemeral_owner: SESSION, ..Stat::default() });
-        match (asked.op, stat) {
-            (OpCode::Sync, _) => world.answer(&SyncResponse { path: Some(Text::from("/lock")) }),
-            (OpCode::GetChildren2, _) => world.answer(&children(&names)),
+        match (request.op, stat) {
+            (OpCode::Sync, _) => server.answer(&SyncResponse { path: Some(Text::from("/lock")) }),
+            (OpCode::GetChildren2, _) => server.answer(&children(&names)),
             // The search for orphans.
-            (OpCode::GetEphemerals, _) if asked.path == "/" => world.refuse(ErrorCode::NoAuth),
+            (OpCode::GetEphemerals, _) if request.path == "/" => server.refuse(ErrorCode::NoAuth),
             (OpCode::GetEphemerals, _) => {
                 let paths = names.iter().map(|name| Some(Text::from(format!("/lock/{name}")))).collect();
-                world.answer(&GetEphemeralsResponse { ephemerals: Some(paths) });
+                server.answer(&GetEphemeralsResponse { ephemerals: Some(paths) });
             }
-            (OpCode::Exists, Some(stat)) => world.answer(&ExistsResponse { stat }),
-            (OpCode::GetData, Some(stat)) => world.answer(&GetDataResponse { data: None, stat }),
-            (OpCode::RemoveWatches, _) => world.answer(&Nothing),
-            (OpCode::Exists | OpCode::GetData, None) => world.refuse(ErrorCode::NoNode),
-            (op, _) => panic!("{op} {} was not expected", asked.path),
+            (OpCode::Exists, Some(stat)) => server.answer(&ExistsResponse { stat }),
+            (OpCode::GetData, Some(stat)) => server.answer(&GetDataResponse { data: None, stat }),
+            (OpCode::RemoveWatches, _) => server.answer(&EmptyRecord),
+            (OpCode::Exists | OpCode::GetData, None) => server.refuse(ErrorCode::NoNode),
+            (op, _) => panic!("{op} {} was not expected", request.path),
         }
     }
 }
 
 #[test]
 fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let lock = Lock::new(&client, "/lock").unwrap().node_prefix("job_").unwrap();
     let first = "job_0000000000";
     let second = "job_0000000001";
-    let mut holder = world.start(lock.acquire());
-    world.answer(&created(&format!("/lock/{first}"), 10));
+    let mut holder = server.start(lock.acquire());
+    server.answer(&created(&format!("/lock/{first}"), 10));
     let held = loop {
-        serve_lock(&mut world, &[(first, 10)], None);
+        serve_lock(&mut server, &[(first, 10)], None);
         if let Poll::Ready(held) = holder.poll() {
             break held.unwrap();
         }
-        world.turn();
+        server.run_until_idle();
     };
 
     // The reply to the second contender's create is lost, so it looks for its node.
-    let mut waiter = world.start(lock.acquire());
-    world.reconnect();
+    let mut waiter = server.start(lock.acquire());
+    server.reconnect();
     assert!(waiter.is_pending());
-    world.turn();
-    let mut release = world.start(held.release());
-    let is_exists = |asked: &ReceivedRequest| asked.op == OpCode::Exists;
-    while world.asked.iter().filter(|asked| is_exists(asked)).count() < 2 {
-        serve_lock(&mut world, &[(first, 10), (second, 11)], Some(OpCode::Exists));
+    server.run_until_idle();
+    let mut release = server.start(held.release());
+    let is_exists = |request: &ReceivedRequest| request.op == OpCode::Exists;
+    while server.requests.iter().filter(|request| is_exists(request)).count() < 2 {
+        serve_lock(&mut server, &[(first, 10), (second, 11)], Some(OpCode::Exists));
         assert!(waiter.is_pending());
-        world.turn();
+        server.run_until_idle();
     }
     // The release sees that the node is still there, and deletes it.
     let stat = Stat { czxid: Zxid(10), ephemeral_owner: SESSION, ..Stat::default() };
-    world.answer(&ExistsResponse { stat });
+    server.answer(&ExistsResponse { stat });
     assert!(release.is_pending());
-    world.turn();
+    server.run_until_idle();
     // The server has found the node for the waiter right before it deletes it.
-    assert_eq!(world.ops(), [OpCode::Exists, OpCode::Delete]);
-    let xids: Vec<i32> = world.asked.drain(..).map(|asked| asked.xid).collect();
-    world.write_reply(xids[0], ErrorCode::Ok, &ExistsResponse { stat });
-    world.write_reply(xids[1], ErrorCode::Ok, &Nothing);
-    world.deliver();
+    assert_eq!(server.ops(), [OpCode::Exists, OpCode::Delete]);
+    let xids: Vec<i32> = server.requests.drain(..).map(|request| request.xid).collect();
+    server.write_reply(xids[0], ErrorCode::Ok, &ExistsResponse { stat });
+    server.write_reply(xids[1], ErrorCode::Ok, &EmptyRecord);
+    server.deliver();
     release.result().unwrap();
 
     let acquired = loop {
         if let Poll::Ready(acquired) = waiter.poll() {
             break acquired.unwrap();
         }
-        world.turn();
-        serve_lock(&mut world, &[(second, 11)], None);
+        server.run_until_idle();
+        serve_lock(&mut server, &[(second, 11)], None);
     };
     assert_eq!(acquired.path(), format!("/lock/{second}"));
 }
 
 #[test]
 fn a_contender_that_looks_for_its_node_begins_with_the_lowest_name() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let lock = Lock::new(&client, "/lock").unwrap().node_prefix("job_").unwrap();
-    let mut waiter = world.start(lock.acquire());
-    world.reconnect();
+    let mut waiter = server.start(lock.acquire());
+    server.reconnect();
 
-    while !world.ops().contains(&OpCode::Exists) {
-        serve_lock(&mut world, &[("job_0000000001", 11), ("job_0000000000", 10)], None);
+    while !server.ops().contains(&OpCode::Exists) {
+        serve_lock(&mut server, &[("job_0000000001", 11), ("job_0000000000", 10)], None);
         assert!(waiter.is_pending());
-        world.turn();
+        server.run_until_idle();
     }
 
-    assert_eq!(world.paths(), ["/lock/job_0000000000"]);
+    assert_eq!(server.paths(), ["/lock/job_0000000000"]);
 }
 
 #[test]
@@ -257,12 +258,12 @@ fn all_recipes_take_a_string_as_data() {
 
 /// Starts a recipe before the client has a session. Returns the path that it creates first.
 fn first_path(session: i64, recipe: impl AsyncFn(&Client)) -> String {
-    let (mut world, client) = World::of(Builder::from_config(config()).random_seed([7; 32]));
+    let (mut server, client) = ScriptedServer::with_builder(Builder::from_config(config()).random_seed([7; 32]));
     let mut running = Task::pending(recipe(&client));
-    world.connect(SessionId(session));
+    server.connect(SessionId(session));
     assert!(running.is_pending());
-    world.turn();
-    world.asked.iter().find(|asked| asked.op == OpCode::Create2).expect("it creates a node").path.clone()
+    server.run_until_idle();
+    server.requests.iter().find(|request| request.op == OpCode::Create2).expect("it creates a node").path.clone()
 }
 
 #[track_caller]
@@ -297,92 +298,94 @@ fn names_depend_on_each_bit_of_the_session() {
 #[test]
 fn a_member_has_the_name_of_its_node_whenever_the_caller_asks_for_it() {
     for asks_early in [false, true] {
-        let (mut world, client) = World::new();
+        let (mut server, client) = ScriptedServer::new();
         let member = Group::new(&client, "/a").unwrap().layout(GroupLayout::KazooParty).join("us", b"").unwrap();
         let early = asks_early.then(|| member.name());
 
-        world.connect(SessionId(7));
-        world.turn();
+        server.connect(SessionId(7));
+        server.run_until_idle();
 
-        assert_eq!(world.paths()[0], format!("/a/{}", early.unwrap_or_else(|| member.name())));
+        assert_eq!(server.paths()[0], format!("/a/{}", early.unwrap_or_else(|| member.name())));
     }
 }
 
-fn configuration(set_by: i64, hosts: &[&str]) -> GetDataResponse {
+fn configuration(mzxid: i64, hosts: &[&str]) -> GetDataResponse {
     let lines: Vec<String> =
         hosts.iter().enumerate().map(|(id, host)| format!("server.{id}={host}:2888:3888;0.0.0.0:2181")).collect();
-    let stat = Stat { mzxid: Zxid(set_by), ..Stat::default() };
+    let stat = Stat { mzxid: Zxid(mzxid), ..Stat::default() };
     GetDataResponse { data: Some(lines.join("\n").into()), stat }
 }
 
 #[test]
 fn a_client_follows_the_configuration_until_it_is_closed() {
-    let (mut world, client) = World::connected_with(Builder::from_config(Config::new("a,b,c".parse().unwrap())));
-    let present = client.server().unwrap().host;
-    let others: Vec<&str> = ["a", "b", "c"].into_iter().filter(|host| *host != &*present).collect();
-    let mut followed = world.start(client.follow_ensemble());
-    world.answer(&configuration(1, &["a", "b", "c"]));
+    let (mut server, client) =
+        ScriptedServer::connected_with(Builder::from_config(Config::new("a,b,c".parse().unwrap())));
+    let current_host = client.server().unwrap().host;
+    let others: Vec<&str> = ["a", "b", "c"].into_iter().filter(|host| *host != &*current_host).collect();
+    let mut followed = server.start(client.follow_ensemble());
+    server.answer(&configuration(1, &["a", "b", "c"]));
     assert_eq!(followed.result(), Ok(()));
     drop(followed);
     assert_eq!(client.servers().to_string(), "a:2181,b:2181,c:2181");
 
-    world.turn();
-    world.answer(&configuration(1, &["a", "b", "c"]));
-    world.fire(EventType::NodeDataChanged, CONFIG_NODE);
-    world.turn();
-    world.answer(&configuration(2, &[&*present, others[0]]));
+    server.run_until_idle();
+    server.answer(&configuration(1, &["a", "b", "c"]));
+    server.fire(EventType::NodeDataChanged, CONFIG_NODE);
+    server.run_until_idle();
+    server.answer(&configuration(2, &[&*current_host, others[0]]));
 
     let mut hosts: Vec<String> = client.servers().iter().map(|server| server.host.to_string()).collect();
     hosts.sort();
-    let mut expected = [&*present, others[0]];
+    let mut expected = [&*current_host, others[0]];
     expected.sort();
     assert_eq!(hosts, expected, "the third has left");
-    assert_eq!(client.server().unwrap().host, present);
+    assert_eq!(client.server().unwrap().host, current_host);
 
     drop(client);
-    world.turn();
-    assert_eq!(world.ops(), [OpCode::CloseSession], "nothing holds it up");
+    server.run_until_idle();
+    assert_eq!(server.ops(), [OpCode::CloseSession], "following does not delay the close");
 }
 
 #[test]
 fn a_following_client_returns_to_its_connect_string_when_its_session_is_presumed_lost() {
-    let (mut world, client) = World::connected_with(Builder::from_config(Config::new("a,b".parse().unwrap())));
-    let present = client.server().unwrap().host;
-    let mut followed = world.start(client.follow_ensemble());
-    world.answer(&configuration(1, &["a", "b"]));
+    let (mut server, client) =
+        ScriptedServer::connected_with(Builder::from_config(Config::new("a,b".parse().unwrap())));
+    let current_host = client.server().unwrap().host;
+    let mut followed = server.start(client.follow_ensemble());
+    server.answer(&configuration(1, &["a", "b"]));
     assert_eq!(followed.result(), Ok(()));
-    world.turn();
-    world.answer(&configuration(2, &[&*present]));
-    world.cut();
+    server.run_until_idle();
+    server.answer(&configuration(2, &[&*current_host]));
+    server.disconnect();
     assert_eq!(client.servers().len(), 1);
 
-    world.advance(TIMEOUT);
-    world.turn();
+    server.advance(TIMEOUT);
+    server.run_until_idle();
 
     assert_eq!((client.state(), client.servers().len()), (State::PresumedLost, 2));
 }
 
 #[test]
-fn a_list_that_the_program_sets_ends_the_following() {
-    let (mut world, client) = World::connected_with(Builder::from_config(Config::new("a".parse().unwrap())));
-    let mut followed = world.start(client.follow_ensemble());
-    world.answer(&configuration(1, &["a"]));
+fn set_servers_stops_following_the_ensemble() {
+    let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(Config::new("a".parse().unwrap())));
+    let mut followed = server.start(client.follow_ensemble());
+    server.answer(&configuration(1, &["a"]));
     assert_eq!(followed.result(), Ok(()));
-    world.turn();
+    server.run_until_idle();
 
     client.set_servers("a,new".parse().unwrap());
-    world.answer(&configuration(1, &["a"]));
+    server.answer(&configuration(1, &["a"]));
 
     assert_eq!(client.servers().to_string(), "a:2181,new:2181");
 }
 
 #[test]
 fn a_configuration_that_may_not_be_read_is_an_error() {
-    let (mut world, client) = World::connected();
-    let mut followed = world.start(client.follow_ensemble());
+    let (mut server, client) = ScriptedServer::connected();
+    let mut followed = server.start(client.follow_ensemble());
 
-    world.refuse(ErrorCode::NoAuth);
+    server.refuse(ErrorCode::NoAuth);
 
     assert_eq!(followed.result().unwrap_err().code(), Some(ErrorCode::NoAuth));
-    assert!(now(client.connected()).is_ok());
+    assert!(expect_ready(client.connected()).is_ok());
 }

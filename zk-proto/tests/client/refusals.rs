@@ -1,16 +1,19 @@
-//! Refusals that last, as by ACLs, overload, quotas and read-only servers: what recipes say
-//! meanwhile, and what that costs the server. A call that needs no write succeeds, and what waits
-//! goes on once the server takes writes again.
+//! Recipes while the server keeps refusing requests, because of ACLs, throttling, quotas or
+//! read-only mode.
+//!
+//! Recipes report the refusal and back off. Calls that need no write succeed, and waiters resume
+//! once the server accepts writes again.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
 use std::{convert::identity, mem};
 
 use crate::{
-    every_recipe::{coordination::term, data::settings},
+    every_recipe::{coordination::wait_for_term, data::settings},
     prelude::*,
-    scene,
 };
 
-const MINUTE: u64 = 60_000;
+const MINUTE_MS: u64 = 60_000;
 
 impl Scene {
     /// Sets a hard limit for the number of nodes at and below `/a`.
@@ -23,7 +26,7 @@ impl Scene {
         other.create("/zookeeper/quota/a/zookeeper_stats", b"").await.unwrap();
     }
 
-    /// Lets all clients do anything but this with a node.
+    /// Grants all clients every permission on a node except `perms`.
     async fn forbid(&self, path: &str, perms: Perms) {
         self.other.set_acl(path, &[Acl::new(Perms(Perms::ALL.0 & !perms.0), "world", "anyone")]).await.unwrap();
     }
@@ -31,7 +34,7 @@ impl Scene {
     /// Returns how many requests the first client makes in this time.
     async fn requests_in(&self, millis: u64) -> usize {
         let before = self.requests().len();
-        self.sleep(millis).await;
+        self.sleep_ms(millis).await;
         self.requests().len() - before
     }
 }
@@ -46,9 +49,9 @@ async fn deliver(queue: &WorkQueue) -> Delivery {
 fn a_dropped_guard_whose_delete_is_throttled_releases_the_lock() {
     run(async |scene| {
         let held = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
-        let mut is_due = true;
-        scene.set_filter(move |_, request| {
-            (request.op == OpCode::Delete && mem::take(&mut is_due)).then_some(Fault::Refuse(ErrorCode::ThrottledOp))
+        let mut is_first = true;
+        scene.set_fault_filter(move |_, request| {
+            (request.op == OpCode::Delete && mem::take(&mut is_first)).then_some(Fault::Refuse(ErrorCode::ThrottledOp))
         });
 
         drop(held);
@@ -64,13 +67,13 @@ fn a_holder_is_in_doubt_while_the_server_throttles_its_reads() {
     run(async |scene| {
         scene.refuse_all(&[OpCode::GetData], ErrorCode::ThrottledOp);
         let held = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
-        scene.sleep(50).await;
+        scene.sleep_ms(50).await;
         assert!(matches!(held.status(), LockStatus::InDoubt { .. }));
-        assert!(scene.requests_in(10 * MINUTE).await < 250);
+        assert!(scene.requests_in(10 * MINUTE_MS).await < 250);
         assert!(matches!(held.status(), LockStatus::InDoubt { .. }));
 
-        scene.stop_refusing();
-        scene.sleep(5_000).await;
+        scene.clear_fault_filter();
+        scene.sleep_ms(5_000).await;
 
         assert_eq!(held.status(), LockStatus::Held);
     });
@@ -81,17 +84,17 @@ fn a_leader_that_leads_in_doubt_stops_when_its_reads_stay_throttled() {
     run(async |scene| {
         let latch = LeaderLatch::new(&scene.client, "/a").unwrap().on_suspend(OnSuspend::UntilPresumedLost);
         let candidate = latch.campaign();
-        let first = term(&candidate).await;
+        let first = wait_for_term(&candidate).await;
         scene.refuse_all(&[OpCode::GetData], ErrorCode::ThrottledOp);
         revoke(&scene.other, first.path()).await.unwrap();
-        scene.sleep(10_000).await;
+        scene.sleep_ms(10_000).await;
         assert!(candidate.is_leading());
-        scene.sleep(MINUTE).await;
+        scene.sleep_ms(MINUTE_MS).await;
         assert!(!candidate.is_leading());
 
-        scene.stop_refusing();
+        scene.clear_fault_filter();
 
-        assert_eq!(term(&candidate).await, first);
+        assert_eq!(wait_for_term(&candidate).await, first);
     });
 }
 
@@ -101,11 +104,11 @@ fn a_holder_that_may_not_read_its_node_holds_the_lock_and_learns_of_its_loss() {
         scene.other.create("/a", b"").await.unwrap();
         let unreadable = [Acl::new(Perms::WRITE, "world", "anyone")];
         let held = Lock::new(&scene.client, "/a").unwrap().acl(&unreadable).acquire().await.unwrap();
-        scene.sleep(MINUTE).await;
+        scene.sleep_ms(MINUTE_MS).await;
         assert_eq!(held.status(), LockStatus::Held);
 
         scene.other.delete(held.path()).await.unwrap();
-        scene.sleep(5_001).await;
+        scene.sleep_ms(5_001).await;
 
         assert_eq!(held.status(), LockStatus::Lost(Loss::Removed));
     });
@@ -126,21 +129,23 @@ fn nodes_that_may_not_be_deleted_show_in_the_metrics_until_they_are_gone() {
 
         assert_eq!(results, [const { Err(Error::Server(ErrorCode::NoAuth)) }; 3]);
         assert_eq!(scene.client.metrics().undeleted_nodes, 3);
-        scene.sleep(10 * MINUTE).await;
-        assert_eq!((scene.client.metrics().undeleted_nodes, scene.ephemerals().len()), (3, 3));
+        scene.sleep_ms(10 * MINUTE_MS).await;
+        assert_eq!(scene.client.metrics().undeleted_nodes, 3);
+        assert_eq!(scene.ephemerals().len(), 3);
         scene.forbid("/a", Perms(0)).await;
-        scene.sleep(10_001).await;
-        assert_eq!((scene.client.metrics().undeleted_nodes, scene.ephemerals().len()), (0, 0));
+        scene.sleep_ms(10_001).await;
+        assert_eq!(scene.client.metrics().undeleted_nodes, 0);
+        assert_eq!(scene.ephemerals().len(), 0);
     });
 }
 
 #[test]
-fn an_ack_whose_reply_is_lost_does_not_take_a_hidden_claim_for_a_lost_one() {
+fn an_ack_whose_reply_is_lost_reports_an_unreadable_claim() {
     run(async |scene| {
         let queue = WorkQueue::new(&scene.client, "/a").unwrap();
         let delivery = deliver(&queue).await;
         scene.forbid(delivery.claim(), Perms::READ).await;
-        scene.set_filter(|_, request| (request.op == OpCode::Multi).then_some(Fault::Lose(scene::Loss::Reply)));
+        scene.set_fault_filter(|_, request| (request.op == OpCode::Multi).then_some(Fault::Lose(Lost::Reply)));
 
         assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
         assert_eq!(queue.len().await, Ok(1));
@@ -148,7 +153,7 @@ fn an_ack_whose_reply_is_lost_does_not_take_a_hidden_claim_for_a_lost_one() {
 }
 
 #[test]
-fn an_ack_of_a_deleted_item_does_not_take_a_hidden_claim_for_a_lost_one() {
+fn an_ack_of_a_deleted_item_reports_an_unreadable_claim() {
     run(async |scene| {
         let delivery = deliver(&WorkQueue::new(&scene.client, "/a").unwrap().layout(WorkLayout::Kazoo)).await;
         scene.forbid(delivery.claim(), Perms::READ).await;
@@ -180,10 +185,10 @@ fn a_client_with_many_undeleted_nodes_retries_twenty_a_second_at_most() {
         }
         scene.refuse_all(&[OpCode::Delete], ErrorCode::NotReadOnly);
         drop(guards);
-        scene.sleep(MINUTE).await;
+        scene.sleep_ms(MINUTE_MS).await;
 
         assert_eq!(scene.client.metrics().undeleted_nodes, 300);
-        assert!(scene.requests_in(MINUTE).await <= 20 * 60);
+        assert!(scene.requests_in(MINUTE_MS).await <= 20 * 60);
     });
 }
 
@@ -193,10 +198,11 @@ fn an_undeleted_node_does_not_delay_the_end_of_its_client() {
         let held = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
         scene.forbid("/a", Perms::DELETE).await;
         drop(held);
-        scene.sleep(MINUTE).await;
+        scene.sleep_ms(MINUTE_MS).await;
 
         assert!(scene.other.timeout(Duration::from_millis(1), scene.client.close()).await.is_ok());
-        assert_eq!((scene.client.metrics().undeleted_nodes, scene.ephemerals().len()), (0, 0));
+        assert_eq!(scene.client.metrics().undeleted_nodes, 0);
+        assert_eq!(scene.ephemerals().len(), 0);
     });
 }
 
@@ -205,7 +211,7 @@ fn a_kept_node_that_may_not_be_read_says_so_and_backs_off() {
     run(async |scene| {
         let unreadable = [Acl::new(Perms::ADMIN, "world", "anyone")];
         let kept = KeptNode::new(&scene.client, "/node").unwrap().acl(&unreadable).keep();
-        assert!(scene.requests_in(MINUTE).await < 25);
+        assert!(scene.requests_in(MINUTE_MS).await < 25);
         assert_eq!(kept.state(), KeptState::Failed(Error::Server(ErrorCode::NoAuth)));
 
         scene.forbid("/node", Perms(0)).await;
@@ -223,7 +229,7 @@ fn a_node_with_a_ttl_stays_while_its_new_data_is_refused() {
         scene.forbid("/node", Perms::WRITE).await;
 
         kept.set_data("news");
-        scene.sleep(MINUTE).await;
+        scene.sleep_ms(MINUTE_MS).await;
 
         assert_eq!(kept.state(), KeptState::Failed(Error::Server(ErrorCode::NoAuth)));
         scene.forbid("/node", Perms(0)).await;
@@ -312,7 +318,7 @@ fn a_barrier_that_is_set_can_be_set_without_the_right_to_create_it() {
 }
 
 #[test]
-fn a_barrier_lets_no_waiter_pass_on_the_word_of_a_read_only_server() {
+fn a_barrier_waiter_does_not_trust_a_read_only_server() {
     run_unconnected(Version::default(), identity, async |scene| {
         scene.lose_quorum().await;
         let barrier = Barrier::new(&scene.client, "/a").unwrap();
@@ -326,8 +332,9 @@ fn a_barrier_lets_no_waiter_pass_on_the_word_of_a_read_only_server() {
     });
 }
 
-/// Starts what works in the background or waits, and checks that it goes on after `admit_writes`.
-async fn waiters_go_on(scene: Scene, admit_writes: impl AsyncFnOnce(&Scene)) {
+/// Starts a candidate, a kept node and a consumer, and checks that they resume after
+/// `admit_writes`.
+async fn waiters_resume(scene: Scene, admit_writes: impl AsyncFnOnce(&Scene)) {
     let candidate = LeaderLatch::new(&scene.client, "/a/election").unwrap().campaign();
     let kept = KeptNode::new(&scene.client, "/a/kept").unwrap().keep();
     let queue = Queue::new(&scene.client, "/a/queue").unwrap();
@@ -341,24 +348,24 @@ async fn waiters_go_on(scene: Scene, admit_writes: impl AsyncFnOnce(&Scene)) {
     let (taken, ()) = zip(queue.take(), put_later).await;
 
     assert!(taken.is_ok());
-    term(&candidate).await;
+    wait_for_term(&candidate).await;
     scene.settle().await;
     assert!(kept.presence().is_some());
 }
 
 #[test]
-fn waiters_go_on_when_the_server_has_a_quorum_again() {
+fn waiters_resume_when_the_server_has_a_quorum_again() {
     run_unconnected(Version::default(), identity, async |scene| {
         scene.lose_quorum().await;
-        waiters_go_on(scene, async |scene| scene.regain_quorum()).await;
+        waiters_resume(scene, async |scene| scene.regain_quorum()).await;
     });
 }
 
 #[test]
-fn waiters_go_on_when_the_quota_is_raised() {
+fn waiters_resume_when_the_quota_is_raised() {
     run(async |scene| {
         scene.set_quota(1).await;
-        waiters_go_on(scene, async |scene| scene.set_quota(100).await).await;
+        waiters_resume(scene, async |scene| scene.set_quota(100).await).await;
     });
 }
 
@@ -380,7 +387,7 @@ fn a_release_that_exceeds_the_quota_leaves_room_for_a_smaller_one() {
         let releases = ConfigReleases::new(&scene.client, "/a", RawSettings).unwrap().batch(1);
         let large: Settings = (0..20).map(|key| (key.to_string(), "value".into())).collect();
         assert_eq!(releases.publish(&large).await.unwrap_err().code(), Some(ErrorCode::QuotaExceeded));
-        scene.sleep(100).await;
+        scene.sleep_ms(100).await;
 
         assert!(releases.publish(&settings("small")).await.unwrap().applied().is_some());
     });

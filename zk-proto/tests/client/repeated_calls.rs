@@ -1,11 +1,15 @@
-//! Programs that repeat a call until the error of a background task has passed.
+//! Retrying a call such as `synced` or `established` while the recipe's background task fails with
+//! `NoAuth`.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
-use crate::{prelude::*, withheld::on_both};
+use crate::{prelude::*, withheld::on_3_8_and_3_9};
 
 const NO_AUTH: Result<(), Error> = Err(Error::Server(ErrorCode::NoAuth));
 
 type Call = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<(), Error>>>>>;
 
+/// Binds a method to its recipe, and erases their types.
 fn call<R: 'static, T>(recipe: R, call: impl AsyncFn(&R) -> Result<T, Error> + Copy + 'static) -> Call {
     let recipe = Rc::new(recipe);
     Box::new(move || {
@@ -14,7 +18,8 @@ fn call<R: 'static, T>(recipe: R, call: impl AsyncFn(&R) -> Result<T, Error> + C
     })
 }
 
-/// Runs a script for each kind of view, with the path that it has been denied for minutes.
+/// Runs a script for each cache-like recipe, after it has been denied one node for two minutes. The
+/// script gets that node's path, and the call that waits for the recipe's data.
 fn for_denied_views(script: impl AsyncFn(&Scene, &str, Call)) {
     type Start = fn(&Client) -> Call;
     let release: Start = |client| {
@@ -30,14 +35,14 @@ fn for_denied_views(script: impl AsyncFn(&Scene, &str, Call)) {
         ("/key", release),
     ];
     for (name, start) in views {
-        on_both(async |scene| {
+        on_3_8_and_3_9(async |scene| {
             let settings = Settings::from([("key".into(), Bytes::new())]);
             _ = ConfigReleases::new(&scene.other, "/t", RawSettings).unwrap().publish(&settings).await.unwrap();
             let path = scene.acls().into_keys().find(|path| path.ends_with(name)).unwrap();
             scene.hide(&path).await;
             let call = start(&scene.client);
             assert_eq!(call().await, NO_AUTH);
-            scene.sleep(120_000).await;
+            scene.sleep_ms(120_000).await;
             script(scene, &path, call).await;
         });
     }
@@ -67,7 +72,7 @@ fn new_credentials_cause_an_attempt() {
         scene.show(path).await;
 
         scene.client.add_auth(AuthInfo::digest("new", "secret")).await.unwrap();
-        scene.sleep(100).await;
+        scene.sleep_ms(100).await;
 
         assert_eq!(poll_once(call()).await, Some(Ok(())), "{path}");
     });
@@ -75,15 +80,15 @@ fn new_credentials_cause_an_attempt() {
 
 #[test]
 fn new_credentials_make_a_cache_read_a_denied_child() {
-    on_both(async |scene| {
+    on_3_8_and_3_9(async |scene| {
         scene.other.create("/t/a", b"").parents().await.unwrap();
         scene.hide("/t/a").await;
         let cache = TreeCache::new(&scene.client, "/t").unwrap();
-        scene.sleep(120_000).await;
+        scene.sleep_ms(120_000).await;
         scene.show("/t/a").await;
 
         scene.client.add_auth(AuthInfo::digest("new", "secret")).await.unwrap();
-        scene.sleep(100).await;
+        scene.sleep_ms(100).await;
 
         assert!(cache.get("/t/a").is_some());
     });
@@ -92,7 +97,7 @@ fn new_credentials_make_a_cache_read_a_denied_child() {
 #[test]
 fn a_repeated_call_fails_during_an_outage_and_reports_the_end_of_the_client() {
     for_denied_views(async |scene, path, call| {
-        // A reader of releases forgets a denied setting with the connection.
+        // A `ConfigReleases` subscriber forgets a denied setting with the connection.
         if !path.ends_with("/key") {
             assert_eq!(scene.offline(call()).await, NO_AUTH);
         }
@@ -110,7 +115,7 @@ fn a_loop_lets_a_refused_kept_node_or_candidate_try_again() {
         |client| call(LeaderLatch::new(client, "/t").unwrap().campaign(), Candidate::gained),
     ];
     for start in recipes {
-        on_both(async |scene| {
+        on_3_8_and_3_9(async |scene| {
             scene.other.create("/t", b"").await.unwrap();
             scene.hide("/t").await;
             let call = start(&scene.client);

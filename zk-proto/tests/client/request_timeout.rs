@@ -1,35 +1,37 @@
-//! The default time limit of calls.
+//! Which calls `Builder::request_timeout`, the default timeout, applies to.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
-use crate::{prelude::*, scene};
+use crate::prelude::*;
 
 const LIMIT: Duration = Duration::from_millis(500);
 const NOT_SENT: Error = Error::TimedOut { sent: Sent::No };
 
-fn limited(builder: Builder) -> Builder {
+fn with_request_timeout(builder: Builder) -> Builder {
     builder.request_timeout(LIMIT)
 }
 
-/// Returns the result of a call that takes exactly this long.
-async fn after<T>(scene: &Scene, expected: Duration, call: impl IntoFuture<Output = T>) -> T {
-    scene.sleep(0).await;
+/// Awaits `call`, and asserts that it takes exactly `expected`.
+async fn assert_takes<T>(scene: &Scene, expected: Duration, call: impl IntoFuture<Output = T>) -> T {
+    scene.sleep_ms(0).await;
     let begun = scene.other.driver_time();
     let result = call.await;
-    scene.sleep(0).await;
+    scene.sleep_ms(0).await;
     assert_eq!(scene.other.driver_time().saturating_since(begun), expected);
     result
 }
 
 #[test]
-fn calls_end_at_the_default_unless_they_have_a_limit_of_their_own() {
-    run_with(limited, async |scene| {
+fn calls_time_out_by_default_unless_they_have_a_limit_of_their_own() {
+    run_with(with_request_timeout, async |scene| {
         let client = &scene.client;
         let below = scene.client.chroot("/a").unwrap();
         let unlimited = scene.offline(async {
             let unlimited = client.create("/waits", b"").timeout(Duration::MAX).send();
-            assert_eq!(after(&scene, LIMIT, client.create("/a", b"")).await, Err(NOT_SENT));
-            assert_eq!(after(&scene, LIMIT, client.create("/a/b", b"").parents()).await, Err(NOT_SENT));
-            assert_eq!(after(&scene, LIMIT, below.exists("/").send()).await, Err(NOT_SENT));
-            assert_eq!(after(&scene, LIMIT * 3, client.exists("/").timeout(LIMIT * 3)).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&scene, LIMIT, client.create("/a", b"")).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&scene, LIMIT, client.create("/a/b", b"").parents()).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&scene, LIMIT, below.exists("/").send()).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&scene, LIMIT * 3, client.exists("/").timeout(LIMIT * 3)).await, Err(NOT_SENT));
             Some(unlimited)
         });
 
@@ -39,27 +41,30 @@ fn calls_end_at_the_default_unless_they_have_a_limit_of_their_own() {
 }
 
 #[test]
-fn writes_and_walks_of_recipes_end_at_the_default() {
-    run_with(limited, async |scene| {
+fn writes_and_walks_of_recipes_time_out_by_default() {
+    run_with(with_request_timeout, async |scene| {
         let client = &scene.client;
         let held = Lock::new(client, "/lock").unwrap().acquire().await.unwrap();
         let handle = Update::new(client, "/a").unwrap();
         let calls = async {
-            let gave_up = after(&scene, LIMIT, update(client, "/a", |_| Change::set("1"))).await;
+            let gave_up = assert_takes(&scene, LIMIT, update(client, "/a", |_| Change::set("1"))).await;
             assert_eq!(gave_up, Ok(Outcome::NotApplied(Reason::GaveUp)));
             let read = transact_owned(client, RetryPolicy::default(), async |mut nodes| nodes.read("/a").await);
-            assert_eq!(after(&scene, LIMIT, read).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
+            assert_eq!(assert_takes(&scene, LIMIT, read).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
             let number = AtomicNumber::new(client, "/a").unwrap();
-            assert_eq!(after(&scene, LIMIT, number.add(1)).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
-            assert!(matches!(after(&scene, LIMIT, ensure_path(client, "/a", None)).await, Err(Error::TimedOut { .. })));
-            assert_eq!(after(&scene, LIMIT, delete_recursive(client, "/a")).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&scene, LIMIT, number.add(1)).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
+            assert!(matches!(
+                assert_takes(&scene, LIMIT, ensure_path(client, "/a", None)).await,
+                Err(Error::TimedOut { .. })
+            ));
+            assert_eq!(assert_takes(&scene, LIMIT, delete_recursive(client, "/a")).await, Err(NOT_SENT));
             let batcher = WriteBatcher::new(client);
-            let batched = after(&scene, LIMIT, batcher.write(Op::create("/a", b""))).await;
+            let batched = assert_takes(&scene, LIMIT, batcher.write(Op::create("/a", b""))).await;
             assert!(matches!(batched, Err(Error::TimedOut { .. })));
             let mut writes = BulkWrites::new(client, [Op::create("/a", b"")]);
-            assert_eq!(after(&scene, LIMIT, writes.next()).await.unwrap().result, Err(NOT_SENT));
-            assert_eq!(after(&scene, LIMIT, held.transaction().create("/a", b"")).await, Err(NOT_SENT));
-            assert_eq!(after(&scene, LIMIT, handle.client().exists("/a")).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&scene, LIMIT, writes.next()).await.unwrap().result, Err(NOT_SENT));
+            assert_eq!(assert_takes(&scene, LIMIT, held.transaction().create("/a", b"")).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&scene, LIMIT, handle.client().exists("/a")).await, Err(NOT_SENT));
         };
         scene.offline(calls).await;
 
@@ -71,14 +76,14 @@ fn writes_and_walks_of_recipes_end_at_the_default() {
 /// Asserts that each call fails with `TimedOut`, exactly at the limit.
 macro_rules! assert_time_out {
     ($scene:expr, $($call:expr),+ $(,)?) => {$(
-        let error = after($scene, LIMIT, Box::pin($call)).await.err().map(|error| error.to_string());
+        let error = assert_takes($scene, LIMIT, Box::pin($call)).await.err().map(|error| error.to_string());
         assert_eq!(error, Some(Error::TimedOut { sent: Sent::Perhaps }.to_string()), stringify!($call));
     )+};
 }
 
 #[test]
-fn calls_of_recipes_that_wait_for_no_other_client_end_at_the_default() {
-    run_with(limited, async |scene| {
+fn calls_of_recipes_that_wait_for_no_other_client_time_out_by_default() {
+    run_with(with_request_timeout, async |scene| {
         let client = &scene.client;
         let session = scene.client.session();
         let lock = Lock::new(client, "/a").unwrap();
@@ -111,13 +116,14 @@ fn calls_of_recipes_that_wait_for_no_other_client_end_at_the_default() {
         drop(candidate);
         scene.settle().await;
 
-        assert_eq!((scene.ephemerals(), client.session()), (Vec::new(), session));
+        assert_eq!(scene.ephemerals(), [""; 0]);
+        assert_eq!(client.session(), session);
     });
 }
 
 #[test]
-fn calls_of_queues_end_at_the_default_and_leave_the_items() {
-    run_with(limited, async |scene| {
+fn calls_of_queues_time_out_by_default_and_leave_the_items() {
+    run_with(with_request_timeout, async |scene| {
         let client = &scene.client;
         let session = scene.client.session();
         let queue = Queue::new(client, "/queue").unwrap();
@@ -129,57 +135,59 @@ fn calls_of_queues_end_at_the_default_and_leave_the_items() {
 
         let calls = async {
             for queue in [queue.clone(), queue.clone().exact(), queue.clone().limit(9, WhenFull::Wait).put_again()] {
-                assert_eq!(after(&scene, LIMIT, queue.put(b"")).await, Err(NOT_SENT));
+                assert_eq!(assert_takes(&scene, LIMIT, queue.put(b"")).await, Err(NOT_SENT));
             }
-            assert_eq!(after(&scene, LIMIT, work.put_all(&[b"", b""])).await, Err(NOT_SENT));
-            assert_eq!(after(&scene, LIMIT, queue.try_take()).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&scene, LIMIT, work.put_all(&[b"", b""])).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&scene, LIMIT, queue.try_take()).await, Err(NOT_SENT));
             assert_time_out!(&scene, queue.len(), queue.peek(), work.try_take(), ids.remove("a"));
             assert_time_out!(&scene, first.ack(), second.requeue_at_tail());
         };
         scene.offline(calls).await;
         scene.settle().await;
 
-        assert_eq!((queue.len().await, work.len().await), (Ok(1), Ok(2)));
-        assert_eq!((scene.ephemerals(), client.session()), (Vec::new(), session));
+        assert_eq!(queue.len().await, Ok(1));
+        assert_eq!(work.len().await, Ok(2));
+        assert_eq!(scene.ephemerals(), [""; 0]);
+        assert_eq!(client.session(), session);
     });
 }
 
 /// Loses the reply to the next request of this operation, and throttles all requests after it.
 fn lose_reply_and_throttle(scene: &Scene, op: OpCode) {
     let mut is_lost = false;
-    scene.set_filter(move |_, request| {
+    scene.set_fault_filter(move |_, request| {
         if is_lost {
             return Some(Fault::Refuse(ErrorCode::ThrottledOp));
         }
         is_lost = request.op == op;
-        is_lost.then_some(Fault::Lose(scene::Loss::Reply))
+        is_lost.then_some(Fault::Lose(Lost::Reply))
     });
 }
 
 #[test]
 fn a_put_or_take_that_times_out_after_its_write_is_unknown() {
-    run_with(limited, async |scene| {
+    run_with(with_request_timeout, async |scene| {
         let queue = Queue::new(&scene.client, "/queue").unwrap();
         assert_eq!(queue.put(b"").await, Ok(Put::Done));
 
         lose_reply_and_throttle(&scene, OpCode::Create2);
-        assert_eq!(after(&scene, LIMIT, queue.put(b"")).await, Ok(Put::Unknown));
-        assert_eq!(after(&scene, LIMIT, queue.put(b"")).await, Err(NOT_SENT), "a throttled put was not applied");
+        assert_eq!(assert_takes(&scene, LIMIT, queue.put(b"")).await, Ok(Put::Unknown));
+        assert_eq!(assert_takes(&scene, LIMIT, queue.put(b"")).await, Err(NOT_SENT), "a throttled put was not applied");
         assert_eq!(scene.children("/queue").len(), 2);
 
         lose_reply_and_throttle(&scene, OpCode::Delete);
-        assert!(matches!(after(&scene, LIMIT, queue.try_take()).await, Ok(Some(Taken::Unknown(_)))));
+        assert!(matches!(assert_takes(&scene, LIMIT, queue.try_take()).await, Ok(Some(Taken::Unknown(_)))));
         assert_eq!(scene.children("/queue").len(), 1);
     });
 }
 
 #[test]
 fn a_put_waits_for_room_beyond_the_default() {
-    run_with(limited, async |scene| {
+    run_with(with_request_timeout, async |scene| {
         let queue = Queue::new(&scene.client, "/queue").unwrap().limit(1, WhenFull::Wait);
         assert_eq!(queue.put(b"").await, Ok(Put::Done));
         let make_room = async {
-            scene.sleep(5_000).await;
+            scene.sleep_ms(5_000).await;
             Queue::new(&scene.other, "/queue").unwrap().take().await
         };
 
@@ -189,7 +197,7 @@ fn a_put_waits_for_room_beyond_the_default() {
 
 #[test]
 fn nodes_are_deleted_after_their_release_has_timed_out() {
-    run_with(limited, async |scene| {
+    run_with(with_request_timeout, async |scene| {
         let client = &scene.client;
         let session = scene.client.session();
         let lock = async |path| Lock::new(client, path).unwrap().acquire().await.unwrap();
@@ -204,31 +212,32 @@ fn nodes_are_deleted_after_their_release_has_timed_out() {
         let shutdown = async {
             drop(dropped);
             let results = [
-                after(&scene, LIMIT, released.release()).await,
-                after(&scene, LIMIT, several.release()).await,
-                after(&scene, LIMIT, member.leave()).await,
-                after(&scene, LIMIT, partition.release()).await,
-                after(&scene, LIMIT, share.leave()).await,
+                assert_takes(&scene, LIMIT, released.release()).await,
+                assert_takes(&scene, LIMIT, several.release()).await,
+                assert_takes(&scene, LIMIT, member.leave()).await,
+                assert_takes(&scene, LIMIT, partition.release()).await,
+                assert_takes(&scene, LIMIT, share.leave()).await,
             ];
             assert!(results.iter().all(|result| matches!(result, Err(Error::TimedOut { .. }))), "{results:?}");
-            scene.sleep(2_000).await;
+            scene.sleep_ms(2_000).await;
         };
         scene.offline(shutdown).await;
         scene.settle().await;
 
-        assert_eq!((scene.ephemerals(), client.session()), (Vec::new(), session));
+        assert_eq!(scene.ephemerals(), [""; 0]);
+        assert_eq!(client.session(), session);
     });
 }
 
 #[test]
 fn a_waiter_keeps_its_place_through_an_outage() {
-    run_with(limited, async |scene| {
+    run_with(with_request_timeout, async |scene| {
         let rival = Lock::new(&scene.other, "/a").unwrap().acquire().await.unwrap();
         let lock = Lock::new(&scene.client, "/a").unwrap();
         let outage = async {
-            scene.sleep(1).await;
+            scene.sleep_ms(1).await;
             let place = scene.children("/a").into_iter().find(|name| !rival.path().ends_with(name)).unwrap();
-            scene.offline(zip(rival.release(), scene.sleep(5_000))).await.0.unwrap();
+            scene.offline(zip(rival.release(), scene.sleep_ms(5_000))).await.0.unwrap();
             place
         };
 

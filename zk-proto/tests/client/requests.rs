@@ -1,5 +1,5 @@
-//! Requests from the call to its result: their order, replies and errors; those that are dropped,
-//! lost or timed out; and those that wait for a place in a full send queue.
+//! The life of a request: ordering, error messages, cancellation, resending, timeouts, and waiting
+//! for room in a full send queue.
 
 use zk_proto::{client::CallError, record::SetDataResponse, request::GetChildren2};
 
@@ -7,8 +7,8 @@ use crate::prelude::*;
 
 #[test]
 fn requests_leave_in_the_order_of_the_calls_unless_they_are_dropped() {
-    let (mut world, client) = World::connected();
-    world.task.take();
+    let (mut server, client) = ScriptedServer::connected();
+    server.driver_wakes.take();
 
     let first = client.get_data("/1").send();
     let _second = Task::pending(client.get_data("/2"));
@@ -16,21 +16,21 @@ fn requests_leave_in_the_order_of_the_calls_unless_they_are_dropped() {
     drop((client.get_data("/dropped").send(), Task::pending(client.get_data("/polled"))));
     let not_polled = client.get_data("/4");
     let fifth = client.exists("/5").send();
-    assert_eq!(world.task.take(), 1, "the driver is woken once while it sleeps");
-    world.turn();
+    assert_eq!(server.driver_wakes.take(), 1, "the driver is woken once while it sleeps");
+    server.run_until_idle();
 
-    assert_eq!(world.paths(), ["/1", "/2", "/3", "/5"]);
+    assert_eq!(server.paths(), ["/1", "/2", "/3", "/5"]);
     drop((first, not_polled, fifth));
 }
 
 #[test]
 fn a_malformed_reply_fails_only_its_own_request() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let mut bad = Task::pending(client.set_data("/a", b""));
-    let mut good = world.start(client.set_data("/b", b""));
+    let mut good = server.start(client.set_data("/b", b""));
 
-    world.answer(&Nothing);
-    world.answer(&SetDataResponse { stat: Stat::default() });
+    server.answer(&EmptyRecord);
+    server.answer(&SetDataResponse { stat: Stat::default() });
 
     let error = bad.result().unwrap_err();
     assert!(matches!(error, Error::Malformed(_)) && !error.is_certainly_not_applied());
@@ -45,14 +45,13 @@ fn message<T>(result: Result<T, CallError>) -> String {
 fn an_error_names_the_operation_the_path_and_the_chroot() {
     run(async |scene| {
         let client = &scene.client;
-        let below = scene.client.chroot("/app").unwrap();
+        let chrooted = scene.client.chroot("/app").unwrap();
         assert_eq!(client.create("/app", b"").acl(&Acl::read_only()).detailed().await.unwrap().0, "/app");
 
         let CallError { operation, path, error, .. } = client.get_data("/a").watch().detailed().await.unwrap_err();
-        assert_eq!(
-            (operation, path.as_deref(), error),
-            (OpCode::GetData, Some("/a"), Error::Server(ErrorCode::NoNode))
-        );
+        assert_eq!(operation, OpCode::GetData);
+        assert_eq!(path.as_deref(), Some("/a"));
+        assert_eq!(error, Error::Server(ErrorCode::NoNode));
         assert_eq!(message(client.delete("/a").detailed().await), r#"delete "/a": no such node"#);
         assert_eq!(
             message(client.create("/a/b", b"").detailed().await),
@@ -60,7 +59,7 @@ fn an_error_names_the_operation_the_path_and_the_chroot() {
         );
         assert_eq!(message(client.set_data("/app", b"").detailed().await), r#"setData "/app": permission missing"#);
         assert_eq!(
-            message(below.create("/a/b", b"").parents().detailed().await),
+            message(chrooted.create("/a/b", b"").parents().detailed().await),
             r#"create2 "/a/b" below the chroot "/app": permission missing"#
         );
         assert!(message(client.exists("/a\n").detailed().await).starts_with(r#"exists "/a\n": "#));
@@ -83,155 +82,155 @@ fn the_error_of_a_multi_names_the_operation_that_failed() {
 
 #[test]
 fn dropping_a_request_in_flight_does_not_affect_the_others() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let dropped = Task::pending(client.get_data("/dropped"));
-    let mut kept = world.start(client.get_data("/kept"));
+    let mut kept = server.start(client.get_data("/kept"));
 
     drop(dropped);
-    world.answer(&data("dropped"));
-    world.answer(&data("kept"));
+    server.answer(&data("dropped"));
+    server.answer(&data("kept"));
 
     assert_eq!(kept.result().unwrap().0, "kept");
 }
 
 #[test]
-fn reads_are_sent_again_by_themselves_unless_they_leave_a_watch() {
-    let (mut world, client) = World::connected();
+fn reads_are_resent_by_default_unless_they_set_a_watch() {
+    let (mut server, client) = ScriptedServer::connected();
     let mut read = Task::pending(client.get_data("/read"));
     let _raw = Task::pending(client.request(GetChildren2::new("/raw")));
     let _synced = Task::pending(client.sync("/sync"));
     let mut watched = Task::pending(client.get_data("/watched").watch());
-    let _kept = world.start(client.get_data("/kept").watch().resend());
+    let _kept = server.start(client.get_data("/kept").watch().resend());
 
-    world.reconnect();
+    server.reconnect();
 
     assert_eq!(watched.result().map(|_| ()), Err(Error::Lost));
-    assert_eq!(world.paths(), ["/read", "/raw", "/sync", "/kept"]);
-    world.answer(&data("x"));
+    assert_eq!(server.paths(), ["/read", "/raw", "/sync", "/kept"]);
+    server.answer(&data("x"));
     assert_eq!(read.result().unwrap().0, "x");
 }
 
 #[test]
 fn a_read_that_is_sent_again_keeps_its_time_limit() {
-    let (mut world, client) = World::connected();
-    let mut read = world.start(client.get_data("/read").timeout(Duration::from_secs(2)));
-    world.advance(Duration::from_secs(1));
+    let (mut server, client) = ScriptedServer::connected();
+    let mut read = server.start(client.get_data("/read").timeout(Duration::from_secs(2)));
+    server.advance(Duration::from_secs(1));
 
-    world.reconnect();
+    server.reconnect();
     assert!(read.is_pending());
-    world.advance(Duration::from_secs(1));
+    server.advance(Duration::from_secs(1));
 
     assert_eq!(read.result(), Err(Error::TimedOut { sent: Sent::Perhaps }));
 }
 
 #[test]
 fn a_pinned_request_fails_under_another_session() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
 
     let right = client.get_data("/right").in_session(SESSION).send();
-    let wrong = now(client.get_data("/wrong").in_session(SessionId(1)).send());
-    world.turn();
+    let wrong = expect_ready(client.get_data("/wrong").in_session(SessionId(1)).send());
+    server.run_until_idle();
 
-    assert_eq!(world.paths(), ["/right"]);
+    assert_eq!(server.paths(), ["/right"]);
     assert_eq!(wrong, Err(Error::SessionChanged));
     drop(right);
 }
 
 /// Returns a session that takes no more requests: one is in flight, and one waits in the queue.
-fn full() -> (World, Client, [ResponseFuture<(Bytes, Stat)>; 2]) {
+fn with_full_send_queue() -> (ScriptedServer, Client, [ResponseFuture<(Bytes, Stat)>; 2]) {
     let mut config = config();
     config.limits.backlog_requests = 1;
     config.limits.in_flight_requests = 1;
-    let (mut world, client) = World::connected_with(Builder::from_config(config));
+    let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config));
     let in_flight = client.get_data("/0").send();
-    world.turn();
+    server.run_until_idle();
     let queued = client.get_data("/x").send();
-    (world, client, [in_flight, queued])
+    (server, client, [in_flight, queued])
 }
 
 #[test]
-fn waiting_callers_get_their_places_in_order() {
-    let (mut world, client, taken) = full();
+fn waiting_callers_enter_the_send_queue_in_order() {
+    let (mut server, client, pending) = with_full_send_queue();
     let mut waiting: Vec<_> = ["/1", "/2", "/3"].into_iter().map(|path| Task::pending(client.get_data(path))).collect();
 
     let mut order = Vec::new();
     while order.len() < 5 {
-        order.push(world.asked[0].path.clone());
-        world.answer(&data(""));
+        order.push(server.requests[0].path.clone());
+        server.answer(&data(""));
         if order.len() < 3 {
             // A new call must not overtake those that wait.
-            assert_eq!(now(client.get_data("/newcomer").send()), Err(Error::Full));
+            assert_eq!(expect_ready(client.get_data("/newcomer").send()), Err(Error::Full));
         }
         for task in waiting.iter_mut().rev().filter(|task| task.wakes.take() > 0) {
             _ = task.poll();
         }
-        world.turn();
+        server.run_until_idle();
     }
 
     assert_eq!(order, ["/0", "/x", "/1", "/2", "/3"]);
-    drop(taken);
+    drop(pending);
 }
 
 #[test]
 fn a_caller_that_leaves_the_queue_makes_room_for_the_next() {
-    let (mut world, client, taken) = full();
+    let (mut server, client, pending) = with_full_send_queue();
     let first = Task::pending(client.get_data("/1"));
     let mut second = Task::pending(client.get_data("/2"));
-    world.answer(&data("0"));
+    server.answer(&data("0"));
     assert!(first.wakes.take() > 0 && second.wakes.take() == 0);
 
     drop(first);
 
     assert!(second.wakes.take() > 0 && second.is_pending());
-    world.answer(&data("x"));
-    assert_eq!(world.paths(), ["/2"]);
-    drop(taken);
+    server.answer(&data("x"));
+    assert_eq!(server.paths(), ["/2"]);
+    drop(pending);
 }
 
 #[test]
 fn a_withdrawn_request_makes_room_too() {
-    let (mut world, client, [_in_flight, queued]) = full();
+    let (mut server, client, [_in_flight, queued]) = with_full_send_queue();
     let mut waiting = Task::pending(client.get_data("/waiting"));
 
     drop(queued);
 
     assert!(waiting.wakes.take() > 0 && waiting.is_pending());
-    world.answer(&data("0"));
-    assert_eq!(world.paths(), ["/waiting"]);
+    server.answer(&data("0"));
+    assert_eq!(server.paths(), ["/waiting"]);
 }
 
 #[test]
-fn the_time_limit_counts_the_wait_for_a_place() {
-    let (mut world, client, taken) = full();
+fn the_time_limit_counts_the_wait_for_room() {
+    let (mut server, client, pending) = with_full_send_queue();
     let mut early = Task::pending(client.get_data("/early").timeout(Duration::from_secs(1)));
-    let mut late = world.start(client.get_data("/late").timeout(Duration::from_secs(2)));
+    let mut late = server.start(client.get_data("/late").timeout(Duration::from_secs(2)));
 
-    world.advance(Duration::from_secs(1));
+    server.advance(Duration::from_secs(1));
     assert_eq!(early.result(), Err(Error::TimedOut { sent: Sent::No }));
     drop(early);
 
-    world.answer(&data("0"));
+    server.answer(&data("0"));
     assert!(late.wakes.take() > 0 && late.is_pending());
-    world.turn();
-    world.advance(Duration::from_millis(999));
+    server.run_until_idle();
+    server.advance(Duration::from_millis(999));
     assert!(late.is_pending());
-    world.advance(Duration::from_millis(1));
+    server.advance(Duration::from_millis(1));
     assert_eq!(late.result(), Err(Error::TimedOut { sent: Sent::No }));
-    drop(taken);
+    drop(pending);
 }
 
 #[test]
-fn a_call_that_waits_for_a_place_fails_when_the_session_ends() {
-    let (mut world, client, taken) = full();
+fn a_call_that_waits_for_room_fails_when_the_session_ends() {
+    let (mut server, client, pending) = with_full_send_queue();
     let mut waiting = Task::pending(client.get_data("/waiting"));
 
-    world.expire();
+    server.expire();
 
     // A call that has not noticed the end yet does not block others.
     let next = client.get_data("/next").send();
     assert_eq!(waiting.result(), Err(Error::Ended { end: End::Expired, sent: Sent::No }));
-    drop(taken);
-    world.connect(SessionId(0x99));
-    assert_eq!(world.paths(), ["/next"]);
+    drop(pending);
+    server.connect(SessionId(0x99));
+    assert_eq!(server.paths(), ["/next"]);
     drop(next);
 }

@@ -1,8 +1,13 @@
-//! Items that a worker gives back: other workers get them, and a worker that is alone goes on.
+//! Work queue items that a worker returns unfinished.
+//!
+//! A worker that has returned the same item twice *offers* it: it waits briefly, so that another
+//! worker can claim it. A single worker must still make progress.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
 use std::cell::Cell;
 
-use crate::{load::timed, prelude::*};
+use crate::prelude::*;
 
 const LONGEST_OFFER: Duration = Duration::from_millis(750);
 
@@ -33,8 +38,9 @@ struct Tally {
     broken: Cell<Option<usize>>,
 }
 
-/// Lets three workers finish five items, so that the last winner leads. The worker that gets the
-/// sixth breaks. Returns how many of the next `items` were done, and how often that worker failed.
+/// Lets three workers finish five items, so that the last winner has a head start. The worker that
+/// gets the sixth then fails every item. Returns how many of the next `items` were done, and how
+/// often that worker failed.
 async fn with_a_broken_worker(
     scene: &Scene,
     queue: impl Fn(&Client) -> WorkQueue,
@@ -49,7 +55,7 @@ async fn with_a_broken_worker(
             if tally.done.get() == WARM_UP && tally.broken.get().is_none() {
                 tally.broken.set(Some(worker));
             }
-            scene.sleep(20).await;
+            scene.sleep_ms(20).await;
             if tally.broken.get() == Some(worker) {
                 tally.failures.set(tally.failures.get() + 1);
                 give_back.apply(delivery).await;
@@ -64,10 +70,10 @@ async fn with_a_broken_worker(
 
     let producer = queue(&scene.other);
     for _ in 0..WARM_UP + items {
-        scene.sleep(800).await;
+        scene.sleep_ms(800).await;
         assert_eq!(producer.put(b"job").await, Ok(Put::Done));
     }
-    scene.sleep(2_000).await;
+    scene.sleep_ms(2_000).await;
     (tally.done.get() - WARM_UP, tally.failures.get())
 }
 
@@ -109,13 +115,14 @@ fn a_broken_worker_makes_no_dead_letters_if_three_claims_are_allowed() {
 
         let (done, _) = with_a_broken_worker(&scene, queue, GiveBack::Nack, 20).await;
 
-        assert_eq!((done, queue(&scene.other).dead_letters().len().await), (20, Ok(0)));
+        assert_eq!(done, 20);
+        assert_eq!(queue(&scene.other).dead_letters().len().await, Ok(0));
     });
 }
 
 #[test]
-fn a_single_worker_waits_once_and_then_not_for_6_s() {
-    // The client keeps the list of the longer queue.
+fn a_single_worker_offers_at_most_once_in_6_s() {
+    // The client caches the child list of the longer queue.
     for items in [1, 150] {
         run(async |scene| {
             let queue = after_two_failures(&scene, items).await;
@@ -123,7 +130,7 @@ fn a_single_worker_waits_once_and_then_not_for_6_s() {
             assert_eq!(time_to_fail(&scene, &queue).await, LONGEST_OFFER);
             for _ in 0..6 {
                 assert_eq!(time_to_fail(&scene, &queue).await, Duration::ZERO);
-                scene.sleep(1_000).await;
+                scene.sleep_ms(1_000).await;
             }
             assert_eq!(time_to_fail(&scene, &queue).await, LONGEST_OFFER);
         });
@@ -131,12 +138,12 @@ fn a_single_worker_waits_once_and_then_not_for_6_s() {
 }
 
 #[test]
-fn a_worker_goes_on_as_soon_as_another_has_claimed_the_item() {
+fn an_offer_ends_when_another_worker_claims_the_item() {
     run(async |scene| {
         let queue = after_two_failures(&scene, 2).await;
         let began = scene.now();
         let other_worker = async {
-            scene.sleep(100).await;
+            scene.sleep_ms(100).await;
             queue_of(&scene.other).take().await.unwrap()
         };
 
@@ -166,7 +173,7 @@ fn try_take_never_waits_and_take_timeout_for_half_its_limit() {
 }
 
 #[test]
-fn a_loop_of_takes_that_are_dropped_gets_to_the_end_of_the_wait() {
+fn cancelling_a_take_does_not_restart_the_offer() {
     run(async |scene| {
         let queue = after_two_failures(&scene, 1).await;
 
@@ -194,7 +201,7 @@ fn a_worker_that_postpones_several_items_in_turn_does_not_wait() {
 
 #[test]
 fn without_offers_a_worker_never_waits() {
-    // The client keeps the list of the longer queue.
+    // The client caches the child list of the longer queue.
     for items in [1, 150] {
         run(async |scene| {
             let queue = after_two_failures(&scene, items).await.without_offers();
@@ -221,7 +228,7 @@ fn time_for_unequal_workers(configure: fn(WorkQueue) -> WorkQueue) -> Duration {
                 if delivery.item().data() == "bad" {
                     delivery.nack().await.unwrap();
                 } else {
-                    scene.sleep(millis).await;
+                    scene.sleep_ms(millis).await;
                     assert_eq!(delivery.ack().await, Ok(Settled::Done));
                 }
             }
@@ -237,7 +244,7 @@ fn time_for_unequal_workers(configure: fn(WorkQueue) -> WorkQueue) -> Duration {
 
 async fn drained(scene: &Scene) {
     while !scene.children("/q/entries").is_empty() {
-        scene.sleep(10).await;
+        scene.sleep_ms(10).await;
     }
 }
 
@@ -261,9 +268,9 @@ fn dead_letters_beside_slow_workers(pause_millis: u64) -> usize {
             while let Ok(delivery) = queue.take().await {
                 if is_broken {
                     delivery.nack().await.unwrap();
-                    scene.sleep(pause_millis).await;
+                    scene.sleep_ms(pause_millis).await;
                 } else {
-                    scene.sleep(2_000).await;
+                    scene.sleep_ms(2_000).await;
                     assert_eq!(delivery.ack().await, Ok(Settled::Done));
                 }
             }

@@ -1,4 +1,4 @@
-//! SASL through the client: steps that the application or the driver makes later.
+//! Deferred SASL steps, which either the application answers or the driver awaits.
 
 use smol::channel::{Receiver, Sender, unbounded};
 use zk_proto::{
@@ -9,6 +9,7 @@ use zk_proto::{
 
 use crate::prelude::*;
 
+/// A mechanism that defers its first step to the application.
 #[derive(Debug)]
 struct Deferring;
 
@@ -27,43 +28,44 @@ impl Mechanism for Deferring {
 #[test]
 fn the_application_answers_a_deferred_sasl_step_through_the_client() {
     let builder = Builder::from_config(config()).sasl(Arc::new(Deferring));
-    let (mut world, client) = World::of(builder);
+    let (mut server, client) = ScriptedServer::with_builder(builder);
     let mut challenge = Task::pending(client.next_challenge());
-    world.connect(SESSION);
+    server.connect(SESSION);
 
     let challenge = challenge.result().unwrap();
     assert_eq!(challenge.token.0, None);
     client.answer_sasl(challenge.link, Step::Send("token".into()));
-    world.turn();
+    server.run_until_idle();
 
-    assert_eq!(world.ops(), [OpCode::Sasl]);
-    world.answer(&zk_proto::record::SetSaslResponse { token: b"done".to_vec().into() });
+    assert_eq!(server.ops(), [OpCode::Sasl]);
+    server.answer(&zk_proto::record::SetSaslResponse { token: b"done".to_vec().into() });
     assert!(matches!(client.state(), State::Connected { .. }));
 }
 
 #[test]
 fn a_sasl_step_may_fail() {
     let builder = Builder::from_config(config()).sasl(Arc::new(Deferring));
-    let (mut world, client) = World::of(builder);
-    world.connect(SESSION);
-    let link: LinkId = now(client.next_challenge()).unwrap().link;
+    let (mut server, client) = ScriptedServer::with_builder(builder);
+    server.connect(SESSION);
+    let link: LinkId = expect_ready(client.next_challenge()).unwrap().link;
 
     client.answer_sasl(link, Step::Fail(SaslFailure("no ticket".into())));
 
     let failure = AuthFailure::Mechanism(SaslFailure("no ticket".into()));
     assert_eq!(client.auth_failure(), Some(failure.clone()));
-    assert_eq!(now(client.connected()), Err(failure.into()));
-    assert_eq!(now(client.next_challenge()), None);
+    assert_eq!(expect_ready(client.connected()), Err(failure.into()));
+    assert_eq!(expect_ready(client.next_challenge()), None);
 }
 
 /// A mechanism with slow steps: each completes when the test signals it.
 #[derive(Clone, Debug)]
 struct Slow(Receiver<Step>);
 
-fn with_slow_steps() -> (World, Client, Sender<Step>) {
+fn with_slow_steps() -> (ScriptedServer, Client, Sender<Step>) {
     let (steps, receiver) = unbounded();
-    let (world, client) = World::connected_with(Builder::from_config(config()).sasl(Arc::new(Slow(receiver))));
-    (world, client, steps)
+    let (server, client) =
+        ScriptedServer::connected_with(Builder::from_config(config()).sasl(Arc::new(Slow(receiver))));
+    (server, client, steps)
 }
 
 impl Factory for Slow {
@@ -85,29 +87,29 @@ impl Mechanism for Slow {
 
 #[test]
 fn a_mechanism_that_takes_time_is_awaited_by_the_driver() {
-    let (mut world, client, steps) = with_slow_steps();
-    assert_eq!(world.ops(), []);
+    let (mut server, client, steps) = with_slow_steps();
+    assert_eq!(server.ops(), []);
 
     steps.try_send(Step::Send("first".into())).unwrap();
-    world.turn();
-    assert_eq!(world.ops(), [OpCode::Sasl]);
-    world.answer(&zk_proto::record::SetSaslResponse { token: b"go on".to_vec().into() });
-    world.turn();
+    server.run_until_idle();
+    assert_eq!(server.ops(), [OpCode::Sasl]);
+    server.answer(&zk_proto::record::SetSaslResponse { token: b"go on".to_vec().into() });
+    server.run_until_idle();
     steps.try_send(Step::SendLast("last".into())).unwrap();
-    world.turn();
-    assert_eq!(world.ops(), [OpCode::Sasl]);
-    world.answer(&zk_proto::record::SetSaslResponse::default());
+    server.run_until_idle();
+    assert_eq!(server.ops(), [OpCode::Sasl]);
+    server.answer(&zk_proto::record::SetSaslResponse::default());
 
     assert!(matches!(client.state(), State::Connected { .. }), "{:?}", client.state());
 }
 
 #[test]
 fn a_deferred_step_that_arrives_after_its_link_was_lost_is_ignored() {
-    let (mut world, client, steps) = with_slow_steps();
-    world.cut();
+    let (mut server, client, steps) = with_slow_steps();
+    server.disconnect();
 
     steps.try_send(Step::Fail(SaslFailure("too late".into()))).unwrap();
-    world.turn();
+    server.run_until_idle();
 
     assert_eq!(client.state(), State::Connecting);
     assert_eq!(client.auth_failure(), None);

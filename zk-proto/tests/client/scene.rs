@@ -1,5 +1,7 @@
-//! Clients and the server in memory, in virtual time. A filter between the first client and the
-//! server refuses requests, and loses requests, replies and sessions.
+//! [`Scene`]: clients and an in-memory server, in virtual time.
+//!
+//! A test passes an async closure, its *script*, to [`run`]. A fault filter between the first
+//! client and the server can refuse requests, and lose requests, replies and sessions.
 
 use std::{
     cell::{Cell, RefCell, RefMut},
@@ -23,23 +25,24 @@ use zk_proto::{
 };
 use zk_testing::server::{Options, ReadOnly, Version};
 
-pub(crate) use crate::network::server::{Backup, Fault, Loss, Request};
+pub(crate) use crate::network::server::{Backup, Fault, Lost, Request};
 use crate::{
     network::{Link, server::JournaledServer},
-    support::Count,
+    scripted::WakeCounter,
 };
 
 /// A script that takes longer hangs.
 const TIME_LIMIT: Duration = Duration::from_secs(3_600);
 
-/// Decides on a request by its position among all requests of the first client.
+/// Chooses the fault for a request of the first client, given its index among all of them.
 type Filter = Box<dyn FnMut(usize, &Request) -> Option<Fault>>;
 
-/// What a script acts on.
+/// Two clients and their server, with controls for time and faults.
 #[derive(Clone)]
 pub(crate) struct Scene {
-    /// The client whose requests meet faults.
+    /// The first client, which is under test. Faults affect only its requests.
     pub(crate) client: Client,
+    /// A second client, for setup and for competing with the first.
     pub(crate) other: Client,
     shared: Rc<Shared>,
 }
@@ -52,7 +55,7 @@ struct Shared {
     now: Clock,
     filter: RefCell<Filter>,
     requests: RefCell<Vec<Request>>,
-    /// With the positions of their requests.
+    /// The injected faults, each with the index of its request.
     faults: RefCell<Vec<(usize, Fault)>>,
     /// Whether the first client is kept from connecting.
     is_cut_off: Cell<bool>,
@@ -85,22 +88,33 @@ impl Scene {
         self.shared.server.borrow_mut()
     }
 
-    pub(crate) fn set_filter(&self, filter: impl FnMut(usize, &Request) -> Option<Fault> + 'static) {
+    pub(crate) fn set_fault_filter(&self, filter: impl FnMut(usize, &Request) -> Option<Fault> + 'static) {
         *self.shared.filter.borrow_mut() = Box::new(filter);
     }
 
     /// Refuses all requests of these operations, and no others.
     pub(crate) fn refuse_all(&self, ops: &'static [OpCode], code: ErrorCode) {
-        self.set_filter(move |_, request| ops.contains(&request.op).then_some(Fault::Refuse(code)));
+        self.set_fault_filter(move |_, request| ops.contains(&request.op).then_some(Fault::Refuse(code)));
     }
 
-    pub(crate) fn stop_refusing(&self) {
-        self.set_filter(|_, _| None);
+    /// Breaks the connection at the next request of this operation.
+    pub(crate) fn lose_next(&self, op: OpCode, loss: Lost) {
+        let mut fault = Some(Fault::Lose(loss));
+        self.set_fault_filter(move |_, request| fault.take_if(|_| request.op == op));
+    }
+
+    pub(crate) fn clear_fault_filter(&self) {
+        self.set_fault_filter(|_, _| None);
     }
 
     /// Returns the requests of the first client so far, without heartbeats.
     pub(crate) fn requests(&self) -> Vec<Request> {
         self.shared.requests.borrow().clone()
+    }
+
+    /// Returns how many requests of this operation the first client has sent.
+    pub(crate) fn sent_count(&self, op: OpCode) -> usize {
+        self.requests().iter().filter(|request| request.op == op).count()
     }
 
     /// Returns the faults so far.
@@ -115,16 +129,16 @@ impl Scene {
 
     /// Returns whether a fault has ended a session.
     pub(crate) fn has_expired(&self) -> bool {
-        self.faults().iter().any(|fault| matches!(fault, Fault::Lose(Loss::RequestAndSession | Loss::ReplyAndSession)))
+        self.faults().iter().any(|fault| matches!(fault, Fault::Lose(Lost::RequestAndSession | Lost::ReplyAndSession)))
     }
 
-    pub(crate) async fn sleep(&self, millis: u64) {
+    pub(crate) async fn sleep_ms(&self, millis: u64) {
         self.other.sleep(Duration::from_millis(millis)).await.unwrap();
     }
 
     /// Waits for longer than any back-off after a single refusal.
     pub(crate) async fn settle(&self) {
-        self.sleep(12_000).await;
+        self.sleep_ms(12_000).await;
     }
 
     /// Runs `meanwhile` while the first client has no connection.
@@ -133,19 +147,25 @@ impl Scene {
         let meanwhile = Box::pin(meanwhile.into_future());
         async move {
             self.shared.is_cut_off.set(true);
-            self.sleep(1).await;
+            self.sleep_ms(1).await;
             let result = meanwhile.await;
             self.shared.is_cut_off.set(false);
             result
         }
     }
 
+    /// Disconnects the first client. It may reconnect immediately.
+    pub(crate) async fn drop_connection(&self) {
+        self.offline(async {}).await;
+    }
+
+    /// Sets whether the first client is cut off from the server.
     pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
         self.shared.is_cut_off.set(is_cut_off);
     }
 
     /// Keeps the first client's driver from running, as a blocked runtime does.
-    pub(crate) fn set_blocked(&self, is_blocked: bool) {
+    pub(crate) fn set_driver_blocked(&self, is_blocked: bool) {
         self.shared.is_blocked.set(is_blocked);
     }
 
@@ -161,7 +181,7 @@ impl Scene {
     }
 
     /// Lets the first client get at most so many frames a second.
-    pub(crate) fn limit_replies(&self, rate: u32) {
+    pub(crate) fn limit_replies_per_second(&self, rate: u32) {
         self.shared.reply_interval.set(Some(Duration::from_secs(1) / rate));
     }
 
@@ -197,12 +217,9 @@ impl Scene {
     }
 
     /// Restores the server. Until [`admit_all`](Self::admit_all), only new clients reach it.
-    pub(crate) fn restore(&self, backup: Backup, has_new_epoch: bool) {
+    pub(crate) fn restore(&self, backup: Backup) {
         let mut server = self.server();
         server.restore(backup, self.shared.now.get());
-        if has_new_epoch {
-            server.begin_epoch();
-        }
         self.shared.excluded.set(self.shared.processes.borrow().len());
     }
 
@@ -221,7 +238,7 @@ impl Scene {
     }
 
     /// Returns the transaction that created a node, as the server has it.
-    pub(crate) fn created(&self, path: &str) -> Option<Zxid> {
+    pub(crate) fn czxid(&self, path: &str) -> Option<Zxid> {
         self.server().node(path).map(|node| node.stat.czxid)
     }
 
@@ -260,9 +277,10 @@ impl Scene {
         nodes.map(|node| (node.path, node.acl)).collect()
     }
 
-    /// Deletes a holder's node right after its first read of it, and waits until it must know.
+    /// Deletes a holder's node right after its first read of it, and waits until it must have
+    /// noticed.
     pub(crate) async fn evict(&self, path: &str) {
-        self.sleep(1).await;
+        self.sleep_ms(1).await;
         assert!(self.other.delete(path).await.is_ok() || self.has_expired(), "{path} is gone");
         self.settle().await;
     }
@@ -273,10 +291,10 @@ impl Scene {
     }
 }
 
-/// Names the run that has failed.
-struct Report(Rc<Shared>);
+/// Prints the faults and requests of a run that panics.
+struct ReportOnPanic(Rc<Shared>);
 
-impl Drop for Report {
+impl Drop for ReportOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let requests = self.0.requests.borrow();
@@ -286,8 +304,9 @@ impl Drop for Report {
     }
 }
 
-/// Runs a script to its end, without checks for withheld events, which could make up for a watch
-/// that a refusal has cost.
+/// Runs a script to completion.
+///
+/// The clients' periodic checks for withheld events are off, because they could mask a lost watch.
 pub(crate) fn run<F: Future>(script: impl FnOnce(Scene) -> F) -> F::Output {
     run_with(|builder| builder, script)
 }
@@ -301,6 +320,18 @@ pub(crate) fn run_with<F: Future>(
         scene.connect().await;
         script(scene).await
     })
+}
+
+/// As [`run`], with a session timeout of 10 s instead of 60 s for the first client.
+pub(crate) fn run_with_short_session<F: Future>(script: impl FnOnce(Scene) -> F) -> F::Output {
+    run_with(|builder| builder.session_timeout(Duration::from_secs(10)), script)
+}
+
+/// Returns how long a future takes.
+pub(crate) async fn timed(scene: &Scene, future: impl IntoFuture) -> Duration {
+    let began = scene.now();
+    future.await;
+    scene.now().saturating_since(began)
 }
 
 /// As [`run_with`], but the first client connects only when the script lets it.
@@ -329,7 +360,7 @@ pub(crate) fn run_unconnected<F: Future>(
         reply_interval: Cell::new(None),
         next_reply: Cell::new(Instant::ORIGIN),
     });
-    let _report = Report(shared.clone());
+    let _report = ReportOnPanic(shared.clone());
     let client = shared.add_process(configure);
     let other = shared.add_process(|builder| builder);
     let scene = Scene { client, other, shared: shared.clone() };
@@ -337,10 +368,10 @@ pub(crate) fn run_unconnected<F: Future>(
         scene.other.connected().await.unwrap();
         script(scene.clone()).await
     }));
-    let wakes = Arc::new(Count::default());
+    let wakes = Arc::new(WakeCounter::default());
     let waker = Waker::from(wakes.clone());
     let mut cx = Context::from_waker(&waker);
-    let mut turns_at_once = 0;
+    let mut busy_iterations = 0;
     loop {
         if let Poll::Ready(output) = script.as_mut().poll(&mut cx) {
             return output;
@@ -349,14 +380,14 @@ pub(crate) fn run_unconnected<F: Future>(
         let mut processes = shared.processes.borrow_mut();
         let blocked = usize::from(shared.is_blocked.get());
         for (index, process) in processes.iter_mut().enumerate().skip(blocked) {
-            is_busy |= process.turn(index, &shared, &mut cx);
+            is_busy |= process.run_once(index, &shared, &mut cx);
         }
         if wakes.take() > 0 || is_busy {
-            turns_at_once += 1;
-            assert!(turns_at_once < 20_000, "a client retries without a back-off");
+            busy_iterations += 1;
+            assert!(busy_iterations < 20_000, "a client retries without a back-off");
             continue;
         }
-        turns_at_once = 0;
+        busy_iterations = 0;
         let mut server = shared.server.borrow_mut();
         let deadlines = processes.iter_mut().skip(blocked).map(|process| process.running()?.poll_timeout());
         let next_reply = Some(shared.next_reply.get()).filter(|at| *at > shared.now.get());
@@ -380,7 +411,7 @@ impl Shared {
         client
     }
 
-    /// Notes a request, and returns the fault that it meets.
+    /// Records a request, and returns the fault to inject.
     fn fault(&self, request: &Request) -> Option<Fault> {
         let position = self.requests.borrow().len();
         self.requests.borrow_mut().push(request.clone());
@@ -402,8 +433,8 @@ impl Process {
         self.driver.as_mut().filter(|driver| !matches!(driver.wants(), Wants::Nothing(_)))
     }
 
-    /// Does what is due. Returns whether there was anything.
-    fn turn(&mut self, index: usize, shared: &Shared, cx: &mut Context<'_>) -> bool {
+    /// Runs one iteration of this client's event loop. Returns whether it made progress.
+    fn run_once(&mut self, index: usize, shared: &Shared, cx: &mut Context<'_>) -> bool {
         let server = &mut *shared.server.borrow_mut();
         let link = &mut self.link;
         let now = shared.now.get();
@@ -425,9 +456,10 @@ impl Process {
             let filter = |request: &Request| if index == 0 { shared.fault(request) } else { None };
             let mut is_open = !is_cut_off && server.serve(&mut link.connection, filter, now);
             match shared.reply_interval.get().filter(|_| index == 0) {
-                None => is_busy |= link.deliver(driver, is_open && shared.delivers_singly.get(), now),
+                None if is_open && shared.delivers_singly.get() => is_busy |= link.deliver_frame(driver, now),
+                None => is_busy |= link.deliver_all(driver, now),
                 Some(interval) => {
-                    if shared.next_reply.get() <= now && link.deliver(driver, true, now) {
+                    if shared.next_reply.get() <= now && link.deliver_frame(driver, now) {
                         shared.next_reply.set(now + interval);
                         is_busy = true;
                     }

@@ -1,4 +1,4 @@
-//! How sessions start, follow each other and end, and what the client says of a loss.
+//! How a client's sessions start, are renewed and end, and which cause it reports for a loss.
 
 use zk_proto::{
     client::{DedicatedThread, Driver, Runtime},
@@ -15,12 +15,12 @@ fn ended(end: End, sent: Sent) -> Error {
 
 #[test]
 fn a_slow_reader_of_states_sees_the_newest() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let mut states = client.states();
     for _ in 0..100 {
-        world.reconnect();
+        server.reconnect();
     }
-    world.cut();
+    server.disconnect();
 
     let mut seen = Vec::new();
     while let Poll::Ready(state) = Task::new(states.next()).poll() {
@@ -33,26 +33,26 @@ fn a_slow_reader_of_states_sees_the_newest() {
 
 #[test]
 fn an_expired_session_is_followed_by_a_new_one() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let mut states = client.states();
-    now(states.next());
+    expect_ready(states.next());
     let below = client.chroot("/below").unwrap();
-    let mut sent = world.start(client.get_data("/sent").resend());
-    world.cut();
+    let mut sent = server.start(client.get_data("/sent").resend());
+    server.disconnect();
     let mut unsent = Task::pending(client.get_data("/unsent"));
 
-    world.dial();
-    world.accept_session(SessionId(0), Duration::ZERO);
+    server.dial();
+    server.accept_session(SessionId(0), Duration::ZERO);
 
     assert_eq!(sent.result(), Err(ended(End::Expired, Sent::Perhaps)));
     assert_eq!(unsent.result(), Err(ended(End::Expired, Sent::No)));
     let mut later = Task::pending(below.get_data("/later"));
-    world.connect(NEXT);
-    assert_eq!(world.paths(), ["/below/later"]);
-    world.answer(&data("x"));
+    server.connect(NEXT);
+    assert_eq!(server.paths(), ["/below/later"]);
+    server.answer(&data("x"));
     assert!(later.result().is_ok());
 
-    let reported: Vec<State> = (0..4).map(|_| now(states.next()).unwrap()).collect();
+    let reported: Vec<State> = (0..4).map(|_| expect_ready(states.next()).unwrap()).collect();
     assert!(matches!(
         &reported[..],
         [
@@ -66,94 +66,94 @@ fn an_expired_session_is_followed_by_a_new_one() {
 
 #[test]
 fn accepted_credentials_complete_their_request() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let mut added = Task::new(client.add_auth(AuthInfo::digest("user", "password")));
     let dropped = client.add_auth(AuthInfo::new("other", b"x"));
     assert!(added.is_pending());
-    world.turn();
+    server.run_until_idle();
     drop(dropped);
 
-    world.answer(&Nothing);
-    world.answer(&Nothing);
+    server.answer(&EmptyRecord);
+    server.answer(&EmptyRecord);
 
     assert_eq!(added.result(), Ok(()));
 }
 
 #[test]
 fn a_session_that_is_being_closed_is_not_renewed() {
-    let (mut world, client) = World::connected();
-    let mut closed = world.start(client.close());
+    let (mut server, client) = ScriptedServer::connected();
+    let mut closed = server.start(client.close());
 
-    world.cut();
-    world.turn();
+    server.disconnect();
+    server.run_until_idle();
 
     closed.result();
-    assert!(matches!(world.driver.wants(), Wants::Nothing(_)));
+    assert!(matches!(server.driver.wants(), Wants::Nothing(_)));
 }
 
 #[test]
 fn the_last_handle_closes_the_session() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let below = client.chroot("/below").unwrap();
     let mut states = client.states();
-    now(states.next());
+    expect_ready(states.next());
 
     drop(client);
-    world.turn();
-    assert!(world.asked.is_empty(), "there is another client");
-    world.task.take();
+    server.run_until_idle();
+    assert!(server.requests.is_empty(), "there is another client");
+    server.driver_wakes.take();
     drop(below);
-    assert_eq!(world.task.take(), 1);
-    world.turn();
+    assert_eq!(server.driver_wakes.take(), 1);
+    server.run_until_idle();
 
-    assert_eq!(world.ops(), [OpCode::CloseSession]);
-    world.answer(&Nothing);
-    assert_eq!(now(states.next()), Some(State::Ended(End::Closed)));
-    assert_eq!(now(states.next()), None);
+    assert_eq!(server.ops(), [OpCode::CloseSession]);
+    server.answer(&EmptyRecord);
+    assert_eq!(expect_ready(states.next()), Some(State::Ended(End::Closed)));
+    assert_eq!(expect_ready(states.next()), None);
 }
 
 #[test]
 fn an_unfinished_request_or_a_watcher_keeps_the_session_open() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let mut request = Task::pending(client.get_data("/a").watch().send());
     drop(client);
-    world.turn();
-    assert_eq!(world.ops(), [OpCode::GetData]);
+    server.run_until_idle();
+    assert_eq!(server.ops(), [OpCode::GetData]);
 
-    world.answer(&data("x"));
+    server.answer(&data("x"));
     let (_, _, watcher) = request.result().unwrap();
     drop(request);
-    world.turn();
-    assert!(world.asked.is_empty(), "there is a watcher");
+    server.run_until_idle();
+    assert!(server.requests.is_empty(), "there is a watcher");
     drop(watcher);
-    world.turn();
+    server.run_until_idle();
 
-    assert_eq!(world.ops(), [OpCode::CloseSession]);
+    assert_eq!(server.ops(), [OpCode::CloseSession]);
 }
 
 #[test]
 fn no_caller_waits_for_ever_after_the_driver_was_dropped() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let mut request = Task::new(client.get_data("/a"));
     let mut sleep = Task::new(client.sleep(Duration::from_secs(1)));
     let mut states = client.states();
-    now(states.next());
+    expect_ready(states.next());
     let mut next = Task::new(states.next());
     assert!(request.is_pending() && sleep.is_pending() && next.is_pending());
-    world.turn();
-    let World { driver, .. } = world;
+    server.run_until_idle();
+    let ScriptedServer { driver, .. } = server;
 
     drop(driver);
 
     assert_eq!(request.result(), Err(ended(End::Closed, Sent::Perhaps)));
     assert_eq!(sleep.result(), Err(ended(End::Closed, Sent::No)));
     assert_eq!(next.result(), Some(State::Ended(End::Closed)));
-    assert_eq!(now(client.get_data("/a")), Err(ended(End::Closed, Sent::No)));
+    assert_eq!(expect_ready(client.get_data("/a")), Err(ended(End::Closed, Sent::No)));
 }
 
 #[test]
 fn failing_to_connect_names_the_cause_for_each_server() {
-    let runtime = HeldDriver::default();
+    let runtime = ManualRuntime::default();
     let mut config = Config::new("h1,h2,h3".parse().unwrap());
     config.link_timeout = Some(Duration::from_secs(100));
     let builder = Builder::from_config(config).with_runtime(runtime.clone()).connect_timeout(Duration::from_secs(5));
@@ -186,71 +186,71 @@ fn failing_to_connect_names_the_cause_for_each_server() {
 #[test]
 fn a_change_to_one_client_does_not_affect_others_of_the_same_builder() {
     let builder = Builder::from_config(config());
-    let (mut changed, one) = World::of(builder.clone());
-    let (mut other, another) = World::of(builder);
+    let (mut changed, one) = ScriptedServer::with_builder(builder.clone());
+    let (mut other, another) = ScriptedServer::with_builder(builder);
     changed.connect(SESSION);
 
     one.add_auth(AuthInfo::digest("user", "pass-word")).detach();
-    changed.turn();
-    changed.answer(&Nothing);
+    changed.run_until_idle();
+    changed.answer(&EmptyRecord);
     one.set_servers("other".parse().unwrap());
-    changed.turn();
+    changed.run_until_idle();
     other.connect(SESSION);
 
     let servers = [one, another].map(|client| client.server().map(|server| server.to_string()));
     assert_eq!(servers, [Some("other:2181".into()), Some("h1:2181".into())]);
-    assert!(other.ops().is_empty(), "it has no credentials to show");
+    assert!(other.ops().is_empty(), "the other client sends no credentials");
 }
 
 #[test]
 fn debug_shows_no_secrets() {
     let builder = Builder::from_config(config()).auth(AuthInfo::digest("user", "pass-word"));
     let shown = format!("{builder:?}");
-    let (world, client): (World, Client) = World::of(builder);
+    let (server, client): (ScriptedServer, Client) = ScriptedServer::with_builder(builder);
 
-    let shown = format!("{shown} {client:?} {:?} {:?}", world.driver, client.states());
+    let shown = format!("{shown} {client:?} {:?} {:?}", server.driver, client.states());
 
     assert!(!shown.contains("pass-word"));
 }
 
 #[test]
 fn a_state_prints_in_words_and_says_whether_it_is_connected() {
-    let (mut world, client) = World::new();
+    let (mut server, client) = ScriptedServer::new();
     let state = || (client.state().to_string(), client.state().is_connected());
     assert_eq!(state(), ("connecting".into(), false));
-    world.connect(SESSION);
+    server.connect(SESSION);
     assert_eq!(state(), ("connected".into(), true));
-    world.cut();
+    server.disconnect();
     assert_eq!(state(), ("suspended: connection closed or refused".into(), false));
-    world.advance(Duration::from_secs(9));
+    server.advance(Duration::from_secs(9));
     assert_eq!(state(), ("presumed lost".into(), false));
-    drop(world);
+    drop(server);
     assert_eq!(state(), ("closed".into(), false));
 }
 
 #[test]
 fn times_convert_once_the_driver_has_an_origin() {
-    let (mut world, client) = World::connected();
+    let (mut server, client) = ScriptedServer::connected();
     let valid_until = client.valid_until().unwrap();
     let origin = std::time::Instant::now();
     assert_eq!(client.to_clock::<std::time::Instant>(valid_until), None);
 
-    world.driver.set_origin(origin);
+    server.driver.set_origin(origin);
 
     assert_eq!(client.to_clock(valid_until), Some(origin + Duration::from_nanos(valid_until.as_nanos())));
     assert_eq!(client.to_clock::<SystemTime>(valid_until), None);
 }
 
 #[test]
-fn a_client_that_ends_with_its_session_never_names_the_cause_of_another() {
-    let (mut world, client) = World::connected_with(Builder::from_config(config()).on_expiry(OnExpiry::End));
-    world.expire();
-    assert_eq!(world.driver.wants(), Wants::Nothing(End::Expired));
-    assert_eq!(now(client.sleep(TIMEOUT)), Err(ended(End::Expired, Sent::No)));
-    now(client.close());
-    let error = now(client.exists("/")).unwrap_err();
+fn each_client_reports_the_cause_of_its_own_expiry() {
+    let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config()).on_expiry(OnExpiry::End));
+    server.expire();
+    assert_eq!(server.driver.wants(), Wants::Nothing(End::Expired));
+    assert_eq!(expect_ready(client.sleep(TIMEOUT)), Err(ended(End::Expired, Sent::No)));
+    expect_ready(client.close());
+    let error = expect_ready(client.exists("/")).unwrap_err();
 
-    let (mut stalled, other) = World::connected();
+    let (mut stalled, other) = ScriptedServer::connected();
     stalled.now = stalled.now + 2 * TIMEOUT;
     stalled.dial();
     stalled.accept_session(SESSION, Duration::ZERO);
@@ -263,10 +263,10 @@ fn a_client_that_ends_with_its_session_never_names_the_cause_of_another() {
 #[test]
 fn a_driver_that_is_dropped_or_panics_is_the_cause() {
     for panicked in [false, true] {
-        let (world, client) = World::connected();
+        let (server, client) = ScriptedServer::connected();
 
         _ = catch_unwind(AssertUnwindSafe(move || {
-            let _world = world;
+            let _server = server;
             assert!(!panicked, "the loop panics");
         }));
 
@@ -277,19 +277,20 @@ fn a_driver_that_is_dropped_or_panics_is_the_cause() {
 
 #[test]
 fn a_client_that_was_detached_or_closed_has_lost_nothing() {
-    let (world, detached) = World::connected();
+    let (server, detached) = ScriptedServer::connected();
     detached.detach();
-    let (other_world, closed) = World::connected();
+    let (other_server, closed) = ScriptedServer::connected();
     drop(closed.close());
 
-    drop((world, other_world));
+    drop((server, other_server));
 
-    assert_eq!((detached.last_loss(), closed.last_loss()), (None, None));
+    assert_eq!(detached.last_loss(), None);
+    assert_eq!(closed.last_loss(), None);
 }
 
 #[test]
 fn connect_says_that_its_driver_has_stopped() {
-    let runtime = HeldDriver::default();
+    let runtime = ManualRuntime::default();
     let mut connecting = Task::pending(Builder::from_config(config()).with_runtime(runtime.clone()).connect());
 
     drop(runtime.take());
@@ -316,7 +317,7 @@ fn a_runtime_that_offers_no_thread_still_gets_the_driver() {
 
     let builder = Builder::from_config(config()).with_runtime(WithThread).dedicated_thread();
 
-    let runtime = HeldDriver::default();
+    let runtime = ManualRuntime::default();
     let _client = builder.with_runtime(runtime.clone()).connect_lazy();
 
     drop(runtime.take());

@@ -1,9 +1,13 @@
-//! Readers that are slower than the changes which they follow.
+//! Consumers that read cache events or partitions more slowly than they change.
+//!
+//! A cache's event stream works in *passes* over the changed nodes, so no node can starve another.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
 use crate::prelude::*;
 
 #[test]
-fn busy_nodes_keep_no_change_from_a_reader_of_cache_events() {
+fn a_busy_node_does_not_starve_the_events_of_others() {
     let set = vec![Op::set_data("/t/b", b"", None)];
     let replace = vec![Op::delete("/t/b", None), Op::create("/t/b", b"")];
     for change in [set, replace] {
@@ -17,7 +21,7 @@ fn busy_nodes_keep_no_change_from_a_reader_of_cache_events() {
                 let mut read = Vec::new();
                 for _ in 0..4 {
                     scene.other.multi().ops(change.clone()).await.unwrap();
-                    scene.sleep(100).await;
+                    scene.sleep_ms(100).await;
                     read.extend(events.next().await);
                 }
                 read

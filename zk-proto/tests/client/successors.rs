@@ -1,14 +1,17 @@
-//! What a cache shows while new nodes take the place of old ones.
+//! When new nodes replace old ones, a cache delays the removals until it has read the additions, so
+//! that no fresh view lacks both.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
-use crate::{prelude::*, withheld::on_both};
+use crate::{prelude::*, withheld::on_3_8_and_3_9};
 
-/// Creates `/t/old` and so many other children.
+/// Creates `/t/old` and `others` siblings.
 async fn fill(scene: &Scene, others: usize) {
     let others = (0..others).map(|number| Op::create(format!("/t/other-{number}"), b""));
     scene.other.multi().create("/t", b"").create("/t/old", b"").ops(others).await.unwrap();
 }
 
-async fn synced_list(scene: &Scene, others: usize) -> (ChildrenCache, ChildrenView) {
+async fn synced_children_cache(scene: &Scene, others: usize) -> (ChildrenCache, ChildrenView) {
     fill(scene, others).await;
     let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
     let view = cache.synced().await.unwrap();
@@ -16,11 +19,11 @@ async fn synced_list(scene: &Scene, others: usize) -> (ChildrenCache, ChildrenVi
 }
 
 #[test]
-fn a_list_shows_a_removal_together_with_the_additions_that_it_knows_of() {
+fn a_children_cache_publishes_a_removal_with_the_known_additions() {
     for others in [0, 200] {
         run(async |scene| {
-            let (cache, before) = synced_list(&scene, others).await;
-            scene.limit_replies(50);
+            let (cache, before) = synced_children_cache(&scene, others).await;
+            scene.limit_replies_per_second(50);
 
             scene.other.multi().delete("/t/old", None).create("/t/a", b"").create("/t/b", b"").await.unwrap();
             let view = cache.changed(&before).await.unwrap();
@@ -38,7 +41,7 @@ fn no_view_of_a_tree_lacks_both_a_node_and_its_successor() {
             fill(&scene, 0).await;
             let cache = configure(TreeCache::builder(&scene.client, "/t").unwrap()).start();
             let mut view = cache.synced().await.unwrap();
-            scene.limit_replies(50);
+            scene.limit_replies_per_second(50);
 
             scene.other.create("/t/zone/new", b"").parents().await.unwrap();
             scene.other.delete("/t/old").await.unwrap();
@@ -52,29 +55,31 @@ fn no_view_of_a_tree_lacks_both_a_node_and_its_successor() {
 }
 
 #[test]
-fn an_unreadable_newcomer_holds_back_no_removal() {
-    on_both(async |scene| {
-        let (cache, _) = synced_list(scene, 0).await;
+fn an_unreadable_new_node_holds_back_no_removal() {
+    on_3_8_and_3_9(async |scene| {
+        let (cache, _) = synced_children_cache(scene, 0).await;
 
-        let newcomer = scene.other.create("/t/new", b"").acl(&Acl::creator_all()).send();
+        let new_node = scene.other.create("/t/new", b"").acl(&Acl::creator_all()).send();
         scene.other.delete("/t/old").await.unwrap();
-        newcomer.await.unwrap();
-        scene.sleep(100).await;
+        new_node.await.unwrap();
+        scene.sleep_ms(100).await;
 
         let view = cache.snapshot();
-        assert_eq!((view.len(), view.errors().count(), view.is_stale()), (0, 1, false));
+        assert_eq!(view.len(), 0);
+        assert_eq!(view.errors().count(), 1);
+        assert!(!view.is_stale());
     });
 }
 
 #[test]
-fn a_removal_waits_a_second_for_slow_newcomers_and_then_the_view_is_stale() {
+fn a_removal_waits_a_second_for_slow_new_nodes_and_then_the_view_is_stale() {
     run(async |scene| {
-        let (cache, before) = synced_list(&scene, 0).await;
-        scene.limit_replies(20);
+        let (cache, before) = synced_children_cache(&scene, 0).await;
+        scene.limit_replies_per_second(20);
         let began = scene.now();
 
-        let newcomers = (0..60).map(|number| Op::create(format!("/t/{number}"), b""));
-        scene.other.multi().ops(newcomers).delete("/t/old", None).await.unwrap();
+        let new_nodes = (0..60).map(|number| Op::create(format!("/t/{number}"), b""));
+        scene.other.multi().ops(new_nodes).delete("/t/old", None).await.unwrap();
         let view = cache.changed(&before).await.unwrap();
 
         assert_eq!(scene.now().saturating_since(began).as_secs(), 1);
@@ -85,12 +90,12 @@ fn a_removal_waits_a_second_for_slow_newcomers_and_then_the_view_is_stale() {
 
 #[test]
 fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
-    // A node lives for so many changes, so many milliseconds apart. The first are too brief to
-    // read.
+    // A node is created every `interval` ms, and deleted `lifetime` steps later. In the first case,
+    // it is gone before the cache can read it.
     for (lifetime, interval) in [(1, 5), (20, 25)] {
         run(async |scene| {
-            let (cache, _) = synced_list(&scene, 0).await;
-            scene.limit_replies(200);
+            let (cache, _) = synced_children_cache(&scene, 0).await;
+            scene.limit_replies_per_second(200);
 
             for number in 0..300 {
                 scene.other.create(&format!("/t/{number}"), b"").await.unwrap();
@@ -100,7 +105,7 @@ fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
                 if number == 100 {
                     scene.other.delete("/t/old").await.unwrap();
                 }
-                scene.sleep(interval).await;
+                scene.sleep_ms(interval).await;
 
                 assert!(!cache.snapshot().is_stale());
                 assert!(number < 130 || cache.get("old").is_none());

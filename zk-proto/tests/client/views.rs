@@ -1,6 +1,9 @@
-//! What views cost and show after reconnects, in bursts, and without permission.
+//! Caches and the recipes built on them: what their snapshots (*views*) show, and how many reads
+//! they need, after reconnects, in bursts of changes, and without read permission.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
-use crate::{prelude::*, withheld::on_both};
+use crate::{prelude::*, withheld::on_3_8_and_3_9};
 
 const NO_AUTH: Error = Error::Server(ErrorCode::NoAuth);
 
@@ -13,24 +16,43 @@ async fn fill(scene: &Scene, nodes: usize, bytes: usize) {
     scene.other.multi().create("/t", b"").ops(children).await.unwrap();
 }
 
+#[derive(Debug, PartialEq)]
+struct Reads {
+    get_data: usize,
+    exists: usize,
+}
+
 /// Returns how many `getData` and `exists` a change causes.
-async fn reads(scene: &Scene, change: impl IntoFuture) -> (usize, usize) {
-    let data = scene.sent(OpCode::GetData);
-    let stats = scene.sent(OpCode::Exists);
+async fn count_reads(scene: &Scene, change: impl IntoFuture) -> Reads {
+    let data = scene.sent_count(OpCode::GetData);
+    let stats = scene.sent_count(OpCode::Exists);
     change.await;
-    scene.sleep(1_000).await;
-    (scene.sent(OpCode::GetData) - data, scene.sent(OpCode::Exists) - stats)
+    scene.sleep_ms(1_000).await;
+    Reads { get_data: scene.sent_count(OpCode::GetData) - data, exists: scene.sent_count(OpCode::Exists) - stats }
 }
 
 #[test]
 fn after_a_reconnect_a_cache_reads_the_data_that_differs_or_is_small() {
-    for (nodes, bytes, expected) in [(20, 1_000, (1, 20)), (200, 1_000, (1, 200)), (200, 128, (200, 0))] {
+    #[derive(Debug)]
+    struct Case {
+        nodes: usize,
+        bytes: usize,
+        expected: Reads,
+    }
+    let cases = [
+        Case { nodes: 20, bytes: 1_000, expected: Reads { get_data: 1, exists: 20 } },
+        Case { nodes: 200, bytes: 1_000, expected: Reads { get_data: 1, exists: 200 } },
+        Case { nodes: 200, bytes: 128, expected: Reads { get_data: 200, exists: 0 } },
+    ];
+    for case in cases {
+        println!("{case:?}");
+        let Case { nodes, bytes, expected } = case;
         run(async |scene| {
             fill(&scene, nodes, bytes).await;
             let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
             cache.synced().await.unwrap();
 
-            let counted = reads(&scene, scene.offline(scene.other.set_data("/t/1", vec![b'y'; bytes]))).await;
+            let counted = count_reads(&scene, scene.offline(scene.other.set_data("/t/1", vec![b'y'; bytes]))).await;
             scene.other.set_data("/t/2", b"watched").await.unwrap();
             scene.settle().await;
 
@@ -42,14 +64,14 @@ fn after_a_reconnect_a_cache_reads_the_data_that_differs_or_is_small() {
 }
 
 #[test]
-fn reads_of_promised_nodes_share_requests_after_a_reconnect_too() {
+fn reads_of_small_nodes_are_batched_after_a_reconnect() {
     run(async |scene| {
         fill(&scene, 200, 1_000).await;
         let cache = TreeCache::new(&scene.client.with_small_nodes(1_000), "/t").unwrap();
         cache.synced().await.unwrap();
         let before = scene.requests().len();
 
-        scene.offline(async {}).await;
+        scene.drop_connection().await;
         cache.synced().await.unwrap();
 
         assert!(scene.requests().len() - before < 20, "{:?}", scene.requests());
@@ -63,15 +85,15 @@ fn a_node_cache_reads_large_data_again_only_if_it_differs() {
         let cache = NodeCache::new(&scene.client, "/t/0").unwrap();
         let first = cache.when(|view| view.is_initialized().then(|| view.clone())).await.unwrap();
 
-        assert_eq!(reads(&scene, scene.offline(async {})).await, (0, 1));
+        assert_eq!(count_reads(&scene, scene.drop_connection()).await, Reads { get_data: 0, exists: 1 });
         assert_eq!(cache.current(), first);
-        reads(&scene, scene.offline(scene.other.set_data("/t/0", b"new"))).await;
+        count_reads(&scene, scene.offline(scene.other.set_data("/t/0", b"new"))).await;
         assert_eq!(cache.current().data().unwrap(), "new");
     });
 }
 
 #[test]
-fn a_comparison_notices_a_restore_that_uses_the_same_zxids_and_versions() {
+fn a_resync_notices_a_restore_that_uses_the_same_zxids_and_versions() {
     run(async |scene| {
         fill(&scene, 1, 1_000).await;
         let tree = TreeCache::new(&scene.client, "/t").unwrap();
@@ -83,10 +105,10 @@ fn a_comparison_notices_a_restore_that_uses_the_same_zxids_and_versions() {
         let lost = writer.set_data("/t/0", first).await.unwrap();
         scene.settle().await;
 
-        scene.restore(backup, false);
+        scene.restore(backup);
         let kept = scene.new_client().set_data("/t/0", second.clone()).await.unwrap();
         scene.admit_all();
-        scene.sleep(10_000).await;
+        scene.sleep_ms(10_000).await;
 
         assert_eq!((lost.mzxid, lost.version), (kept.mzxid, kept.version));
         assert_eq!([&tree.get("/t/0").unwrap().data, node.current().data().unwrap()], [&second; 2]);
@@ -94,8 +116,8 @@ fn a_comparison_notices_a_restore_that_uses_the_same_zxids_and_versions() {
 }
 
 #[test]
-fn a_comparison_notices_that_a_node_has_become_unreadable() {
-    on_both(async |scene| {
+fn a_resync_notices_that_a_node_has_become_unreadable() {
+    on_3_8_and_3_9(async |scene| {
         fill(scene, 1, 1_000).await;
         let cache = TreeCache::new(&scene.client, "/t").unwrap();
         cache.synced().await.unwrap();
@@ -111,33 +133,34 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
     run(async |scene| {
         fill(&scene, 3_000, 1).await;
         let tree = TreeCache::new(&scene.client, "/t").unwrap();
-        let list = ChildrenCache::new(&scene.client, "/t").unwrap();
-        let synced = (tree.synced().await.unwrap().synced(), list.synced().await.unwrap().synced());
+        let children_cache = ChildrenCache::new(&scene.client, "/t").unwrap();
+        let synced = (tree.synced().await.unwrap().synced(), children_cache.synced().await.unwrap().synced());
 
         let sets = scene.other.multi().ops(paths(2_000).map(|path| Op::set_data(path, b"y", None)));
-        assert_eq!(reads(&scene, sets).await, (2 * 2_000, 0));
+        assert_eq!(count_reads(&scene, sets).await, Reads { get_data: 2 * 2_000, exists: 0 });
         assert_eq!(tree.snapshot().iter().filter(|(_, node)| node.data == "y").count(), 2_000);
         let deletes = scene.other.multi().ops(paths(2_000).map(|path| Op::delete(path, None)));
-        assert_eq!(reads(&scene, deletes).await, (1, 0));
+        assert_eq!(count_reads(&scene, deletes).await, Reads { get_data: 1, exists: 0 });
 
-        assert_eq!((tree.snapshot().len(), list.snapshot().len()), (1_001, 1_000));
-        assert_eq!((tree.snapshot().synced(), list.snapshot().synced()), synced, "neither was stale");
+        assert_eq!(tree.snapshot().len(), 1_001);
+        assert_eq!(children_cache.snapshot().len(), 1_000);
+        assert_eq!((tree.snapshot().synced(), children_cache.snapshot().synced()), synced, "neither was stale");
     });
 }
 
 #[test]
 fn views_fail_until_they_may_read_their_root() {
-    on_both(async |scene| {
+    on_3_8_and_3_9(async |scene| {
         fill(scene, 3, 1).await;
         scene.hide("/t").await;
         let tree = TreeCache::new(&scene.client, "/t").unwrap();
-        let list = ChildrenCache::new(&scene.client, "/t").unwrap();
+        let children_cache = ChildrenCache::new(&scene.client, "/t").unwrap();
         let map = SharedMap::new(&scene.client, "/t", Utf8).unwrap();
         let members = Group::new(&scene.client, "/t").unwrap().members().unwrap();
         let sizes = async || {
             [
                 tree.synced().await.map(|view| view.len() - 1),
-                list.settled(SECOND).await.map(|view| view.len()),
+                children_cache.settled(SECOND).await.map(|view| view.len()),
                 map.ready().await.map(|view| view.iter().count()),
                 members.synced().await.map(|view| view.len()),
             ]
@@ -146,16 +169,16 @@ fn views_fail_until_they_may_read_their_root() {
         assert_eq!(sizes().await, [const { Err(NO_AUTH) }; 4]);
         assert!(map.current().is_stale() && !tree.snapshot().is_initialized());
         scene.show("/t").await;
-        scene.sleep(3_000).await;
+        scene.sleep_ms(3_000).await;
         assert_eq!(sizes().await, [const { Ok(3) }; 4]);
 
         scene.hide("/t").await;
-        scene.sleep(60_000).await;
+        scene.sleep_ms(60_000).await;
         assert_eq!(sizes().await, [Err(NO_AUTH), Err(NO_AUTH), Ok(3), Err(NO_AUTH)]);
-        assert!(map.current().is_stale() && list.snapshot().len() == 3);
+        assert!(map.current().is_stale() && children_cache.snapshot().len() == 3);
         scene.other.create("/t/new", b"x").await.unwrap();
         scene.show("/t").await;
-        scene.sleep(70_000).await;
+        scene.sleep_ms(70_000).await;
         assert_eq!(sizes().await, [const { Ok(4) }; 4]);
     });
 }
@@ -167,7 +190,7 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
             fill(&scene, size, 1).await;
             let mut events = Group::new(&scene.client, "/t").unwrap().members().unwrap().events();
             while events.next().await != Some(GroupEvent::Synced) {}
-            scene.limit_replies(100);
+            scene.limit_replies_per_second(100);
 
             scene
                 .other
@@ -194,7 +217,7 @@ fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() 
         }
         let cache = TreeCache::new(&scene.client, "/t").unwrap();
         let mut view = cache.synced().await.unwrap();
-        scene.limit_replies(100);
+        scene.limit_replies_per_second(100);
 
         for app in apps {
             scene.other.create(&format!("{app}/v2"), b"").await.unwrap();
@@ -220,13 +243,13 @@ fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
         cache.synced().await.unwrap();
         let shown = || ["/t/old", "/t/new"].map(|path| cache.get(path).is_some());
         // The cache reads the first new node, and gets no reply for the second.
-        scene.set_filter(|_, request| (request.path.as_deref() == Some("/t/new")).then_some(Fault::Stall));
+        scene.set_fault_filter(|_, request| (request.path.as_deref() == Some("/t/new")).then_some(Fault::Stall));
         scene.other.multi().create("/t/first", b"").delete("/t/old", None).create("/t/new", b"").await.unwrap();
-        scene.sleep(100).await;
+        scene.sleep_ms(100).await;
 
         let in_outage = scene.offline(async {
-            scene.sleep(5_000).await;
-            scene.stop_refusing();
+            scene.sleep_ms(5_000).await;
+            scene.clear_fault_filter();
             shown()
         });
 
@@ -241,28 +264,29 @@ fn a_tree_that_one_transaction_replaces_is_read_once_and_its_list_stays_whole() 
     run(async |scene| {
         fill(&scene, 300, 1).await;
         let tree = TreeCache::new(&scene.client, "/t").unwrap();
-        let list = ChildrenCache::new(&scene.other, "/t").unwrap();
+        let children_cache = ChildrenCache::new(&scene.other, "/t").unwrap();
         tree.synced().await.unwrap();
-        let mut view = list.synced().await.unwrap();
+        let mut view = children_cache.synced().await.unwrap();
         let deletes = paths(300).chain(["/t".into()]).map(|path| Op::delete(path, None));
         let swap =
             scene.other.multi().ops(deletes).create("/t", b"").ops(paths(300).map(|path| Op::create(path, b"y")));
 
-        let (data, _) = reads(&scene, async {
+        let reads = count_reads(&scene, async {
             swap.await.unwrap();
             while view.iter().any(|(_, node)| node.data != "y") {
-                view = list.changed(&view).await.unwrap();
+                view = children_cache.changed(&view).await.unwrap();
                 assert_eq!(view.len(), 300);
             }
         })
         .await;
 
-        assert_eq!((data, tree.snapshot().iter().filter(|(_, node)| node.data == "y").count()), (301, 300));
+        assert_eq!(reads.get_data, 301);
+        assert_eq!(tree.snapshot().iter().filter(|(_, node)| node.data == "y").count(), 300);
     });
 }
 
 #[test]
-fn a_list_that_grows_long_does_not_become_stale() {
+fn a_children_cache_stays_fresh_when_it_switches_to_one_watch() {
     run(async |scene| {
         fill(&scene, 100, 1).await;
         let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
@@ -277,7 +301,7 @@ fn a_list_that_grows_long_does_not_become_stale() {
 }
 
 #[test]
-fn a_long_list_has_single_watches_only_while_much_happens_below_its_children() {
+fn a_large_children_cache_watches_each_child_only_while_grandchildren_are_busy() {
     run(async |scene| {
         fill(&scene, 150, 1).await;
         scene.other.create("/t/0/below", b"").await.unwrap();
@@ -285,7 +309,7 @@ fn a_long_list_has_single_watches_only_while_much_happens_below_its_children() {
         cache.synced().await.unwrap();
         let watches_after = async |changes, millis| {
             scene.other.multi().ops((0..changes).map(|_| Op::set_data("/t/0/below", b"", None))).await.unwrap();
-            scene.sleep(millis).await;
+            scene.sleep_ms(millis).await;
             scene.server().watches().len()
         };
 
@@ -301,19 +325,19 @@ fn a_long_list_has_single_watches_only_while_much_happens_below_its_children() {
 
 #[test]
 fn a_view_that_is_denied_a_child_checks_its_root() {
-    on_both(async |scene| {
+    on_3_8_and_3_9(async |scene| {
         fill(scene, 200, 1).await;
         let map = SharedMap::new(&scene.client, "/t", Utf8).unwrap();
-        let list = ChildrenCache::new(&scene.client, "/t").unwrap();
+        let children_cache = ChildrenCache::new(&scene.client, "/t").unwrap();
         // The checks have passed the root by then.
-        scene.sleep(30_000).await;
-        assert!(!map.current().is_stale() && !list.snapshot().is_stale());
+        scene.sleep_ms(30_000).await;
+        assert!(!map.current().is_stale() && !children_cache.snapshot().is_stale());
 
         for path in paths(200).chain(["/t".to_owned()]) {
             scene.hide(&path).await;
         }
-        scene.sleep(15_000).await;
+        scene.sleep_ms(15_000).await;
 
-        assert!(map.current().is_stale() && list.snapshot().is_stale());
+        assert!(map.current().is_stale() && children_cache.snapshot().is_stale());
     });
 }

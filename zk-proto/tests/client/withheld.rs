@@ -1,19 +1,22 @@
-//! Recipes whose events a server withholds or delays, because it may not tell a client about a node
-//! or is too busy to set a watch; and what the checks for that cost. `every_recipe::unseen` has the
-//! plain case for each recipe.
+//! Recipes recover from watch events that a server withholds.
+//!
+//! A server sends no event for a node that the client may not read (a *hidden* node), and a
+//! throttled server may not set a watch at all. So recipes periodically check their nodes with
+//! `exists`. These tests cover special cases and the cost of those checks;
+//! `every_recipe::withheld_events` has the basic case for each recipe.
 
 use std::pin::pin;
 
 use crate::prelude::*;
 
 /// The default milliseconds between two checks of a client: a sixth of the session timeout.
-const TURN: u64 = 1_667;
+const CHECK_INTERVAL_MS: u64 = 1_667;
 
 /// The documented time in which a recipe notices a withheld change, if its client watches up to
 /// four nodes.
-pub(crate) const BOUND: u64 = 5 * TURN;
+pub(crate) const DETECTION_MS: u64 = 5 * CHECK_INTERVAL_MS;
 
-pub(crate) const MOMENT: u64 = 10;
+pub(crate) const MOMENT_MS: u64 = 10;
 
 fn defaults() -> Builder {
     Builder::new("server").unwrap()
@@ -24,7 +27,7 @@ fn owner() -> AuthInfo {
 }
 
 /// Runs a script in which the second client may use hidden nodes.
-fn on(version: Version, builder: Builder, script: impl AsyncFn(&Scene)) {
+fn run_on(version: Version, builder: Builder, script: impl AsyncFn(&Scene)) {
     let script = async |scene: Scene| {
         scene.connect().await;
         scene.other.add_auth(owner()).await.unwrap();
@@ -34,9 +37,9 @@ fn on(version: Version, builder: Builder, script: impl AsyncFn(&Scene)) {
 }
 
 /// Runs a script on a server that allows every `exists`, and on one that checks the ACL.
-pub(crate) fn on_both(script: impl AsyncFn(&Scene)) {
-    on(Version::V3_8, defaults(), &script);
-    on(Version::V3_9, defaults(), &script);
+pub(crate) fn on_3_8_and_3_9(script: impl AsyncFn(&Scene)) {
+    run_on(Version::V3_8, defaults(), &script);
+    run_on(Version::V3_9, defaults(), &script);
 }
 
 impl Scene {
@@ -55,32 +58,33 @@ impl Scene {
     }
 
     /// Hides all nodes during a change, also those that the given client creates.
-    pub(crate) async fn unseen(&self, change: impl AsyncFnOnce(&Client)) {
+    pub(crate) async fn change_without_events(&self, change: impl AsyncFnOnce(&Client)) {
         for path in self.acls().keys() {
             self.hide(path).await;
         }
         change(&self.new_client_with(|builder| builder.auth(owner()).default_acl(&Acl::creator_all()))).await;
-        self.sleep(MOMENT).await;
+        self.sleep_ms(MOMENT_MS).await;
         for path in self.acls().keys() {
             self.show(path).await;
         }
     }
 
-    /// Lets a waiter begin, makes the change that it waits for unseen, and returns its result.
-    pub(crate) async fn notices<T>(&self, waiter: impl Future<Output = T>, change: impl AsyncFnOnce(&Client)) -> T {
+    /// Starts `waiter`, and makes `change` without events. Asserts that the waiter still completes,
+    /// and returns its result.
+    pub(crate) async fn assert_notices<T>(
+        &self,
+        waiter: impl Future<Output = T>,
+        change: impl AsyncFnOnce(&Client),
+    ) -> T {
         let mut waiter = pin!(waiter);
-        assert!(self.within(MOMENT, &mut waiter).await.is_none(), "it has to wait");
-        self.unseen(change).await;
-        assert!(self.within(MOMENT, &mut waiter).await.is_none(), "the event was withheld");
-        self.within(BOUND, waiter).await.expect("it notices the change")
+        assert!(self.within(MOMENT_MS, &mut waiter).await.is_none(), "it has to wait");
+        self.change_without_events(change).await;
+        assert!(self.within(MOMENT_MS, &mut waiter).await.is_none(), "the event was withheld");
+        self.within(DETECTION_MS, waiter).await.expect("it notices the change")
     }
 
     async fn within<T>(&self, millis: u64, future: impl Future<Output = T>) -> Option<T> {
         self.other.timeout(Duration::from_millis(millis), future).await.ok()
-    }
-
-    pub(crate) fn sent(&self, op: OpCode) -> usize {
-        self.requests().iter().filter(|request| request.op == op).count()
     }
 
     /// Creates `/app` with numbered children.
@@ -93,29 +97,29 @@ impl Scene {
 }
 
 #[test]
-fn a_semaphore_is_acquired_after_its_maximum_was_raised_unseen() {
-    on_both(async |scene| {
+fn a_semaphore_is_acquired_after_its_maximum_was_raised_while_hidden() {
+    on_3_8_and_3_9(async |scene| {
         scene.other.create("/max", &1_i32.to_be_bytes()).await.unwrap();
         let semaphore = Semaphore::new(&scene.client, "/a", Maximum::Node("/max".into())).unwrap();
         let raise = async |owner: &Client| _ = owner.set_data("/max", &2_i32.to_be_bytes()).await.unwrap();
 
-        assert_eq!(scene.notices(semaphore.acquire_many(2), raise).await.unwrap().len(), 2);
+        assert_eq!(scene.assert_notices(semaphore.acquire_many(2), raise).await.unwrap().len(), 2);
     });
 }
 
 #[test]
-fn a_worker_takes_an_item_that_was_put_unseen() {
-    on_both(async |scene| {
+fn a_worker_takes_an_item_that_was_put_while_hidden() {
+    on_3_8_and_3_9(async |scene| {
         let queue = WorkQueue::new(&scene.client, "/a").unwrap();
         let put = async |owner: &Client| _ = WorkQueue::new(owner, "/a").unwrap().put(b"item").await.unwrap();
 
-        assert_eq!(scene.notices(queue.take(), put).await.unwrap().item().data(), "item");
+        assert_eq!(scene.assert_notices(queue.take(), put).await.unwrap().item().data(), "item");
     });
 }
 
 #[test]
 fn a_busy_consumer_of_a_long_queue_finds_an_item_that_was_hidden_at_first() {
-    on_both(async |scene| {
+    on_3_8_and_3_9(async |scene| {
         let [consumer, producer] = [&scene.client, &scene.other].map(|one| PriorityQueue::new(one, "/a").unwrap());
         for _ in 0..200 {
             _ = producer.put(5, b"later").await.unwrap();
@@ -128,7 +132,7 @@ fn a_busy_consumer_of_a_long_queue_finds_an_item_that_was_hidden_at_first() {
         scene.show(&urgent).await;
 
         for _ in 0..10 {
-            scene.sleep(BOUND / 10).await;
+            scene.sleep_ms(DETECTION_MS / 10).await;
             _ = consumer.take().await.unwrap();
         }
 
@@ -141,37 +145,37 @@ async fn wait_at_barrier(scene: &Scene) -> impl Future<Output = Result<(), Optio
     Barrier::new(&scene.other, "/a").unwrap().set().await.unwrap();
     let barrier = Barrier::new(&scene.client, "/a").unwrap();
     let mut wait = Box::pin(async move { barrier.wait().await.map_err(|error| error.code()) });
-    assert_eq!(scene.within(MOMENT, &mut wait).await, None);
+    assert_eq!(scene.within(MOMENT_MS, &mut wait).await, None);
     wait
 }
 
 #[test]
 fn a_wait_survives_one_denied_check_and_fails_after_the_second() {
-    on(Version::V3_9, defaults(), async |scene| {
+    run_on(Version::V3_9, defaults(), async |scene| {
         let mut wait = wait_at_barrier(scene).await;
-        let before = scene.sent(OpCode::Exists);
+        let before = scene.sent_count(OpCode::Exists);
 
         scene.hide("/a").await;
-        while scene.sent(OpCode::Exists) == before {
-            assert_eq!(scene.within(MOMENT, &mut wait).await, None);
+        while scene.sent_count(OpCode::Exists) == before {
+            assert_eq!(scene.within(MOMENT_MS, &mut wait).await, None);
         }
         scene.show("/a").await;
-        assert_eq!(scene.within(3 * BOUND, &mut wait).await, None);
+        assert_eq!(scene.within(3 * DETECTION_MS, &mut wait).await, None);
         scene.hide("/a").await;
 
-        assert_eq!(scene.within(2 * BOUND, wait).await, Some(Err(Some(ErrorCode::NoAuth))));
+        assert_eq!(scene.within(2 * DETECTION_MS, wait).await, Some(Err(Some(ErrorCode::NoAuth))));
     });
 }
 
 #[test]
 fn a_cache_finds_a_change_whose_replayed_event_was_withheld() {
     for (version, is_withheld) in [(Version::V3_8, false), (Version::V3_9, true)] {
-        on(version, defaults(), async |scene| {
+        run_on(version, defaults(), async |scene| {
             scene.other.create("/a", b"old").await.unwrap();
             scene.other.create("/b", b"old").await.unwrap();
             let cache = NodeCache::new(&scene.client, "/a").unwrap();
             let (_, _, mut watch) = scene.client.get_data("/b").watch().await.unwrap();
-            scene.sleep(MOMENT).await;
+            scene.sleep_ms(MOMENT_MS).await;
 
             scene
                 .offline(async {
@@ -181,9 +185,9 @@ fn a_cache_finds_a_change_whose_replayed_event_was_withheld() {
                     }
                 })
                 .await;
-            assert_eq!(scene.within(BOUND, watch.next()).await.is_none(), is_withheld);
+            assert_eq!(scene.within(DETECTION_MS, watch.next()).await.is_none(), is_withheld);
             scene.show("/a").await;
-            scene.sleep(2 * BOUND).await;
+            scene.sleep_ms(2 * DETECTION_MS).await;
 
             assert_eq!(cache.current().data().unwrap(), "new");
         });
@@ -192,20 +196,27 @@ fn a_cache_finds_a_change_whose_replayed_event_was_withheld() {
 
 #[test]
 fn a_throttled_check_is_made_again() {
-    on_both(async |scene| {
+    on_3_8_and_3_9(async |scene| {
         let wait = wait_at_barrier(scene).await;
 
         scene.delete_hidden("/a").await;
         scene.server().throttle_request(OpCode::Exists);
 
-        assert_eq!(scene.within(2 * BOUND, wait).await, Some(Ok(())));
+        assert_eq!(scene.within(2 * DETECTION_MS, wait).await, Some(Ok(())));
     });
 }
 
-/// Returns a synced cache with one recursive watch, or with watches on each node.
-async fn tree_cache(scene: &Scene, watches_each: bool) -> TreeCache {
+/// How a tree cache watches its nodes.
+#[derive(Clone, Copy, PartialEq)]
+enum Watches {
+    Recursive,
+    PerNode,
+}
+
+/// Returns a synced cache of `/app`.
+async fn tree_cache(scene: &Scene, watches: Watches) -> TreeCache {
     let builder = TreeCache::builder(&scene.client, "/app").unwrap();
-    let cache = if watches_each { builder.watch_each_node().start() } else { builder.start() };
+    let cache = if watches == Watches::PerNode { builder.watch_each_node().start() } else { builder.start() };
     scene.within(1_000, cache.synced()).await.unwrap().unwrap();
     assert_current(&cache, scene);
     cache
@@ -223,11 +234,11 @@ fn assert_current(cache: &TreeCache, scene: &Scene) {
 }
 
 #[test]
-fn a_tree_cache_finds_nodes_that_were_deleted_created_and_changed_unseen() {
-    for watches_each in [false, true] {
-        on_both(async |scene| {
+fn a_tree_cache_finds_nodes_that_were_deleted_created_and_changed_while_hidden() {
+    for watches in [Watches::Recursive, Watches::PerNode] {
+        on_3_8_and_3_9(async |scene| {
             scene.fill(3).await;
-            let cache = tree_cache(scene, watches_each).await;
+            let cache = tree_cache(scene, watches).await;
             let change = async |owner: &Client| {
                 owner.set_data("/app/0", b"new").await.unwrap();
                 owner.create("/app/1/below", b"").await.unwrap();
@@ -235,14 +246,14 @@ fn a_tree_cache_finds_nodes_that_were_deleted_created_and_changed_unseen() {
                 owner.create("/app/3/below", b"").parents().await.unwrap();
             };
 
-            scene.unseen(change).await;
+            scene.change_without_events(change).await;
             assert_eq!(cache.children("/app"), ["0", "1", "2"], "the events were withheld");
-            scene.sleep(BOUND).await;
+            scene.sleep_ms(DETECTION_MS).await;
 
             assert_current(&cache, scene);
             scene.other.set_data("/app/0", b"newer").await.unwrap();
             scene.other.create("/app/4", b"").await.unwrap();
-            scene.sleep(MOMENT).await;
+            scene.sleep_ms(MOMENT_MS).await;
             assert_current(&cache, scene);
         });
     }
@@ -250,15 +261,15 @@ fn a_tree_cache_finds_nodes_that_were_deleted_created_and_changed_unseen() {
 
 #[test]
 fn a_tree_cache_reports_a_node_as_long_as_it_is_hidden() {
-    on_both(async |scene| {
+    on_3_8_and_3_9(async |scene| {
         scene.fill(0).await;
-        let cache = tree_cache(scene, false).await;
+        let cache = tree_cache(scene, Watches::Recursive).await;
 
         scene.other.create("/app/new", b"").acl(&Acl::creator_all()).await.unwrap();
-        scene.sleep(BOUND).await;
+        scene.sleep_ms(DETECTION_MS).await;
         assert_eq!(cache.snapshot().errors()["/app/new"].code(), Some(ErrorCode::NoAuth));
         scene.show("/app/new").await;
-        scene.sleep(BOUND).await;
+        scene.sleep_ms(DETECTION_MS).await;
 
         assert_current(&cache, scene);
     });
@@ -266,14 +277,14 @@ fn a_tree_cache_reports_a_node_as_long_as_it_is_hidden() {
 
 #[test]
 fn a_large_cache_finds_a_change_of_its_last_node_within_its_bound() {
-    on_both(async |scene| {
+    on_3_8_and_3_9(async |scene| {
         scene.fill(199).await;
         let cache = ChildrenCache::new(&scene.client, "/app").unwrap();
         cache.synced().await.unwrap();
 
         // The last one in the order of names.
-        scene.unseen(async |owner| _ = owner.set_data("/app/99", b"new").await.unwrap()).await;
-        scene.sleep(TURN * (1 + 200)).await;
+        scene.change_without_events(async |owner| _ = owner.set_data("/app/99", b"new").await.unwrap()).await;
+        scene.sleep_ms(CHECK_INTERVAL_MS * (1 + 200)).await;
 
         assert_eq!(cache.get("99").unwrap().data, "new");
     });
@@ -283,15 +294,15 @@ fn a_large_cache_finds_a_change_of_its_last_node_within_its_bound() {
 fn a_tree_cache_is_stale_until_a_busy_server_has_set_its_watch_again() {
     run(async |scene| {
         scene.fill(0).await;
-        let cache = tree_cache(&scene, false).await;
+        let cache = tree_cache(&scene, Watches::Recursive).await;
 
         (0..3).for_each(|_| scene.server().throttle_request(OpCode::SetWatches2));
-        scene.offline(async {}).await;
+        scene.drop_connection().await;
         for refusals in 1..=3 {
-            while scene.sent(OpCode::SetWatches2) < refusals {
-                scene.sleep(MOMENT).await;
+            while scene.sent_count(OpCode::SetWatches2) < refusals {
+                scene.sleep_ms(MOMENT_MS).await;
             }
-            scene.sleep(MOMENT).await;
+            scene.sleep_ms(MOMENT_MS).await;
             assert!(cache.snapshot().is_stale());
         }
         scene.other.set_data("/app", b"new").await.unwrap();
@@ -303,29 +314,29 @@ fn a_tree_cache_is_stale_until_a_busy_server_has_set_its_watch_again() {
 
 #[test]
 fn a_cache_repeats_throttled_reads_with_back_off_and_is_stale_meanwhile() {
-    for watches_each in [false, true] {
+    for watches in [Watches::Recursive, Watches::PerNode] {
         run(async |scene| {
             scene.fill(0).await;
             scene.server().throttle_request(OpCode::GetData);
-            let cache = tree_cache(&scene, watches_each).await;
+            let cache = tree_cache(&scene, watches).await;
 
             (0..7).for_each(|_| scene.server().throttle_request(OpCode::GetData));
             scene.other.set_data("/app", b"new").await.unwrap();
-            scene.sleep(1_000).await;
+            scene.sleep_ms(1_000).await;
             assert!(cache.snapshot().is_stale());
-            scene.sleep(4_000).await;
+            scene.sleep_ms(4_000).await;
 
             assert_current(&cache, &scene);
         });
     }
 }
 
-/// Returns the number of `exists` in some time, and checks that only heartbeats and so many
-/// `sync` requests come besides.
+/// Counts the `exists` requests during `millis`. Asserts that the only other requests are pings,
+/// and `syncs` syncs.
 async fn checks_in(millis: u64, syncs: usize, scene: &Scene) -> u64 {
-    scene.sleep(MOMENT).await;
+    scene.sleep_ms(MOMENT_MS).await;
     let before = scene.requests().len();
-    scene.sleep(millis).await;
+    scene.sleep_ms(millis).await;
     let requests = scene.requests().split_off(before);
     let (checks, others): (Vec<_>, Vec<_>) =
         requests.iter().map(|request| request.op).partition(|op| *op == OpCode::Exists);
@@ -350,66 +361,82 @@ async fn watch_many(scene: &Scene) -> (TreeCache, Vec<NodeCache>) {
 
 #[test]
 fn an_idle_client_sends_few_requests_whatever_it_holds_and_watches() {
-    for (seconds, locks, has_caches) in [(10, 1, false), (10, 0, true), (10, 20, true), (30, 20, true)] {
-        on(Version::V3_9, defaults().session_timeout(Duration::from_secs(seconds)), async |scene| {
+    #[derive(Debug)]
+    struct Case {
+        timeout_secs: u64,
+        locks: u64,
+        has_caches: bool,
+    }
+    let cases = [
+        Case { timeout_secs: 10, locks: 1, has_caches: false },
+        Case { timeout_secs: 10, locks: 0, has_caches: true },
+        Case { timeout_secs: 10, locks: 20, has_caches: true },
+        Case { timeout_secs: 30, locks: 20, has_caches: true },
+    ];
+    for case in cases {
+        println!("{case:?}");
+        let Case { timeout_secs, locks, has_caches } = case;
+        run_on(Version::V3_9, defaults().session_timeout(Duration::from_secs(timeout_secs)), async |scene| {
             let _caches = if has_caches { Some(watch_many(scene).await) } else { None };
             let _guards = hold_locks(scene, locks).await;
             let pings = scene.client.metrics().heartbeats.count();
 
-            let checks = checks_in(seconds * 20_000, if locks > 0 { 160 } else { 0 }, scene).await;
+            // 20 session timeouts. In each, a holder sends 8 syncs, and an idle client would send 4
+            // pings.
+            let checks = checks_in(timeout_secs * 20_000, if locks > 0 { 160 } else { 0 }, scene).await;
 
             let requests = checks + scene.client.metrics().heartbeats.count() - pings;
             let heartbeats = 80;
-            let most = if has_caches { heartbeats * 3 / 2 } else { heartbeats * 5 / 4 };
-            assert!(checks >= heartbeats && requests <= most, "{checks} of {requests} with {locks} locks");
+            let max_requests = if has_caches { heartbeats * 3 / 2 } else { heartbeats * 5 / 4 };
+            assert!(checks >= heartbeats && requests <= max_requests, "{checks} of {requests} with {locks} locks");
         });
     }
 }
 
 #[test]
-fn a_holder_waits_a_turn_for_each_other_holder_and_one_for_all_caches() {
+fn detection_takes_one_more_interval_per_lock_and_one_for_all_caches() {
     for (locks, has_caches) in [(1, false), (1, true), (5, true)] {
-        on_both(async |scene| {
+        on_3_8_and_3_9(async |scene| {
             let _caches = if has_caches { Some(watch_many(scene).await) } else { None };
             for round in 0..10 {
                 let guards = hold_locks(scene, locks).await;
-                scene.sleep(TURN * round * 4 / 3).await;
+                scene.sleep_ms(CHECK_INTERVAL_MS * round * 4 / 3).await;
 
                 scene.delete_hidden(guards[0].path()).await;
 
-                let turns = 1 + locks + u64::from(has_caches);
-                assert_eq!(scene.within(TURN * turns, guards[0].lost()).await, Some(Loss::Removed));
+                let intervals = 1 + locks + u64::from(has_caches);
+                assert_eq!(scene.within(CHECK_INTERVAL_MS * intervals, guards[0].lost()).await, Some(Loss::Removed));
             }
         });
     }
 }
 
 #[test]
-fn busy_holders_leave_a_cache_its_turns() {
-    on_both(async |scene| {
+fn lock_checks_do_not_starve_cache_checks() {
+    on_3_8_and_3_9(async |scene| {
         let _guards = hold_locks(scene, 5).await;
         let cache = NodeCache::new(&scene.client, "/node").unwrap();
-        scene.sleep(60_000).await;
+        scene.sleep_ms(60_000).await;
 
         scene.other.create("/node", b"").acl(&Acl::creator_all()).await.unwrap();
         scene.show("/node").await;
-        scene.sleep(TURN * 7).await;
+        scene.sleep_ms(CHECK_INTERVAL_MS * 7).await;
 
         assert!(cache.current().data().is_some());
     });
 }
 
 #[test]
-fn a_program_gets_the_interval_that_it_sets_but_none_floods_the_server() {
+fn the_recheck_interval_is_configurable_with_a_lower_bound() {
     for (interval, expected) in [
         (None, 0..=0),
         (Some(Duration::MAX), 0..=0),
         (Some(Duration::from_secs(8)), 38..=40),
         (Some(Duration::ZERO), 2_500..=3_200),
     ] {
-        on(Version::V3_9, defaults().recheck_interval(interval), async |scene| {
+        run_on(Version::V3_9, defaults().recheck_interval(interval), async |scene| {
             let _caches = watch_many(scene).await;
-            scene.sleep(8_000).await;
+            scene.sleep_ms(8_000).await;
 
             let checks = checks_in(10_000, 0, scene).await;
 
@@ -420,15 +447,15 @@ fn a_program_gets_the_interval_that_it_sets_but_none_floods_the_server() {
 
 #[test]
 fn recipes_that_are_dropped_or_not_polled_delay_no_other_check() {
-    on_both(async |scene| {
+    on_3_8_and_3_9(async |scene| {
         let caches = watch_many(scene).await;
         let mut forgotten = wait_at_barrier(scene).await;
-        scene.within(BOUND, &mut forgotten).await;
+        scene.within(DETECTION_MS, &mut forgotten).await;
         drop(caches);
         let wait = wait_at_barrier(scene).await;
 
         scene.delete_hidden("/a").await;
 
-        assert_eq!(scene.within(BOUND, wait).await, Some(Ok(())));
+        assert_eq!(scene.within(DETECTION_MS, wait).await, Some(Ok(())));
     });
 }

@@ -1,62 +1,63 @@
-//! From a server's name to a server that answers: slow lookups and silent addresses.
+//! How the client picks one of a host name's addresses, when lookups are slow or addresses do not
+//! respond.
 
 use std::{collections::BTreeMap, net::SocketAddr, task::Poll, time::Duration};
 
 use zk_proto::{Server, client::dial, session::State};
 
-use super::{ADDRESSES, Listener, MOMENT, Network, World, address, one_host, three_hosts};
-use crate::support::{Task, config, now};
+use super::{ADDRESSES, DrivenClient, Listener, Network, TICK, address, one_host, three_hosts};
+use crate::scripted::{Task, config, expect_ready};
 
 /// Ends the connection after it has worked for a while.
-fn cut(world: &mut World, index: usize) {
-    world.client.get_data("/").send().detach();
-    world.run();
-    world.advance(Duration::from_secs(1));
-    world.net.socket(index).borrow_mut().is_closed_by_server = true;
-    world.run();
-    assert!(world.net.socket(index).borrow().is_closed_by_client);
+fn disconnect(driven: &mut DrivenClient, index: usize) {
+    driven.client.get_data("/").send().detach();
+    driven.run_until_idle();
+    driven.advance(Duration::from_secs(1));
+    driven.net.socket(index).borrow_mut().is_closed_by_server = true;
+    driven.run_until_idle();
+    assert!(driven.net.socket(index).borrow().is_closed_by_client);
 }
 
 #[test]
 fn clients_spread_evenly_over_the_addresses_of_a_name() {
     let mut counts = BTreeMap::new();
     for seed in 0..240 {
-        let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES)]), config(), seed);
-        world.connect();
-        *counts.entry(world.net.dialled().remove(0)).or_insert(0) += 1;
+        let mut driven = DrivenClient::seeded(Network::new(&[("h1", &ADDRESSES)]), config(), seed);
+        driven.connect();
+        *counts.entry(driven.net.dialled().remove(0)).or_insert(0) += 1;
     }
     assert!(counts.len() == 3 && counts.values().all(|count| (60..=100).contains(count)), "{counts:?}");
 }
 
 #[test]
-fn an_address_that_accepts_and_says_nothing_costs_half_a_second_once() {
+fn a_silent_address_delays_only_one_connect_by_half_a_second() {
     for seed in 0..20 {
-        let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES[..2])]), config(), seed);
-        world.net.set(&ADDRESSES[..1], Listener::Mute);
+        let mut driven = DrivenClient::seeded(Network::new(&[("h1", &ADDRESSES[..2])]), config(), seed);
+        driven.net.set_listener(&ADDRESSES[..1], Listener::Silent);
 
-        let took = world.connect();
+        let took = driven.connect();
         assert!(took <= Duration::from_millis(650), "seed {seed}: {took:?}");
         for _ in 0..5 {
-            let last = world.net.dialled().len() - 1;
-            cut(&mut world, last);
-            world.connect();
+            let last = driven.net.dialled().len() - 1;
+            disconnect(&mut driven, last);
+            driven.connect();
         }
 
-        let silent = world.net.dialled().iter().filter(|address| *address == ADDRESSES[0]).count();
+        let silent = driven.net.dialled().iter().filter(|address| *address == ADDRESSES[0]).count();
         assert!(silent <= 1, "seed {seed}: dialled {silent} times");
     }
 }
 
 #[test]
-fn an_address_that_takes_no_packet_costs_a_quarter_of_a_second_once() {
+fn an_unreachable_address_delays_only_one_connect_by_a_quarter_second() {
     for seed in 0..20 {
-        let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES[..2])]), config(), seed);
-        world.net.set(&ADDRESSES[..1], Listener::Unreachable);
+        let mut driven = DrivenClient::seeded(Network::new(&[("h1", &ADDRESSES[..2])]), config(), seed);
+        driven.net.set_listener(&ADDRESSES[..1], Listener::Unreachable);
 
-        let mut took = world.connect();
+        let mut took = driven.connect();
         for index in 0..5 {
-            cut(&mut world, index);
-            took += world.connect();
+            disconnect(&mut driven, index);
+            took += driven.connect();
         }
 
         assert!(took <= Duration::from_millis(300), "seed {seed}: {took:?}");
@@ -65,16 +66,16 @@ fn an_address_that_takes_no_packet_costs_a_quarter_of_a_second_once() {
 
 #[test]
 fn an_address_that_was_silent_is_used_where_there_is_no_other() {
-    let mut world = World::new(Network::new(&[("h1", &ADDRESSES[..2])]), config());
-    world.net.set(&ADDRESSES[..1], Listener::Mute);
-    world.connect();
+    let mut driven = DrivenClient::new(Network::new(&[("h1", &ADDRESSES[..2])]), config());
+    driven.net.set_listener(&ADDRESSES[..1], Listener::Silent);
+    driven.connect();
 
-    world.net.set(&ADDRESSES[..1], Listener::Answering);
-    world.net.set(&ADDRESSES[1..2], Listener::Refusing);
-    let last = world.net.dialled().len() - 1;
-    cut(&mut world, last);
+    driven.net.set_listener(&ADDRESSES[..1], Listener::Answering);
+    driven.net.set_listener(&ADDRESSES[1..2], Listener::Refusing);
+    let last = driven.net.dialled().len() - 1;
+    disconnect(&mut driven, last);
 
-    assert!(world.connect() < Duration::from_secs(1));
+    assert!(driven.connect() < Duration::from_secs(1));
 }
 
 #[test]
@@ -83,16 +84,16 @@ fn short_attempts_reach_an_address_that_was_silent_before_and_answers_now() {
         let mut config = config();
         // Shorter than the head start of an address.
         config.link_timeout = Some(Duration::from_millis(200));
-        let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES[..2])]), config, seed);
-        world.net.set(&ADDRESSES[..1], Listener::Mute);
-        world.net.set(&ADDRESSES[1..2], Listener::Unreachable);
+        let mut driven = DrivenClient::seeded(Network::new(&[("h1", &ADDRESSES[..2])]), config, seed);
+        driven.net.set_listener(&ADDRESSES[..1], Listener::Silent);
+        driven.net.set_listener(&ADDRESSES[1..2], Listener::Unreachable);
         for _ in 0..40 {
-            world.advance(MOMENT);
+            driven.advance(TICK);
         }
 
-        world.net.set(&ADDRESSES[..1], Listener::Answering);
+        driven.net.set_listener(&ADDRESSES[..1], Listener::Answering);
 
-        let took = world.connect();
+        let took = driven.connect();
         assert!(took <= Duration::from_secs(10), "seed {seed}: {took:?}");
     }
 }
@@ -102,23 +103,23 @@ fn a_client_of_a_read_only_server_moves_to_a_writable_address_of_the_same_name()
     for (seed, count) in (0..40).zip([2, 2, 3, 3].into_iter().cycle()) {
         let mut config = config();
         config.read_only = true;
-        let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES[..count])]), config, seed);
-        world.net.state().rotates_addresses = seed % 2 == 0;
-        world.net.set(&ADDRESSES[..1], Listener::WithoutQuorum);
-        world.net.set(&ADDRESSES[1..], Listener::ReadOnly);
-        world.connect();
+        let mut driven = DrivenClient::seeded(Network::new(&[("h1", &ADDRESSES[..count])]), config, seed);
+        driven.net.state().rotates_addresses = seed % 2 == 0;
+        driven.net.set_listener(&ADDRESSES[..1], Listener::WithoutQuorum);
+        driven.net.set_listener(&ADDRESSES[1..], Listener::ReadOnly);
+        driven.connect();
 
-        world.net.set(&ADDRESSES[..1], Listener::Answering);
-        (0..100).for_each(|_| world.advance(MOMENT));
+        driven.net.set_listener(&ADDRESSES[..1], Listener::Answering);
+        (0..100).for_each(|_| driven.advance(TICK));
 
-        let state = world.client.state();
+        let state = driven.client.state();
         assert!(
             matches!(state, State::Connected { read_only: false, .. }),
             "seed {seed}: {state:?} after {:?}",
-            world.net.dialled()
+            driven.net.dialled()
         );
-        let open = world.net.state().sockets.iter().filter(|socket| !socket.borrow().is_closed_by_client).count();
-        assert_eq!(open, 1, "the link that was left and those that asked are closed");
+        let open = driven.net.state().sockets.iter().filter(|socket| !socket.borrow().is_closed_by_client).count();
+        assert_eq!(open, 1, "the old connection and the probes are closed");
     }
 }
 
@@ -126,132 +127,134 @@ fn a_client_of_a_read_only_server_moves_to_a_writable_address_of_the_same_name()
 fn a_client_of_a_read_only_server_finds_an_address_that_the_name_gets_later() {
     let mut config = config();
     config.read_only = true;
-    let mut world = World::new(one_host(), config);
-    world.net.set(&ADDRESSES[..1], Listener::ReadOnly);
-    world.connect();
+    let mut driven = DrivenClient::new(one_host(), config);
+    driven.net.set_listener(&ADDRESSES[..1], Listener::ReadOnly);
+    driven.connect();
 
-    world.net.state().names.insert("h1".to_owned(), ADDRESSES.map(address).into());
-    (0..100).for_each(|_| world.advance(MOMENT));
+    driven.net.state().names.insert("h1".to_owned(), ADDRESSES.map(address).into());
+    (0..100).for_each(|_| driven.advance(TICK));
 
-    assert!(matches!(world.client.state(), State::Connected { read_only: false, .. }));
+    assert!(matches!(driven.client.state(), State::Connected { read_only: false, .. }));
 }
 
 #[test]
 fn a_session_is_rejected_only_when_all_addresses_of_the_name_are_behind() {
     for seed in 0..6 {
-        let mut world = World::seeded(Network::new(&[("h1", &ADDRESSES)]), config(), seed);
-        world.net.state().rotates_addresses = seed % 2 == 0;
-        world.connect();
-        let session = world.client.session().unwrap();
-        cut(&mut world, 0);
+        let mut driven = DrivenClient::seeded(Network::new(&[("h1", &ADDRESSES)]), config(), seed);
+        driven.net.state().rotates_addresses = seed % 2 == 0;
+        driven.connect();
+        let session = driven.client.session().unwrap();
+        disconnect(&mut driven, 0);
 
-        world.net.set(&ADDRESSES[..1], Listener::Behind);
-        world.net.set(&ADDRESSES[1..], Listener::WithoutQuorum);
-        (0..500).for_each(|_| world.advance(4 * MOMENT));
-        assert_eq!(world.client.session(), Some(session), "seed {seed}: two servers may still have the session");
+        driven.net.set_listener(&ADDRESSES[..1], Listener::Behind);
+        driven.net.set_listener(&ADDRESSES[1..], Listener::WithoutQuorum);
+        (0..500).for_each(|_| driven.advance(4 * TICK));
+        assert_eq!(driven.client.session(), Some(session), "seed {seed}: two servers may still have the session");
 
-        world.net.set(&ADDRESSES, Listener::Behind);
-        (0..500).for_each(|_| world.advance(4 * MOMENT));
-        assert_eq!(world.client.session(), None, "seed {seed}");
+        driven.net.set_listener(&ADDRESSES, Listener::Behind);
+        (0..500).for_each(|_| driven.advance(4 * TICK));
+        assert_eq!(driven.client.session(), None, "seed {seed}");
     }
 }
 
 #[test]
 fn a_lookup_that_takes_longer_than_an_attempt_is_not_thrown_away() {
-    // A lookup takes this long if the first name server is dead, and longer.
+    // A lookup takes 5 s or more if the first name server is down.
     for seconds in [5, 20] {
-        let mut world = World::new(one_host(), config());
-        world.net.slow_down_lookups(Duration::from_secs(seconds));
+        let mut driven = DrivenClient::new(one_host(), config());
+        driven.net.slow_down_lookups(Duration::from_secs(seconds));
 
-        let took = world.connect();
+        let took = driven.connect();
 
         assert!(took <= Duration::from_secs(seconds + 5), "a lookup of {seconds} s: {took:?}");
-        assert_eq!(world.net.state().lookups, 1, "one lookup served");
+        assert_eq!(driven.net.state().lookups, 1, "one lookup is enough");
     }
 }
 
 #[test]
-fn a_name_server_that_is_down_does_not_cost_a_session() {
-    let mut world = World::new(one_host(), config());
-    world.connect();
+fn a_session_survives_a_dns_outage() {
+    let mut driven = DrivenClient::new(one_host(), config());
+    driven.connect();
 
-    world.net.slow_down_lookups(Duration::from_secs(1_000));
+    driven.net.slow_down_lookups(Duration::from_secs(1_000));
     for index in 0..5 {
-        cut(&mut world, index);
-        assert!(world.connect() <= Duration::from_millis(150), "by the address of before");
+        disconnect(&mut driven, index);
+        assert!(driven.connect() <= Duration::from_millis(150), "the cached address is used");
     }
 
-    assert_eq!(world.net.state().lookups, 2, "the one that hangs is not asked for again");
+    assert_eq!(driven.net.state().lookups, 2, "the hanging lookup is not restarted");
 }
 
 #[test]
 fn a_new_session_does_not_use_the_addresses_found_earlier() {
     let mut config = config();
-    config.give_up_after = Some(MOMENT);
-    let mut world = World::new(one_host(), config);
-    world.connect();
+    config.give_up_after = Some(TICK);
+    let mut driven = DrivenClient::new(one_host(), config);
+    driven.connect();
 
-    world.net.slow_down_lookups(Duration::from_secs(5));
-    cut(&mut world, 0);
+    driven.net.slow_down_lookups(Duration::from_secs(5));
+    disconnect(&mut driven, 0);
 
-    assert!(world.connect() >= Duration::from_secs(5));
+    assert!(driven.connect() >= Duration::from_secs(5));
 }
 
 #[test]
 fn a_server_that_answers_after_three_seconds_is_reached() {
     for (list, net) in [("h1", one_host()), ("h1,h2,h3", three_hosts())] {
         let config = zk_proto::Config::new(list.parse().unwrap());
-        let mut world = World::new(net, config);
-        world.net.set(&ADDRESSES, Listener::Mute);
-        let mut link = 0;
-        let mut since = 0;
-        let mut waited = 0;
-        while !world.is_connected() {
-            world.advance(MOMENT);
-            waited += 1;
-            let dials = world.net.dialled().len();
-            if dials != link {
-                link = dials;
-                since = waited;
+        let mut driven = DrivenClient::new(net, config);
+        driven.net.set_listener(&ADDRESSES, Listener::Silent);
+        let mut known_dials = 0;
+        let mut dialled_at = 0;
+        let mut ticks = 0;
+        while !driven.is_connected() {
+            driven.advance(TICK);
+            ticks += 1;
+            let dials = driven.net.dialled().len();
+            if dials != known_dials {
+                known_dials = dials;
+                dialled_at = ticks;
             }
-            // The server of this link answers slowly.
-            if waited - since == 60 {
-                world.net.set(&ADDRESSES, Listener::Answering);
-                world.run();
-                world.net.set(&ADDRESSES, Listener::Mute);
+            // The server answers 60 ticks (3 s) after each dial.
+            if ticks - dialled_at == 60 {
+                driven.net.set_listener(&ADDRESSES, Listener::Answering);
+                driven.run_until_idle();
+                driven.net.set_listener(&ADDRESSES, Listener::Silent);
             }
-            assert!(MOMENT * waited < Duration::from_secs(30), "{list}: not reached within the default limit");
+            assert!(TICK * ticks < Duration::from_secs(30), "{list}: not reached within the default limit");
         }
     }
 }
 
 /// Dials where no address is slow, and returns the one that was reached.
-fn reached(net: &Network, attempt: u32) -> Result<SocketAddr, String> {
+fn dial_now(net: &Network, attempt: u32) -> Result<SocketAddr, String> {
     let mut server = Server::new("h1", 1);
     server.attempt = attempt;
-    now(dial(net, &server)).map(|stream| stream.0.borrow().address.unwrap()).map_err(|error| error.to_string())
+    expect_ready(dial(net, &server)).map(|stream| stream.0.borrow().address.unwrap()).map_err(|error| error.to_string())
 }
 
 #[test]
 fn each_attempt_begins_with_another_address() {
     for (attempt, first) in [(0, "10.0.0.1:1"), (1, "10.0.0.2:1"), (2, "10.0.0.3:1"), (3, "10.0.0.1:1")] {
         let net = Network::new(&[("h1", &ADDRESSES)]);
-        assert_eq!((reached(&net, attempt), net.dialled()), (Ok(address(first)), vec![first.into()]));
+        assert_eq!(dial_now(&net, attempt), Ok(address(first)));
+        assert_eq!(net.dialled(), [first]);
     }
 }
 
 #[test]
 fn a_refusal_leads_to_the_next_address_at_once() {
     let net = Network::new(&[("h1", &ADDRESSES)]);
-    net.set(&ADDRESSES[..2], Listener::Refusing);
+    net.set_listener(&ADDRESSES[..2], Listener::Refusing);
 
-    assert_eq!((reached(&net, 0), net.dialled().len()), (Ok(address("10.0.0.3:1")), 3));
+    assert_eq!(dial_now(&net, 0), Ok(address("10.0.0.3:1")));
+    assert_eq!(net.dialled().len(), 3);
 }
 
 #[test]
 fn a_slow_address_gets_a_head_start_and_may_still_win() {
     let net = Network::new(&[("h1", &ADDRESSES)]);
-    net.set(&ADDRESSES, Listener::Unreachable);
+    net.set_listener(&ADDRESSES, Listener::Unreachable);
     let server = Server::new("h1", 1);
     let mut task = Task::new(dial(&net, &server));
     for step in 1..=11 {
@@ -260,7 +263,7 @@ fn a_slow_address_gets_a_head_start_and_may_still_win() {
         net.advance(Duration::from_millis(250));
     }
 
-    net.set(&ADDRESSES[..1], Listener::Answering);
+    net.set_listener(&ADDRESSES[..1], Listener::Answering);
 
     let Poll::Ready(Ok(stream)) = task.poll() else { panic!("it is open") };
     assert_eq!(stream.0.borrow().address, Some(address("10.0.0.1:1")));
@@ -269,10 +272,10 @@ fn a_slow_address_gets_a_head_start_and_may_still_win() {
 #[test]
 fn a_failure_names_every_address() {
     let net = Network::new(&[("h1", &ADDRESSES[..2])]);
-    net.set(&ADDRESSES[..2], Listener::Refusing);
+    net.set_listener(&ADDRESSES[..2], Listener::Refusing);
     let both = "connection refused (10.0.0.1:1), connection refused (10.0.0.2:1)";
-    assert_eq!(reached(&net, 0), Err(both.into()));
+    assert_eq!(dial_now(&net, 0), Err(both.into()));
 
-    assert_eq!(reached(&Network::new(&[]), 0), Err("name does not resolve: no such host".into()));
-    assert_eq!(reached(&Network::new(&[("h1", &[])]), 0), Err("name has no address".into()));
+    assert_eq!(dial_now(&Network::new(&[]), 0), Err("name does not resolve: no such host".into()));
+    assert_eq!(dial_now(&Network::new(&[("h1", &[])]), 0), Err("name has no address".into()));
 }

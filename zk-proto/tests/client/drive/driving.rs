@@ -4,27 +4,28 @@ use std::time::Duration;
 
 use zk_proto::code::EventType;
 
-use super::{Listener, World, one_host};
-use crate::support::{TIMEOUT, Task, config};
+use super::{DrivenClient, Listener, one_host};
+use crate::scripted::{TIMEOUT, Task, config};
 
-fn connected() -> World {
-    let mut world = World::new(one_host(), config());
-    world.run();
-    world
+fn connected() -> DrivenClient {
+    let mut driven = DrivenClient::new(one_host(), config());
+    driven.run_until_idle();
+    driven
 }
 
 #[test]
-fn acknowledged_bytes_tell_a_silent_server_from_one_that_is_out_of_reach() {
-    for (door, expected) in [(Listener::Mute, "server-silent"), (Listener::Unreachable, "server-unreachable")] {
-        let mut world = connected();
-        world.net.set(&["10.0.0.1:1"], door);
+fn tcp_acks_distinguish_a_silent_server_from_an_unreachable_one() {
+    for (listener, expected) in [(Listener::Silent, "server-silent"), (Listener::Unreachable, "server-unreachable")] {
+        let mut driven = connected();
+        driven.net.set_listener(&["10.0.0.1:1"], listener);
 
-        while world.is_connected() {
-            world.advance(TIMEOUT / 30);
+        while driven.is_connected() {
+            driven.advance(TIMEOUT / 30);
         }
 
-        let report = world.client.last_loss().unwrap();
-        assert_eq!((report.cause.name(), report.is_certain), (expected, true), "{report:#}");
+        let report = driven.client.last_loss().unwrap();
+        assert_eq!(report.cause.name(), expected, "{report:#}");
+        assert!(report.is_certain, "{report:#}");
     }
 }
 
@@ -32,71 +33,71 @@ fn acknowledged_bytes_tell_a_silent_server_from_one_that_is_out_of_reach() {
 fn many_answered_callers_send_their_next_requests_in_one_write() {
     let mut config = config();
     config.limits.min_in_flight_requests = 100;
-    let mut world = World::new(one_host(), config);
-    world.run();
-    let mut reads: Vec<_> = (0..100).map(|_| Task::pending(world.client.get_data("/").send())).collect();
-    world.poll();
-    world.net.serve();
-    let before = world.net.socket(0).borrow().writes;
+    let mut driven = DrivenClient::new(one_host(), config);
+    driven.run_until_idle();
+    let mut reads: Vec<_> = (0..100).map(|_| Task::pending(driven.client.get_data("/").send())).collect();
+    driven.poll();
+    driven.net.serve();
+    let before = driven.net.socket(0).borrow().writes;
 
-    let turn = &mut world.driving;
-    assert!(turn.poll().is_pending() && turn.wakes.take() > 0, "the loop lets others go first, and comes back");
-    let client = &world.client;
+    let event_loop = &mut driven.event_loop;
+    assert!(event_loop.poll().is_pending() && event_loop.wakes.take() > 0, "the loop yields and wakes itself");
+    let client = &driven.client;
     let more: Vec<_> = reads.iter_mut().map(|read| read.result().map(|_| client.get_data("/").send())).collect();
-    assert!(turn.poll().is_pending());
-    assert_eq!(turn.wakes.take(), 0, "nobody had to wake it");
+    assert!(event_loop.poll().is_pending());
+    assert_eq!(event_loop.wakes.take(), 0, "no further wake-up is needed");
 
-    assert_eq!(world.net.socket(0).borrow().writes, before + 1);
+    assert_eq!(driven.net.socket(0).borrow().writes, before + 1);
     assert!(more.iter().all(Result::is_ok));
 }
 
 #[test]
 fn a_server_that_never_stops_sending_still_gets_requests() {
-    let mut world = connected();
-    let request = world.client.get_data("/").send();
+    let mut driven = connected();
+    let request = driven.client.get_data("/").send();
 
     for _ in 0..3 {
         // An event for which there is no watch.
         let path = format!("/{}", "a".repeat(2000));
-        world.net.socket(0).borrow_mut().connection.send_event(EventType::NodeDataChanged, &path);
-        assert!(world.driving.is_pending());
+        driven.net.socket(0).borrow_mut().connection.send_event(EventType::NodeDataChanged, &path);
+        assert!(driven.event_loop.is_pending());
     }
 
-    assert!(!world.net.socket(0).borrow().connection.to_server.is_empty(), "the request has left");
+    assert!(!driven.net.socket(0).borrow().connection.to_server.is_empty(), "the request was sent");
     drop(request);
 }
 
 #[test]
 fn a_large_payload_is_written_at_once_and_its_reply_takes_few_reads() {
-    let mut world = connected();
-    world.client.set_data("/", bytes::Bytes::from(vec![1; 1_000_000])).send().detach();
-    world.poll();
-    assert!(world.net.socket(0).borrow().connection.to_server.len() > 1_000_000);
-    world.run();
-    let before = world.net.socket(0).borrow().reads;
+    let mut driven = connected();
+    driven.client.set_data("/", bytes::Bytes::from(vec![1; 1_000_000])).send().detach();
+    driven.poll();
+    assert!(driven.net.socket(0).borrow().connection.to_server.len() > 1_000_000);
+    driven.run_until_idle();
+    let before = driven.net.socket(0).borrow().reads;
 
-    let mut read = Task::pending(world.client.get_data("/").send());
-    world.run();
+    let mut read = Task::pending(driven.client.get_data("/").send());
+    driven.run_until_idle();
 
     assert_eq!(read.result().unwrap().0.len(), 1_000_000);
-    let reads = world.net.socket(0).borrow().reads - before;
+    let reads = driven.net.socket(0).borrow().reads - before;
     assert!(reads <= 8, "{reads} reads");
 }
 
 #[test]
 fn a_busy_session_does_not_set_its_timer_anew_for_every_request() {
-    let mut world = connected();
-    let before = world.net.state().deadlines.len();
+    let mut driven = connected();
+    let before = driven.net.state().deadlines.len();
 
     for _ in 0..100 {
-        let mut read = Task::pending(world.client.get_data("/").send());
-        world.advance(Duration::from_millis(1));
+        let mut read = Task::pending(driven.client.get_data("/").send());
+        driven.advance(Duration::from_millis(1));
         assert!(read.result().is_ok());
     }
 
-    let set = world.net.state().deadlines.len() - before;
+    let set = driven.net.state().deadlines.len() - before;
     assert!(set <= 1, "set {set} times");
-    world.advance(TIMEOUT / 3);
-    world.advance(TIMEOUT / 3);
-    assert!(world.is_connected(), "the heartbeat goes on");
+    driven.advance(TIMEOUT / 3);
+    driven.advance(TIMEOUT / 3);
+    assert!(driven.is_connected(), "pings are still sent");
 }

@@ -1,36 +1,114 @@
-//! Each way in which connections fail, and what the report and the error of `connect` say of it.
+//! How `Client::last_loss` and the error of `connect` diagnose each kind of connection failure.
 
 use zk_proto::{client::ConnectFailure, session::SessionReport};
 
-use super::{ADDRESSES, Listener, Network, STEP, World, one_host, three_hosts, try_connect};
+use super::{ADDRESSES, DrivenClient, Listener, Network, STEP, one_host, three_hosts, try_connect};
 use crate::prelude::*;
 
-/// A way to fail, the cause, whether that is certain, and the words of the error.
-const FAILURES: &[(Listener, &str, bool, &str)] = &[
-    (Listener::Refusing, "servers-down", true, "connection refused"),
-    (Listener::Failing("Es konnte keine Verbindung … (os error 10061)"), "servers-down", true, "10061"),
-    (Listener::Failing("No route to host (os error 113)"), "network-lost", true, "No route"),
-    (Listener::Failing("Network is unreachable (os error 101)"), "network-lost", true, "unreachable"),
-    (Listener::Failing("Too many open files (os error 24)"), "local-failure", true, "open files"),
-    (Listener::Failing("Cannot assign requested address (os error 99)"), "local-failure", true, "assign"),
-    (Listener::Failing("No buffer space available (os error 105)"), "local-failure", true, "buffer"),
-    (Listener::Failing("Cannot allocate memory (os error 12)"), "local-failure", true, "memory"),
-    (Listener::Failing("Operation not permitted (os error 1)"), "local-failure", true, "permitted"),
-    (Listener::Failing("Permission denied (os error 13)"), "local-failure", true, "denied"),
-    (Listener::Failing("a strange error"), "connection-failed", true, "a strange error"),
-    (Listener::Saying("HTTP/1.1 400 Bad Request\r\n\r\n"), "wrong-protocol", true, "the answer is HTTP"),
-    (Listener::Saying("<!DOCTYPE html>"), "wrong-protocol", true, "the answer is HTTP"),
-    (Listener::Saying("\x15\x03\x03\x00\x02\x02\x46"), "wrong-protocol", true, "the server expects TLS"),
-    (Listener::Saying("SSH-2.0-OpenSSH_9.2\r\n"), "wrong-protocol", true, "protocol violation"),
-    (Listener::Closing, "handshakes-closed", false, "closed"),
-    (Listener::WithoutQuorum, "no-quorum", false, "no leader"),
+/// A kind of failure, and its expected diagnosis.
+struct Failure {
+    listener: Listener,
+    cause: &'static str,
+    is_certain: bool,
+    /// A part of the error message.
+    message: &'static str,
+}
+
+const FAILURES: &[Failure] = &[
+    Failure { listener: Listener::Refusing, cause: "servers-down", is_certain: true, message: "connection refused" },
+    Failure {
+        listener: Listener::Failing("Es konnte keine Verbindung … (os error 10061)"),
+        cause: "servers-down",
+        is_certain: true,
+        message: "10061",
+    },
+    Failure {
+        listener: Listener::Failing("No route to host (os error 113)"),
+        cause: "network-lost",
+        is_certain: true,
+        message: "No route",
+    },
+    Failure {
+        listener: Listener::Failing("Network is unreachable (os error 101)"),
+        cause: "network-lost",
+        is_certain: true,
+        message: "unreachable",
+    },
+    Failure {
+        listener: Listener::Failing("Too many open files (os error 24)"),
+        cause: "local-failure",
+        is_certain: true,
+        message: "open files",
+    },
+    Failure {
+        listener: Listener::Failing("Cannot assign requested address (os error 99)"),
+        cause: "local-failure",
+        is_certain: true,
+        message: "assign",
+    },
+    Failure {
+        listener: Listener::Failing("No buffer space available (os error 105)"),
+        cause: "local-failure",
+        is_certain: true,
+        message: "buffer",
+    },
+    Failure {
+        listener: Listener::Failing("Cannot allocate memory (os error 12)"),
+        cause: "local-failure",
+        is_certain: true,
+        message: "memory",
+    },
+    Failure {
+        listener: Listener::Failing("Operation not permitted (os error 1)"),
+        cause: "local-failure",
+        is_certain: true,
+        message: "permitted",
+    },
+    Failure {
+        listener: Listener::Failing("Permission denied (os error 13)"),
+        cause: "local-failure",
+        is_certain: true,
+        message: "denied",
+    },
+    Failure {
+        listener: Listener::Failing("a strange error"),
+        cause: "connection-failed",
+        is_certain: true,
+        message: "a strange error",
+    },
+    Failure {
+        listener: Listener::Responding("HTTP/1.1 400 Bad Request\r\n\r\n"),
+        cause: "wrong-protocol",
+        is_certain: true,
+        message: "the answer is HTTP",
+    },
+    Failure {
+        listener: Listener::Responding("<!DOCTYPE html>"),
+        cause: "wrong-protocol",
+        is_certain: true,
+        message: "the answer is HTTP",
+    },
+    Failure {
+        listener: Listener::Responding("\x15\x03\x03\x00\x02\x02\x46"),
+        cause: "wrong-protocol",
+        is_certain: true,
+        message: "the server expects TLS",
+    },
+    Failure {
+        listener: Listener::Responding("SSH-2.0-OpenSSH_9.2\r\n"),
+        cause: "wrong-protocol",
+        is_certain: true,
+        message: "protocol violation",
+    },
+    Failure { listener: Listener::Closing, cause: "handshakes-closed", is_certain: false, message: "closed" },
+    Failure { listener: Listener::WithoutQuorum, cause: "no-quorum", is_certain: false, message: "no leader" },
 ];
 
-fn connected(config: Config) -> World {
-    let mut world = World::new(three_hosts(), config);
-    world.run();
-    assert!(world.is_connected());
-    world
+fn connected(config: Config) -> DrivenClient {
+    let mut driven = DrivenClient::new(three_hosts(), config);
+    driven.run_until_idle();
+    assert!(driven.is_connected());
+    driven
 }
 
 fn config() -> Config {
@@ -38,12 +116,12 @@ fn config() -> Config {
 }
 
 /// Closes the connection, lets a third of the session timeout pass, and returns the report.
-fn outage(world: &mut World) -> SessionReport {
-    world.net.socket(0).borrow_mut().is_closed_by_server = true;
+fn outage(driven: &mut DrivenClient) -> SessionReport {
+    driven.net.socket(0).borrow_mut().is_closed_by_server = true;
     for _ in 0..TIMEOUT.as_millis() / 3 / STEP.as_millis() {
-        world.advance(STEP);
+        driven.advance(STEP);
     }
-    world.client.last_loss().unwrap()
+    driven.client.last_loss().unwrap()
 }
 
 /// Returns the error of a `connect` that may take three seconds.
@@ -56,66 +134,76 @@ fn connect_failure(net: &Network, servers: &str) -> ConnectFailure {
 
 #[test]
 fn a_report_names_each_way_to_fail_and_its_error() {
-    for &(listener, cause, is_certain, words) in FAILURES {
-        let mut world = connected(config());
-        world.net.set(&ADDRESSES, listener);
+    for &Failure { listener, cause, is_certain, message } in FAILURES {
+        let mut driven = connected(config());
+        driven.net.set_listener(&ADDRESSES, listener);
 
-        let report = outage(&mut world);
+        let report = outage(&mut driven);
 
         assert_eq!((report.cause.name(), report.is_certain), (cause, is_certain), "{report:#}");
-        assert!(report.to_string().contains(words), "{report}");
-        assert!(report.timeline.iter().any(|observation| observation.text.contains(words)), "{report:#}");
+        assert!(report.to_string().contains(message), "{report}");
+        assert!(report.timeline.iter().any(|observation| observation.text.contains(message)), "{report:#}");
     }
 }
 
 #[test]
 fn the_error_of_connect_names_each_way_to_fail_and_its_error() {
-    for &(listener, cause, is_certain, words) in FAILURES {
+    for &Failure { listener, cause, is_certain, message } in FAILURES {
         let net = three_hosts();
-        net.set(&ADDRESSES, listener);
+        net.set_listener(&ADDRESSES, listener);
 
         let failure = connect_failure(&net, "h1,h2,h3");
 
         let named = failure.cause.as_ref().map(|cause| cause.name());
         assert_eq!((named, failure.is_certain), (Some(cause), is_certain), "{failure}");
-        assert!(failure.to_string().contains(words), "{failure}");
+        assert!(failure.to_string().contains(message), "{failure}");
     }
 }
 
 #[test]
-fn a_balancer_that_closed_connections_for_most_of_the_timeout_is_no_election() {
-    let mut world = connected(config());
-    world.net.set(&ADDRESSES, Listener::Closing);
-    outage(&mut world);
+fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {
+    let mut driven = connected(config());
+    driven.net.set_listener(&ADDRESSES, Listener::Closing);
+    outage(&mut driven);
     for _ in 0..220 {
-        world.advance(STEP);
+        driven.advance(STEP);
     }
 
-    world.net.set(&ADDRESSES, Listener::Answering);
-    world.connect();
+    driven.net.set_listener(&ADDRESSES, Listener::Answering);
+    driven.connect();
 
-    let report = world.client.last_loss().unwrap();
-    assert_eq!((report.cause.name(), report.is_certain), ("handshakes-closed", false), "{report:#}");
-    let metrics = world.client.metrics();
-    assert_eq!(world.net.dialled().len() as u64, metrics.dials + 1, "one question for the whole outage");
+    let report = driven.client.last_loss().unwrap();
+    assert_eq!(report.cause.name(), "handshakes-closed", "{report:#}");
+    assert!(!report.is_certain, "{report:#}");
+    let metrics = driven.client.metrics();
+    assert_eq!(driven.net.dialled().len() as u64, metrics.dials + 1, "one probe for the whole outage");
 }
 
 #[test]
 fn the_error_that_ends_a_connection_reaches_the_report() {
-    for (error, cause, is_certain) in [
-        ("Connection reset by peer (os error 104)", "server-closed", true),
-        ("Connection timed out (os error 110)", "server-unreachable", false),
-        ("Software caused connection abort (os error 103)", "connection-failed", true),
-        ("Cannot allocate memory (os error 12)", "local-failure", true),
-    ] {
-        let mut world = connected(config());
-        let address = world.net.dialled().remove(0);
-        world.net.set(&[&address], Listener::Failing(error));
+    #[derive(Debug)]
+    struct Case {
+        error: &'static str,
+        cause: &'static str,
+        is_certain: bool,
+    }
+    let cases = [
+        Case { error: "Connection reset by peer (os error 104)", cause: "server-closed", is_certain: true },
+        Case { error: "Connection timed out (os error 110)", cause: "server-unreachable", is_certain: false },
+        Case { error: "Software caused connection abort (os error 103)", cause: "connection-failed", is_certain: true },
+        Case { error: "Cannot allocate memory (os error 12)", cause: "local-failure", is_certain: true },
+    ];
+    for case in cases {
+        println!("{case:?}");
+        let Case { error, cause, is_certain } = case;
+        let mut driven = connected(config());
+        let address = driven.net.dialled().remove(0);
+        driven.net.set_listener(&[&address], Listener::Failing(error));
 
-        world.advance(STEP);
-        world.connect();
+        driven.advance(STEP);
+        driven.connect();
 
-        let report = world.client.last_loss().unwrap();
+        let report = driven.client.last_loss().unwrap();
         assert_eq!((report.cause.name(), report.is_certain), (cause, is_certain), "{report:#}");
         assert_eq!(report.error.as_deref(), Some(error));
         assert!(report.timeline[0].text.contains(error), "{report:#}");
@@ -131,24 +219,25 @@ fn a_name_that_does_not_resolve_is_not_a_slow_step() {
 
 #[test]
 fn a_failed_lookup_is_not_certain_where_the_known_addresses_fail_too() {
-    let mut world = connected(Config::new("h1".parse().unwrap()));
-    world.net.state().names.clear();
-    world.net.set(&ADDRESSES, Listener::Refusing);
+    let mut driven = connected(Config::new("h1".parse().unwrap()));
+    driven.net.state().names.clear();
+    driven.net.set_listener(&ADDRESSES, Listener::Refusing);
 
-    let report = outage(&mut world);
+    let report = outage(&mut driven);
 
-    assert_eq!((report.cause.name(), report.is_certain), ("lookup-failed", false));
+    assert_eq!(report.cause.name(), "lookup-failed");
+    assert!(!report.is_certain);
     let error = report.error.unwrap();
     assert!(error.contains("no such host") && error.contains("connection refused"), "{error}");
 }
 
 #[test]
-fn no_verdict_is_certain_where_servers_fail_in_different_ways() {
-    for (one, first, ..) in FAILURES {
-        for (other, ..) in FAILURES.iter().filter(|(_, second, ..)| second != first).step_by(3) {
+fn the_cause_is_uncertain_if_servers_fail_in_different_ways() {
+    for one in FAILURES {
+        for other in FAILURES.iter().filter(|other| other.cause != one.cause).step_by(3) {
             let net = three_hosts();
-            net.set(&ADDRESSES[..1], *one);
-            net.set(&ADDRESSES[1..], *other);
+            net.set_listener(&ADDRESSES[..1], one.listener);
+            net.set_listener(&ADDRESSES[1..], other.listener);
 
             let failure = connect_failure(&net, "h1,h2,h3");
 
@@ -161,10 +250,10 @@ fn no_verdict_is_certain_where_servers_fail_in_different_ways() {
 fn a_session_that_the_client_gives_up_was_not_ended_by_a_server() {
     let mut config = config();
     config.give_up_after = Some(Duration::from_secs(1));
-    let mut world = connected(config);
-    world.net.set(&ADDRESSES, Listener::Refusing);
+    let mut driven = connected(config);
+    driven.net.set_listener(&ADDRESSES, Listener::Refusing);
 
-    let report = outage(&mut world);
+    let report = outage(&mut driven);
 
     assert_eq!((report.end, report.cause.name()), (Some(End::Expired), "servers-down"), "{report:#}");
 }
@@ -174,8 +263,8 @@ fn the_message_says_what_was_slow() {
     type Prepare = fn(&Network);
     let cases: [(&str, Prepare); 3] = [
         ("name lookup", |net| net.slow_down_lookups(Duration::from_secs(100))),
-        ("TCP connection", |net| net.set(&ADDRESSES, Listener::Unreachable)),
-        ("ZooKeeper handshake", |net| net.set(&ADDRESSES, Listener::Mute)),
+        ("TCP connection", |net| net.set_listener(&ADDRESSES, Listener::Unreachable)),
+        ("ZooKeeper handshake", |net| net.set_listener(&ADDRESSES, Listener::Silent)),
     ];
     for (step, slow_down) in cases {
         let net = one_host();
@@ -190,7 +279,7 @@ fn the_message_says_what_was_slow() {
 #[test]
 fn the_message_says_why_each_server_cannot_be_reached() {
     let net = Network::new(&[("h1", &ADDRESSES[..2])]);
-    net.set(&ADDRESSES[..2], Listener::Refusing);
+    net.set_listener(&ADDRESSES[..2], Listener::Refusing);
 
     let error = connect_failure(&net, "h1,h2").to_string();
 
@@ -207,8 +296,8 @@ fn fail_fast(net: &Network, servers: &str, seed: u8) -> (Result<Client, Error>, 
 #[test]
 fn fail_fast_fails_when_each_server_has_failed_once_and_names_each_cause() {
     let net = three_hosts();
-    net.set(&ADDRESSES[..2], Listener::Refusing);
-    net.set(&ADDRESSES[2..], Listener::Mute);
+    net.set_listener(&ADDRESSES[..2], Listener::Refusing);
+    net.set_listener(&ADDRESSES[2..], Listener::Silent);
 
     let (result, took) = fail_fast(&net, "h1,h2,h3,unknown", 1);
 
@@ -223,8 +312,8 @@ fn fail_fast_connects_to_the_last_server_or_address_of_the_round() {
     for seed in 0..10 {
         let one_name = Network::new(&[("h1", &ADDRESSES)]);
         for (net, servers) in [(three_hosts(), "h1,h2,h3"), (one_name, "h1")] {
-            net.set(&ADDRESSES[..1], Listener::Refusing);
-            net.set(&ADDRESSES[1..2], Listener::Mute);
+            net.set_listener(&ADDRESSES[..1], Listener::Refusing);
+            net.set_listener(&ADDRESSES[1..2], Listener::Silent);
 
             let (result, _) = fail_fast(&net, servers, seed);
 

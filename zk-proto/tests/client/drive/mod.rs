@@ -1,13 +1,13 @@
-//! The library's loop on a [`Network`], from a server's name to replies.
+//! Tests of [`drive`], the library's event loop, on a fake [`Network`].
 //!
-//! Begin with `driving`, which tests the loop. `dialling` tests how it finds a server that answers,
-//! `services` how it follows DNS SRV records, and `losses` what it reports when connections fail.
+//! `driving` tests its reads, writes and wake-ups, `dialling` how it picks an address, `dns_srv`
+//! how it follows SRV records, and `losses` what it reports when connections fail.
 
 mod dialling;
+#[cfg(feature = "dns-srv")]
+mod dns_srv;
 mod driving;
 mod losses;
-#[cfg(feature = "dns-srv")]
-mod services;
 
 use zk_proto::client::drive;
 
@@ -18,9 +18,10 @@ use crate::{
 
 const ADDRESSES: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];
 
-/// The steps in which time passes.
+/// The time step of [`try_connect`] and of simulated outages.
 const STEP: Duration = Duration::from_millis(20);
-const MOMENT: Duration = Duration::from_millis(50);
+/// The time step of [`DrivenClient::connect`] and of the dialling tests.
+const TICK: Duration = Duration::from_millis(50);
 
 fn one_host() -> Network {
     Network::new(&[("h1", &ADDRESSES[..1])])
@@ -31,21 +32,21 @@ fn three_hosts() -> Network {
 }
 
 /// A client, and its driver's loop on the network.
-struct World {
+struct DrivenClient {
     net: Network,
     client: Client,
-    driving: Task<Pin<Box<dyn Future<Output = End>>>>,
+    event_loop: Task<Pin<Box<dyn Future<Output = End>>>>,
 }
 
-impl World {
+impl DrivenClient {
     fn new(net: Network, config: Config) -> Self {
         Self::seeded(net, config, 3)
     }
 
     fn seeded(net: Network, config: Config, seed: u8) -> Self {
         let (client, driver) = Builder::from_config(config).build([seed; 32]);
-        let driving: Pin<Box<dyn Future<Output = End>>> = Box::pin(drive(driver, net.clone()));
-        Self { net, client, driving: Task::new(driving) }
+        let event_loop: Pin<Box<dyn Future<Output = End>>> = Box::pin(drive(driver, net.clone()));
+        Self { net, client, event_loop: Task::new(event_loop) }
     }
 
     fn is_connected(&self) -> bool {
@@ -53,7 +54,7 @@ impl World {
     }
 
     /// Polls the loop and lets the servers answer, until nothing happens.
-    fn run(&mut self) {
+    fn run_until_idle(&mut self) {
         loop {
             self.poll();
             if !self.net.serve() {
@@ -64,22 +65,22 @@ impl World {
 
     /// Polls only the loop, as often as it is woken.
     fn poll(&mut self) {
-        self.driving.wakes.take();
-        while self.driving.is_pending() && self.driving.wakes.take() > 0 {}
+        self.event_loop.wakes.take();
+        while self.event_loop.is_pending() && self.event_loop.wakes.take() > 0 {}
     }
 
     fn advance(&mut self, duration: Duration) {
         self.net.advance(duration);
-        self.run();
+        self.run_until_idle();
     }
 
     /// Lets time pass until the client is connected. Returns how long that took.
     fn connect(&mut self) -> Duration {
         for step in 0..2_000 {
             if self.is_connected() {
-                return MOMENT * step;
+                return TICK * step;
             }
-            self.advance(MOMENT);
+            self.advance(TICK);
         }
         panic!("not connected in 100 s");
     }
@@ -87,11 +88,11 @@ impl World {
 
 /// Returns the result of `connect`, and how long it took. Polls it only when it was woken.
 fn try_connect(net: &Network, builder: Builder) -> (Result<Client, Error>, Duration) {
-    let runtime = HeldDriver::default();
+    let runtime = ManualRuntime::default();
     let mut connecting = Task::pending(builder.with_runtime(runtime.clone()).connect());
-    let mut driving = Task::new(drive(runtime.take(), net.clone()));
+    let mut event_loop = Task::new(drive(runtime.take(), net.clone()));
     for step in 0..2_000 {
-        _ = driving.poll();
+        _ = event_loop.poll();
         net.serve();
         if connecting.wakes.take() > 0 {
             if let Poll::Ready(result) = connecting.poll() {

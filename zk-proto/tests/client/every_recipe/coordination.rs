@@ -1,27 +1,34 @@
-//! Scripts for locks, semaphores, elections, partitions, barriers, kept nodes and views.
+//! Fault injection for locks, semaphores, elections, partitioners, barriers, kept nodes and caches.
+//!
+//! [`with_each_fault`] and [`with_each_refusal`] rerun a script with a fault at each request of
+//! `scene.client`. [`Scene::retry_once`] retries the call that the fault made fail.
 
 use std::cell::Cell;
 
-use super::each_request::{each_fault, each_refusal, each_request};
+use super::each_request::{each_request, with_each_fault, with_each_refusal};
 use crate::prelude::*;
 
 async fn lock(scene: Scene, new: fn(&Client) -> Lock) {
     let ours = new(&scene.client);
     let theirs = new(&scene.other);
     let rival = theirs.acquire().await.unwrap();
-    assert!(scene.call(async || ours.try_acquire().await).await.is_none());
-    assert_eq!(scene.call(async || ours.participants().await).await[0].path, rival.path());
-    assert!(scene.call(async || ours.acquire_timeout(SECOND).await).await.is_none());
+    assert!(scene.retry_once(async || ours.try_acquire().await).await.is_none());
+    assert_eq!(scene.retry_once(async || ours.participants().await).await[0].path, rival.path());
+    assert!(scene.retry_once(async || ours.acquire_timeout(SECOND).await).await.is_none());
     let release = async {
         scene.settle().await;
-        let ask = async || revoke(&scene.client, rival.path()).await;
-        scene.call(async || ask().await.or_else(|error| if error == Error::Lost { Ok(()) } else { Err(error) })).await;
+        let request_revoke = async || revoke(&scene.client, rival.path()).await;
+        scene
+            .retry_once(async || {
+                request_revoke().await.or_else(|error| if error == Error::Lost { Ok(()) } else { Err(error) })
+            })
+            .await;
         rival.revoked().await;
         let token = rival.fencing_token();
         rival.release().await.unwrap();
         token
     };
-    let (held, earlier) = zip(scene.call(async || ours.acquire().await), release).await;
+    let (held, earlier) = zip(scene.retry_once(async || ours.acquire().await), release).await;
     assert!(held.fencing_token() > earlier);
     scene.evict(held.path()).await;
     assert_eq!(held.status(), LockStatus::Lost(Loss::Removed));
@@ -29,25 +36,25 @@ async fn lock(scene: Scene, new: fn(&Client) -> Lock) {
 
 #[test]
 fn a_lock() {
-    each_refusal(|scene| lock(scene, |client| Lock::new(client, "/locks/a").unwrap()));
+    with_each_refusal(|scene| lock(scene, |client| Lock::new(client, "/locks/a").unwrap()));
 }
 
 #[test]
 fn a_lock_without_unique_names() {
-    each_refusal(|scene| lock(scene, |client| Lock::new(client, "/a").unwrap().node_prefix("n_").unwrap()));
+    with_each_refusal(|scene| lock(scene, |client| Lock::new(client, "/a").unwrap().node_prefix("n_").unwrap()));
 }
 
 #[test]
 fn contenders_of_one_client_without_unique_names() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let lock = Lock::new(&scene.client, "/a").unwrap().node_prefix("n_").unwrap();
         let holders = Cell::new(0);
         let work = async || {
-            let held = scene.call(async || lock.acquire().await).await;
-            assert_eq!(holders.replace(1), 0, "two hold the lock");
-            scene.sleep(1).await;
+            let held = scene.retry_once(async || lock.acquire().await).await;
+            assert_eq!(holders.replace(1), 0, "the lock has two holders");
+            scene.sleep_ms(1).await;
             holders.set(0);
-            scene.tolerate(held.release().await);
+            scene.ok_or_injected(held.release().await);
         };
         zip(work(), zip(work(), work())).await;
     });
@@ -55,15 +62,15 @@ fn contenders_of_one_client_without_unique_names() {
 
 #[test]
 fn a_lock_with_a_fast_handover() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let new = |client| Lock::new(client, "/a").unwrap().fast_handover();
         let ours = new(&scene.client);
         let theirs = new(&scene.other);
         let holders = Cell::new(1);
         let first = theirs.acquire().await.unwrap();
         let hold = async |guard: LockGuard, millis| {
-            assert_eq!(holders.replace(1), 0, "two hold the lock");
-            scene.sleep(millis).await;
+            assert_eq!(holders.replace(1), 0, "the lock has two holders");
+            scene.sleep_ms(millis).await;
             holders.set(0);
             guard
         };
@@ -74,8 +81,8 @@ fn a_lock_with_a_fast_handover() {
         };
         let second = async { hold(theirs.acquire().await.unwrap(), 1).await.release().await.unwrap() };
         let third = async {
-            scene.sleep(100).await;
-            let guard = hold(scene.call(async || ours.acquire().await).await, 1).await;
+            scene.sleep_ms(100).await;
+            let guard = hold(scene.retry_once(async || ours.acquire().await).await, 1).await;
             scene.evict(guard.path()).await;
             assert_eq!(guard.status(), LockStatus::Lost(Loss::Removed));
         };
@@ -85,16 +92,16 @@ fn a_lock_with_a_fast_handover() {
 
 #[test]
 fn several_locks() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let ours = MultiLock::new(&scene.client, ["/a", "/b"]).unwrap();
         let rival = Lock::new(&scene.other, "/b").unwrap().acquire().await.unwrap();
-        assert!(scene.call(async || ours.try_acquire().await).await.is_none());
+        assert!(scene.retry_once(async || ours.try_acquire().await).await.is_none());
         drop(rival);
 
-        let all = scene.call(async || ours.acquire().await).await;
+        let all = scene.retry_once(async || ours.acquire().await).await;
         scene.evict(all.get("/b").unwrap().path()).await;
         assert_eq!(all.lost().await, ("/b", Loss::Removed));
-        scene.tolerate(all.release().await);
+        scene.ok_or_injected(all.release().await);
         drop(MultiLock::new(&scene.other, ["/a", "/b"]).unwrap().acquire().await.unwrap());
     });
 }
@@ -104,37 +111,37 @@ async fn semaphore(scene: Scene, layout: SemaphoreLayout, max: Maximum) {
     let new = |client| Semaphore::new(client, "/a", max.clone()).unwrap().layout(layout);
     let ours = new(&scene.client);
     let theirs = new(&scene.other);
-    let mut leases = scene.call(async || ours.acquire_many(2).await).await;
+    let mut leases = scene.retry_once(async || ours.acquire_many(2).await).await;
     assert!(theirs.try_acquire().await.unwrap().is_none());
     scene.evict(leases[0].path()).await;
     assert_eq!(leases[0].status(), LockStatus::Lost(Loss::Removed));
-    scene.tolerate(leases.pop().unwrap().release().await);
+    scene.ok_or_injected(leases.pop().unwrap().release().await);
 
     let rivals = theirs.acquire_many(2).await.unwrap();
-    assert!(scene.call(async || ours.try_acquire().await).await.is_none());
-    assert!(scene.call(async || ours.acquire_timeout(SECOND).await).await.is_none());
+    assert!(scene.retry_once(async || ours.try_acquire().await).await.is_none());
+    assert!(scene.retry_once(async || ours.acquire_timeout(SECOND).await).await.is_none());
     let release = async {
         scene.settle().await;
         drop(rivals);
     };
-    let (lease, ()) = zip(scene.call(async || ours.acquire().await), release).await;
+    let (lease, ()) = zip(scene.retry_once(async || ours.acquire().await), release).await;
     scene.settle().await;
-    assert_eq!(scene.call(async || ours.leases().await).await.len(), 1);
+    assert_eq!(scene.retry_once(async || ours.leases().await).await.len(), 1);
     drop(lease);
 }
 
 #[test]
 fn a_semaphore() {
-    each_refusal(|scene| semaphore(scene, SemaphoreLayout::Curator, Maximum::Node("/max".into())));
+    with_each_refusal(|scene| semaphore(scene, SemaphoreLayout::Curator, Maximum::Node("/max".into())));
 }
 
 #[test]
 fn a_semaphore_in_the_layout_of_kazoo() {
-    each_refusal(|scene| semaphore(scene, SemaphoreLayout::Kazoo, Maximum::Fixed(2)));
+    with_each_refusal(|scene| semaphore(scene, SemaphoreLayout::Kazoo, Maximum::Fixed(2)));
 }
 
 /// Waits until a candidate leads, also after it was refused.
-pub(crate) async fn term(candidate: &Candidate) -> Term {
+pub(crate) async fn wait_for_term(candidate: &Candidate) -> Term {
     let mut known = candidate.leadership();
     loop {
         match known {
@@ -146,45 +153,46 @@ pub(crate) async fn term(candidate: &Candidate) -> Term {
 
 #[test]
 fn an_election() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let ours = LeaderLatch::new(&scene.client, "/a").unwrap().campaign();
-        let first = term(&ours).await;
+        let first = wait_for_term(&ours).await;
         let theirs = LeaderLatch::new(&scene.other, "/a").unwrap().campaign();
-        assert_eq!(scene.call(async || ours.epoch(&first, "/epochs/a").await).await, 1);
-        scene.call(async || ours.proclaim(&first, b"news").await).await;
+        assert_eq!(scene.retry_once(async || ours.epoch(&first, "/epochs/a").await).await, 1);
+        scene.retry_once(async || ours.proclaim(&first, b"news").await).await;
         scene.evict(first.path()).await;
-        assert_eq!((ours.is_leading(), theirs.is_leading()), (false, true));
+        assert!(!ours.is_leading());
+        assert!(theirs.is_leading());
 
         drop(theirs);
-        let second = term(&ours).await;
-        assert_eq!(scene.call(async || ours.epoch(&second, "/epochs/a").await).await, 2);
+        let second = wait_for_term(&ours).await;
+        assert_eq!(scene.retry_once(async || ours.epoch(&second, "/epochs/a").await).await, 2);
         let theirs = LeaderLatch::new(&scene.other, "/a").unwrap().campaign();
         scene.settle().await;
         assert!(!theirs.is_leading());
         ours.relinquish(&second);
-        assert!(term(&theirs).await.fencing_token() > second.fencing_token());
+        assert!(wait_for_term(&theirs).await.fencing_token() > second.fencing_token());
         assert!(!ours.is_leading());
     });
 }
 
 #[test]
 fn a_time_lease() {
-    each_fault(async |scene| {
+    with_each_fault(async |scene| {
         let new = |client, holder| TimeLease::new(client, "/a/0", holder, || SystemTime::UNIX_EPOCH).unwrap();
         let ours = new(&scene.client, "us");
         let theirs = new(&scene.other, "them");
         let several = MultiTimeLease::new(&scene.client, "/a", 1, "us", || SystemTime::UNIX_EPOCH).unwrap();
-        assert!(scene.call(async || several.try_obtain(SECOND).await).await.is_some());
+        assert!(scene.retry_once(async || several.try_obtain(SECOND).await).await.is_some());
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Held { .. })));
-        assert!(scene.call(async || ours.give_up().await).await || !scene.can_find_out());
+        assert!(scene.retry_once(async || ours.give_up().await).await || !scene.can_determine_outcome());
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Obtained { .. })));
-        assert!(matches!(scene.call(async || ours.try_obtain(SECOND).await).await, Leased::Held { .. }));
+        assert!(matches!(scene.retry_once(async || ours.try_obtain(SECOND).await).await, Leased::Held { .. }));
     });
 }
 
 #[test]
 fn a_partitioner() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let ours = Partitioner::new(&scene.client, "/a", ["p"]).unwrap().join("us").unwrap();
         let partition = ours.next().await.unwrap();
         scene.evict(partition.held().path()).await;
@@ -197,17 +205,17 @@ fn a_partitioner() {
 
 #[test]
 fn a_barrier() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let ours = Barrier::new(&scene.client, "/a/b").unwrap().ephemeral();
-        scene.call(async || ours.set().await).await;
-        assert!(scene.call(async || ours.is_set().await).await);
+        scene.retry_once(async || ours.set().await).await;
+        assert!(scene.retry_once(async || ours.is_set().await).await);
         let wait = async {
-            scene.call(async || ours.wait().await).await;
+            scene.retry_once(async || ours.wait().await).await;
             assert_eq!(scene.data("/a/b"), None);
         };
         let remove = async {
             scene.settle().await;
-            assert!(scene.call(async || ours.remove().await).await || !scene.can_find_out());
+            assert!(scene.retry_once(async || ours.remove().await).await || !scene.can_determine_outcome());
         };
         zip(wait, remove).await;
     });
@@ -215,12 +223,12 @@ fn a_barrier() {
 
 #[test]
 fn a_double_barrier() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let new = |client| DoubleBarrier::new(client, "/a", 2).unwrap();
         let ours = new(&scene.client);
         let theirs = new(&scene.other);
         // A refused attempt may leave a node for a moment, which the next one would count.
-        let enter = async |limit| match scene.tolerate(ours.enter_timeout(limit).await) {
+        let enter = async |limit| match scene.ok_or_injected(ours.enter_timeout(limit).await) {
             Some(entered) => entered,
             None => {
                 scene.settle().await;
@@ -229,18 +237,18 @@ fn a_double_barrier() {
         };
         assert!(enter(SECOND).await.is_none());
 
-        // Each member in turn is the first to come, and the last to leave.
+        // Each member is once the first to enter and the last to leave.
         for (our_delay, their_delay) in [(0, 20_000), (20_000, 0)] {
             let our_part = async {
-                scene.sleep(our_delay).await;
+                scene.sleep_ms(our_delay).await;
                 let Some(inside) = enter(SECOND * 60).await else { return };
-                scene.sleep(their_delay).await;
-                scene.tolerate(inside.leave().await);
+                scene.sleep_ms(their_delay).await;
+                scene.ok_or_injected(inside.leave().await);
             };
             let their_part = async {
-                scene.sleep(their_delay).await;
+                scene.sleep_ms(their_delay).await;
                 let inside = theirs.enter().await.unwrap();
-                scene.sleep(our_delay).await;
+                scene.sleep_ms(our_delay).await;
                 inside.leave().await.unwrap();
             };
             zip(our_part, their_part).await;
@@ -261,13 +269,13 @@ async fn expect_kept(scene: &Scene, kept: &Kept, data: &str) -> String {
 
 #[test]
 fn a_persistent_node_that_accepts_changes() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let node = KeptNode::new(&scene.client, "/a/node").unwrap().mode(KeptMode::Persistent);
         let kept = node.on_change(OnChange::Accept).data("first").keep();
         let path = expect_kept(&scene, &kept, "first").await;
         scene.other.set_data(&path, b"foreign").await.unwrap();
         expect_kept(&scene, &kept, "foreign").await;
-        if scene.tolerate(kept.remove().await).is_some() {
+        if scene.ok_or_injected(kept.remove().await).is_some() {
             assert_eq!(scene.data(&path), None);
         }
     });
@@ -275,13 +283,13 @@ fn a_persistent_node_that_accepts_changes() {
 
 #[test]
 fn a_node_with_a_ttl() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let kept = KeptNode::new(&scene.client, "/a/node").unwrap().ttl(Duration::from_secs(10)).data("first").keep();
         expect_kept(&scene, &kept, "first").await;
         let created = kept.presence().unwrap().created;
         expect_kept(&scene, &kept, "first").await;
         assert_eq!(kept.presence().unwrap().created, created, "it has not expired in between");
-        if scene.tolerate(kept.remove().await).is_some() {
+        if scene.ok_or_injected(kept.remove().await).is_some() {
             assert_eq!(scene.data("/a/node"), None);
         }
     });
@@ -289,20 +297,20 @@ fn a_node_with_a_ttl() {
 
 #[test]
 fn members_of_kazoos_parties() {
-    each_fault(async |scene| {
+    with_each_fault(async |scene| {
         for layout in [GroupLayout::KazooParty, GroupLayout::KazooShallowParty] {
             let member = Group::new(&scene.client, "/a").unwrap().layout(layout).join("us", b"").unwrap();
             scene.settle().await;
             assert_eq!(scene.children("/a"), [member.name()]);
-            scene.tolerate(member.leave().await);
+            scene.ok_or_injected(member.leave().await);
         }
     });
 }
 
 #[test]
 fn the_configuration_of_the_ensemble() {
-    each_fault(async |scene| {
-        scene.call(async || scene.client.follow_ensemble().await).await;
+    with_each_fault(async |scene| {
+        scene.retry_once(async || scene.client.follow_ensemble().await).await;
         scene.settle().await;
         assert_eq!(scene.client.metrics().watches, 1, "the configuration is followed");
     });
@@ -310,10 +318,10 @@ fn the_configuration_of_the_ensemble() {
 
 #[test]
 fn the_list_of_services() {
-    each_fault(async |scene| {
+    with_each_fault(async |scene| {
         ensure_path(&scene.other, "/a/search", None).await.unwrap();
         let discovery = discovery::Discovery::new(&scene.client, "/a").unwrap();
-        assert_eq!(scene.call(async || discovery.services().await).await, ["search"]);
+        assert_eq!(scene.retry_once(async || discovery.services().await).await, ["search"]);
     });
 }
 
@@ -327,14 +335,14 @@ fn checks_for_withheld_events() {
             let node = NodeCache::new(&scene.client, "/a/b").unwrap();
             let tree = TreeCache::new(&scene.client, "/a").unwrap();
             let lock = Lock::new(&scene.client, "/lock").unwrap();
-            let held = scene.call(async || lock.acquire().await).await;
+            let held = scene.retry_once(async || lock.acquire().await).await;
             let release = async {
                 scene.settle().await;
                 scene.other.set_data("/a/b", b"second").await.unwrap();
                 assert_eq!(held.status(), LockStatus::Held);
                 drop(held);
             };
-            drop(zip(scene.call(async || lock.acquire().await), release).await);
+            drop(zip(scene.retry_once(async || lock.acquire().await), release).await);
             scene.settle().await;
             assert_eq!([node.current().data().unwrap(), &tree.get("/a/b").unwrap().data], ["second"; 2]);
         },

@@ -1,6 +1,10 @@
-//! Scripts for updates, numbers, releases and trees: what a call reports is what the server has.
+//! Fault injection for updates, counters, config releases and bulk writes: the reported outcome
+//! must match the server's state.
+//!
+//! [`with_each_fault`] and [`with_each_refusal`] rerun a script with a fault at each request of
+//! `scene.client`. [`Scene::retry_once`] retries the call that the fault made fail.
 
-use super::each_request::{each_fault, each_refusal};
+use super::each_request::{with_each_fault, with_each_refusal};
 use crate::prelude::*;
 
 impl Scene {
@@ -10,8 +14,8 @@ impl Scene {
         assert!(outcome == Outcome::Applied(()) || outcome == Outcome::Unknown && self.is_in_doubt(), "{outcome:?}");
     }
 
-    /// As `expect_applied`, and lets a write land that a stalled server has made unknown.
-    async fn expect_landed<T>(&self, outcome: Outcome<T>) {
+    /// As `expect_applied`, but first waits for a write that a stalled server still holds.
+    async fn expect_eventually_applied<T>(&self, outcome: Outcome<T>) {
         if matches!(outcome, Outcome::Unknown) && self.has_stalled() {
             self.settle().await;
         }
@@ -23,7 +27,7 @@ impl Scene {
         if result.as_ref().is_err_and(|error| !error.is_certainly_not_applied()) {
             assert!(self.is_in_doubt());
         } else {
-            assert_eq!(self.tolerate(result).is_some(), self.data(path).is_some(), "{path}");
+            assert_eq!(self.ok_or_injected(result).is_some(), self.data(path).is_some(), "{path}");
         }
     }
 }
@@ -34,29 +38,29 @@ pub(crate) fn settings(value: &'static str) -> Settings {
 
 #[test]
 fn an_update() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         for change in [Change::set("first"), Change::set("second"), Change::Delete] {
-            scene
-                .expect_landed(scene.call(async || update(&scene.client, "/a/b", |_| change.clone()).await).await)
-                .await;
+            let outcome = scene.retry_once(async || update(&scene.client, "/a/b", |_| change.clone()).await).await;
+            scene.expect_eventually_applied(outcome).await;
             assert_eq!(scene.data("/a/b").map_or(Change::Delete, Change::Set), change);
         }
-        let declined = scene.call(async || update(&scene.client, "/a/b", |_| Change::None).await).await;
+        let declined = scene.retry_once(async || update(&scene.client, "/a/b", |_| Change::None).await).await;
         assert_eq!(declined, Outcome::NotApplied(Reason::Declined));
     });
 }
 
 #[test]
 fn additions_that_share_a_write() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let number = AtomicNumber::new(&scene.client, "/a").unwrap();
-        let add = async |delta| scene.call(async || number.add(delta).await).await;
+        let add = async |delta| scene.retry_once(async || number.add(delta).await).await;
 
         let (one, two) = zip(add(1), add(2)).await;
 
-        let total = scene.call(async || number.get().await).await;
+        let total = scene.retry_once(async || number.get().await).await;
         for (delta, outcome) in [(1, one), (2, two)] {
             assert!(outcome.applied().is_none_or(|counted| counted.after - counted.before == delta));
+            // Each delta is one bit of the total.
             assert!(total & delta != 0 || outcome == Outcome::Unknown, "{total}, {outcome:?}");
             scene.expect_applied(outcome);
         }
@@ -66,7 +70,7 @@ fn additions_that_share_a_write() {
 
 #[test]
 fn a_transaction() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         scene.other.create("/from", b"job").await.unwrap();
         let move_job = async |nodes: &mut Transaction| {
             assert_eq!(nodes.read("/missing/too").await?, None);
@@ -74,40 +78,42 @@ fn a_transaction() {
             nodes.write("/to", job)?;
             nodes.delete("/from")
         };
-        scene
-            .expect_landed(scene.call(async || transact(&scene.client, RetryPolicy::never(), move_job).await).await)
-            .await;
+        let outcome = scene.retry_once(async || transact(&scene.client, RetryPolicy::never(), move_job).await).await;
+        scene.expect_eventually_applied(outcome).await;
 
         let read = async |nodes: &mut Transaction| Ok((nodes.read("/from").await?, nodes.read("/to").await?));
-        let found = scene.call(async || transact(&scene.client, RetryPolicy::never(), read).await).await;
+        let found = scene.retry_once(async || transact(&scene.client, RetryPolicy::never(), read).await).await;
         assert_eq!(found, Outcome::Applied((None, Some("job".into()))));
     });
 }
 
 #[test]
 fn writes_of_a_shared_value_and_a_shared_map() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let value = SharedValue::new(&scene.client, "/value", Utf8).unwrap();
-        scene.expect_applied(scene.call(async || value.set_if_missing(&"first".into()).await).await);
+        let outcome = scene.retry_once(async || value.set_if_missing(&"first".into()).await).await;
+        scene.expect_applied(outcome);
         let map = SharedMap::new(&scene.client, "/map", Utf8).unwrap();
-        scene.expect_landed(scene.call(async || map.set("a/b", &"first".into()).await).await).await;
+        let outcome = scene.retry_once(async || map.set("a/b", &"first".into()).await).await;
+        scene.expect_eventually_applied(outcome).await;
         assert_eq!([scene.data("/value").unwrap(), scene.data("/map/a/b").unwrap()], ["first"; 2]);
-        scene.expect_landed(scene.call(async || map.remove("a/b").await).await).await;
+        let outcome = scene.retry_once(async || map.remove("a/b").await).await;
+        scene.expect_eventually_applied(outcome).await;
         assert_eq!(scene.data("/map/a/b"), None);
     });
 }
 
 #[test]
 fn unique_writes_of_a_shared_value_and_a_shared_map() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let value = SharedValue::new(&scene.client, "/value", Utf8).unwrap().unique_writes();
         let map = SharedMap::new(&scene.client, "/map", Utf8).unwrap().unique_writes();
         for text in ["first", "second"].map(String::from) {
             scene.settle().await;
-            let set = scene.call(async || value.compare_and_set(&value.current(), &text).await).await;
-            assert!(set.applied().is_some() || !scene.can_find_out());
-            let set = scene.call(async || map.compare_and_set(&map.current(), "a", &text).await).await;
-            assert!(set.applied().is_some() || !scene.can_find_out());
+            let set = scene.retry_once(async || value.compare_and_set(&value.current(), &text).await).await;
+            assert!(set.applied().is_some() || !scene.can_determine_outcome());
+            let set = scene.retry_once(async || map.compare_and_set(&map.current(), "a", &text).await).await;
+            assert!(set.applied().is_some() || !scene.can_determine_outcome());
         }
     });
 }
@@ -116,9 +122,9 @@ async fn releases(scene: Scene, batch: usize) {
     let ours = ConfigReleases::new(&scene.client, "/a", RawSettings).unwrap().batch(batch).keep(1);
     let theirs = ConfigReleases::new(&scene.other, "/a", RawSettings).unwrap().follow().unwrap();
     for value in ["first", "second"] {
-        let outcome = scene.call(async || ours.publish(&settings(value)).await).await;
+        let outcome = scene.retry_once(async || ours.publish(&settings(value)).await).await;
         if outcome == Outcome::Unknown {
-            assert!(!scene.can_find_out());
+            assert!(!scene.can_determine_outcome());
             ours.prune().await.unwrap();
         }
         scene.expect_applied(outcome);
@@ -126,23 +132,24 @@ async fn releases(scene: Scene, batch: usize) {
         assert_eq!(theirs.current().value(), Some(&settings(value)));
         assert_eq!(scene.children("/a/releases").len(), 1, "neither an old release nor a draft is left");
     }
-    let names = scene.call(async || ours.list().await).await;
-    scene.expect_applied(scene.call(async || ours.switch_to(&names[0]).await).await);
+    let names = scene.retry_once(async || ours.list().await).await;
+    let outcome = scene.retry_once(async || ours.switch_to(&names[0]).await).await;
+    scene.expect_applied(outcome);
 }
 
 #[test]
 fn small_releases() {
-    each_refusal(|scene| releases(scene, 10));
+    with_each_refusal(|scene| releases(scene, 10));
 }
 
 #[test]
 fn releases_of_several_transactions() {
-    each_refusal(|scene| releases(scene, 1));
+    with_each_refusal(|scene| releases(scene, 1));
 }
 
 #[test]
 fn bulk_writes() {
-    each_fault(async |scene| {
+    with_each_fault(async |scene| {
         let paths = ["/a", "/b", "/c"];
         let mut writes = BulkWrites::new(&scene.client, paths.map(|path| Op::create(path, b"")));
         for path in paths {
@@ -153,7 +160,7 @@ fn bulk_writes() {
 
 #[test]
 fn batched_writes() {
-    each_fault(async |scene| {
+    with_each_fault(async |scene| {
         let batcher = WriteBatcher::new(&scene.client);
         let write = async |path: &str| scene.expect_created(path, batcher.write(Op::create(path, b"")).await);
         let fail = async { assert!(batcher.write(Op::delete("/missing", None)).await.is_err()) };

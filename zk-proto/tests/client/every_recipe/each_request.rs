@@ -1,63 +1,63 @@
-//! Runs a script again and again, with a fault at another of its requests each time.
+//! Reruns a test script many times, each time with a fault at a different request.
 //!
-//! Without `ZK_TEST_FULL`, each write loses its reply and lands late, and the other faults are
-//! sampled.
+//! Every write is tested with a lost reply, and with a stalled server that applies it late. The
+//! other faults are sampled, unless `ZK_TEST_FULL` is set.
 
 use std::error::Error as StdError;
 
 use crate::{
     prelude::*,
-    scene::{Loss, Request},
+    scene::{Lost, Request},
 };
 
 use zk_testing::size::sized;
 
 /// How many requests after a lost reply are refused. They include the search for its effect.
-const AFTER_A_LOSS: usize = 5;
+const REFUSALS_AFTER_LOSS: usize = 5;
 
 /// How long a stalled server keeps a write. Short, so that waiting for it fits into `settle`.
 const STALL: Duration = Duration::from_secs(3);
 
-/// Runs the script without a fault, then once for each of its requests and each [`Loss`] and each
+/// Runs the script without a fault, then once for each of its requests and each [`Lost`] and each
 /// refusal that real servers have for it. After a lost reply to a write, also refuses each request
 /// that follows closely. Every run must end and leave no ephemeral node.
-pub(super) fn each_fault<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
+pub(super) fn with_each_fault<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
     let losses = |is_write| match is_write {
-        true => &[Loss::Request, Loss::ReplyOfLateCommit, Loss::RequestAndSession, Loss::ReplyAndSession][..],
-        false => &[Loss::Request, Loss::Reply, Loss::RequestAndSession],
+        true => &[Lost::Request, Lost::ReplyOfLateCommit, Lost::RequestAndSession, Lost::ReplyAndSession][..],
+        false => &[Lost::Request, Lost::Reply, Lost::RequestAndSession],
     };
     each_request(None, losses, script);
 }
 
-/// As [`each_fault`], for a script that relies on its session and on its writes: the only losses
-/// are replies to writes, and writes that land late.
-pub(super) fn each_refusal<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
+/// As [`with_each_fault`], for a script that relies on its session and on its writes: the only
+/// losses are replies to writes, and writes that are applied late.
+pub(super) fn with_each_refusal<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
     each_request(None, |_| &[], script);
 }
 
-/// As [`each_fault`], but only lets each write land late.
-pub(super) fn each_stall<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
+/// As [`with_each_fault`], but the only fault is a stalled server that applies a write late.
+pub(super) fn with_each_stall<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
     for (position, request) in run_plan(None, &script, Vec::new()).iter().enumerate() {
         if request.op.is_write() {
-            run_plan(None, &script, vec![(position, Fault::Lose(Loss::RequestInStall))]);
+            run_plan(None, &script, vec![(position, Fault::Lose(Lost::RequestInStall))]);
         }
     }
 }
 
-/// Tries the refusals, lost replies to writes, late writes, and what `losses` returns for a write
-/// and for another request. The client checks for withheld events at this interval.
+/// Injects refusals, lost replies to writes, late writes, and the faults from `losses(is_write)`.
+/// `interval` is the client's `recheck_interval`.
 pub(super) fn each_request<F: Future<Output = ()>>(
     interval: Option<Duration>,
-    losses: fn(bool) -> &'static [Loss],
+    losses: fn(bool) -> &'static [Lost],
     script: impl Fn(Scene) -> F,
 ) {
     let run = |plan| run_plan(interval, &script, plan);
     let requests = run(Vec::new());
     assert!(!requests.is_empty());
     // A prime, so that the sample has each kind of fault.
-    let mut turns = (0..sized(23, 1)).cycle();
+    let mut sample_counter = (0..sized(23, 1)).cycle();
     let mut sample = |plan| {
-        if turns.next() == Some(0) {
+        if sample_counter.next() == Some(0) {
             run(plan);
         }
     };
@@ -68,10 +68,10 @@ pub(super) fn each_request<F: Future<Output = ()>>(
         if !request.op.is_write() {
             continue;
         }
-        run(vec![(position, Fault::Lose(Loss::RequestInStall))]);
-        let loss = (position, Fault::Lose(Loss::Reply));
+        run(vec![(position, Fault::Lose(Lost::RequestInStall))]);
+        let loss = (position, Fault::Lose(Lost::Reply));
         let requests = run(vec![loss]);
-        for (position, request) in requests.iter().enumerate().skip(position + 1).take(AFTER_A_LOSS) {
+        for (position, request) in requests.iter().enumerate().skip(position + 1).take(REFUSALS_AFTER_LOSS) {
             for fault in refusals(request) {
                 sample(vec![loss, (position, fault)]);
             }
@@ -88,13 +88,13 @@ fn run_plan<F: Future<Output = ()>>(
     let checked = async |scene: Scene| {
         let planned = plan.len();
         let session = scene.client.session();
-        if let [(_, Fault::Lose(Loss::ReplyOfLateCommit))] = plan[..] {
+        if let [(_, Fault::Lose(Lost::ReplyOfLateCommit))] = plan[..] {
             scene.server().keep_history();
         }
         let (stalled, stall) = smol::channel::bounded(1);
-        scene.set_filter(move |position, _| {
+        scene.set_fault_filter(move |position, _| {
             let (_, fault) = plan.iter().find(|(at, _)| *at == position)?;
-            if let Fault::Lose(Loss::RequestInStall) = fault {
+            if let Fault::Lose(Lost::RequestInStall) = fault {
                 stalled.try_send(()).unwrap();
             }
             Some(*fault)
@@ -105,10 +105,10 @@ fn run_plan<F: Future<Output = ()>>(
         scene.settle().await;
         if scene.has_stalled() {
             // Markers and receipts stay for 40 s.
-            scene.sleep(40_000).await;
+            scene.sleep_ms(40_000).await;
         }
 
-        assert_eq!(scene.faults().len(), planned, "each fault has met its request");
+        assert_eq!(scene.faults().len(), planned, "every planned fault was injected");
         assert_eq!(scene.client.session() != session, scene.has_expired());
         assert_eq!(scene.ephemerals(), [""; 0], "nodes are left");
         assert_eq!(scene.client.metrics().undeleted_nodes, 0);
@@ -151,7 +151,7 @@ fn node_refusals(op: OpCode) -> &'static [ErrorCode] {
     }
 }
 
-/// Returns the client's error in that of a recipe.
+/// Extracts the client error from a recipe's error.
 fn client_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
     match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
         (Some(EpochError::Client(error)), _, _)
@@ -165,7 +165,7 @@ impl Scene {
     /// Returns the result of a call, or `None` if it has failed with the code of this run's refusal
     /// or with its session. No call may fail because it was throttled, or with any other error.
     #[track_caller]
-    pub(super) fn tolerate<T>(&self, result: Result<T, impl Into<Box<dyn StdError>>>) -> Option<T> {
+    pub(super) fn ok_or_injected<T>(&self, result: Result<T, impl Into<Box<dyn StdError>>>) -> Option<T> {
         let error = match result {
             Ok(value) => return Some(value),
             Err(error) => error.into(),
@@ -184,18 +184,21 @@ impl Scene {
 
     /// Returns whether no fault but one lost reply has happened, so that the client can find out
     /// what its write has done.
-    pub(super) fn can_find_out(&self) -> bool {
-        matches!(self.faults()[..], [] | [Fault::Lose(Loss::Reply)])
+    pub(super) fn can_determine_outcome(&self) -> bool {
+        matches!(self.faults()[..], [] | [Fault::Lose(Lost::Reply)])
     }
 
     /// Returns whether a stalled server has kept a write.
     pub(super) fn has_stalled(&self) -> bool {
-        matches!(self.faults()[..], [Fault::Lose(Loss::RequestInStall)])
+        matches!(self.faults()[..], [Fault::Lose(Lost::RequestInStall)])
     }
 
     /// Makes a call, and once more if a fault has made it fail. The second must succeed.
-    pub(super) async fn call<T, E: Into<Box<dyn StdError>>>(&self, mut call: impl AsyncFnMut() -> Result<T, E>) -> T {
-        match self.tolerate(call().await) {
+    pub(super) async fn retry_once<T, E: Into<Box<dyn StdError>>>(
+        &self,
+        mut call: impl AsyncFnMut() -> Result<T, E>,
+    ) -> T {
+        match self.ok_or_injected(call().await) {
             Some(value) => value,
             None => call().await.map_err(Into::into).expect("the fault happens only once"),
         }

@@ -1,8 +1,10 @@
-//! When a client ends, all of its handles say so, and all of its futures return.
+//! When a client ends, every recipe handle reports that, and every pending future returns.
+//!
+//! Also checks that a guard does not overstate how long its session is valid.
 
 use super::{
-    Cell,
-    kinds::{Exclusive, Recipe, Shown},
+    CaseLabel,
+    kinds::{Exclusive, Recipe, ViewState},
 };
 use crate::prelude::*;
 
@@ -10,11 +12,12 @@ use zk_testing::size::sized;
 
 const THROTTLED: Fault = Fault::Refuse(ErrorCode::ThrottledOp);
 
+/// Why the client ends.
 #[derive(Clone, Copy, Debug)]
-enum Way {
+enum Cause {
     Close,
     Detach,
-    /// As with its runtime.
+    /// The driver is dropped, as when its runtime shuts down.
     DropDriver,
     Expire,
     /// The credentials are refused on the next connection.
@@ -22,35 +25,36 @@ enum Way {
     GiveUp,
 }
 
+/// When the client ends.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Moment {
     Connected,
     Disconnected,
     /// Before the driver has seen the handle.
-    AtOnce,
+    RightAfterCreation,
     /// Before the handle is made.
-    Before,
+    BeforeCreation,
 }
 
 fn configure(builder: Builder) -> Builder {
     builder.on_expiry(OnExpiry::End).auth(AuthInfo::digest("user", "word")).give_up_after(Duration::from_secs(50))
 }
 
-async fn end(scene: &Scene, way: Way) {
+async fn end(scene: &Scene, cause: Cause) {
     let client = &scene.client;
-    match way {
-        Way::Close => client.close().await,
-        Way::Detach => drop(client.detach()),
-        Way::DropDriver => scene.drop_driver(),
-        Way::Expire => {
+    match cause {
+        Cause::Close => client.close().await,
+        Cause::Detach => drop(client.detach()),
+        Cause::DropDriver => scene.drop_driver(),
+        Cause::Expire => {
             scene.expire(client);
             scene.set_cut_off(false);
         }
-        Way::FailAuth => {
+        Cause::FailAuth => {
             scene.refuse_all(&[OpCode::Auth], ErrorCode::AuthFailed);
-            scene.offline(async {}).await;
+            scene.drop_connection().await;
         }
-        Way::GiveUp => scene.set_cut_off(true),
+        Cause::GiveUp => scene.set_cut_off(true),
     }
     let mut states = client.states();
     while states.next().await.is_some() {}
@@ -58,133 +62,138 @@ async fn end(scene: &Scene, way: Way) {
 }
 
 /// Makes a handle, and ends the client at this moment.
-async fn end_with<T>(scene: &Scene, way: Way, moment: Moment, make: impl FnOnce() -> T) -> T {
-    if moment == Moment::Before {
-        end(scene, way).await;
+async fn end_with<T>(scene: &Scene, cause: Cause, moment: Moment, make: impl FnOnce() -> T) -> T {
+    if moment == Moment::BeforeCreation {
+        end(scene, cause).await;
         return make();
     }
     let made = make();
-    if moment != Moment::AtOnce {
+    if moment != Moment::RightAfterCreation {
         scene.settle().await;
     }
     if moment == Moment::Disconnected {
         scene.set_cut_off(true);
-        scene.sleep(1).await;
+        scene.sleep_ms(1).await;
     }
-    end(scene, way).await;
+    end(scene, cause).await;
     made
 }
 
 pub(super) fn check(recipe: &Recipe) {
     if let Recipe::Exclusive(recipe) = recipe {
-        (1..8)
-            .step_by(sized(4, 1))
-            .for_each(|polls| run(async |scene| with_a_slow_caller(&scene, recipe, polls).await));
+        for polls in (1..8).step_by(sized(4, 1)) {
+            run(async |scene| with_a_slow_caller(&scene, recipe, polls).await);
+        }
         for fault in [Fault::Stall, THROTTLED] {
-            (0..sized(1, 4))
-                .for_each(|step| run(async |scene| without_a_leader(&scene, recipe, fault, step * 4_000).await));
+            for step in 0..sized(1, 4) {
+                run(async |scene| without_a_leader(&scene, recipe, fault, step * 4_000).await);
+            }
         }
         run(async |scene| with_throttled_syncs(&scene, recipe).await);
     }
-    let ways = [Way::Close, Way::Detach, Way::DropDriver, Way::Expire, Way::FailAuth, Way::GiveUp];
-    let moments = [Moment::Connected, Moment::Disconnected, Moment::AtOnce, Moment::Before];
-    for (row, way) in ways.into_iter().enumerate() {
+    let causes = [Cause::Close, Cause::Detach, Cause::DropDriver, Cause::Expire, Cause::FailAuth, Cause::GiveUp];
+    let moments = [Moment::Connected, Moment::Disconnected, Moment::RightAfterCreation, Moment::BeforeCreation];
+    for (row, cause) in causes.into_iter().enumerate() {
+        // A quick run tests one moment for each cause, and a full run all of them.
         for moment in moments.into_iter().cycle().skip(row).take(sized(1, moments.len())) {
-            let _cell = Cell(format!("{way:?}, {moment:?}"));
-            run_with(configure, async |scene| script(&scene, recipe, way, moment).await);
+            let _label = CaseLabel(format!("{cause:?}, {moment:?}"));
+            run_with(configure, async |scene| script(&scene, recipe, cause, moment).await);
         }
     }
 }
 
 /// The session expires while the caller does not poll its future, which may have all its replies.
 async fn with_a_slow_caller(scene: &Scene, recipe: &Exclusive, polls: usize) {
-    (recipe.supply)(&scene.other).await.unwrap();
+    (recipe.prepare)(&scene.other).await.unwrap();
     let mut taking = (recipe.take)(&scene.client);
     for _ in 0..polls {
         if poll_once(&mut taking).await.is_some() {
             return;
         }
-        scene.sleep(1).await;
+        scene.sleep_ms(1).await;
     }
     scene.expire(&scene.client);
     scene.settle().await;
 
     if let Some(Ok(holder)) = poll_once(&mut taking).await {
-        assert!(!holder.says_held() || scene.ephemerals().contains(&holder.node()), "after {polls} polls");
+        assert!(!holder.reports_held() || scene.ephemerals().contains(&holder.node()), "after {polls} polls");
     }
 }
 
-/// The server is cut off from its leader, which may expire the session a timeout after the last
-/// report. The holder keeps reading.
+/// The server is cut off from its leader, which may expire the session one timeout after the server
+/// last reported it as alive. The holder keeps reading.
 async fn without_a_leader(scene: &Scene, recipe: &Exclusive, fault: Fault, after_millis: u64) {
-    (recipe.supply)(&scene.other).await.unwrap();
+    (recipe.prepare)(&scene.other).await.unwrap();
     let holder = (recipe.take)(&scene.client).await.unwrap();
-    scene.sleep(after_millis).await;
-    let promised = scene.client.driver_time() + 60 * SECOND * 7 / 8;
-    scene.set_filter(move |_, request| (request.op == OpCode::Sync).then_some(fault));
+    scene.sleep_ms(after_millis).await;
+    let latest_valid_until = scene.client.driver_time() + 60 * SECOND * 7 / 8;
+    scene.set_fault_filter(move |_, request| (request.op == OpCode::Sync).then_some(fault));
 
     for _ in 0..30 {
         let _read = scene.client.exists("/").send();
-        scene.sleep(1_000).await;
+        scene.sleep_ms(1_000).await;
     }
 
-    assert!(holder.says_held() && scene.client.valid_until() <= Some(promised), "{fault:?} after {after_millis} ms");
+    assert!(
+        holder.reports_held() && scene.client.valid_until() <= Some(latest_valid_until),
+        "{fault:?} after {after_millis} ms"
+    );
 }
 
 async fn with_throttled_syncs(scene: &Scene, recipe: &Exclusive) {
-    (recipe.supply)(&scene.other).await.unwrap();
+    (recipe.prepare)(&scene.other).await.unwrap();
     let holder = (recipe.take)(&scene.client).await.unwrap();
     let is_valid = || scene.client.valid_until() > Some(scene.client.driver_time());
 
     for (millis, survives) in [(29_000, true), (55_000, false)] {
-        scene.set_filter(|_, request| (request.op == OpCode::Sync).then_some(THROTTLED));
-        scene.sleep(millis).await;
+        scene.set_fault_filter(|_, request| (request.op == OpCode::Sync).then_some(THROTTLED));
+        scene.sleep_ms(millis).await;
         assert_eq!(is_valid(), survives);
-        scene.set_filter(|_, _| None);
-        scene.sleep(60_000).await;
-        assert!(is_valid(), "replies count again");
-        assert!(holder.says_held() || !survives);
+        scene.set_fault_filter(|_, _| None);
+        scene.sleep_ms(60_000).await;
+        assert!(is_valid(), "replies extend the validity again");
+        assert!(holder.reports_held() || !survives);
     }
 }
 
-async fn script(scene: &Scene, recipe: &Recipe, way: Way, moment: Moment) {
+async fn script(scene: &Scene, recipe: &Recipe, cause: Cause, moment: Moment) {
     let client = &scene.client;
     match recipe {
         Recipe::Exclusive(recipe) => {
-            (recipe.supply)(&scene.other).await.unwrap();
+            (recipe.prepare)(&scene.other).await.unwrap();
             let holder = (recipe.take)(client).await.unwrap();
-            let waiter = end_with(scene, way, moment, || scene.spawn((recipe.rival)(client))).await;
+            let waiter = end_with(scene, cause, moment, || scene.spawn((recipe.rival)(client))).await;
             scene.expect_lost(&*holder).await;
-            assert!(scene.soon(waiter).await.is_err());
-            assert!(scene.soon((recipe.take)(client)).await.is_err());
+            assert!(scene.expect_soon(waiter).await.is_err());
+            assert!(scene.expect_soon((recipe.take)(client)).await.is_err());
         }
         Recipe::Followed(recipe) => {
             (recipe.write)(&scene.other, "good").await;
             let follow = || {
                 let view = (recipe.follow)(client);
-                (scene.spawn((view.told)()), view)
+                (scene.spawn((view.wait_for_end)()), view)
             };
-            let (told, view) = end_with(scene, way, moment, follow).await;
-            scene.soon(told).await;
-            assert_eq!((view.shown)(), Shown::Doubt);
-            scene.soon((view.told)()).await;
+            let (ended, view) = end_with(scene, cause, moment, follow).await;
+            scene.expect_soon(ended).await;
+            assert_eq!((view.state)(), ViewState::Unreliable);
+            scene.expect_soon((view.wait_for_end)()).await;
         }
         Recipe::Kept(keep) => {
-            let keeper = end_with(scene, way, moment, || keep(client)).await;
+            let keeper = end_with(scene, cause, moment, || keep(client)).await;
             assert_eq!(keeper.state(), KeptState::Ended);
-            scene.soon(keeper.told()).await;
+            scene.expect_soon(keeper.wait_for_end()).await;
         }
         Recipe::Waiting(recipe) => {
             (recipe.block)(&scene.other).await.unwrap();
-            let waiter = end_with(scene, way, moment, || scene.spawn((recipe.wait)(client))).await;
-            assert!(scene.soon(waiter).await.is_err());
+            let waiter = end_with(scene, cause, moment, || scene.spawn((recipe.wait)(client))).await;
+            assert!(scene.expect_soon(waiter).await.is_err());
         }
         Recipe::Calls(new) | Recipe::Counted { new, .. } => {
             let call = new(client);
             scene.set_cut_off(moment != Moment::Connected);
-            let first = end_with(scene, way, moment, || scene.spawn(call())).await;
-            assert_eq!(scene.soon(first).await.is_ok(), moment == Moment::Connected);
-            assert!(scene.soon(call()).await.is_err());
+            let first = end_with(scene, cause, moment, || scene.spawn(call())).await;
+            assert_eq!(scene.expect_soon(first).await.is_ok(), moment == Moment::Connected);
+            assert!(scene.expect_soon(call()).await.is_err());
         }
     }
 }

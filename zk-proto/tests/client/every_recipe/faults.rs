@@ -1,8 +1,9 @@
-//! Each request of a recipe in turn is refused or lost, or loses its reply or its session.
+//! Runs each [kind of recipe](Recipe) with a fault at every one of its requests: a refusal, or a
+//! lost request, reply or session.
 
 use super::{
-    each_request::{each_fault, each_stall},
-    kinds::{Calls, Exclusive, Fallible, Followed, Keeper, Missed, Recipe, Shown, Waiting},
+    each_request::{with_each_fault, with_each_stall},
+    kinds::{Calls, Exclusive, Fallible, Followed, Keeper, Recipe, Unconfirmed, ViewState, Waiting},
 };
 use crate::prelude::*;
 
@@ -11,38 +12,38 @@ use crate::prelude::*;
 pub(super) fn check(name: &str, recipe: &Recipe) {
     // That entry blocks by `ensure_path`, whose late create may bring an empty node back.
     if name != "leaving_a_double_barrier" {
-        each_stall(async |scene| come_second(&scene, recipe).await);
+        with_each_stall(async |scene| follow_other_client(&scene, recipe).await);
     }
     let written = match recipe {
         Recipe::Exclusive(recipe) => [
-            explore(async |scene| wait_and_lose(scene, recipe).await),
-            explore(async |scene| take_and_release(scene, recipe).await),
+            written_paths(async |scene| wait_and_lose(scene, recipe).await),
+            written_paths(async |scene| take_and_release(scene, recipe).await),
         ]
         .concat(),
-        Recipe::Followed(recipe) => explore(async |scene| follow(scene, recipe).await),
+        Recipe::Followed(recipe) => written_paths(async |scene| follow(scene, recipe).await),
         Recipe::Kept(keep) => [
-            explore(async |scene| keep_and_remove(scene, keep(&scene.client)).await),
-            explore(async |scene| keep_for_a_moment(scene, keep(&scene.client)).await),
+            written_paths(async |scene| keep_and_remove(scene, keep(&scene.client)).await),
+            written_paths(async |scene| keep_for_a_moment(scene, keep(&scene.client)).await),
         ]
         .concat(),
-        Recipe::Waiting(recipe) => explore(async |scene| wait(scene, recipe).await),
-        Recipe::Calls(new) => explore(async |scene| _ = effects_of(scene, new(&scene.client)().await)),
+        Recipe::Waiting(recipe) => written_paths(async |scene| wait(scene, recipe).await),
+        Recipe::Calls(new) => written_paths(async |scene| _ = effect_bounds(scene, new(&scene.client)().await)),
         Recipe::Counted { new, effects, is_exact } => {
-            explore(async |scene| count(scene, name, *new, *effects, *is_exact).await)
+            written_paths(async |scene| count(scene, name, *new, *effects, *is_exact).await)
         }
     };
 
     for path in &written {
-        assert!(places(name).iter().any(|place| is_within(path, place) || is_within(place, path)), "{path}");
+        assert!(allowed_roots(name).iter().any(|root| is_within(path, root) || is_within(root, path)), "{path}");
     }
-    for place in places(name) {
-        assert!(written.iter().any(|path| is_within(path, place)), "nothing was written at {place}");
+    for root in allowed_roots(name) {
+        assert!(written.iter().any(|path| is_within(path, root)), "nothing was written at {root}");
     }
 }
 
-/// Runs a script with each fault. Returns the paths that it writes without one.
-fn explore(script: impl AsyncFn(&Scene)) -> Vec<String> {
-    each_fault(async |scene| script(&scene).await);
+/// Runs a script with each fault. Returns the paths that it writes in a run without faults.
+fn written_paths(script: impl AsyncFn(&Scene)) -> Vec<String> {
+    with_each_fault(async |scene| script(&scene).await);
     run(async |scene| {
         let mut watcher = scene.new_client().add_watch("/", AddWatchMode::PersistentRecursive).await.unwrap();
         script(&scene).await;
@@ -56,14 +57,14 @@ fn explore(script: impl AsyncFn(&Scene)) -> Vec<String> {
 }
 
 /// Returns the nodes at and below which a recipe of the list writes.
-fn places(name: &str) -> &'static [&'static str] {
+fn allowed_roots(name: &str) -> &'static [&'static str] {
     match name {
         "multi_lock" => &["/a/1", "/a/2"],
         "node_cache" | "shared_value" => &["/a/b"],
         "kept_node" | "persistent_kept_node" => &["/a/node"],
         // The caller names each node.
         "write_batcher" => &["/a0"],
-        // Options.
+        // Options that need a sibling node.
         "exact_queue" | "exact_puts" => &["/a", "/a-receipts"],
         "queue_in_turn" => &["/a", "/a-turn"],
         "exact_number" | "exact_updates" => &["/a", "/a-ops"],
@@ -78,16 +79,16 @@ fn is_within(path: &str, top: &str) -> bool {
     path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Does what the other client has just done, so that the repeat of a late write meets its nodes.
-async fn come_second(scene: &Scene, recipe: &Recipe) {
+/// Repeats what the other client just did, so that a resent write finds that client's nodes.
+async fn follow_other_client(scene: &Scene, recipe: &Recipe) {
     match recipe {
         // `wait_and_lose` begins in this way, and views do not write.
         Recipe::Exclusive(_) | Recipe::Followed(_) => {}
         Recipe::Kept(keep) => {
             let theirs = keep(&scene.other);
-            scene.sleep(1).await;
+            scene.sleep_ms(1).await;
             let ours = keep(&scene.client);
-            scene.sleep(2_000).await;
+            scene.sleep_ms(2_000).await;
             theirs.remove().await.unwrap();
             ours.remove().await.unwrap();
             scene.settle().await;
@@ -98,7 +99,8 @@ async fn come_second(scene: &Scene, recipe: &Recipe) {
             (recipe.block)(&scene.other).await.unwrap();
             let before = scene.nodes();
             (recipe.block)(&scene.client).await.unwrap();
-            // A second item, unlike a second barrier, is not the same thing.
+            // Only if blocking twice changed nothing, as with a barrier. A queue gets a second
+            // item.
             if scene.nodes() == before && !before.is_empty() {
                 (recipe.unblock)(&scene.other).await.unwrap();
                 let unblocked = scene.nodes();
@@ -111,55 +113,55 @@ async fn come_second(scene: &Scene, recipe: &Recipe) {
             let result = new(&scene.client)().await;
             let is_taken = |error: &Error| error.code() == Some(ErrorCode::NodeExists);
             if !result.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(is_taken)) {
-                effects_of(scene, result);
+                effect_bounds(scene, result);
             }
         }
         Recipe::Counted { new, effects, .. } => {
             new(&scene.other)().await.unwrap();
-            let (least, most) = effects_of(scene, new(&scene.client)().await);
+            let (min, max) = effect_bounds(scene, new(&scene.client)().await);
             scene.settle().await;
-            assert!((least..=most).contains(&(effects(scene) - 1)), "{} effects", effects(scene));
+            assert!((min..=max).contains(&(effects(scene) - 1)), "{} effects", effects(scene));
         }
     }
 }
 
 async fn wait_and_lose(scene: &Scene, recipe: &Exclusive) {
-    (recipe.supply)(&scene.other).await.unwrap();
+    (recipe.prepare)(&scene.other).await.unwrap();
     let rival = (recipe.rival)(&scene.other).await.unwrap();
     let node = rival.node();
     let take = async {
-        let holder = scene.call(async || (recipe.take)(&scene.client).await).await;
-        assert!(holder.node() == node || scene.data(&node).is_none(), "two hold");
+        let holder = scene.retry_once(async || (recipe.take)(&scene.client).await).await;
+        assert!(holder.node() == node || scene.data(&node).is_none(), "there are two holders");
         holder
     };
     let release = async {
         scene.settle().await;
-        assert!(rival.says_held());
+        assert!(rival.reports_held());
         drop(rival);
     };
     let (holder, ()) = zip(take, release).await;
     scene.evict(&holder.node()).await;
-    assert!(!holder.says_held());
-    scene.soon(holder.told()).await;
+    assert!(!holder.reports_held());
+    scene.expect_soon(holder.wait_for_loss()).await;
 }
 
-/// Takes what is free and has no nodes yet, and releases it. Then takes it again, and drops it.
+/// Acquires on a new path and releases. Then acquires again, and drops the guard.
 async fn take_and_release(scene: &Scene, recipe: &Exclusive) {
-    (recipe.supply)(&scene.other).await.unwrap();
-    let take = async || scene.call(async || (recipe.take)(&scene.client).await).await;
+    (recipe.prepare)(&scene.other).await.unwrap();
+    let take = async || scene.retry_once(async || (recipe.take)(&scene.client).await).await;
     let holder = take().await;
     let node = holder.node();
     if let Some(release) = holder.release() {
-        assert!(scene.tolerate(release.await).is_none() || scene.data(&node).is_none(), "{node} is left");
+        assert!(scene.ok_or_injected(release.await).is_none() || scene.data(&node).is_none(), "{node} is left");
     }
 
     let holder = take().await;
     let rival = scene.contend(&recipe.rival, &scene.other);
     scene.settle().await;
-    assert_ne!(holder.says_held(), rival.is_finished(), "exactly one holds");
-    assert!(holder.says_held() || scene.has_expired());
+    assert_ne!(holder.reports_held(), rival.is_finished(), "exactly one holds");
+    assert!(holder.reports_held() || scene.has_expired());
     drop(holder);
-    scene.soon(rival).await.unwrap();
+    scene.expect_soon(rival).await.unwrap();
 }
 
 async fn follow(scene: &Scene, recipe: &Followed) {
@@ -168,7 +170,7 @@ async fn follow(scene: &Scene, recipe: &Followed) {
     let view = (recipe.follow)(client);
     let expect = async |text: Option<&str>| {
         scene.settle().await;
-        assert_eq!((view.shown)(), Shown::Fresh(text.map(String::from)));
+        assert_eq!((view.state)(), ViewState::Fresh(text.map(String::from)));
     };
     expect(None).await;
     for text in ["first", "second"] {
@@ -178,7 +180,7 @@ async fn follow(scene: &Scene, recipe: &Followed) {
     scene.offline((recipe.write)(other, "third")).await;
     // This change falls between a refused request of the new connection and its retry.
     client.connected().await.unwrap();
-    scene.sleep(1).await;
+    scene.sleep_ms(1).await;
     (recipe.write)(other, "fourth").await;
     expect(Some("fourth")).await;
     delete_recursive(other, "/a").await.unwrap();
@@ -188,21 +190,21 @@ async fn follow(scene: &Scene, recipe: &Followed) {
 async fn keep_and_remove(scene: &Scene, keeper: Box<dyn Keeper>) {
     scene.other.set_data(&scene.expect_present(&*keeper).await, b"foreign").await.unwrap();
     scene.other.delete(&scene.expect_present(&*keeper).await).await.unwrap();
-    let created = scene.created(&scene.expect_present(&*keeper).await);
+    let created = scene.czxid(&scene.expect_present(&*keeper).await);
 
     keeper.set_text("mine too");
     let path = scene.expect_present(&*keeper).await;
     assert!(String::from_utf8_lossy(&scene.data(&path).unwrap()).contains("mine too"));
-    assert!(scene.created(&path) == created || scene.has_expired(), "it was replaced");
+    assert!(scene.czxid(&path) == created || scene.has_expired(), "it was replaced");
 
-    assert!(scene.tolerate(keeper.remove().await).is_none() || scene.data(&path).is_none(), "{path} is left");
+    assert!(scene.ok_or_injected(keeper.remove().await).is_none() || scene.data(&path).is_none(), "{path} is left");
 }
 
 /// Changes the data and drops the handle while a fault may still delay the node.
 async fn keep_for_a_moment(scene: &Scene, keeper: Box<dyn Keeper>) {
-    scene.sleep(1).await;
+    scene.sleep_ms(1).await;
     keeper.set_text("mine too");
-    scene.sleep(1).await;
+    scene.sleep_ms(1).await;
 }
 
 async fn wait(scene: &Scene, recipe: &Waiting) {
@@ -211,33 +213,34 @@ async fn wait(scene: &Scene, recipe: &Waiting) {
     scene.settle().await;
     let is_early = waiter.is_finished();
     (recipe.unblock)(&scene.other).await.unwrap();
-    assert!(scene.tolerate(waiter.await).is_none() || !is_early || scene.has_expired(), "it has not waited");
+    assert!(scene.ok_or_injected(waiter.await).is_none() || !is_early || scene.has_expired(), "it has not waited");
 }
 
-/// Checks that writes take effect as often as they say: two alone, and one beside a rival's.
+/// Checks that writes are applied as often as they report: two alone, and one concurrently with
+/// another client's.
 async fn count(scene: &Scene, name: &str, new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize, is_exact: bool) {
     let ours = new(&scene.client);
     let theirs = new(&scene.other);
-    let alone = [effects_of(scene, ours().await), effects_of(scene, ours().await)];
+    let alone = [effect_bounds(scene, ours().await), effect_bounds(scene, ours().await)];
     if is_exact && scene.faults().len() == 1 && scene.is_in_doubt() && !scene.has_expired() {
         // Without a marker, nothing keeps a late create from landing after a later deletion.
         let from = usize::from(name == "unique_updates" && scene.has_stalled());
         assert_eq!(alone[from..], [(1, 1); 2][from..], "the client can find out what was lost");
     }
-    let (rival, beside) = zip(theirs(), ours()).await;
+    let (rival, concurrent) = zip(theirs(), ours()).await;
     rival.unwrap();
     scene.settle().await;
 
-    let all = alone.into_iter().chain([effects_of(scene, beside)]);
-    let (least, most) = all.fold((1, 1), |sum, one| (sum.0 + one.0, sum.1 + one.1));
-    assert!((least..=most).contains(&effects(scene)), "{} effects, not {least} to {most}", effects(scene));
+    let all = alone.into_iter().chain([effect_bounds(scene, concurrent)]);
+    let (min, max) = all.fold((1, 1), |sum, one| (sum.0 + one.0, sum.1 + one.1));
+    assert!((min..=max).contains(&effects(scene)), "{} effects, not {min} to {max}", effects(scene));
 }
 
-/// Returns how often a call has taken effect by its own account: at least, and at most.
-fn effects_of(scene: &Scene, result: Fallible) -> (usize, usize) {
+/// Returns the minimum and maximum number of times that a call with this result was applied.
+fn effect_bounds(scene: &Scene, result: Fallible) -> (usize, usize) {
     match result.as_ref().err().and_then(|error| error.downcast_ref()) {
-        Some(Missed::Unknown) if scene.is_in_doubt() => (0, 1),
-        Some(Missed::NotApplied) if scene.is_in_doubt() => (0, 0),
-        _ => scene.tolerate(result).map_or((0, 0), |()| (1, 1)),
+        Some(Unconfirmed::Unknown) if scene.is_in_doubt() => (0, 1),
+        Some(Unconfirmed::NotApplied) if scene.is_in_doubt() => (0, 0),
+        _ => scene.ok_or_injected(result).map_or((0, 0), |()| (1, 1)),
     }
 }

@@ -1,14 +1,12 @@
-//! Plain writes with `idempotent`.
+//! Writes with `.idempotent()`, which the client resends after a disconnect.
+//!
+//! A *late copy* is the original request, which a stalled server applies after the resent one.
 
-use super::each_request::{each_fault, each_stall};
-use crate::{
-    load::{run_short, timed},
-    prelude::*,
-    scene::Loss,
-};
+use super::each_request::{with_each_fault, with_each_stall};
+use crate::prelude::*;
 
 /// Checks the result of a write that changes the data of `/a/b`. Returns whether it has succeeded.
-async fn expect<T>(scene: &Scene, data: Option<&str>, write: impl IntoFuture<Output = Result<T, Error>>) -> bool {
+async fn check_write<T>(scene: &Scene, data: Option<&str>, write: impl IntoFuture<Output = Result<T, Error>>) -> bool {
     let before = scene.data("/a/b");
     let Err(error) = write.await else {
         assert_eq!(scene.data("/a/b").as_deref(), data.map(str::as_bytes));
@@ -22,13 +20,13 @@ async fn expect<T>(scene: &Scene, data: Option<&str>, write: impl IntoFuture<Out
 
 #[test]
 fn each_write_succeeds_after_a_loss_and_no_late_copy_undoes_the_next() {
-    each_fault(async |scene| {
+    with_each_fault(async |scene| {
         let client = &scene.client;
-        let has_succeeded = expect(&scene, Some("0"), client.create("/a/b", b"0").parents().idempotent()).await
-            && expect(&scene, Some("1"), client.set_data("/a/b", b"1").version(0).idempotent()).await
-            && expect(&scene, Some("2"), client.set_data("/a/b", b"2").idempotent()).await
-            && expect(&scene, None, client.delete("/a/b").idempotent()).await
-            && expect(&scene, Some("3"), client.create("/a/b", b"3").idempotent()).await;
+        let has_succeeded = check_write(&scene, Some("0"), client.create("/a/b", b"0").parents().idempotent()).await
+            && check_write(&scene, Some("1"), client.set_data("/a/b", b"1").version(0).idempotent()).await
+            && check_write(&scene, Some("2"), client.set_data("/a/b", b"2").idempotent()).await
+            && check_write(&scene, None, client.delete("/a/b").idempotent()).await
+            && check_write(&scene, Some("3"), client.create("/a/b", b"3").idempotent()).await;
         scene.settle().await;
 
         assert!(!has_succeeded || scene.data("/a/b").unwrap() == "3");
@@ -37,7 +35,7 @@ fn each_write_succeeds_after_a_loss_and_no_late_copy_undoes_the_next() {
 
 #[test]
 fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
-    each_stall(async |scene| {
+    with_each_stall(async |scene| {
         scene.other.create("/a", b"").await.unwrap();
 
         let stat = scene.client.set_data("/a", b"1").idempotent().await.unwrap();
@@ -50,11 +48,11 @@ fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
 #[test]
 fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
     for (limit, seconds) in [(Duration::MAX, 13), (SECOND * 25 / 2, 12)] {
-        run_short(async |scene| {
-            scene.set_filter(|position, _| (position == 0).then_some(Fault::Lose(Loss::RequestInStall)));
+        run_with_short_session(async |scene| {
+            scene.set_fault_filter(|position, _| (position == 0).then_some(Fault::Lose(Lost::RequestInStall)));
             let write = scene.client.set_data("/", b"1").timeout(limit).idempotent().into_future();
             let outage = async {
-                scene.sleep(11_000).await;
+                scene.sleep_ms(11_000).await;
                 scene.set_cut_off(true);
             };
 
@@ -68,7 +66,7 @@ fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
 #[test]
 fn a_node_that_another_client_has_created_first_stays_deleted() {
     for theirs in ["same", "other"] {
-        each_stall(async |scene| {
+        with_each_stall(async |scene| {
             scene.other.create("/a", theirs).await.unwrap();
 
             let created = scene.client.create("/a", "same").idempotent().await;
@@ -76,10 +74,8 @@ fn a_node_that_another_client_has_created_first_stays_deleted() {
             scene.settle().await;
 
             let is_taken = theirs == "other" || !scene.has_stalled();
-            assert_eq!(
-                (created.err(), scene.data("/a")),
-                (is_taken.then_some(Error::Server(ErrorCode::NodeExists)), None)
-            );
+            assert_eq!(created.err(), is_taken.then_some(Error::Server(ErrorCode::NodeExists)));
+            assert_eq!(scene.data("/a"), None);
         });
     }
 }
@@ -90,33 +86,35 @@ fn an_answered_write_costs_one_request_and_a_sequential_create_none() {
         let missing = scene.client.delete("/a").idempotent().detailed().await.unwrap_err();
         let sequential = scene.client.create("/a", b"").sequential().parents().idempotent().await.unwrap_err();
 
-        assert_eq!((missing.to_string().as_str(), scene.requests().len()), ("delete \"/a\": no such node", 1));
+        assert_eq!(missing.to_string().as_str(), "delete \"/a\": no such node");
+        assert_eq!(scene.requests().len(), 1);
         assert!(sequential.to_string().contains("`KeptNode`") && !sequential.is_transient(), "{sequential}");
     });
 }
 
 #[test]
 fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
-    for (loss, expected) in [(Loss::Request, Error::Server(ErrorCode::BadVersion)), (Loss::Reply, Error::Lost)] {
+    for (loss, expected) in [(Lost::Request, Error::Server(ErrorCode::BadVersion)), (Lost::Reply, Error::Lost)] {
         run(async |scene| {
             scene.other.create("/a", b"").await.unwrap();
-            scene.set_filter(move |position, _| (position == 0).then_some(Fault::Lose(loss)));
+            scene.set_fault_filter(move |position, _| (position == 0).then_some(Fault::Lose(loss)));
 
             let ours = scene.client.set_data("/a", b"ours").version(0).idempotent();
             let (ours, _) = zip(ours.into_future(), scene.other.set_data("/a", b"theirs").into_future()).await;
 
-            assert_eq!((ours, scene.data("/a").unwrap()), (Err(expected), "theirs".into()));
+            assert_eq!(ours, Err(expected));
+            assert_eq!(scene.data("/a").unwrap(), "theirs");
         });
     }
 }
 
 #[test]
-fn an_applied_delete_is_not_denied_because_of_a_new_node() {
+fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
     // The new node has a child, or another version.
     for obstacle in [Op::create("/a/child", b""), Op::set_data("/a", b"", None)] {
         run(async |scene| {
             scene.client.create("/a", b"").await.unwrap();
-            scene.set_filter(|position, _| (position == 1).then_some(Fault::Lose(Loss::Reply)));
+            scene.set_fault_filter(|position, _| (position == 1).then_some(Fault::Lose(Lost::Reply)));
 
             let delete = scene.client.delete("/a").version(0).idempotent().into_future();
             let (deleted, created) =
@@ -131,7 +129,7 @@ fn an_applied_delete_is_not_denied_because_of_a_new_node() {
 fn a_lost_delete_of_a_known_node_with_children_is_refused() {
     run(async |scene| {
         scene.client.multi().create("/a", b"").create("/a/child", b"").await.unwrap();
-        scene.set_filter(|position, _| (position == 1).then_some(Fault::Lose(Loss::Reply)));
+        scene.set_fault_filter(|position, _| (position == 1).then_some(Fault::Lose(Lost::Reply)));
 
         assert_eq!(scene.client.delete("/a").idempotent().await, Err(Error::Server(ErrorCode::NotEmpty)));
     });
@@ -141,7 +139,7 @@ fn a_lost_delete_of_a_known_node_with_children_is_refused() {
 fn an_equal_ephemeral_node_of_another_session_is_a_conflict() {
     run(async |scene| {
         scene.other.create("/a", b"").ephemeral().await.unwrap();
-        scene.set_filter(|position, _| (position == 0).then_some(Fault::Lose(Loss::Reply)));
+        scene.set_fault_filter(|position, _| (position == 0).then_some(Fault::Lose(Lost::Reply)));
 
         let created = scene.client.create("/a", b"").ephemeral().idempotent().await;
 
@@ -150,23 +148,37 @@ fn an_equal_ephemeral_node_of_another_session_is_a_conflict() {
 }
 
 #[test]
-fn repeats_end_with_the_time_limit_the_session_and_the_fourth_connection() {
-    for (loss, expected, writes) in [
-        (Loss::RequestInStall, Error::TimedOut { sent: Sent::Perhaps }, 1),
-        (Loss::RequestAndSession, Error::Ended { end: End::Expired, sent: Sent::Perhaps }, 1),
-        (Loss::Request, Error::LostRepeatedly { connections: 4 }, 4),
-    ] {
+fn retries_stop_at_the_timeout_at_expiry_or_after_four_disconnects() {
+    #[derive(Debug)]
+    struct Case {
+        loss: Lost,
+        expected: Error,
+        writes: usize,
+    }
+    let cases = [
+        Case { loss: Lost::RequestInStall, expected: Error::TimedOut { sent: Sent::Perhaps }, writes: 1 },
+        Case {
+            loss: Lost::RequestAndSession,
+            expected: Error::Ended { end: End::Expired, sent: Sent::Perhaps },
+            writes: 1,
+        },
+        Case { loss: Lost::Request, expected: Error::LostRepeatedly { connections: 4 }, writes: 4 },
+    ];
+    for case in cases {
+        println!("{case:?}");
+        let Case { loss, expected, writes } = case;
         run_with(
             |builder| builder.link_timeout(20 * SECOND),
             async |scene| {
-                scene.set_filter(move |_, request| (request.op == OpCode::SetData).then_some(Fault::Lose(loss)));
+                scene.set_fault_filter(move |_, request| (request.op == OpCode::SetData).then_some(Fault::Lose(loss)));
                 let write = scene.client.set_data("/", b"").timeout(5 * SECOND).idempotent();
 
                 let took = timed(&scene, async { assert_eq!(write.await.as_ref(), Err(&expected)) }).await;
-                scene.sleep(30_000).await;
+                scene.sleep_ms(30_000).await;
 
                 assert!(took <= 5 * SECOND);
-                assert_eq!((scene.faults().len(), expected.is_transient()), (writes, writes == 1));
+                assert_eq!(scene.faults().len(), writes);
+                assert_eq!(expected.is_transient(), writes == 1);
             },
         );
     }
@@ -177,8 +189,8 @@ fn a_burst_on_a_slow_server_outlives_many_connections() {
     run(async |scene| {
         let paths = Vec::from_iter((0..4_000).map(|number| format!("/t/{number}")));
         scene.other.multi().create("/t", b"").ops(paths.iter().map(|path| Op::create(path, b""))).await.unwrap();
-        scene.limit_replies(250);
-        scene.set_filter(|position, _| (position % 700 == 10).then_some(Fault::Lose(Loss::Reply)));
+        scene.limit_replies_per_second(250);
+        scene.set_fault_filter(|position, _| (position % 700 == 10).then_some(Fault::Lose(Lost::Reply)));
 
         let deletes = Vec::from_iter(paths.into_iter().map(|path| {
             let client = scene.client.clone();
@@ -193,9 +205,9 @@ fn a_burst_on_a_slow_server_outlives_many_connections() {
 }
 
 #[test]
-fn a_write_that_costs_each_connection_does_not_fail_the_one_behind_it() {
+fn a_write_that_always_disconnects_does_not_fail_the_next_write() {
     run(async |scene| {
-        scene.set_filter(|_, request| (request.op == OpCode::SetData).then_some(Fault::Lose(Loss::Request)));
+        scene.set_fault_filter(|_, request| (request.op == OpCode::SetData).then_some(Fault::Lose(Lost::Request)));
 
         let harmful = scene.client.set_data("/", b"").idempotent().into_future();
         let (harmful, other) = zip(harmful, scene.client.create("/a", b"").idempotent().into_future()).await;
@@ -209,8 +221,8 @@ fn an_equal_write_from_before_the_call_is_a_conflict() {
     run(async |scene| {
         scene.other.multi().create("/a", b"").create("/b", b"").set_data("/b", b"1", None).await.unwrap();
         scene.client.sync("/").await.unwrap();
-        let mut fault = Some(Fault::Lose(Loss::Reply));
-        scene.set_filter(move |_, _| fault.take());
+        let mut fault = Some(Fault::Lose(Lost::Reply));
+        scene.set_fault_filter(move |_, _| fault.take());
 
         let create = scene.client.create("/a", b"").idempotent().into_future();
         let (created, set) = zip(create, scene.client.set_data("/b", b"1").version(0).idempotent().into_future()).await;
@@ -223,14 +235,14 @@ fn an_equal_write_from_before_the_call_is_a_conflict() {
 #[test]
 fn losses_in_a_row_count_only_against_a_few_writes_of_a_burst() {
     run(async |scene| {
-        scene.set_filter(|position, _| (position < 3).then_some(Fault::Lose(Loss::Request)));
+        scene.set_fault_filter(|position, _| (position < 3).then_some(Fault::Lose(Lost::Request)));
         let write = |client: Client| scene.spawn(async move { client.set_data("/", b"").idempotent().await });
 
         for write in Vec::from_iter((0..300).map(|_| write(scene.client.clone()))) {
             write.await.unwrap();
         }
 
-        // Each suspect sends a `sync`.
-        assert!(scene.sent(OpCode::Sync) <= 2 * 33, "{}", scene.sent(OpCode::Sync));
+        // Each write that is suspected of causing the disconnects sends a `sync`.
+        assert!(scene.sent_count(OpCode::Sync) <= 2 * 33, "{}", scene.sent_count(OpCode::Sync));
     });
 }

@@ -1,25 +1,27 @@
-//! What the tables need to know about a recipe. All recipes have their nodes at and below `/a`.
+//! Groups the recipes into kinds with a common interface, so that one suite can test them all.
+//!
+//! Every recipe under test keeps its nodes at and below `/a`.
 
 use smol::{Task, future::FutureExt};
 use zk_proto::{recipes::discovery::ServiceRegistration, request::OpResult};
 
-use super::questions::Questions;
+use super::queries::Queries;
 use crate::prelude::*;
 
-pub(super) type Work<'a, T = ()> = Pin<Box<dyn Future<Output = T> + 'a>>;
+pub(super) type LocalFuture<'a, T = ()> = Pin<Box<dyn Future<Output = T> + 'a>>;
 pub(super) type Fallible<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 /// A write that has no error, but is not known to be applied.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Missed {
+pub(super) enum Unconfirmed {
     #[error("the outcome is unknown")]
     Unknown,
     #[error("the write was not applied")]
     NotApplied,
 }
 
-/// Something that a client does.
-pub(super) type Action<T = ()> = Rc<dyn Fn(&Client) -> Work<'static, Fallible<T>>>;
+/// An async operation on a client.
+pub(super) type Action<T = ()> = Rc<dyn Fn(&Client) -> LocalFuture<'static, Fallible<T>>>;
 
 pub(super) fn action<T>(act: impl AsyncFn(Client) -> Fallible<T> + Copy + 'static) -> Action<T> {
     Rc::new(move |client| {
@@ -45,42 +47,43 @@ pub(super) enum Recipe {
     },
 }
 
-pub(super) type Calls = Rc<dyn Fn() -> Work<'static, Fallible>>;
+pub(super) type Calls = Rc<dyn Fn() -> LocalFuture<'static, Fallible>>;
 
-/// Something that one client holds at a time.
+/// A recipe with one holder at a time, such as a lock, a leadership or a work item.
 pub(super) struct Exclusive {
-    /// Makes sure that there is something to take.
-    pub(super) supply: Action,
+    /// Creates what `take` needs, such as a queue item.
+    pub(super) prepare: Action,
     pub(super) take: Action<Box<dyn Holder>>,
-    /// Takes it in a way that `take` excludes.
+    /// Acquires in a mode that conflicts with `take`.
     pub(super) rival: Action<Box<dyn Holder>>,
 }
 
-pub(super) type Write = Box<dyn Fn(&Client, &'static str) -> Work<'static>>;
+pub(super) type Write = Box<dyn Fn(&Client, &'static str) -> LocalFuture<'static>>;
 
-/// A text that one client writes, and another one follows.
+/// A recipe, such as a cache, with which one client follows a text that another writes.
 pub(super) struct Followed {
     pub(super) write: Write,
     pub(super) follow: fn(&Client) -> View,
 }
 
-/// A future that waits for another client.
+/// A recipe, such as a barrier, whose `wait` blocks until another client calls `unblock`.
 pub(super) struct Waiting {
     pub(super) block: Action,
     pub(super) wait: Action,
     pub(super) unblock: Action,
 }
 
-pub(super) trait Holder: Questions {
+/// The guard of an [`Exclusive`] recipe.
+pub(super) trait Holder: Queries {
     fn node(&self) -> String;
 
-    fn says_held(&self) -> bool;
+    fn reports_held(&self) -> bool;
 
     /// Makes a guarded write.
-    fn write(&self) -> Work<'_, Result<Vec<OpResult>, Error>>;
+    fn write(&self) -> LocalFuture<'_, Result<Vec<OpResult>, Error>>;
 
-    /// Waits in all ways that the handle offers until it is lost.
-    fn told(&self) -> Work<'_>;
+    /// Awaits every method of the guard that reports its loss.
+    fn wait_for_loss(&self) -> LocalFuture<'_>;
 
     /// Begins to release it, or drops a handle that has no such call.
     fn release(self: Box<Self>) -> Option<Release> {
@@ -88,7 +91,7 @@ pub(super) trait Holder: Questions {
     }
 }
 
-type Release = Work<'static, Result<(), Error>>;
+type Release = LocalFuture<'static, Result<(), Error>>;
 
 macro_rules! guards {
     ($($guard:ty: $node:ident, $release:ident $(, $also:ident)?;)*) => {$(
@@ -97,19 +100,20 @@ macro_rules! guards {
                 self.$node().into()
             }
 
-            fn says_held(&self) -> bool {
+            fn reports_held(&self) -> bool {
                 self.status() == LockStatus::Held
             }
 
-            fn write(&self) -> Work<'_, Result<Vec<OpResult>, Error>> {
+            fn write(&self) -> LocalFuture<'_, Result<Vec<OpResult>, Error>> {
                 Box::pin(self.transaction().set_data("/", b"", None).into_future())
             }
 
-            fn told(&self) -> Work<'_> {
+            fn wait_for_loss(&self) -> LocalFuture<'_> {
                 Box::pin(async {
                     let (loss, _) = zip(self.lost(), self.changed(LockStatus::Held)).await;
                     $(self.$also().await;)?
-                    assert_eq!((self.status(), self.valid_until()), (LockStatus::Lost(loss), None));
+assert_eq!(self.status(), LockStatus::Lost(loss));
+assert_eq!(self.valid_until(), None);
                 })
             }
 
@@ -132,15 +136,15 @@ impl Holder for MultiLockGuard {
         self.iter().next().unwrap().1.node()
     }
 
-    fn says_held(&self) -> bool {
-        self.iter().all(|(_, guard)| guard.says_held())
+    fn reports_held(&self) -> bool {
+        self.iter().all(|(_, guard)| guard.reports_held())
     }
 
-    fn write(&self) -> Work<'_, Result<Vec<OpResult>, Error>> {
+    fn write(&self) -> LocalFuture<'_, Result<Vec<OpResult>, Error>> {
         Box::pin(self.transaction().into_future())
     }
 
-    fn told(&self) -> Work<'_> {
+    fn wait_for_loss(&self) -> LocalFuture<'_> {
         Box::pin(async {
             self.lost().await;
             assert_eq!(self.valid_until(), None);
@@ -157,15 +161,15 @@ impl Holder for (Candidate, Term) {
         self.1.path().into()
     }
 
-    fn says_held(&self) -> bool {
+    fn reports_held(&self) -> bool {
         self.0.leadership().term() == Some(&self.1)
     }
 
-    fn write(&self) -> Work<'_, Result<Vec<OpResult>, Error>> {
+    fn write(&self) -> LocalFuture<'_, Result<Vec<OpResult>, Error>> {
         Box::pin(self.0.transaction(&self.1).into_future())
     }
 
-    fn told(&self) -> Work<'_> {
+    fn wait_for_loss(&self) -> LocalFuture<'_> {
         Box::pin(async { _ = zip(self.0.lost(&self.1), self.0.changed(&Leadership::Leading(self.1.clone()))).await })
     }
 }
@@ -175,17 +179,17 @@ impl Holder for (Partition, Share) {
         self.0.held().node()
     }
 
-    fn says_held(&self) -> bool {
-        self.0.held().says_held()
+    fn reports_held(&self) -> bool {
+        self.0.held().reports_held()
     }
 
-    fn write(&self) -> Work<'_, Result<Vec<OpResult>, Error>> {
+    fn write(&self) -> LocalFuture<'_, Result<Vec<OpResult>, Error>> {
         self.0.held().write()
     }
 
-    fn told(&self) -> Work<'_> {
+    fn wait_for_loss(&self) -> LocalFuture<'_> {
         Box::pin(async {
-            self.0.held().told().await;
+            self.0.held().wait_for_loss().await;
             assert!(matches!(self.0.ended().await, PartitionEnd::Lost(_)));
         })
     }
@@ -196,40 +200,42 @@ impl Holder for (Partition, Share) {
     }
 }
 
-/// What a view says.
+/// The state that a [`View`] reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Shown {
+pub(super) enum ViewState {
     /// The text, if there is one.
     Fresh(Option<String>),
-    /// That it is stale, or has found something else than a text.
-    Doubt,
+    /// The view is stale, or has found invalid data.
+    Unreliable,
 }
 
-impl Shown {
+impl ViewState {
     pub(super) fn text(text: &str) -> Self {
         Self::Fresh(Some(text.into()))
     }
 
-    pub(super) fn unless(is_doubtful: bool, text: Option<impl AsRef<[u8]>>) -> Self {
+    pub(super) fn new(is_doubtful: bool, text: Option<impl AsRef<[u8]>>) -> Self {
         if is_doubtful {
-            Self::Doubt
+            Self::Unreliable
         } else {
             Self::Fresh(text.map(|text| String::from_utf8_lossy(text.as_ref()).into()))
         }
     }
 }
 
+/// The handle of a [`Followed`] recipe.
 pub(super) struct View {
-    pub(super) shown: Box<dyn Fn() -> Shown>,
-    /// Waits in all ways that the handle offers until they report the end of the client.
-    pub(super) told: Box<dyn Fn() -> Work<'static>>,
+    pub(super) state: Box<dyn Fn() -> ViewState>,
+    /// Awaits every method of the handle that reports the end of the client.
+    pub(super) wait_for_end: Box<dyn Fn() -> LocalFuture<'static>>,
 }
 
+/// The handle of a [`Recipe::Kept`].
 pub(super) trait Keeper {
     fn state(&self) -> KeptState;
 
-    /// Waits in all ways that the handle offers until they report the end of the client.
-    fn told(&self) -> Work<'_>;
+    /// Awaits every method of the handle that reports the end of the client.
+    fn wait_for_end(&self) -> LocalFuture<'_>;
 
     /// Puts another text into the data.
     fn set_text(&self, text: &'static str);
@@ -244,7 +250,7 @@ macro_rules! keepers {
                 self.state()
             }
 
-            fn told(&self) -> Work<'_> {
+            fn wait_for_end(&self) -> LocalFuture<'_> {
                 Box::pin(async {
                     let mut known = self.state();
                     while known != KeptState::Ended {
@@ -274,24 +280,24 @@ keepers! {
 
 impl Scene {
     /// Returns the result of a future that must not wait for anything but the server.
-    pub(super) async fn soon<T>(&self, future: impl Future<Output = T>) -> T {
-        let late = async {
+    pub(super) async fn expect_soon<T>(&self, future: impl Future<Output = T>) -> T {
+        let timeout = async {
             self.settle().await;
             panic!("a future still waits");
         };
-        future.or(late).await
+        future.or(timeout).await
     }
 
-    /// Takes what must be free.
+    /// Acquires a recipe that has no holder.
     pub(super) async fn hold(&self, recipe: &Exclusive, client: &Client) -> Box<dyn Holder> {
-        (recipe.supply)(&self.other).await.unwrap();
-        let holder = self.soon((recipe.take)(client)).await.unwrap();
+        (recipe.prepare)(&self.other).await.unwrap();
+        let holder = self.expect_soon((recipe.take)(client)).await.unwrap();
         self.settle().await;
-        assert!(holder.says_held());
+        assert!(holder.reports_held());
         holder
     }
 
-    /// Begins to take. Fails the test if that returns a holder without a node.
+    /// Starts to acquire in a task. Panics if that returns a guard without a node.
     pub(super) fn contend(&self, take: &Action<Box<dyn Holder>>, client: &Client) -> Task<Fallible<Box<dyn Holder>>> {
         let scene = self.clone();
         let taking = take(client);
@@ -303,7 +309,7 @@ impl Scene {
     }
 
     /// Lets a task run, and checks that it waits.
-    pub(super) async fn blocked<T>(&self, task: Task<T>) -> Task<T> {
+    pub(super) async fn expect_blocked<T>(&self, task: Task<T>) -> Task<T> {
         self.settle().await;
         assert!(!task.is_finished(), "it does not wait");
         task
@@ -311,8 +317,8 @@ impl Scene {
 
     /// Checks that a holder knows of its loss, and cannot write.
     pub(super) async fn expect_lost(&self, holder: &dyn Holder) {
-        assert!(!holder.says_held());
-        self.soon(holder.told()).await;
+        assert!(!holder.reports_held());
+        self.expect_soon(holder.wait_for_loss()).await;
         assert!(holder.write().await.is_err(), "a guarded write was applied");
     }
 

@@ -1,4 +1,5 @@
-//! The list of all recipes.
+//! The list of all recipes. Each entry of `recipes!` describes one as a [`Recipe`], and becomes a
+//! test that runs [`check`](super::check) on it.
 
 use std::{cell::Cell, num::NonZeroU32};
 
@@ -8,7 +9,8 @@ use zk_proto::recipes::discovery::*;
 use super::{
     data::settings,
     kinds::{
-        Action, Calls, Exclusive, Fallible, Followed, Holder, Keeper, Missed, Recipe, Shown, View, Waiting, action,
+        Action, Calls, Exclusive, Fallible, Followed, Holder, Keeper, Recipe, Unconfirmed, View, ViewState, Waiting,
+        action,
     },
 };
 use crate::prelude::*;
@@ -22,17 +24,18 @@ macro_rules! recipes {
     )*};
 }
 
-/// Makes a [`View`] of a handle with a current state and `changed`. `$also` must return as well.
+/// Makes a [`View`] of a handle with a current state and `changed`. `$also` names another method
+/// that must return when the client ends.
 macro_rules! view {
     ($handle:expr, $current:ident, |$view:ident| $is_doubtful:expr, $text:expr $(, $also:ident)?) => {{
         let handle = Rc::new($handle);
         let waiting = handle.clone();
         View {
-            shown: Box::new(move || {
+            state: Box::new(move || {
                 let $view = handle.$current();
-                Shown::unless($is_doubtful, $text)
+                ViewState::new($is_doubtful, $text)
             }),
-            told: Box::new(move || {
+            wait_for_end: Box::new(move || {
                 let handle = waiting.clone();
                 Box::pin(async move {
                     $(_ = handle.$also().await;)?
@@ -57,14 +60,14 @@ macro_rules! events {
             _ => {}
         };
         View {
-            shown: Box::new(move || {
+            state: Box::new(move || {
                 let (events, text, is_stale, _) = &mut *state.try_lock().expect("the stream has ended");
                 while let Some(Some(event)) = smol::future::block_on(poll_once(events.next())) {
                     apply(event, text, is_stale);
                 }
-                Shown::unless(*is_stale, text.as_ref())
+                ViewState::new(*is_stale, text.as_ref())
             }),
-            told: Box::new(move || {
+            wait_for_end: Box::new(move || {
                 let state = waiting.clone();
                 Box::pin(async move {
                     let (events, text, is_stale, _) = &mut *state.lock().await;
@@ -77,6 +80,7 @@ macro_rules! events {
     }};
 }
 
+/// Describes a queue as a [`Waiting`] recipe: `take` blocks until another client puts an item.
 macro_rules! plain_queue {
     (|$client:ident| $queue:expr $(, $argument:expr)?) => {
         waiting(
@@ -85,8 +89,8 @@ macro_rules! plain_queue {
                 while $queue.try_take().await?.is_some() {}
                 Ok(())
             },
-            async |$client| done($queue.take().await),
-            async |$client| done($queue.put($($argument,)? b"item").await),
+            async |$client| discard_value($queue.take().await),
+            async |$client| discard_value($queue.put($($argument,)? b"item").await),
         )
     };
 }
@@ -125,9 +129,9 @@ recipes! {
         },
         async |client| Ok(Lock::new(&client, "/a/locks/p")?.acquire().await?),
     );
-    work_queue: work(|queue| queue);
-    work_queue_of_kazoo: work(|queue| queue.layout(WorkLayout::Kazoo).keep_list_above(0));
-    id_queue: supplied(
+    work_queue: work_queue_with(|queue| queue);
+    work_queue_of_kazoo: work_queue_with(|queue| queue.layout(WorkLayout::Kazoo).keep_list_above(0));
+    id_queue: with_item(
         async |client| {
             let queue = IdQueue::new(&client, "/a")?;
             if queue.is_empty().await? {
@@ -138,34 +142,35 @@ recipes! {
         async |client| Ok(IdQueue::new(&client, "/a")?.take().await?),
     );
 
-    node_cache: node("/a/b", |client| {
+    node_cache: view_of("/a/b", |client| {
         view!(NodeCache::new(client, "/a/b").unwrap(), current, |view| view.is_stale, view.data())
     });
-    children_cache: node("/a/b", |client| {
+    children_cache: view_of("/a/b", |client| {
         let cache = ChildrenCache::new(client, "/a").unwrap();
         view!(cache, snapshot, |view| view.is_stale(), view.get("b").map(|node| &node.data), synced)
     });
-    tree_cache: node("/a/b", |client| tree(TreeCache::new(client, "/a").unwrap()));
-    tree_cache_that_watches_each_node: node("/a/b", |client| {
+    tree_cache: view_of("/a/b", |client| tree(TreeCache::new(client, "/a").unwrap()));
+    tree_cache_that_watches_each_node: view_of("/a/b", |client| {
         tree(TreeCache::builder(client, "/a").unwrap().watch_each_node().start())
     });
-    cache_events: node("/a/b", |client| events!(ChildrenCache::new(client, "/a").unwrap(), |text, is_stale|
+    cache_events: view_of("/a/b", |client| events!(ChildrenCache::new(client, "/a").unwrap(), |text, is_stale|
         CacheEvent::Added { node, .. } | CacheEvent::Updated { node, .. } => *text = Some(node.data.clone()),
         CacheEvent::Removed { .. } => *text = None,
         CacheEvent::Synced { .. } => *is_stale = false,
         CacheEvent::Stale => *is_stale = true
     ));
-    shared_value: node("/a/b", |client| {
+    shared_value: view_of("/a/b", |client| {
         view!(SharedValue::new(client, "/a/b", Utf8).unwrap(), current, |view| view.is_stale(), view.value(), ready)
     });
-    shared_map: node("/a/b", |client| {
+    shared_map: view_of("/a/b", |client| {
         view!(SharedMap::new(client, "/a", Utf8).unwrap(), current, |view| view.is_stale(), view.get("b"), ready)
     });
-    members: node("/a/b", |client| {
+    members: view_of("/a/b", |client| {
         let members = Group::new(client, "/a").unwrap().members().unwrap();
         view!(members, snapshot, |view| view.is_stale(), view.iter().next().map(|member| &member.payload), synced)
     });
-    group_events: node("/a/b", |client| events!(Group::new(client, "/a").unwrap().members().unwrap(), |text, is_stale|
+    group_events: view_of("/a/b", |client| events!(
+        Group::new(client, "/a").unwrap().members().unwrap(), |text, is_stale|
         GroupEvent::Joined(one) | GroupEvent::Updated(one) | GroupEvent::Rejoined(one) => *text = Some(one.payload),
         GroupEvent::Left(_) => *text = None,
         GroupEvent::Synced => *is_stale = false,
@@ -191,7 +196,7 @@ recipes! {
             view!(release, current, |view| is_doubtful(&view), view.value().map(|all| &all["a"]), ready)
         },
     );
-    leader_observer: node("/a/latch-0000000000", observe);
+    leader_observer: view_of("/a/latch-0000000000", observe);
 
     kept_node: Recipe::Kept(|client| Box::new(keep(client).keep()));
     sequential_kept_node: Recipe::Kept(|client| Box::new(keep(client).mode(KeptMode::EphemeralSequential).keep()));
@@ -207,11 +212,11 @@ recipes! {
     barrier: waiting(
         async |client| Ok(Barrier::new(&client, "/a")?.set().await?),
         async |client| Ok(Barrier::new(&client, "/a")?.wait().await?),
-        async |client| done(Barrier::new(&client, "/a")?.remove().await),
+        async |client| discard_value(Barrier::new(&client, "/a")?.remove().await),
     );
     entering_a_double_barrier: waiting(
-        async |client| done(delete_recursive(&client, "/a").await),
-        async |client| done(DoubleBarrier::new(&client, "/a", 2)?.enter().await),
+        async |client| discard_value(delete_recursive(&client, "/a").await),
+        async |client| discard_value(DoubleBarrier::new(&client, "/a", 2)?.enter().await),
         async |client| {
             // As a member of Curator does.
             client.create("/a/other", b"").parents().await?;
@@ -224,7 +229,7 @@ recipes! {
     leaving_a_double_barrier: waiting(
         async |client| Ok(ensure_path(&client, "/a/other", None).await?),
         async |client| Ok(DoubleBarrier::new(&client, "/a", 2)?.enter().await?.leave().await?),
-        async |client| done(delete_recursive(&client, "/a/other").await),
+        async |client| discard_value(delete_recursive(&client, "/a/other").await),
     );
     queue: plain_queue!(|client| Queue::new(&client, "/a")?);
     exact_queue: plain_queue!(|client| Queue::new(&client, "/a")?.exact());
@@ -232,21 +237,30 @@ recipes! {
     priority_queue: plain_queue!(|client| PriorityQueue::new(&client, "/a")?, 1);
     delay_queue: plain_queue!(|client| DelayQueue::new(&client, "/a", clock)?, clock());
     full_queue: waiting(
-        async |client| done(Queue::new(&client, "/a")?.put(b"first").await),
-        async |client| done(Queue::new(&client, "/a")?.limit(1, WhenFull::Wait).put(b"second").await),
-        async |client| done(Queue::new(&client, "/a")?.try_take().await),
+        async |client| discard_value(Queue::new(&client, "/a")?.put(b"first").await),
+        async |client| discard_value(Queue::new(&client, "/a")?.limit(1, WhenFull::Wait).put(b"second").await),
+        async |client| discard_value(Queue::new(&client, "/a")?.try_take().await),
     );
 
-    number: counted(|client| adds(client, Effect::AtMostOnce), number_at_a);
-    exact_number: exact(|client| adds(client, Effect::ExactlyOnce), number_at_a);
-    updates: counted(|client| appends(Update::new(client, "/a").unwrap()), bytes_at_a);
-    exact_updates: exact(|client| appends(Update::new(client, "/a").unwrap().effect(Effect::ExactlyOnce)), bytes_at_a);
-    unique_updates: exact(|client| appends(Update::new(client, "/a").unwrap().unique_writes()), bytes_at_a);
+    number: counted(|client| add_calls(client, Effect::AtMostOnce), number_at_a);
+    exact_number: counted_exactly(|client| add_calls(client, Effect::ExactlyOnce), number_at_a);
+    updates: counted(|client| append_calls(Update::new(client, "/a").unwrap()), bytes_at_a);
+    exact_updates: counted_exactly(
+        |client| append_calls(Update::new(client, "/a").unwrap().effect(Effect::ExactlyOnce)),
+        bytes_at_a,
+    );
+    unique_updates: counted_exactly(
+        |client| append_calls(Update::new(client, "/a").unwrap().unique_writes()),
+        bytes_at_a,
+    );
     transactions: counted(transactions_that_append, bytes_at_a);
-    puts: counted(|client| items(Queue::new(client, "/a").unwrap()), children_of_a);
-    simple_puts: counted(|client| items(Queue::new(client, "/a").unwrap().layout(QueueLayout::Simple)), children_of_a);
-    exact_puts: exact(
-        |client| items(Queue::new(client, "/a").unwrap().layout(QueueLayout::Curator).exact()),
+    puts: counted(|client| put_calls(Queue::new(client, "/a").unwrap()), children_of_a);
+    simple_puts: counted(
+        |client| put_calls(Queue::new(client, "/a").unwrap().layout(QueueLayout::Simple)),
+        children_of_a,
+    );
+    exact_puts: counted_exactly(
+        |client| put_calls(Queue::new(client, "/a").unwrap().layout(QueueLayout::Curator).exact()),
         children_of_a,
     );
 
@@ -264,16 +278,16 @@ recipes! {
         calls(releases, async |releases| applied(releases.publish(&settings("text")).await?))
     });
     time_lease: Recipe::Calls(|client| calls(TimeLease::new(client, "/a", "us", clock).unwrap(), async |lease| {
-        done(lease.try_obtain(Duration::from_secs(1)).await)
+        discard_value(lease.try_obtain(Duration::from_secs(1)).await)
     }));
     multi_time_lease: Recipe::Calls(|client| {
         let leases = MultiTimeLease::new(client, "/a", 1, "us", clock).unwrap();
-        calls(leases, async |leases| done(leases.try_obtain(Duration::from_secs(1)).await))
+        calls(leases, async |leases| discard_value(leases.try_obtain(Duration::from_secs(1)).await))
     });
     queue_with_a_kept_list: Recipe::Calls(|client| {
         calls(Queue::new(client, "/a").unwrap().keep_list_above(0), async |queue| {
             _ = (queue.put(b"one").await?, queue.put(b"two").await?);
-            done(queue.take().await)
+            discard_value(queue.take().await)
         })
     });
     write_batcher: Recipe::Calls(|client| calls((WriteBatcher::new(client), Cell::new(0)), async |(batcher, count)| {
@@ -281,13 +295,13 @@ recipes! {
     }));
     protected_create: Recipe::Calls(|client| calls(client.clone(), async |client| {
         let path = match client.create("/a/n-", b"").ephemeral().sequential().parents().protected().await {
-            Err(Error::Lost) => return Err(Missed::Unknown.into()),
+            Err(Error::Lost) => return Err(Unconfirmed::Unknown.into()),
             created => created?.0,
         };
         // The node is the caller's, so the caller retries a refused deletion.
         match delete_recursive(client, &path).await {
             Ok(_) => Ok(()),
-            Err(_) => done(delete_recursive(client, &path).await),
+            Err(_) => discard_value(delete_recursive(client, &path).await),
         }
     }));
     trees: Recipe::Calls(|client| calls(client.clone(), async |client| {
@@ -317,25 +331,25 @@ fn with_rival<H: Holder + 'static, R: Holder + 'static>(
     take: impl AsyncFn(Client) -> Fallible<H> + Copy + 'static,
     rival: impl AsyncFn(Client) -> Fallible<R> + Copy + 'static,
 ) -> Recipe {
-    Recipe::Exclusive(Exclusive { supply: action(async |_| Ok(())), take: holders(take), rival: holders(rival) })
+    Recipe::Exclusive(Exclusive { prepare: action(async |_| Ok(())), take: holders(take), rival: holders(rival) })
 }
 
-fn supplied(
-    supply: impl AsyncFn(Client) -> Fallible + Copy + 'static,
+fn with_item(
+    prepare: impl AsyncFn(Client) -> Fallible + Copy + 'static,
     take: impl AsyncFn(Client) -> Fallible<Delivery> + Copy + 'static,
 ) -> Recipe {
-    Recipe::Exclusive(Exclusive { supply: action(supply), take: holders(take), rival: holders(take) })
+    Recipe::Exclusive(Exclusive { prepare: action(prepare), take: holders(take), rival: holders(take) })
 }
 
-fn work(configure: fn(WorkQueue) -> WorkQueue) -> Recipe {
-    let supply = async move |client: Client| {
+fn work_queue_with(configure: fn(WorkQueue) -> WorkQueue) -> Recipe {
+    let prepare = async move |client: Client| {
         let queue = configure(WorkQueue::new(&client, "/a")?);
         if queue.is_empty().await? {
             _ = queue.put(b"item").await?;
         }
         Ok(())
     };
-    supplied(supply, async move |client| Ok(configure(WorkQueue::new(&client, "/a")?).take().await?))
+    with_item(prepare, async move |client| Ok(configure(WorkQueue::new(&client, "/a")?).take().await?))
 }
 
 async fn write_lock(client: Client) -> Fallible<WriteGuard> {
@@ -357,7 +371,7 @@ fn followed(write: impl AsyncFn(Client, &'static str) + Copy + 'static, follow: 
 }
 
 /// A view of the data of this node.
-fn node(path: &'static str, follow: fn(&Client) -> View) -> Recipe {
+fn view_of(path: &'static str, follow: fn(&Client) -> View) -> Recipe {
     followed(async move |client, text| set(&client, path, text.into()).await, follow)
 }
 
@@ -376,11 +390,11 @@ fn tree(cache: TreeCache) -> View {
 fn observe(client: &Client) -> View {
     let observation = Rc::new(LeaderObserver::new(client, "/a").unwrap().observe());
     let waiting = observation.clone();
-    let shown = move || {
+    let current_state = move || {
         let now = observation.now();
-        Shown::unless(!matches!(now, Observed::Nobody | Observed::Leader(_)), now.leader().map(|leader| &leader.data))
+        ViewState::new(!matches!(now, Observed::Nobody | Observed::Leader(_)), now.leader().map(|leader| &leader.data))
     };
-    let told = move || {
+    let wait_for_end = move || {
         let observation = waiting.clone();
         Box::pin(async move {
             while let known @ (Observed::Unknown | Observed::Nobody | Observed::Leader(_)) = observation.now() {
@@ -388,7 +402,7 @@ fn observe(client: &Client) -> View {
             }
         }) as _
     };
-    View { shown: Box::new(shown), told: Box::new(told) }
+    View { state: Box::new(current_state), wait_for_end: Box::new(wait_for_end) }
 }
 
 fn keep(client: &Client) -> KeptNode {
@@ -416,37 +430,37 @@ fn calls<H: 'static>(handle: H, call: impl AsyncFn(&H) -> Fallible + Copy + 'sta
     })
 }
 
-fn done<T>(result: Result<T, Error>) -> Fallible {
+fn discard_value<T>(result: Result<T, Error>) -> Fallible {
     Ok(result.map(drop)?)
 }
 
 fn applied<T>(outcome: Outcome<T>) -> Fallible {
     match outcome {
         Outcome::Applied(_) => Ok(()),
-        Outcome::NotApplied(_) => Err(Missed::NotApplied.into()),
-        Outcome::Unknown => Err(Missed::Unknown.into()),
+        Outcome::NotApplied(_) => Err(Unconfirmed::NotApplied.into()),
+        Outcome::Unknown => Err(Unconfirmed::Unknown.into()),
     }
 }
 
-/// For a write that reports its doubt by an error.
+/// Converts the result of a write that reports an unknown outcome as [`Error::Lost`].
 fn written<T>(result: Result<T, Error>) -> Fallible {
-    if matches!(result, Err(Error::Lost)) { Err(Missed::Unknown.into()) } else { done(result) }
+    if matches!(result, Err(Error::Lost)) { Err(Unconfirmed::Unknown.into()) } else { discard_value(result) }
 }
 
 fn counted(new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize) -> Recipe {
     Recipe::Counted { new, effects, is_exact: false }
 }
 
-fn exact(new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize) -> Recipe {
+fn counted_exactly(new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize) -> Recipe {
     Recipe::Counted { new, effects, is_exact: true }
 }
 
-fn adds(client: &Client, effect: Effect) -> Calls {
+fn add_calls(client: &Client, effect: Effect) -> Calls {
     calls(AtomicNumber::new(client, "/a").unwrap().effect(effect), async |number| applied(number.add(1).await?))
 }
 
 /// Appends a byte that differs between clients, as `unique_writes` requires.
-fn appends(update: Update) -> Calls {
+fn append_calls(update: Update) -> Calls {
     calls(update, async |update| {
         let byte = [update.client().session().map_or(0, |session| session.0.to_le_bytes()[0])];
         let append = |found: Option<&Found>| Change::set([found.map_or(&[][..], |found| &found.data), &byte].concat());
@@ -464,13 +478,14 @@ fn transactions_that_append(client: &Client) -> Calls {
     })
 }
 
-fn items(queue: Queue) -> Calls {
+fn put_calls(queue: Queue) -> Calls {
     calls(
         queue,
-        async |queue| if queue.put(b"item").await? == Put::Done { Ok(()) } else { Err(Missed::Unknown.into()) },
+        async |queue| if queue.put(b"item").await? == Put::Done { Ok(()) } else { Err(Unconfirmed::Unknown.into()) },
     )
 }
 
+/// Returns the low byte of the big-endian `i64` at `/a`.
 fn number_at_a(scene: &Scene) -> usize {
     scene.data("/a").unwrap()[7].into()
 }

@@ -1,20 +1,20 @@
-//! Each way to lose a guard, against each of its [`questions`](super::questions) alone. The answer
-//! is true in time, and asking changes nothing on the server.
+//! Tests each cause of losing a guard with each [`Query`] of its status. The query must report the
+//! loss in time, and only `lost` may change anything on the server.
 
-use std::{cell::Cell as Flag, future::pending};
+use std::{cell::Cell, future::pending};
 
 use smol::future::FutureExt;
 use zk_testing::size::sized;
 
 use super::{
-    Cell,
+    CaseLabel,
     kinds::{Exclusive, Recipe},
-    questions::Question,
+    queries::Query,
 };
-use crate::{load::run_short, prelude::*};
+use crate::prelude::*;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Way {
+enum Cause {
     // The session survives these three.
     Outage,
     BlockedDriver,
@@ -33,92 +33,95 @@ struct Effects {
 
 pub(super) fn check(name: &str, recipe: &Recipe) {
     let Recipe::Exclusive(recipe) = recipe else { return };
-    let ways = [Way::Outage, Way::BlockedDriver, Way::ThrottledSyncs, Way::Removed, Way::Expired, Way::Closed];
-    let questions = run_short(async |scene| {
+    let causes =
+        [Cause::Outage, Cause::BlockedDriver, Cause::ThrottledSyncs, Cause::Removed, Cause::Expired, Cause::Closed];
+    let queries = run_with_short_session(async |scene| {
         let holder = scene.hold(recipe, &scene.client).await;
-        Vec::from_iter(holder.questions().iter().map(|(name, question)| (*name, matches!(question, Question::Lost(_)))))
+        Vec::from_iter(holder.queries().iter().map(|(name, query)| (*name, matches!(query, Query::Lost(_)))))
     });
-    for way in ways.into_iter().take(sized(2, ways.len())) {
-        let survives = matches!(way, Way::Outage | Way::BlockedDriver | Way::ThrottledSyncs);
-        let goes_on = survives && name == "leader_until_expired";
-        let run = |question| run_short(async |scene| script(&scene, recipe, way, question, goes_on).await);
-        let unasked = run(None);
-        assert_eq!(unasked.has_node, survives, "{way:?}");
+    for cause in causes.into_iter().take(sized(2, causes.len())) {
+        let survives = matches!(cause, Cause::Outage | Cause::BlockedDriver | Cause::ThrottledSyncs);
+        let keeps_holding = survives && name == "leader_until_expired";
+        let run =
+            |query| run_with_short_session(async |scene| script(&scene, recipe, cause, query, keeps_holding).await);
+        let without_query = run(None);
+        assert_eq!(without_query.has_node, survives, "{cause:?}");
 
-        for (index, (question, gives_up_node)) in questions.iter().enumerate() {
-            let _cell = Cell(format!("{way:?}, {question}"));
-            let asked = run(Some(index));
+        for (index, (query, gives_up_node)) in queries.iter().enumerate() {
+            let _label = CaseLabel(format!("{cause:?}, {query}"));
+            let with_query = run(Some(index));
             if *gives_up_node && survives {
-                assert!(!asked.has_node);
+                assert!(!with_query.has_node);
             } else {
-                assert_eq!(asked, unasked);
+                assert_eq!(with_query, without_query);
             }
         }
     }
 }
 
-/// Loses a guard while one question is asked all the time. With `goes_on`, the holder may stay.
-async fn script(scene: &Scene, recipe: &Exclusive, way: Way, question: Option<usize>, goes_on: bool) -> Effects {
+/// Causes a loss while the query with this index runs continuously. `keeps_holding` is its expected
+/// result afterwards.
+async fn script(scene: &Scene, recipe: &Exclusive, cause: Cause, query: Option<usize>, keeps_holding: bool) -> Effects {
     let holder = scene.hold(recipe, &scene.client).await;
     let node = holder.node();
-    let created = scene.created(&holder.node());
+    let created = scene.czxid(&holder.node());
     // Otherwise a candidate would lead again at once.
-    let _successor = scene.blocked(scene.spawn((recipe.rival)(&scene.other))).await;
-    let (getter, wait) = match question.map(|index| holder.questions().swap_remove(index).1) {
-        Some(Question::Getter(getter)) => (Some(getter), None),
-        Some(Question::Wait(wait) | Question::Lost(wait)) => (None, Some(wait)),
+    let _successor = scene.expect_blocked(scene.spawn((recipe.rival)(&scene.other))).await;
+    let (getter, wait) = match query.map(|index| holder.queries().swap_remove(index).1) {
+        Some(Query::Getter(getter)) => (Some(getter), None),
+        Some(Query::Wait(wait) | Query::Lost(wait)) => (None, Some(wait)),
         None => (None, None),
     };
-    let has_returned = Flag::new(false);
+    let has_returned = Cell::new(false);
     let expect = |holds: bool| {
         let answer = getter.as_ref().map_or(!has_returned.get(), |getter| getter());
-        assert!(question.is_none() || answer == holds, "holds: {answer}");
+        assert!(query.is_none() || answer == holds, "holds: {answer}");
     };
-    let asking = async {
+    let querying = async {
         if let Some(wait) = wait {
             wait.await;
             has_returned.set(true);
         }
         while let Some(getter) = &getter {
             getter();
-            scene.sleep(250).await;
+            scene.sleep_ms(250).await;
         }
         pending().await
     };
     let losing = async {
         expect(true);
-        lose(scene, way, &node).await;
+        lose(scene, cause, &node).await;
         // Only the driver can wake a waiting task.
         if getter.is_none() {
-            scene.set_blocked(false);
-            scene.sleep(1).await;
+            scene.set_driver_blocked(false);
+            scene.sleep_ms(1).await;
         }
-        expect(goes_on);
-        scene.set_blocked(false);
+        expect(keeps_holding);
+        scene.set_driver_blocked(false);
         scene.set_cut_off(false);
-        scene.stop_refusing();
-        scene.sleep(12_100).await;
+        scene.clear_fault_filter();
+        scene.sleep_ms(12_100).await;
         let requests = scene.requests().iter().map(|request| request.op).collect();
-        Effects { requests, has_node: scene.created(&node) == created }
+        Effects { requests, has_node: scene.czxid(&node) == created }
     };
-    asking.or(losing).await
+    querying.or(losing).await
 }
 
 /// Returns at the first moment at which the holder must know of its loss.
-async fn lose(scene: &Scene, way: Way, node: &str) {
-    match way {
-        Way::Outage => scene.set_cut_off(true),
-        Way::BlockedDriver => scene.set_blocked(true),
-        Way::ThrottledSyncs => scene.refuse_all(&[OpCode::Sync], ErrorCode::ThrottledOp),
-        Way::Removed => {
+async fn lose(scene: &Scene, cause: Cause, node: &str) {
+    match cause {
+        Cause::Outage => scene.set_cut_off(true),
+        Cause::BlockedDriver => scene.set_driver_blocked(true),
+        Cause::ThrottledSyncs => scene.refuse_all(&[OpCode::Sync], ErrorCode::ThrottledOp),
+        Cause::Removed => {
             scene.other.delete(node).await.unwrap();
-            return scene.sleep(1).await;
+            return scene.sleep_ms(1).await;
         }
-        Way::Expired => {
+        Cause::Expired => {
             scene.expire(&scene.client);
-            return scene.sleep(1_000).await;
+            return scene.sleep_ms(1_000).await;
         }
-        Way::Closed => return scene.client.close().await,
+        Cause::Closed => return scene.client.close().await,
     }
     while let Some(valid_until) = scene.client.valid_until().filter(|until| *until > scene.now()) {
         scene.other.sleep_until(valid_until).await.unwrap();

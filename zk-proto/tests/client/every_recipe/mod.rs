@@ -1,12 +1,12 @@
-//! Every recipe against every way in which its client, its servers and their operators can let it
-//! down: nothing says held, leading or fresh when it is not, and no future waits for ever.
+//! Tests every recipe against failures of its client, its servers and their operators. No handle
+//! may wrongly report held, leading or fresh, and no future may hang.
 //!
-//! [`list`] has an entry for each recipe, which describes it as one of the [`kinds`]. The test of
-//! an entry runs six tables: [`ends`], [`losses`], [`restores`], [`operators`], [`unseen`] and
+//! [`list`] describes each recipe as one of the [`kinds`], and generates a test for it. That test
+//! runs six suites: [`ends`], [`losses`], [`restores`], [`operators`], [`withheld_events`] and
 //! [`faults`].
 //!
-//! [`each_request`] is the engine of the last one. [`coordination`], [`data`] and [`queues`] have
-//! scripts for it with the calls that only one recipe has.
+//! [`each_request`] injects a fault into each request of a script. [`faults`] uses it, and so do
+//! the remaining modules, which test calls that only one recipe has.
 
 pub(crate) mod coordination;
 pub(crate) mod data;
@@ -19,13 +19,13 @@ mod list;
 mod losses;
 mod operators;
 mod protected;
-mod questions;
+mod queries;
 mod queues;
 mod restores;
-mod unseen;
+mod withheld_events;
 
 fn check(name: &str, recipe: &kinds::Recipe) {
-    unseen::check(recipe);
+    withheld_events::check(recipe);
     ends::check(recipe);
     losses::check(name, recipe);
     restores::check(recipe);
@@ -33,13 +33,13 @@ fn check(name: &str, recipe: &kinds::Recipe) {
     faults::check(name, recipe);
 }
 
-/// Names the cell of a table in which a test has failed.
-struct Cell(String);
+/// Prints the name of the current case if the test panics.
+struct CaseLabel(String);
 
-impl Drop for Cell {
+impl Drop for CaseLabel {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("cell: {}", self.0);
+            eprintln!("failed case: {}", self.0);
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Operators delete and overwrite the nodes of recipes by hand.
+//! Each [kind of recipe](Recipe) recovers when an operator deletes or overwrites its nodes by hand.
 
 use super::{
-    Cell,
-    kinds::{Recipe, Shown},
+    CaseLabel,
+    kinds::{Recipe, ViewState},
 };
 use crate::prelude::*;
 
@@ -24,7 +24,7 @@ impl Damage {
         scene.deliver_frames_singly();
         let operator = scene.new_client();
         let mut nodes = scene.nodes();
-        nodes.sort_by_key(|path| scene.created(path));
+        nodes.sort_by_key(|path| scene.czxid(path));
         match self {
             Self::Delete(index) | Self::Overwrite(index) if index >= nodes.len() => return false,
             Self::Delete(index) => _ = delete_recursive(&operator, &nodes[index]).await.unwrap(),
@@ -43,18 +43,19 @@ impl Damage {
 }
 
 pub(super) fn check(recipe: &Recipe) {
-    let applies = |damage| {
-        let _cell = Cell(format!("{damage:?}"));
+    let run_case = |damage| {
+        let _label = CaseLabel(format!("{damage:?}"));
         run(async |scene| script(&scene, recipe, damage).await)
     };
     for damage in [Damage::Delete, Damage::Overwrite] {
-        assert!((0..).map(damage).take_while(|damage| applies(*damage)).count() > 0, "the recipe has no node");
+        assert!((0..).map(damage).take_while(|damage| run_case(*damage)).count() > 0, "the recipe has no node");
     }
     for oldest_first in [true, false] {
-        applies(Damage::Evict { oldest_first });
+        run_case(Damage::Evict { oldest_first });
     }
 }
 
+/// Damages a running recipe, and checks its reaction. Returns false if it has no such node.
 async fn script(scene: &Scene, recipe: &Recipe, damage: Damage) -> bool {
     let client = &scene.client;
     let other = &scene.other;
@@ -63,66 +64,67 @@ async fn script(scene: &Scene, recipe: &Recipe, damage: Damage) -> bool {
         Recipe::Exclusive(recipe) => {
             let holder = scene.hold(recipe, client).await;
             let node = holder.node();
-            let created = scene.created(&holder.node());
-            let waiter = scene.blocked(scene.contend(&recipe.rival, other)).await;
-            let applies = damage.apply(scene).await;
-            if holder.says_held() {
-                assert_eq!(scene.created(&node), created);
-                assert!(!waiter.is_finished(), "two hold");
+            let created = scene.czxid(&holder.node());
+            let waiter = scene.expect_blocked(scene.contend(&recipe.rival, other)).await;
+            let was_applied = damage.apply(scene).await;
+            if holder.reports_held() {
+                assert_eq!(scene.czxid(&node), created);
+                assert!(!waiter.is_finished(), "there are two holders");
             } else {
                 assert!(!is_overwrite);
                 scene.expect_lost(&*holder).await;
             }
             drop(holder);
-            (recipe.supply)(other).await.unwrap();
-            assert!(scene.soon(waiter).await.unwrap().says_held());
-            applies
+            (recipe.prepare)(other).await.unwrap();
+            assert!(scene.expect_soon(waiter).await.unwrap().reports_held());
+            was_applied
         }
         Recipe::Followed(recipe) => {
             (recipe.write)(other, "good").await;
             let view = (recipe.follow)(client);
             scene.settle().await;
-            let applies = damage.apply(scene).await;
-            let control = (recipe.follow)(other);
+            let was_applied = damage.apply(scene).await;
+            let fresh_view = (recipe.follow)(other);
             scene.settle().await;
-            // A follower reads a release once, and keeps it while the pointer stays.
-            let shown = (view.shown)();
-            let found = (control.shown)();
+            // A `ConfigReleases` subscriber reads a release once, and keeps it until another
+            // becomes current.
+            let state = (view.state)();
+            let found = (fresh_view.state)();
             assert!(
-                shown == found || (&shown, &found) == (&Shown::text("good"), &Shown::Doubt),
-                "{shown:?}, {found:?}"
+                state == found || (&state, &found) == (&ViewState::text("good"), &ViewState::Unreliable),
+                "{state:?}, {found:?}"
             );
             delete_recursive(other, "/a").await.unwrap();
             (recipe.write)(other, "next").await;
             scene.settle().await;
-            assert_eq!((view.shown)(), Shown::text("next"));
-            applies
+            assert_eq!((view.state)(), ViewState::text("next"));
+            was_applied
         }
         Recipe::Kept(keep) => {
             let keeper = keep(client);
             scene.expect_present(&*keeper).await;
-            let applies = damage.apply(scene).await;
+            let was_applied = damage.apply(scene).await;
             scene.expect_present(&*keeper).await;
-            applies
+            was_applied
         }
         Recipe::Waiting(recipe) => {
             (recipe.block)(other).await.unwrap();
-            let waiter = scene.blocked(scene.spawn((recipe.wait)(client))).await;
-            let applies = damage.apply(scene).await;
+            let waiter = scene.expect_blocked(scene.spawn((recipe.wait)(client))).await;
+            let was_applied = damage.apply(scene).await;
             assert!(!is_overwrite || !waiter.is_finished());
             (recipe.unblock)(other).await.unwrap();
-            scene.soon(waiter).await.unwrap();
-            applies
+            scene.expect_soon(waiter).await.unwrap();
+            was_applied
         }
         Recipe::Calls(new) | Recipe::Counted { new, .. } => {
             let call = new(client);
             call().await.unwrap();
             scene.settle().await;
-            let applies = damage.apply(scene).await;
+            let was_applied = damage.apply(scene).await;
             // A recipe may refuse foreign data.
-            let result = scene.soon(call()).await;
+            let result = scene.expect_soon(call()).await;
             assert!(result.is_ok() || is_overwrite, "{result:?}");
-            applies
+            was_applied
         }
     }
 }

@@ -1,30 +1,31 @@
-//! Creates with `protected`.
+//! Creates with `.protected()`. As in Curator, the node's name contains a UUID, so that the client
+//! can find it after a lost reply.
 
-use super::each_request::{each_fault, each_stall};
-use crate::{load::timed, prelude::*, scene::Loss};
+use super::each_request::{with_each_fault, with_each_stall};
+use crate::prelude::*;
 
 fn create_slot(client: &Client) -> ProtectedCreate<'_> {
     client.create("/a/slot-", b"ours").ephemeral().sequential().protected().parents()
 }
 
-/// As [`Scene::tolerate`]. A refusal of the search after a lost reply ends the call with `Lost`.
-fn tolerate<T>(scene: &Scene, result: Result<T, Error>) -> Option<T> {
+/// As [`Scene::ok_or_injected`]. A refused search after a lost reply ends the call with `Lost`.
+fn ok_or_injected<T>(scene: &Scene, result: Result<T, Error>) -> Option<T> {
     match (result, &scene.faults()[..]) {
         (Err(Error::Lost), [Fault::Lose(_), Fault::Refuse(code)]) if *code != ErrorCode::ThrottledOp => None,
-        (result, _) => scene.tolerate(result),
+        (result, _) => scene.ok_or_injected(result),
     }
 }
 
 #[test]
 fn the_caller_gets_one_node_and_keeps_it_after_any_fault() {
-    each_fault(async |scene| {
+    with_each_fault(async |scene| {
         // The release makes the client look for orphans after each reconnect.
         let lock = Lock::new(&scene.client, "/a").unwrap();
-        drop(scene.call(async || lock.acquire().await).await);
+        drop(scene.retry_once(async || lock.acquire().await).await);
 
-        let Some((path, stat)) = tolerate(&scene, create_slot(&scene.client).await) else { return };
-        scene.sleep(60_000).await;
-        scene.offline(async {}).await;
+        let Some((path, stat)) = ok_or_injected(&scene, create_slot(&scene.client).await) else { return };
+        scene.sleep_ms(60_000).await;
+        scene.drop_connection().await;
         scene.settle().await;
 
         if scene.client.session() == Some(stat.ephemeral_owner) {
@@ -38,11 +39,11 @@ fn the_caller_gets_one_node_and_keeps_it_after_any_fault() {
 }
 
 #[test]
-fn a_call_goes_on_in_the_next_session_unless_it_is_bound_to_one() {
+fn a_call_continues_in_the_next_session_unless_it_is_bound_to_one() {
     for is_bound in [false, true] {
         run(async |scene| {
             let first = scene.client.session().unwrap();
-            scene.set_filter(|position, _| (position == 0).then_some(Fault::Lose(Loss::ReplyAndSession)));
+            scene.set_fault_filter(|position, _| (position == 0).then_some(Fault::Lose(Lost::ReplyAndSession)));
             let call = scene.client.create("/slot-", b"").ephemeral().sequential();
 
             let created = if is_bound { call.in_session(first) } else { call }.protected().await;
@@ -57,18 +58,18 @@ fn a_call_goes_on_in_the_next_session_unless_it_is_bound_to_one() {
 #[test]
 fn a_call_that_is_dropped_at_any_poll_leaves_no_node() {
     for polls in 1..6 {
-        each_fault(async |scene| {
+        with_each_fault(async |scene| {
             let mut call = create_slot(&scene.client).into_future();
             let mut left = polls;
             let cancelled = std::future::poll_fn(|cx| match call.as_mut().poll(cx) {
-                Poll::Ready(result) => Poll::Ready(tolerate(&scene, result)),
+                Poll::Ready(result) => Poll::Ready(ok_or_injected(&scene, result)),
                 Poll::Pending => {
                     left -= 1;
                     if left == 0 { Poll::Ready(None) } else { Poll::Pending }
                 }
             });
 
-            // The sweep of faults checks that no other node is left.
+            // The fault runner checks that no other node is left.
             if let Some((path, _)) = cancelled.await {
                 scene.other.delete(&path).await.unwrap();
             }
@@ -79,17 +80,18 @@ fn a_call_that_is_dropped_at_any_poll_leaves_no_node() {
 #[test]
 fn the_time_limit_covers_an_outage_and_leaves_no_node() {
     run(async |scene| {
-        scene.set_filter(|position, _| (position == 0).then_some(Fault::Lose(Loss::Reply)));
+        scene.set_fault_filter(|position, _| (position == 0).then_some(Fault::Lose(Lost::Reply)));
         let call = scene.client.create("/slot-", b"").ephemeral().sequential().timeout(SECOND).protected();
         let cut_off = async {
-            scene.sleep(1).await;
+            scene.sleep_ms(1).await;
             scene.set_cut_off(true);
         };
 
         let took = timed(&scene, async {
             assert_eq!(zip(call.into_future(), cut_off).await.0, Err(Error::TimedOut { sent: Sent::Perhaps }));
         });
-        assert_eq!((took.await, scene.ephemerals().len()), (SECOND, 1));
+        assert_eq!(took.await, SECOND);
+        assert_eq!(scene.ephemerals().len(), 1);
         scene.connect().await;
         scene.settle().await;
 
@@ -99,28 +101,29 @@ fn the_time_limit_covers_an_outage_and_leaves_no_node() {
 
 #[test]
 fn a_late_create_does_not_bring_back_a_node_without_a_number() {
-    each_stall(async |scene| {
+    with_each_stall(async |scene| {
         let (path, _) = scene.client.create("/member", b"").ephemeral().protected().await.unwrap();
 
-        // The sweep of faults checks that no node is left.
+        // The fault runner checks that no node is left.
         scene.other.delete(&path).await.unwrap();
     });
 }
 
 #[test]
 fn an_answered_call_costs_one_request_and_names_its_node_as_curator_does() {
-    for (asked, name) in [("/slot-", "slot-0000000000"), ("/", "0000000000")] {
+    for (requested, name) in [("/slot-", "slot-0000000000"), ("/", "0000000000")] {
         run(async |scene| {
             scene.other.create("/app", b"").await.unwrap();
             let client = scene.client.chroot("/app").unwrap();
             let acl = Acl::read_only();
 
-            let (path, _) = client.create(asked, b"").ephemeral().sequential().acl(&acl).protected().await.unwrap();
+            let (path, _) = client.create(requested, b"").ephemeral().sequential().acl(&acl).protected().await.unwrap();
             scene.settle().await;
 
             let (uuid, rest) = path.strip_prefix("/_c_").unwrap().split_at(36);
             assert_eq!(Vec::from_iter(uuid.split('-').map(str::len)), [8, 4, 4, 4, 12]);
-            assert_eq!((rest, scene.requests().len()), (format!("-{name}").as_str(), 1));
+            assert_eq!(rest, format!("-{name}").as_str());
+            assert_eq!(scene.requests().len(), 1);
             assert_eq!(scene.acls()[&format!("/app{path}")], acl);
         });
     }
@@ -157,9 +160,9 @@ fn a_node_that_would_outlive_its_session_is_refused_before_anything_is_sent() {
 }
 
 #[test]
-fn a_create_that_costs_each_connection_fails_with_the_fourth() {
+fn a_create_fails_after_causing_four_disconnects() {
     run(async |scene| {
-        scene.set_filter(|_, request| (request.op == OpCode::Create2).then_some(Fault::Lose(Loss::Request)));
+        scene.set_fault_filter(|_, request| (request.op == OpCode::Create2).then_some(Fault::Lose(Lost::Request)));
 
         assert_eq!(create_slot(&scene.client).await, Err(Error::LostRepeatedly { connections: 4 }));
         assert_eq!(scene.faults().len(), 4);
@@ -174,15 +177,16 @@ fn a_call_that_times_out_unsent_says_so_and_costs_no_request() {
         let created = scene.offline(call()).await;
         scene.settle().await;
 
-        assert_eq!((created, scene.requests().len()), (Err(Error::TimedOut { sent: Sent::No }), 0));
+        assert_eq!(created, Err(Error::TimedOut { sent: Sent::No }));
+        assert_eq!(scene.requests().len(), 0);
     });
 }
 
 #[test]
-fn a_failed_search_does_not_deny_the_lost_create() {
+fn a_lost_create_reports_lost_if_the_search_for_its_node_fails() {
     run(async |scene| {
-        scene.set_filter(|_, request| match request.op {
-            OpCode::Create2 => Some(Fault::Lose(Loss::Reply)),
+        scene.set_fault_filter(|_, request| match request.op {
+            OpCode::Create2 => Some(Fault::Lose(Lost::Reply)),
             OpCode::Exists => Some(Fault::Refuse(ErrorCode::NoAuth)),
             _ => None,
         });

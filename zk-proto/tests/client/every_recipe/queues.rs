@@ -1,18 +1,21 @@
-//! Scripts for queues: no item is lost or delivered twice.
+//! Fault injection for queues: no item is lost or delivered twice.
+//!
+//! [`with_each_fault`] and [`with_each_refusal`] rerun a script with a fault at each request of
+//! `scene.client`. [`Scene::retry_once`] retries the call that the fault made fail.
 
 use zk_proto::code::OpCode::{self, Check, Create2};
 
-use super::each_request::{each_fault, each_refusal};
-use crate::{prelude::*, scene};
+use super::each_request::{with_each_fault, with_each_refusal};
+use crate::prelude::*;
 
 impl Scene {
     /// Puts one item into the queue whose entries are below `path`.
     async fn put(&self, path: &str, put: impl AsyncFn() -> Result<Put, Error>) {
         let before = self.children(path).len();
-        let result = self.call(&put).await;
+        let result = self.retry_once(&put).await;
         assert!(result == Put::Done || result == Put::Unknown && self.is_in_doubt(), "{result:?}");
         if result == Put::Unknown && self.children(path).len() == before {
-            assert_eq!(self.call(&put).await, Put::Done);
+            assert_eq!(self.retry_once(&put).await, Put::Done);
         }
         assert_eq!(self.children(path).len(), before + 1);
     }
@@ -34,40 +37,40 @@ async fn queue(scene: Scene, configure: fn(Queue) -> Queue) {
     let theirs = Queue::new(&scene.other, "/a").unwrap();
     scene.put("/a", async || ours.put(b"first").await).await;
     assert_eq!(theirs.put(b"second").await, Ok(Put::Done));
-    assert_eq!(scene.call(async || ours.len().await).await, 2);
-    assert_eq!(scene.call(async || ours.peek().await).await.unwrap().data(), "first");
+    assert_eq!(scene.retry_once(async || ours.len().await).await, 2);
+    assert_eq!(scene.retry_once(async || ours.peek().await).await.unwrap().data(), "first");
     for data in ["first", "second"] {
-        let taken = match scene.tolerate(ours.take().await) {
+        let taken = match scene.ok_or_injected(ours.take().await) {
             Some(taken) => taken,
             None => {
-                // An item that was taken all the same is put back by then.
+                // An item that was taken despite the error is put back during this wait.
                 scene.settle().await;
                 ours.take().await.unwrap()
             }
         };
         scene.expect_item(taken, data);
     }
-    assert!(scene.call(async || ours.try_take().await).await.is_none());
+    assert!(scene.retry_once(async || ours.try_take().await).await.is_none());
 }
 
 #[test]
 fn a_queue() {
-    each_refusal(|scene| queue(scene, |queue| queue.limit(5, WhenFull::Wait)));
+    with_each_refusal(|scene| queue(scene, |queue| queue.limit(5, WhenFull::Wait)));
 }
 
 #[test]
 fn a_queue_with_receipts() {
-    each_refusal(|scene| queue(scene, Queue::exact));
+    with_each_refusal(|scene| queue(scene, Queue::exact));
 }
 
 #[test]
 fn a_queue_whose_consumers_take_in_turn() {
-    each_refusal(|scene| queue(scene, Queue::in_turn));
+    with_each_refusal(|scene| queue(scene, Queue::in_turn));
 }
 
 #[test]
 fn a_queue_whose_list_is_kept() {
-    each_refusal(|scene| queue(scene, |queue| queue.keep_list_above(0)));
+    with_each_refusal(|scene| queue(scene, |queue| queue.keep_list_above(0)));
 }
 
 #[test]
@@ -75,11 +78,12 @@ fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request() {
     for (layout, items) in [(QueueLayout::Native, 1), (QueueLayout::Simple, 2)] {
         run(async |scene| {
             scene.other.create("/a", b"").await.unwrap();
-            scene.set_filter(|position, _| (position == 0).then_some(Fault::Lose(scene::Loss::Reply)));
+            scene.set_fault_filter(|position, _| (position == 0).then_some(Fault::Lose(Lost::Reply)));
 
             let put = Queue::new(&scene.client, "/a").unwrap().layout(layout).put_again().put(b"item").await;
 
-            assert_eq!((put, scene.children("/a").len()), (Ok(Put::Done), items));
+            assert_eq!(put, Ok(Put::Done));
+            assert_eq!(scene.children("/a").len(), items);
         });
     }
 }
@@ -87,12 +91,12 @@ fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request() {
 #[test]
 fn a_take_says_whether_it_has_the_item() {
     for is_exact in [false, true] {
-        each_fault(async |scene| {
+        with_each_fault(async |scene| {
             assert_eq!(Queue::new(&scene.other, "/a").unwrap().put(b"item").await, Ok(Put::Done));
             let queue = Queue::new(&scene.client, "/a").unwrap();
             let queue = if is_exact { queue.exact() } else { queue };
 
-            let taken = scene.tolerate(queue.try_take().await).map(|taken| taken.expect("there is an item"));
+            let taken = scene.ok_or_injected(queue.try_take().await).map(|taken| taken.expect("there is an item"));
 
             scene.settle().await;
             match taken {
@@ -106,17 +110,17 @@ fn a_take_says_whether_it_has_the_item() {
 
 #[test]
 fn an_item_whose_take_is_dropped() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         scene.other.create("/a-receipts", b"").await.unwrap();
         assert_eq!(Queue::new(&scene.other, "/a").unwrap().put(b"item").await, Ok(Put::Done));
         let ours = Queue::new(&scene.client, "/a").unwrap().exact();
         let mut take = Box::pin(ours.take());
         while !scene.children("/a").is_empty() {
             if let Some(result) = poll_once(&mut take).await {
-                assert!(scene.tolerate(result).is_none(), "the item was still there");
+                assert!(scene.ok_or_injected(result).is_none(), "the item was still there");
                 break;
             }
-            scene.sleep(1).await;
+            scene.sleep_ms(1).await;
         }
         drop(take);
         scene.settle().await;
@@ -126,17 +130,17 @@ fn an_item_whose_take_is_dropped() {
 
 #[test]
 fn queues_by_priority_and_by_time() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let by_priority = PriorityQueue::new(&scene.client, "/a").unwrap();
         scene.put("/a", async || by_priority.put(2, b"later").await).await;
         scene.put("/a", async || by_priority.put(1, b"urgent").await).await;
-        scene.expect_item(scene.call(async || by_priority.take().await).await, "urgent");
+        scene.expect_item(scene.retry_once(async || by_priority.take().await).await, "urgent");
         assert_eq!(scene.children("/a").len(), 1);
 
         let by_time = DelayQueue::new(&scene.client, "/b", || SystemTime::UNIX_EPOCH).unwrap();
         scene.put("/b", async || by_time.put(SystemTime::UNIX_EPOCH, b"due").await).await;
-        scene.expect_item(scene.call(async || by_time.take().await).await, "due");
-        assert!(scene.call(async || by_time.take_timeout(Duration::from_secs(1)).await).await.is_none());
+        scene.expect_item(scene.retry_once(async || by_time.take().await).await, "due");
+        assert!(scene.retry_once(async || by_time.take_timeout(Duration::from_secs(1)).await).await.is_none());
     });
 }
 
@@ -146,50 +150,51 @@ async fn work_queue(scene: Scene, configure: fn(WorkQueue) -> WorkQueue) {
     let theirs = new(&scene.other);
     scene.put("/a/entries", async || ours.put(b"item").await).await;
 
-    scene.tolerate(scene.call(async || ours.take().await).await.requeue_at_tail().await);
+    scene.ok_or_injected(scene.retry_once(async || ours.take().await).await.requeue_at_tail().await);
     assert_eq!(theirs.len().await, Ok(1));
-    let settled = scene.call(async || ours.take().await?.ack().await).await;
+    let settled = scene.retry_once(async || ours.take().await?.ack().await).await;
     assert!(settled == Settled::Done || scene.is_in_doubt(), "{settled:?}");
     assert_eq!(theirs.len().await, Ok(0));
 }
 
 #[test]
 fn a_work_queue() {
-    each_refusal(|scene| work_queue(scene, |queue| queue));
+    with_each_refusal(|scene| work_queue(scene, |queue| queue));
 }
 
 #[test]
 fn a_work_queue_in_the_layout_of_kazoo() {
-    each_refusal(|scene| work_queue(scene, |queue| queue.layout(WorkLayout::Kazoo).keep_list_above(0)));
+    with_each_refusal(|scene| work_queue(scene, |queue| queue.layout(WorkLayout::Kazoo).keep_list_above(0)));
 }
 
 #[test]
 fn a_work_queue_with_receipts() {
     for layout in [WorkLayout::Kazoo, WorkLayout::Curator] {
-        each_refusal(async |scene| {
+        with_each_refusal(async |scene| {
             let ours = WorkQueue::new(&scene.client, "/a").unwrap().layout(layout).exact().divert_after(5);
-            let put = scene.call(async || ours.put(b"item").await).await;
+            let put = scene.retry_once(async || ours.put(b"item").await).await;
             if put != Put::Done {
-                return assert!(!scene.can_find_out(), "{put:?}");
+                return assert!(!scene.can_determine_outcome(), "{put:?}");
             }
-            let requeued = scene.tolerate(scene.call(async || ours.take().await).await.requeue_at_tail().await);
-            let acked = scene.call(async || ours.take().await?.ack().await).await;
-            assert!((requeued, acked) == (Some(Settled::Done), Settled::Done) || !scene.can_find_out());
-            assert_eq!(scene.call(async || ours.len().await).await, 0);
+            let requeued =
+                scene.ok_or_injected(scene.retry_once(async || ours.take().await).await.requeue_at_tail().await);
+            let acked = scene.retry_once(async || ours.take().await?.ack().await).await;
+            assert!((requeued, acked) == (Some(Settled::Done), Settled::Done) || !scene.can_determine_outcome());
+            assert_eq!(scene.retry_once(async || ours.len().await).await, 0);
         });
     }
 }
 
 #[test]
 fn workers_that_compete() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let new = |client| WorkQueue::new(client, "/a").unwrap();
         assert_eq!(new(&scene.other).put_all(&[b"1", b"2", b"3"]).await, Ok(Put::Done));
         scene.other.create("/a/taken", b"").await.unwrap();
         // Both have listed the claims before either claims an item.
         let first = new(&scene.client);
         let second = new(&scene.client);
-        let take = async |queue: &WorkQueue| scene.call(async || queue.take().await).await;
+        let take = async |queue: &WorkQueue| scene.retry_once(async || queue.take().await).await;
 
         let (one, two) = zip(take(&first), take(&second)).await;
         scene.settle().await;
@@ -202,12 +207,12 @@ fn workers_that_compete() {
 
 #[test]
 fn a_worker_that_does_not_list_the_claims() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let new = |client| WorkQueue::new(client, "/a").unwrap().keep_list_above(0);
         assert_eq!(new(&scene.other).put_all(&[b"1", b"2"]).await, Ok(Put::Done));
         let ours = new(&scene.client);
         for _ in 0..3 {
-            if let Some(delivery) = scene.tolerate(ours.take().await) {
+            if let Some(delivery) = scene.ok_or_injected(ours.take().await) {
                 assert_eq!(delivery.item().data(), "1");
             }
             scene.settle().await;
@@ -217,7 +222,7 @@ fn a_worker_that_does_not_list_the_claims() {
 
 #[test]
 fn consumers_that_compete() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         for item in 0..10 {
             assert_eq!(Queue::new(&scene.other, "/a").unwrap().put(&[item]).await, Ok(Put::Done));
         }
@@ -225,7 +230,7 @@ fn consumers_that_compete() {
             let queue = Queue::new(&scene.client, "/a").unwrap().keep_list_above(0);
             let mut items = Vec::new();
             for _ in 0..3 {
-                let taken = scene.call(async || queue.take().await).await;
+                let taken = scene.retry_once(async || queue.take().await).await;
                 assert!(taken.is_certain() || scene.is_in_doubt());
                 items.extend(taken.is_certain().then(|| taken.into_item().data()[0]));
             }
@@ -243,9 +248,9 @@ fn consumers_that_compete() {
 
 #[test]
 fn workers_that_wait() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let new = |client| WorkQueue::new(client, "/a").unwrap();
-        let take = async || scene.call(async || new(&scene.client).take().await).await;
+        let take = async || scene.retry_once(async || new(&scene.client).take().await).await;
         let put_later = async {
             for item in [b"1", b"2"] {
                 scene.settle().await;
@@ -261,23 +266,23 @@ fn workers_that_wait() {
 
 #[test]
 fn dead_letters() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let theirs = WorkQueue::new(&scene.other, "/a").unwrap().divert_after(1);
         assert_eq!(theirs.put(b"item").await, Ok(Put::Done));
         theirs.take().await.unwrap().nack().await.unwrap();
 
         let ours = WorkQueue::new(&scene.client, "/a").unwrap().divert_after(1);
-        assert!(scene.call(async || ours.take_timeout(Duration::from_secs(12)).await).await.is_none());
+        assert!(scene.retry_once(async || ours.take_timeout(Duration::from_secs(12)).await).await.is_none());
         assert_eq!((theirs.len().await, theirs.dead_letters().len().await), (Ok(0), Ok(1)));
     });
 }
 
 #[test]
 fn a_queue_with_ids() {
-    each_refusal(async |scene| {
+    with_each_refusal(async |scene| {
         let ours = IdQueue::new(&scene.client, "/a").unwrap();
         scene.put("/a", async || ours.put("id", b"item").await).await;
-        if scene.tolerate(ours.remove("id").await).is_none() {
+        if scene.ok_or_injected(ours.remove("id").await).is_none() {
             scene.settle().await;
             assert_eq!(ours.remove("id").await, Ok(1));
         }

@@ -1,8 +1,8 @@
-//! When the servers go back in time, handles follow them.
+//! Each [kind of recipe](Recipe) adapts when the servers are restored from an older backup.
 
 use super::{
-    Cell,
-    kinds::{Calls, Exclusive, Followed, Keeper, Recipe, Shown, Waiting},
+    CaseLabel,
+    kinds::{Calls, Exclusive, Followed, Keeper, Recipe, ViewState, Waiting},
 };
 use crate::{prelude::*, scene::Backup};
 
@@ -16,25 +16,32 @@ struct Restore {
 }
 
 /// Runs a script with each kind of restore.
-fn table(name: &str, script: impl AsyncFn(&Scene, Restore)) {
-    let kinds = [(true, true), (true, false), (false, true), (false, false)];
-    for (is_ensemble, keeps_sessions) in kinds.into_iter().take(sized(1, kinds.len())) {
-        let restore = Restore { is_ensemble, keeps_sessions };
-        let _cell = Cell(format!("{name}, {restore:?}"));
+fn with_each_restore(name: &str, script: impl AsyncFn(&Scene, Restore)) {
+    let kinds = [
+        Restore { is_ensemble: true, keeps_sessions: true },
+        Restore { is_ensemble: true, keeps_sessions: false },
+        Restore { is_ensemble: false, keeps_sessions: true },
+        Restore { is_ensemble: false, keeps_sessions: false },
+    ];
+    for restore in kinds.into_iter().take(sized(1, kinds.len())) {
+        let _label = CaseLabel(format!("{name}, {restore:?}"));
         run(async |scene| script(&scene, restore).await);
     }
 }
 
 impl Restore {
-    async fn to(self, scene: &Scene, backup: Backup) {
-        self.and_refill(scene, backup, async |_| {}).await;
+    async fn apply(self, scene: &Scene, backup: Backup) {
+        self.apply_and_refill(scene, backup, async |_| {}).await;
     }
 
     /// Restores a backup. A new client writes to the server before the earlier ones reach it.
-    async fn and_refill(self, scene: &Scene, backup: Backup, refill: impl AsyncFnOnce(&Client)) {
+    async fn apply_and_refill(self, scene: &Scene, backup: Backup, refill: impl AsyncFnOnce(&Client)) {
         let session = scene.client.session();
         let seen = scene.zxid();
-        scene.restore(backup, self.is_ensemble);
+        scene.restore(backup);
+        if self.is_ensemble {
+            scene.server().begin_epoch();
+        }
         let operator = scene.new_client();
         refill(&operator).await;
         if !self.keeps_sessions {
@@ -62,47 +69,47 @@ pub(super) fn check(recipe: &Recipe) {
 }
 
 fn exclusive(recipe: &Exclusive) {
-    table("the holder is in the backup", async |scene, restore| {
+    with_each_restore("the holder is in the backup", async |scene, restore| {
         let holder = scene.hold(recipe, &scene.client).await;
-        // This node has no handle either, but is the program's.
+        // An ephemeral node that the program created itself must not be cleaned up as an orphan.
         let own = format!("/own{}", holder.node().replace('/', "_"));
         scene.client.create(&own, b"").ephemeral().await.unwrap();
-        let rival = scene.blocked(scene.contend(&recipe.rival, &scene.other)).await;
-        restore.to(scene, scene.backup()).await;
-        assert_eq!([holder.says_held(), scene.data(&own).is_some()], [restore.keeps_sessions; 2]);
-        assert!(!holder.says_held() || !rival.is_finished());
+        let rival = scene.expect_blocked(scene.contend(&recipe.rival, &scene.other)).await;
+        restore.apply(scene, scene.backup()).await;
+        assert_eq!([holder.reports_held(), scene.data(&own).is_some()], [restore.keeps_sessions; 2]);
+        assert!(!holder.reports_held() || !rival.is_finished());
         drop(holder);
-        scene.soon(rival).await.unwrap();
+        scene.expect_soon(rival).await.unwrap();
     });
-    table("a released node comes back", async |scene, restore| {
+    with_each_restore("a released node comes back", async |scene, restore| {
         let holder = scene.hold(recipe, &scene.client).await;
         let backup = scene.backup();
         drop(holder);
         drop(scene.hold(recipe, &scene.client).await);
         scene.settle().await;
-        restore.to(scene, backup).await;
+        restore.apply(scene, backup).await;
         assert_eq!(scene.ephemerals(), [""; 0]);
     });
-    table("the holder's node is missing", async |scene, restore| {
+    with_each_restore("the holder's node is missing", async |scene, restore| {
         let backup = scene.backup();
         let holder = scene.hold(recipe, &scene.client).await;
-        let waiter = scene.blocked(scene.contend(&recipe.rival, &scene.other)).await;
-        restore.and_refill(scene, backup, async |operator| (recipe.supply)(operator).await.unwrap()).await;
+        let waiter = scene.expect_blocked(scene.contend(&recipe.rival, &scene.other)).await;
+        restore.apply_and_refill(scene, backup, async |operator| (recipe.prepare)(operator).await.unwrap()).await;
         scene.expect_lost(&*holder).await;
         drop(holder);
-        scene.soon(waiter).await.unwrap();
+        scene.expect_soon(waiter).await.unwrap();
     });
-    table("an earlier holder comes back", async |scene, restore| {
+    with_each_restore("an earlier holder comes back", async |scene, restore| {
         let first = scene.hold(recipe, &scene.client).await;
-        let second = scene.blocked(scene.contend(&recipe.rival, &scene.other)).await;
+        let second = scene.expect_blocked(scene.contend(&recipe.rival, &scene.other)).await;
         let backup = scene.backup();
         scene.set_cut_off(true);
-        scene.sleep(1).await;
+        scene.sleep_ms(1).await;
         scene.other.delete(&first.node()).await.unwrap();
-        let second = scene.soon(second).await.unwrap();
-        restore.to(scene, backup).await;
+        let second = scene.expect_soon(second).await.unwrap();
+        restore.apply(scene, backup).await;
         scene.expect_lost(&*second).await;
-        assert_eq!([first.says_held(), first.write().await.is_ok()], [restore.keeps_sessions; 2]);
+        assert_eq!([first.reports_held(), first.write().await.is_ok()], [restore.keeps_sessions; 2]);
     });
 }
 
@@ -113,7 +120,7 @@ fn followed(recipe: &Followed) {
         scene.settle().await;
     };
     for is_deleted in [false, true] {
-        table(if is_deleted { "a node comes back" } else { "data goes back" }, async |scene, restore| {
+        with_each_restore(if is_deleted { "a node comes back" } else { "data goes back" }, async |scene, restore| {
             write(scene, "good").await;
             let view = (recipe.follow)(&scene.client);
             scene.settle().await;
@@ -127,91 +134,91 @@ fn followed(recipe: &Followed) {
             } else {
                 write(scene, "oops").await;
             }
-            assert_ne!((view.shown)(), Shown::text("good"));
-            restore.to(scene, backup).await;
-            assert_eq!((view.shown)(), Shown::text("good"));
+            assert_ne!((view.state)(), ViewState::text("good"));
+            restore.apply(scene, backup).await;
+            assert_eq!((view.state)(), ViewState::text("good"));
             write(scene, "next").await;
-            assert_eq!((view.shown)(), Shown::text("next"));
+            assert_eq!((view.state)(), ViewState::text("next"));
         });
     }
-    table("emptied and refilled", async |scene, restore| {
+    with_each_restore("emptied and refilled", async |scene, restore| {
         let backup = scene.backup();
         let view = (recipe.follow)(&scene.client);
         write(scene, "old").await;
-        assert_eq!((view.shown)(), Shown::text("old"));
-        restore.and_refill(scene, backup, async |operator| (recipe.write)(operator, "new").await).await;
-        assert_eq!((view.shown)(), Shown::text("new"));
+        assert_eq!((view.state)(), ViewState::text("old"));
+        restore.apply_and_refill(scene, backup, async |operator| (recipe.write)(operator, "new").await).await;
+        assert_eq!((view.state)(), ViewState::text("new"));
         delete_recursive(&scene.other, "/a").await.unwrap();
         scene.settle().await;
-        assert_eq!((view.shown)(), Shown::Fresh(None));
+        assert_eq!((view.state)(), ViewState::Fresh(None));
     });
 }
 
 fn kept(keep: fn(&Client) -> Box<dyn Keeper>) {
-    table("the node is missing", async |scene, restore| {
+    with_each_restore("the node is missing", async |scene, restore| {
         let backup = scene.backup();
         let keeper = keep(&scene.client);
         scene.expect_present(&*keeper).await;
-        restore.to(scene, backup).await;
+        restore.apply(scene, backup).await;
         scene.expect_present(&*keeper).await;
     });
-    table("foreign data comes back", async |scene, restore| {
+    with_each_restore("foreign data comes back", async |scene, restore| {
         let keeper = keep(&scene.client);
         let path = scene.expect_present(&*keeper).await;
         scene.other.set_data(&path, b"foreign").await.unwrap();
         let backup = scene.backup();
         scene.expect_present(&*keeper).await;
-        restore.to(scene, backup).await;
+        restore.apply(scene, backup).await;
         scene.expect_present(&*keeper).await;
     });
-    table("a node is kept again", async |scene, restore| {
+    with_each_restore("a node is kept again", async |scene, restore| {
         let first = keep(&scene.client);
         let path = scene.expect_present(&*first).await;
         let backup = scene.backup();
-        let created = scene.created(&path);
+        let created = scene.czxid(&path);
         drop(first);
         scene.settle().await;
         let second = keep(&scene.client);
         // A sequential name repeats only because the server has deleted the empty parent.
         let has_same_path = scene.expect_present(&*second).await == path && !path.ends_with("0000000000");
-        restore.to(scene, backup).await;
+        restore.apply(scene, backup).await;
         scene.expect_present(&*second).await;
-        assert!(!has_same_path || !restore.keeps_sessions || scene.created(&path) == created, "it was replaced");
+        assert!(!has_same_path || !restore.keeps_sessions || scene.czxid(&path) == created, "it was replaced");
     });
-    table("a removed node comes back", async |scene, restore| {
+    with_each_restore("a removed node comes back", async |scene, restore| {
         let keeper = keep(&scene.client);
         scene.expect_present(&*keeper).await;
         let backup = scene.backup();
         drop(keeper);
         scene.settle().await;
-        restore.to(scene, backup).await;
+        restore.apply(scene, backup).await;
         assert_eq!(scene.ephemerals(), [""; 0]);
     });
 }
 
 fn waiting(recipe: &Waiting) {
-    table("nothing blocks in the backup", async |scene, restore| {
+    with_each_restore("nothing blocks in the backup", async |scene, restore| {
         (recipe.block)(&scene.other).await.unwrap();
         (recipe.unblock)(&scene.other).await.unwrap();
         let backup = scene.backup();
         (recipe.block)(&scene.other).await.unwrap();
-        let waiter = scene.blocked(scene.spawn((recipe.wait)(&scene.client))).await;
-        restore.to(scene, backup).await;
-        scene.soon(waiter).await.unwrap();
+        let waiter = scene.expect_blocked(scene.spawn((recipe.wait)(&scene.client))).await;
+        restore.apply(scene, backup).await;
+        scene.expect_soon(waiter).await.unwrap();
     });
-    table("emptied and refilled", async |scene, restore| {
+    with_each_restore("emptied and refilled", async |scene, restore| {
         let backup = scene.backup();
         (recipe.block)(&scene.other).await.unwrap();
-        let waiter = scene.blocked(scene.spawn((recipe.wait)(&scene.client))).await;
-        restore.and_refill(scene, backup, async |operator| (recipe.block)(operator).await.unwrap()).await;
+        let waiter = scene.expect_blocked(scene.spawn((recipe.wait)(&scene.client))).await;
+        restore.apply_and_refill(scene, backup, async |operator| (recipe.block)(operator).await.unwrap()).await;
         (recipe.unblock)(&scene.other).await.unwrap();
-        scene.soon(waiter).await.unwrap();
+        scene.expect_soon(waiter).await.unwrap();
     });
 }
 
 fn calls(new: fn(&Client) -> Calls) {
     for calls_before in [0, 1] {
-        table("calls are undone", async |scene, restore| {
+        with_each_restore("calls are undone", async |scene, restore| {
             let call = new(&scene.client);
             for _ in 0..calls_before {
                 call().await.unwrap();
@@ -220,15 +227,15 @@ fn calls(new: fn(&Client) -> Calls) {
             let backup = scene.backup();
             call().await.unwrap();
             call().await.unwrap();
-            restore.to(scene, backup).await;
-            scene.soon(call()).await.unwrap();
+            restore.apply(scene, backup).await;
+            scene.expect_soon(call()).await.unwrap();
         });
     }
 }
 
 #[test]
 fn a_lock_below_a_chroot_is_released_again() {
-    table("", async |scene, restore| {
+    with_each_restore("", async |scene, restore| {
         let client = scene.client.chroot("/root").unwrap();
         let locks = [Lock::new(&client, "/").unwrap(), Lock::new(&client, "/a").unwrap().node_prefix("n_").unwrap()];
         let guards = [locks[0].acquire().await.unwrap(), locks[1].acquire().await.unwrap()];
@@ -236,7 +243,7 @@ fn a_lock_below_a_chroot_is_released_again() {
         drop(guards);
         scene.settle().await;
 
-        restore.to(scene, backup).await;
+        restore.apply(scene, backup).await;
 
         assert_eq!(scene.ephemerals(), [""; 0]);
     });
@@ -244,19 +251,19 @@ fn a_lock_below_a_chroot_is_released_again() {
 
 #[test]
 fn at_the_end_of_the_counter_the_earlier_holder_keeps_the_lock() {
-    table("", async |scene, restore| {
+    with_each_restore("", async |scene, restore| {
         scene.other.create("/a", b"").await.unwrap();
         scene.set_sequence("/a", i32::MAX);
         let first = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
         let lock = Lock::new(&scene.other, "/a").unwrap();
-        let second = scene.blocked(scene.spawn(async move { lock.acquire().await.unwrap() })).await;
+        let second = scene.expect_blocked(scene.spawn(async move { lock.acquire().await.unwrap() })).await;
         let backup = scene.backup();
         scene.set_cut_off(true);
-        scene.sleep(1).await;
+        scene.sleep_ms(1).await;
         scene.other.delete(first.path()).await.unwrap();
         let second = second.await;
 
-        restore.to(scene, backup).await;
+        restore.apply(scene, backup).await;
 
         assert_eq!(first.status() == LockStatus::Held, restore.keeps_sessions);
         assert!(matches!(second.status(), LockStatus::Lost(_)));
@@ -264,7 +271,7 @@ fn at_the_end_of_the_counter_the_earlier_holder_keeps_the_lock() {
 }
 
 #[test]
-fn a_lost_guard_does_not_stand_for_a_new_node_with_its_zxid() {
+fn a_lost_guard_is_not_confused_with_a_new_node_of_the_same_zxid() {
     run_with(
         |builder| builder.give_up_after(Duration::from_secs(5)),
         async |scene| {
@@ -275,7 +282,7 @@ fn a_lost_guard_does_not_stand_for_a_new_node_with_its_zxid() {
                 scene.other.set_data("/", b"").await.unwrap();
             }
             let lost = lock.acquire().await.unwrap();
-            scene.restore(backup, false);
+            scene.restore(backup);
             scene.admit_all();
             assert_ne!(lost.lost().await, Loss::Removed);
             scene.client.connected().await.unwrap();
@@ -295,11 +302,12 @@ fn a_resumed_session_keeps_the_lock_that_it_has_inherited() {
     run(async |scene| {
         let lock = |client| Lock::new(client, "/a").unwrap().node_prefix("n_").unwrap();
         let guard = lock(&scene.client).acquire().await.unwrap();
-        let heir = scene.new_client_with(|builder| builder.resume(scene.client.detach().unwrap()));
-        assert!(lock(&heir).acquire_timeout(Duration::from_secs(1)).await.unwrap().is_none());
+        let successor = scene.new_client_with(|builder| builder.resume(scene.client.detach().unwrap()));
+        assert!(lock(&successor).acquire_timeout(Duration::from_secs(1)).await.unwrap().is_none());
         scene.settle().await;
 
-        scene.restore(scene.backup(), true);
+        scene.restore(scene.backup());
+        scene.server().begin_epoch();
         scene.admit_all();
         scene.settle().await;
 

@@ -1,5 +1,6 @@
-//! Names, addresses and sockets for the library's own loop. All addresses lead to one server,
-//! unless their [`Listener`] fails.
+//! A fake [`Io`] for the library's event loop: DNS, sockets and a virtual clock.
+//!
+//! All addresses lead to one in-memory server, unless a test sets another [`Listener`].
 
 use std::{
     cell::{RefCell, RefMut},
@@ -27,7 +28,7 @@ pub(crate) enum Listener {
     /// They open, and requests are answered.
     Answering,
     /// They open, but nothing is answered.
-    Mute,
+    Silent,
     /// They open, and the server is read-only.
     ReadOnly,
     /// They are closed in the handshake, because the server has no quorum.
@@ -36,10 +37,11 @@ pub(crate) enum Listener {
     Behind,
     /// They are closed when anything arrives, as by a balancer without servers.
     Closing,
-    /// They are closed after this answer to anything.
-    Saying(&'static str),
+    /// They get this text in response to anything, and are then closed.
+    Responding(&'static str),
     /// Opening them fails with this error, and so does reading from open ones.
     Failing(&'static str),
+    /// They are refused.
     Refusing,
     /// No packet arrives.
     Unreachable,
@@ -106,7 +108,7 @@ impl Network {
         self.state.borrow_mut()
     }
 
-    pub(crate) fn set(&self, addresses: &[&str], listener: Listener) {
+    pub(crate) fn set_listener(&self, addresses: &[&str], listener: Listener) {
         self.state().listeners.extend(addresses.iter().map(|text| (address(text), listener)));
     }
 
@@ -136,9 +138,9 @@ impl Network {
             let Socket { address, connection, is_closed_by_server, .. } = &mut *socket.borrow_mut();
             let listener = state.listeners.get(&address.unwrap()).copied().unwrap_or(Listener::Answering);
             let final_text = match (listener, &connection.to_server[..]) {
-                (Listener::Mute | Listener::Unreachable, _) | (_, []) => continue,
+                (Listener::Silent | Listener::Unreachable, _) | (_, []) => continue,
                 (Listener::Closing, _) => Some(""),
-                (Listener::Saying(text), _) => Some(text),
+                (Listener::Responding(text), _) => Some(text),
                 (Listener::Behind, b"srvr") => Some("Zxid: 0x0\nMode: standalone\n"),
                 (Listener::WithoutQuorum, b"srvr") => {
                     Some("This ZooKeeper instance is not currently serving requests\n")

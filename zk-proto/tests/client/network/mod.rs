@@ -1,8 +1,8 @@
-//! The network of all tests in this program.
+//! In-memory connections, which all fixtures of these tests share.
 //!
 //! A [`Connection`] has the bytes of both directions. At the client's end is a [`Link`], with which
 //! a test calls the driver step by step, or the library's own loop on an [`io::Network`]. At the
-//! other end is the [`server`] in memory, or the test itself.
+//! other end is the in-memory [`server`], or the test itself.
 
 pub(crate) mod io;
 pub(crate) mod server;
@@ -25,7 +25,7 @@ pub(crate) struct Connection {
     to_client: BytesMut,
     has_handshake: bool,
     is_stalled: bool,
-    /// The id on the server in memory, and how often that had been restored when it gave the id.
+    /// The connection's id on the in-memory server, and that server's restore count at the time.
     accepted: Option<(ConnectionId, usize)>,
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Opens the connection that the driver wants. Returns the former one if that is another.
+    /// Opens the connection that the driver wants. Returns the connection that this replaces.
     pub(crate) fn follow_wants(&mut self, driver: &mut Driver, now: Instant) -> Option<Connection> {
         let wanted = match driver.wants() {
             Wants::Link { id, .. } => Some(id),
@@ -89,15 +89,18 @@ impl Link {
         !self.connection.to_server.is_empty()
     }
 
-    /// Passes the server's output to the driver: one frame, or all. Returns whether there was any.
-    pub(crate) fn deliver(&mut self, driver: &mut Driver, is_single: bool, now: Instant) -> bool {
-        let input = &mut self.connection.to_client;
-        let Some(id) = self.id.filter(|_| !input.is_empty()) else { return false };
-        if is_single {
-            driver.handle_input(id, &mut framed(&split_frame(input, usize::MAX).unwrap().unwrap()), now);
-        } else {
-            driver.handle_input(id, input, now);
-        }
+    /// Passes all of the server's output to the driver. Returns whether there was any.
+    pub(crate) fn deliver_all(&mut self, driver: &mut Driver, now: Instant) -> bool {
+        let Some(id) = self.id.filter(|_| self.has_input()) else { return false };
+        driver.handle_input(id, &mut self.connection.to_client, now);
+        true
+    }
+
+    /// Passes the server's next frame to the driver. Returns whether there was one.
+    pub(crate) fn deliver_frame(&mut self, driver: &mut Driver, now: Instant) -> bool {
+        let Some(id) = self.id.filter(|_| self.has_input()) else { return false };
+        let frame = split_frame(&mut self.connection.to_client, usize::MAX).unwrap().unwrap();
+        driver.handle_input(id, &mut framed(&frame), now);
         true
     }
 

@@ -1,4 +1,4 @@
-//! The server in memory at the end of connections, with faults for single requests and backups.
+//! Wraps the in-memory server, to inject faults into single requests and to restore backups.
 
 use std::{
     cmp::Ordering,
@@ -53,14 +53,14 @@ pub(crate) enum Fault {
     /// This operation of a multi fails.
     RefuseEntry(usize, ErrorCode),
     /// The connection breaks.
-    Lose(Loss),
+    Lose(Lost),
     /// Neither it nor any later message of the connection is answered.
     Stall,
 }
 
 /// What is lost with a connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Loss {
+pub(crate) enum Lost {
     Request,
     Reply,
     /// The client's next server applies the write only when the client syncs or writes.
@@ -76,7 +76,7 @@ pub(crate) enum Loss {
 
 type Input = Box<dyn Fn(&mut Server)>;
 
-/// The server in memory with a journal of its inputs, from which a backup can be restored.
+/// The in-memory server with a journal of its inputs, from which a backup can be restored.
 pub(crate) struct JournaledServer {
     server: Server,
     journal: Vec<Input>,
@@ -101,6 +101,7 @@ impl JournaledServer {
         }
     }
 
+    /// Calls the server, and records the call in the journal.
     pub(crate) fn apply<T>(&mut self, input: impl Fn(&mut Server) -> T + 'static) -> T {
         let output = input(&mut self.server);
         self.journal.push(Box::new(move |server| drop(input(server))));
@@ -164,20 +165,20 @@ impl JournaledServer {
         }
     }
 
-    /// Does to the server what happens before the connection breaks.
-    fn lose(&mut self, id: ConnectionId, loss: Loss, request: &[u8], now: Instant) {
+    /// Applies the server-side effects of `loss`, before the connection breaks.
+    fn lose(&mut self, id: ConnectionId, loss: Lost, request: &[u8], now: Instant) {
         let is_ours = |session: &SessionInfo| session.connection == Some(id);
         let session = self.sessions().into_iter().find(is_ours).unwrap().id;
         let before = self.zxid();
-        if !matches!(loss, Loss::Request | Loss::RequestAndSession | Loss::RequestInStall) {
+        if !matches!(loss, Lost::Request | Lost::RequestAndSession | Lost::RequestInStall) {
             self.handle_frame(id, framed(request), now);
         }
         match loss {
-            Loss::Request | Loss::Reply => {}
-            Loss::RequestInStall => self.stalled_write = Some(framed(request)),
-            Loss::ReplyInStall => self.stalled_write = Some(BytesMut::new()),
-            Loss::ReplyOfLateCommit => self.fall_behind(session, before),
-            Loss::RequestAndSession | Loss::ReplyAndSession => _ = self.expire(session),
+            Lost::Request | Lost::Reply => {}
+            Lost::RequestInStall => self.stalled_write = Some(framed(request)),
+            Lost::ReplyInStall => self.stalled_write = Some(BytesMut::new()),
+            Lost::ReplyOfLateCommit => self.fall_behind(session, before),
+            Lost::RequestAndSession | Lost::ReplyAndSession => _ = self.expire(session),
         }
     }
 
@@ -185,7 +186,7 @@ impl JournaledServer {
     pub(crate) fn end_stall(&mut self, now: Instant) {
         let id = self.apply(move |server| server.connect(([127, 0, 0, 1], 50_000).into(), now));
         for frame in [self.stalled_handshake.take(), self.stalled_write.take()] {
-            self.handle_frame(id, frame.expect("the client has met the stall twice"), now);
+            self.handle_frame(id, frame.expect("the stall holds a handshake and a write"), now);
         }
         self.apply(move |server| server.handle_disconnected(id));
     }

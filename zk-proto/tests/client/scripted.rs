@@ -1,7 +1,4 @@
-//! A driver in virtual time, and the server's side of its link.
-//!
-//! Only the connect request is answered automatically: a test sees each request and decides on the
-//! reply.
+//! [`ScriptedServer`], with which a test plays the server, and helpers to poll futures by hand.
 
 use std::{
     cell::RefCell,
@@ -39,15 +36,18 @@ pub(crate) struct ReceivedRequest {
     pub(crate) body: Bytes,
 }
 
-/// A driver, its time, and the server that it is connected to.
-pub(crate) struct World {
+/// The server's end of one client's connection. It also runs that client's driver, in virtual time.
+///
+/// The test sees each request, and chooses its reply.
+pub(crate) struct ScriptedServer {
     pub(crate) driver: Driver,
     pub(crate) now: Instant,
     /// The waker of the driver's task.
-    pub(crate) task: Arc<Count>,
+    pub(crate) driver_wakes: Arc<WakeCounter>,
     link: Link,
     pub(crate) handshake: Option<ConnectRequest>,
-    pub(crate) asked: VecDeque<ReceivedRequest>,
+    /// The unanswered requests, oldest first.
+    pub(crate) requests: VecDeque<ReceivedRequest>,
 }
 
 pub(crate) const SESSION: SessionId = SessionId(0x77);
@@ -57,23 +57,23 @@ pub(crate) fn config() -> Config {
     Config::new("h1".parse().unwrap())
 }
 
-impl World {
+impl ScriptedServer {
     /// Creates a client and its driver, which has not run yet.
     pub(crate) fn new() -> (Self, Client) {
-        Self::of(Builder::from_config(config()))
+        Self::with_builder(Builder::from_config(config()))
     }
 
-    pub(crate) fn of(builder: Builder) -> (Self, Client) {
+    pub(crate) fn with_builder(builder: Builder) -> (Self, Client) {
         let (client, driver) = builder.build([7; 32]);
-        let world = Self {
+        let server = Self {
             driver,
             now: Instant::from_nanos(1),
-            task: Arc::default(),
+            driver_wakes: Arc::default(),
             link: Link::default(),
             handshake: None,
-            asked: VecDeque::new(),
+            requests: VecDeque::new(),
         };
-        (world, client)
+        (server, client)
     }
 
     /// Makes a client with a connected session.
@@ -82,9 +82,9 @@ impl World {
     }
 
     pub(crate) fn connected_with(builder: Builder) -> (Self, Client) {
-        let (mut world, client) = Self::of(builder);
-        world.connect(SESSION);
-        (world, client)
+        let (mut server, client) = Self::with_builder(builder);
+        server.connect(SESSION);
+        (server, client)
     }
 
     /// Connects the client to a server that serves this session.
@@ -96,18 +96,18 @@ impl World {
     /// Opens a link and reads the connect request.
     pub(crate) fn dial(&mut self) {
         for _ in 0..100 {
-            self.turn();
+            self.run_until_idle();
             if self.handshake.is_some() {
                 return;
             }
-            self.now = self.now.max(self.driver.poll_timeout().expect("it wants a link some day"));
+            self.now = self.now.max(self.driver.poll_timeout().expect("a reconnect is scheduled"));
         }
         panic!("no link is wanted");
     }
 
     /// Answers the connect request. A timeout of zero means that the session has expired.
     pub(crate) fn accept_session(&mut self, session: SessionId, timeout: Duration) {
-        assert!(self.handshake.take().is_some(), "there was no greeting");
+        assert!(self.handshake.take().is_some(), "there was no connect request");
         let response = ConnectResponse {
             protocol_version: 0,
             timeout_ms: timeout.as_millis().try_into().unwrap(),
@@ -117,33 +117,33 @@ impl World {
         };
         self.link.connection.send(|out| out.put(&response));
         self.deliver();
-        self.turn();
+        self.run_until_idle();
     }
 
     /// Drives the client until nothing is left to do.
-    pub(crate) fn turn(&mut self) {
+    pub(crate) fn run_until_idle(&mut self) {
         for _ in 0..1000 {
             self.link.follow_wants(&mut self.driver, self.now);
             self.link.transmit(&mut self.driver, self.now);
-            self.listen();
+            self.receive_requests();
             if self.driver.poll_timeout().is_some_and(|deadline| deadline <= self.now) {
                 self.driver.handle_timeout(self.now);
                 assert!(self.driver.poll_timeout().is_none_or(|deadline| deadline > self.now));
                 continue;
             }
-            let waker = Waker::from(self.task.clone());
+            let waker = Waker::from(self.driver_wakes.clone());
             if self.driver.poll_work(&mut Context::from_waker(&waker), self.now).is_pending() {
                 self.link.follow_wants(&mut self.driver, self.now);
                 return;
             }
         }
-        panic!("it never comes to rest");
+        panic!("the driver never becomes idle");
     }
 
     /// Starts a task that must wait for something, and drives the client.
     pub(crate) fn start<F: IntoFuture>(&mut self, future: F) -> Task<F::IntoFuture> {
         let task = Task::pending(future);
-        self.turn();
+        self.run_until_idle();
         task
     }
 
@@ -155,7 +155,7 @@ impl World {
     }
 
     /// Decodes the requests that have arrived at the server.
-    fn listen(&mut self) {
+    fn receive_requests(&mut self) {
         while let Some((frame, is_request)) = self.link.connection.receive() {
             if !is_request {
                 self.handshake = Some(Decoder::new(frame).get().unwrap());
@@ -164,29 +164,29 @@ impl World {
             let RequestHeader { xid, op } = Decoder::new(frame.clone()).get().unwrap();
             let body = frame.slice(8..);
             let path = Decoder::new(body.clone()).text().ok().flatten().map(String::from).unwrap_or_default();
-            self.asked.push_back(ReceivedRequest { xid, op, path, body });
+            self.requests.push_back(ReceivedRequest { xid, op, path, body });
         }
     }
 
     /// Delivers everything that the server has sent, in one read.
     pub(crate) fn deliver(&mut self) {
-        self.link.deliver(&mut self.driver, false, self.now);
+        self.link.deliver_all(&mut self.driver, self.now);
     }
 
     /// Answers the oldest request with a record.
     pub(crate) fn answer(&mut self, record: &impl Jute) {
-        let asked = self.asked.pop_front().expect("there is a request to answer");
-        self.write_reply(asked.xid, ErrorCode::Ok, record);
+        let request = self.requests.pop_front().expect("there is a request to answer");
+        self.write_reply(request.xid, ErrorCode::Ok, record);
         self.deliver();
-        self.turn();
+        self.run_until_idle();
     }
 
     /// Answers the oldest request with an error.
     pub(crate) fn refuse(&mut self, error: ErrorCode) {
-        let asked = self.asked.pop_front().expect("there is a request to refuse");
-        self.write_reply(asked.xid, error, &Nothing);
+        let request = self.requests.pop_front().expect("there is a request to refuse");
+        self.write_reply(request.xid, error, &EmptyRecord);
         self.deliver();
-        self.turn();
+        self.run_until_idle();
     }
 
     /// Writes a reply that is not delivered yet.
@@ -206,55 +206,55 @@ impl World {
     pub(crate) fn fire(&mut self, event_type: EventType, path: &str) {
         self.write_event(event_type, path);
         self.deliver();
-        self.turn();
+        self.run_until_idle();
     }
 
-    /// Ends the link.
-    pub(crate) fn cut(&mut self) {
-        self.asked.clear();
+    /// Closes the connection.
+    pub(crate) fn disconnect(&mut self) {
+        self.requests.clear();
         self.link.cut(&mut self.driver, self.now);
     }
 
-    /// Ends the link, and resumes the session on a new one.
+    /// Closes the connection, and resumes the session on a new one.
     pub(crate) fn reconnect(&mut self) {
-        self.cut();
+        self.disconnect();
         self.connect(SESSION);
     }
 
     /// Lets the session expire, as the next server reports.
     pub(crate) fn expire(&mut self) {
-        self.cut();
+        self.disconnect();
         self.dial();
         self.accept_session(SessionId(0), Duration::ZERO);
     }
 
     pub(crate) fn advance(&mut self, duration: Duration) {
         self.now = self.now + duration;
-        self.turn();
+        self.run_until_idle();
     }
 
     /// Returns the paths of the unanswered requests.
     pub(crate) fn paths(&self) -> Vec<&str> {
-        self.asked.iter().map(|asked| asked.path.as_str()).collect()
+        self.requests.iter().map(|request| request.path.as_str()).collect()
     }
 
     /// Returns the operations of the unanswered requests.
     pub(crate) fn ops(&self) -> Vec<OpCode> {
-        self.asked.iter().map(|asked| asked.op).collect()
+        self.requests.iter().map(|request| request.op).collect()
     }
 }
 
 /// A runtime that leaves the driver to the test.
 #[derive(Clone, Default)]
-pub(crate) struct HeldDriver(Rc<RefCell<Option<Driver>>>);
+pub(crate) struct ManualRuntime(Rc<RefCell<Option<Driver>>>);
 
-impl HeldDriver {
+impl ManualRuntime {
     pub(crate) fn take(&self) -> Driver {
         self.0.take().expect("the client has been built")
     }
 }
 
-impl Runtime for HeldDriver {
+impl Runtime for ManualRuntime {
     fn seed(&self) -> [u8; 32] {
         [1; 32]
     }
@@ -265,9 +265,9 @@ impl Runtime for HeldDriver {
 }
 
 /// An empty record.
-pub(crate) struct Nothing;
+pub(crate) struct EmptyRecord;
 
-impl Jute for Nothing {
+impl Jute for EmptyRecord {
     const MIN_BYTES: usize = 0;
 
     fn encode(&self, _: &mut Encoder<'_>) {}
@@ -283,15 +283,15 @@ pub(crate) fn data(bytes: &'static str) -> GetDataResponse {
 
 /// A waker that counts its calls.
 #[derive(Debug, Default)]
-pub(crate) struct Count(AtomicUsize);
+pub(crate) struct WakeCounter(AtomicUsize);
 
-impl Wake for Count {
+impl Wake for WakeCounter {
     fn wake(self: Arc<Self>) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
 }
 
-impl Count {
+impl WakeCounter {
     /// Returns the number of calls since the last time.
     pub(crate) fn take(&self) -> usize {
         self.0.swap(0, Ordering::SeqCst)
@@ -301,7 +301,7 @@ impl Count {
 /// A future as a task of its own. The test polls it, and sees when it was woken.
 pub(crate) struct Task<F: Future> {
     future: Pin<Box<F>>,
-    pub(crate) wakes: Arc<Count>,
+    pub(crate) wakes: Arc<WakeCounter>,
 }
 
 impl<F: Future> Task<F> {
@@ -312,7 +312,7 @@ impl<F: Future> Task<F> {
     /// Makes a task and polls it once; it must wait for something.
     pub(crate) fn pending(future: impl IntoFuture<IntoFuture = F>) -> Self {
         let mut task = Self::new(future);
-        assert!(task.is_pending(), "complete at once");
+        assert!(task.is_pending(), "the task completed on its first poll");
         task
     }
 
@@ -323,10 +323,10 @@ impl<F: Future> Task<F> {
 
     /// Polls a task that must be complete and must have been woken.
     pub(crate) fn result(&mut self) -> F::Output {
-        assert!(self.wakes.take() > 0, "nobody has woken it");
+        assert!(self.wakes.take() > 0, "the task was not woken");
         match self.poll() {
             Poll::Ready(output) => output,
-            Poll::Pending => panic!("it was woken in vain"),
+            Poll::Pending => panic!("the task was woken, but is still pending"),
         }
     }
 
@@ -336,7 +336,7 @@ impl<F: Future> Task<F> {
 }
 
 /// Polls a future once; it must be complete.
-pub(crate) fn now<F: IntoFuture>(future: F) -> F::Output {
+pub(crate) fn expect_ready<F: IntoFuture>(future: F) -> F::Output {
     match Task::new(future).poll() {
         Poll::Ready(output) => output,
         Poll::Pending => panic!("not complete yet"),

@@ -1,23 +1,25 @@
-//! Caches with a node whose read ends the connection each time.
+//! Caches keep working when every read of one node causes a disconnect.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
-use crate::{prelude::*, scene::Loss as Lost};
+use crate::prelude::*;
 
-const COSTLY: &str = "/t/50";
-const DATA: &[OpCode] = &[OpCode::GetData];
-const LISTS: &[OpCode] = &[OpCode::GetChildren, OpCode::GetChildren2];
+const BAD_NODE: &str = "/t/50";
+const DATA_READS: &[OpCode] = &[OpCode::GetData];
+const CHILD_READS: &[OpCode] = &[OpCode::GetChildren, OpCode::GetChildren2];
 
-/// Creates 102 nodes, and lets these reads of one of them cost the connection.
+/// Creates 102 nodes. Any of `ops` on [`BAD_NODE`] then causes a disconnect.
 async fn prepare(scene: &Scene, ops: &'static [OpCode]) {
     let children = (0..100).map(|number| Op::create(format!("/t/{number}"), b"large"));
     scene.other.multi().create("/t", b"").ops(children).create("/t/50/below", b"").await.unwrap();
-    scene.set_filter(|_, request| {
-        (ops.contains(&request.op) && request.path.as_deref() == Some(COSTLY)).then_some(Fault::Lose(Lost::Reply))
+    scene.set_fault_filter(|_, request| {
+        (ops.contains(&request.op) && request.path.as_deref() == Some(BAD_NODE)).then_some(Fault::Lose(Lost::Reply))
     });
 }
 
 #[test]
 fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
-    for (ops, readable) in [(DATA, 100), (LISTS, 101)] {
+    for (ops, readable) in [(DATA_READS, 100), (CHILD_READS, 101)] {
         for configure in [|builder| builder, TreeCacheBuilder::watch_each_node] {
             run(async |scene| {
                 prepare(&scene, ops).await;
@@ -25,16 +27,16 @@ fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
 
                 let view = cache.synced().await.unwrap();
                 assert_eq!((view.len(), view.errors().len()), (readable, 1));
-                assert!(matches!(view.errors()[COSTLY], Error::LostRepeatedly { .. }));
+                assert!(matches!(view.errors()[BAD_NODE], Error::LostRepeatedly { .. }));
 
                 for _ in 0..30 {
-                    scene.other.set_data(COSTLY, b"other").await.unwrap();
-                    scene.sleep(10_000).await;
+                    scene.other.set_data(BAD_NODE, b"other").await.unwrap();
+                    scene.sleep_ms(10_000).await;
                 }
                 assert!(scene.faults().len() <= 40, "{} connections in 300 s", scene.faults().len());
 
-                scene.stop_refusing();
-                scene.sleep(600_000).await;
+                scene.clear_fault_filter();
+                scene.sleep_ms(600_000).await;
                 assert_eq!((cache.snapshot().len(), cache.snapshot().errors().len()), (102, 0));
             });
         }
@@ -43,17 +45,17 @@ fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
 
 #[test]
 fn a_tree_cache_notices_at_once_that_the_node_has_shrunk_or_is_gone() {
-    let shrink = vec![Op::set_data(COSTLY, b"", None)];
-    let delete = vec![Op::delete("/t/50/below", None), Op::delete(COSTLY, None)];
+    let shrink = vec![Op::set_data(BAD_NODE, b"", None)];
+    let delete = vec![Op::delete("/t/50/below", None), Op::delete(BAD_NODE, None)];
     for (repair, nodes) in [(shrink, 102), (delete, 100)] {
         run(async |scene| {
-            prepare(&scene, DATA).await;
+            prepare(&scene, DATA_READS).await;
             let cache = TreeCache::new(&scene.client, "/t").unwrap();
             cache.synced().await.unwrap();
 
-            scene.stop_refusing();
+            scene.clear_fault_filter();
             scene.other.multi().ops(repair).await.unwrap();
-            scene.sleep(1).await;
+            scene.sleep_ms(1).await;
 
             assert_eq!((cache.snapshot().len(), cache.snapshot().errors().len()), (nodes, 0));
         });
@@ -63,16 +65,17 @@ fn a_tree_cache_notices_at_once_that_the_node_has_shrunk_or_is_gone() {
 #[test]
 fn a_node_cache_reports_the_error_and_backs_off() {
     run(async |scene| {
-        prepare(&scene, DATA).await;
-        let [costly, harmless] = [COSTLY, "/t/1"].map(|path| NodeCache::new(&scene.client, path).unwrap());
+        prepare(&scene, DATA_READS).await;
+        let [bad, harmless] = [BAD_NODE, "/t/1"].map(|path| NodeCache::new(&scene.client, path).unwrap());
 
-        scene.sleep(300_000).await;
-        assert!(matches!(costly.current().trouble, Some(Error::LostRepeatedly { .. })));
+        scene.sleep_ms(300_000).await;
+        assert!(matches!(bad.current().trouble, Some(Error::LostRepeatedly { .. })));
         assert_eq!(harmless.current().data().unwrap(), "large");
         assert!(scene.faults().len() <= 20, "{} connections in 300 s", scene.faults().len());
 
-        scene.stop_refusing();
-        scene.sleep(65_000).await;
-        assert_eq!((costly.current().is_stale, costly.current().trouble), (false, None));
+        scene.clear_fault_filter();
+        scene.sleep_ms(65_000).await;
+        assert!(!bad.current().is_stale);
+        assert_eq!(bad.current().trouble, None);
     });
 }

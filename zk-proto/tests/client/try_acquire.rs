@@ -1,32 +1,34 @@
-//! Calls that take a lock or a lease only if it is free.
+//! `try_acquire` and similar calls (*tries*), which take a lock or a lease only if it is free.
+//!
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
 
-use crate::{
-    load::{run_short, timed},
-    network::server::Loss::RequestInStall,
-    prelude::*,
-};
+use crate::prelude::*;
 
 /// Asserts that each try succeeds at once, right after the previous guard was dropped.
-fn try_in_turns<T>(try_acquire: impl AsyncFn(&Client) -> Option<T>) {
-    run_short(async |scene| {
-        for turn in 0..5 {
-            let took = timed(&scene, async { assert!(try_acquire(&scene.client).await.is_some(), "{turn}") }).await;
+fn assert_repeated_tries_succeed<T>(try_acquire: impl AsyncFn(&Client) -> Option<T>) {
+    run_with_short_session(async |scene| {
+        for attempt in 0..5 {
+            let took = timed(&scene, async { assert!(try_acquire(&scene.client).await.is_some(), "{attempt}") }).await;
             assert_eq!(took, Duration::ZERO);
         }
     });
 }
 
 #[test]
-fn a_try_does_not_take_a_dropped_guard_of_its_client_for_a_holder() {
+fn a_try_succeeds_right_after_its_client_dropped_the_guard() {
     let lock = |client: &Client| Lock::new(client, "/l").unwrap();
-    try_in_turns(async |client| lock(client).try_acquire().await.unwrap());
-    try_in_turns(async |client| lock(&client.chroot("/app").unwrap()).try_acquire().await.unwrap());
-    try_in_turns(async |client| lock(client).node_prefix("n_").unwrap().try_acquire().await.unwrap());
-    try_in_turns(async |client| RwLock::new(client, "/l").unwrap().try_write().await.unwrap());
-    try_in_turns(async |client| MultiLock::new(client, ["/l", "/m"]).unwrap().try_acquire().await.unwrap());
-    try_in_turns(async |client| Semaphore::new(client, "/s", 2).unwrap().try_acquire_many(2).await.unwrap());
+    assert_repeated_tries_succeed(async |client| lock(client).try_acquire().await.unwrap());
+    assert_repeated_tries_succeed(async |client| lock(&client.chroot("/app").unwrap()).try_acquire().await.unwrap());
+    assert_repeated_tries_succeed(async |client| lock(client).node_prefix("n_").unwrap().try_acquire().await.unwrap());
+    assert_repeated_tries_succeed(async |client| RwLock::new(client, "/l").unwrap().try_write().await.unwrap());
+    assert_repeated_tries_succeed(async |client| {
+        MultiLock::new(client, ["/l", "/m"]).unwrap().try_acquire().await.unwrap()
+    });
+    assert_repeated_tries_succeed(async |client| {
+        Semaphore::new(client, "/s", 2).unwrap().try_acquire_many(2).await.unwrap()
+    });
     for layout in [SemaphoreLayout::Curator, SemaphoreLayout::Kazoo] {
-        try_in_turns(async |client| {
+        assert_repeated_tries_succeed(async |client| {
             Semaphore::new(client, "/s", 1).unwrap().layout(layout).try_acquire().await.unwrap()
         });
     }
@@ -34,11 +36,10 @@ fn a_try_does_not_take_a_dropped_guard_of_its_client_for_a_holder() {
 
 #[test]
 fn a_try_waits_only_a_second_for_a_deletion_that_waits_for_a_late_write() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let lock = Lock::new(&scene.client, "/l").unwrap().node_prefix("n_").unwrap();
         let held = lock.acquire().await.unwrap();
-        let mut fault = Some(Fault::Lose(RequestInStall));
-        scene.set_filter(move |_, request| fault.take_if(|_| request.op == OpCode::Multi));
+        scene.lose_next(OpCode::Multi, Lost::RequestInStall);
         assert_eq!(held.transaction().set_data("/", b"", None).await, Err(Error::Lost));
         scene.client.connected().await.unwrap();
         drop(held);
@@ -51,7 +52,7 @@ fn a_try_waits_only_a_second_for_a_deletion_that_waits_for_a_late_write() {
 
 #[test]
 fn a_try_does_not_wait_for_a_deletion_that_the_server_refuses() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let lock = Lock::new(&scene.client, "/l").unwrap();
         let held = lock.acquire().await.unwrap();
         scene.refuse_all(&[OpCode::Delete], ErrorCode::NoAuth);
@@ -66,7 +67,7 @@ fn a_try_does_not_wait_for_a_deletion_that_the_server_refuses() {
 #[test]
 fn simultaneous_tries_get_all_free_leases_and_no_more() {
     for (max, expected) in [(100, 20), (20, 20), (5, 5), (1, 1)] {
-        run_short(async |scene| {
+        run_with_short_session(async |scene| {
             let start = |client| {
                 let semaphore = Semaphore::new(client, "/s", max).unwrap();
                 scene.spawn(async move { semaphore.try_acquire().await.unwrap() })
@@ -78,7 +79,8 @@ fn simultaneous_tries_get_all_free_leases_and_no_more() {
                 leases.extend(attempt.await);
             }
 
-            assert_eq!((leases.len(), scene.ephemerals().len()), (expected, expected), "of {max}");
+            assert_eq!(leases.len(), expected, "of {max}");
+            assert_eq!(scene.ephemerals().len(), expected, "of {max}");
         });
     }
 }
@@ -86,18 +88,18 @@ fn simultaneous_tries_get_all_free_leases_and_no_more() {
 /// The owner of the later node counts the earlier ones and gives up, so both calls would fail.
 #[test]
 fn a_try_for_several_leases_ignores_the_later_node_of_another_try() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         ensure_path(&scene.other, "/s/leases", None).await.unwrap();
         // Delays the list that follows the creation of the leases.
         let mut lists = 0;
-        scene.set_filter(move |_, request| {
+        scene.set_fault_filter(move |_, request| {
             let is_list = request.op == OpCode::GetChildren2 && request.path.as_deref() == Some("/s/leases");
             lists += u32::from(is_list);
             (is_list && lists == 2).then_some(Fault::Refuse(ErrorCode::ThrottledOp))
         });
         let semaphore = Semaphore::new(&scene.client, "/s", 2).unwrap();
         let trying = scene.spawn(async move { semaphore.try_acquire_many(2).await.unwrap() });
-        scene.sleep(1).await;
+        scene.sleep_ms(1).await;
         assert!(scene.children("/s/leases").len() == 2 && !trying.is_finished());
 
         scene.other.create("/s/leases/other-lease-", b"").ephemeral().sequential().await.unwrap();
@@ -108,12 +110,12 @@ fn a_try_for_several_leases_ignores_the_later_node_of_another_try() {
 
 #[test]
 fn a_try_does_not_overtake_a_call_that_waits_for_leases() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let semaphore = |client| Semaphore::new(client, "/s", 2).unwrap();
         let held = semaphore(&scene.other).acquire().await.unwrap();
         let waiter = semaphore(&scene.other);
         let waiting = scene.spawn(async move { waiter.acquire_many(2).await.unwrap() });
-        scene.sleep(1).await;
+        scene.sleep_ms(1).await;
 
         assert!(semaphore(&scene.client).try_acquire().await.unwrap().is_none());
 
@@ -134,13 +136,13 @@ fn a_release_wakes_no_acquire_of_another_lock() {
             counted.set(counted.get() + 1);
             acquire.as_mut().poll(cx)
         }));
-        scene.sleep(1).await;
+        scene.sleep_ms(1).await;
         let before = polls.get();
 
         let held = Lock::new(&scene.client, "/free").unwrap().acquire().await.unwrap();
-        scene.sleep(1).await;
+        scene.sleep_ms(1).await;
         held.release().await.unwrap();
-        scene.sleep(1).await;
+        scene.sleep_ms(1).await;
 
         assert_eq!(polls.get(), before);
     });
@@ -150,7 +152,7 @@ fn a_release_wakes_no_acquire_of_another_lock() {
 #[track_caller]
 fn assert_only_winners_create<T>(winners: usize, try_acquire: impl AsyncFn(&Client) -> Option<T>) {
     let measure = |tries| {
-        run_short(async |scene| {
+        run_with_short_session(async |scene| {
             scene.other.multi().create("/l", b"").create("/l/leases", b"").create("/l/locks", b"").await.unwrap();
             let guards = futures_util::future::join_all((0..tries).map(|_| try_acquire(&scene.client))).await;
             assert_eq!(guards.iter().flatten().count(), winners.min(tries));
@@ -173,12 +175,12 @@ fn simultaneous_tries_of_one_client_create_no_node_that_cannot_win() {
 
 #[test]
 fn a_try_that_is_cancelled_while_it_creates_its_node_does_not_block_the_next() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let lock = Lock::new(&scene.client, "/l").unwrap();
         let mut cancelled = Box::pin(lock.try_acquire());
         while scene.ephemerals().is_empty() {
             assert!(poll_once(&mut cancelled).await.is_none());
-            scene.sleep(1).await;
+            scene.sleep_ms(1).await;
         }
 
         drop(cancelled);
@@ -189,7 +191,7 @@ fn a_try_that_is_cancelled_while_it_creates_its_node_does_not_block_the_next() {
 
 #[test]
 fn a_try_to_read_waits_for_the_removal_of_a_writer_but_not_of_a_reader() {
-    run_short(async |scene| {
+    run_with_short_session(async |scene| {
         let lock = RwLock::new(&scene.client, "/l").unwrap();
         drop(lock.write().await.unwrap());
         let reader = lock.try_read().await.unwrap().unwrap();

@@ -1,41 +1,44 @@
-//! Each public way to ask a holder whether it still holds, or to wait until it does not.
+//! Lists, for each guard type, the public methods that report whether it is still held.
+//! [`losses`](super::losses) tests each of them.
 
 use std::future::pending;
 
-use super::kinds::Work;
+use super::kinds::LocalFuture;
 use crate::prelude::*;
 
-pub(super) enum Question<'a> {
-    /// Returns whether the holder may go on working.
+pub(super) enum Query<'a> {
+    /// Returns whether the holder may continue working.
     Getter(Box<dyn Fn() -> bool + 'a>),
     /// Returns when the holder must stop.
-    Wait(Work<'a>),
-    /// As `Wait`, and gives up the node.
-    Lost(Work<'a>),
+    Wait(LocalFuture<'a>),
+    /// As `Wait`, and also releases the node.
+    Lost(LocalFuture<'a>),
 }
 
-pub(super) type Named<'a> = (&'static str, Question<'a>);
+pub(super) type NamedQuery<'a> = (&'static str, Query<'a>);
 
-pub(super) trait Questions {
-    fn questions(&self) -> Vec<Named<'_>>;
+pub(super) trait Queries {
+    fn queries(&self) -> Vec<NamedQuery<'_>>;
 }
 
-fn getter<'a>(name: &'static str, holds: impl Fn() -> bool + 'a) -> Named<'a> {
-    (name, Question::Getter(Box::new(holds)))
+fn getter<'a>(name: &'static str, holds: impl Fn() -> bool + 'a) -> NamedQuery<'a> {
+    (name, Query::Getter(Box::new(holds)))
 }
 
-fn wait<'a>(name: &'static str, future: impl Future + 'a) -> Named<'a> {
-    (name, Question::Wait(Box::pin(async { _ = future.await })))
+fn wait<'a>(name: &'static str, future: impl Future + 'a) -> NamedQuery<'a> {
+    (name, Query::Wait(Box::pin(async { _ = future.await })))
 }
 
-fn lost<'a>(future: impl Future + 'a) -> Named<'a> {
-    ("lost", Question::Lost(Box::pin(async { _ = future.await })))
+fn lost<'a>(future: impl Future + 'a) -> NamedQuery<'a> {
+    ("lost", Query::Lost(Box::pin(async { _ = future.await })))
 }
 
+/// Implements [`Queries`] for lock-like guards. `$also` names another method that returns on a
+/// loss.
 macro_rules! guards {
     ($($guard:ty $(: $also:ident)?;)*) => {$(
-        impl Questions for $guard {
-            fn questions(&self) -> Vec<Named<'_>> {
+        impl Queries for $guard {
+            fn queries(&self) -> Vec<NamedQuery<'_>> {
                 let changes = async {
                     let mut known = LockStatus::Held;
                     while !matches!(known, LockStatus::Lost(_)) {
@@ -61,8 +64,8 @@ guards! {
     Delivery;
 }
 
-impl Questions for MultiLockGuard {
-    fn questions(&self) -> Vec<Named<'_>> {
+impl Queries for MultiLockGuard {
+    fn queries(&self) -> Vec<NamedQuery<'_>> {
         vec![
             getter("status", || self.iter().all(|(_, guard)| !matches!(guard.status(), LockStatus::Lost(_)))),
             getter("valid_until", || self.valid_until().is_some()),
@@ -71,8 +74,8 @@ impl Questions for MultiLockGuard {
     }
 }
 
-impl Questions for (Candidate, Term) {
-    fn questions(&self) -> Vec<Named<'_>> {
+impl Queries for (Candidate, Term) {
+    fn queries(&self) -> Vec<NamedQuery<'_>> {
         let (candidate, term) = self;
         vec![
             getter("is_leading", || candidate.is_leading()),
@@ -85,8 +88,8 @@ impl Questions for (Candidate, Term) {
     }
 }
 
-impl Questions for (Partition, Share) {
-    fn questions(&self) -> Vec<Named<'_>> {
-        self.0.held().questions().into_iter().chain([wait("ended", self.0.ended())]).collect()
+impl Queries for (Partition, Share) {
+    fn queries(&self) -> Vec<NamedQuery<'_>> {
+        self.0.held().queries().into_iter().chain([wait("ended", self.0.ended())]).collect()
     }
 }

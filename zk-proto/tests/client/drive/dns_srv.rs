@@ -1,0 +1,109 @@
+//! A client with a `dns-srv://` connect string follows changes of the SRV records.
+
+use std::time::Duration;
+
+use zk_proto::{Config, ConnectString};
+
+use super::{DrivenClient, three_hosts};
+
+const NAME: &str = "_zookeeper._tcp.example.com";
+
+fn config() -> Config {
+    format!("dns-srv://{NAME}/app").parse::<ConnectString>().unwrap().into()
+}
+
+/// Sets the servers that the records list.
+fn set_records(driven: &DrivenClient, servers: &str) {
+    let servers = servers.split_whitespace().map(|server| server.parse().unwrap());
+    driven.net.state().services.insert(NAME.to_owned(), servers.collect());
+}
+
+/// Starts a client while the records list these servers.
+fn start_with_records(servers: &str) -> DrivenClient {
+    let mut driven = DrivenClient::new(three_hosts(), config());
+    set_records(&driven, servers);
+    driven.run_until_idle();
+    driven
+}
+
+/// Lets a minute pass, in which the records are looked up again.
+fn wait_for_refresh(driven: &mut DrivenClient) {
+    (0..610).for_each(|_| driven.advance(Duration::from_millis(100)));
+}
+
+#[test]
+fn the_servers_of_the_records_are_dialled_at_once() {
+    let driven = start_with_records("h1:1 h2:1");
+
+    assert!(driven.is_connected());
+    assert_eq!(driven.client.servers().to_string(), "h1:1,h2:1");
+    assert_eq!(driven.client.root().as_str(), "/app");
+    assert_eq!(driven.net.dialled().len(), 1);
+    assert_eq!(driven.client.metrics().links_failed, 0, "the lookup was no connection");
+}
+
+#[test]
+fn the_session_moves_when_the_records_change() {
+    let mut driven = start_with_records("h1:1");
+    let session = driven.client.session();
+
+    set_records(&driven, "h2:1 h3:1");
+    wait_for_refresh(&mut driven);
+
+    assert!(driven.is_connected());
+    assert_eq!(driven.client.session(), session);
+    assert_eq!(driven.client.servers().to_string(), "h2:1,h3:1");
+    assert_ne!(driven.net.dialled().last().unwrap(), "10.0.0.1:1");
+}
+
+#[test]
+fn records_that_are_gone_change_nothing() {
+    let mut driven = start_with_records("h1:1");
+
+    for is_name_gone in [true, false] {
+        set_records(&driven, "");
+        driven.net.state().services.retain(|_, _| !is_name_gone);
+        wait_for_refresh(&mut driven);
+        assert!(driven.is_connected());
+        assert_eq!(driven.client.servers().to_string(), "h1:1");
+    }
+
+    assert_eq!(driven.net.dialled().len(), 1);
+}
+
+#[test]
+fn records_are_looked_up_until_there_are_any() {
+    let mut driven = DrivenClient::new(three_hosts(), config());
+    (0..50).for_each(|_| driven.advance(Duration::from_millis(100)));
+    assert!(!driven.is_connected());
+
+    set_records(&driven, "h3:1");
+    (0..100).for_each(|_| driven.advance(Duration::from_millis(100)));
+
+    assert!(driven.is_connected());
+    assert_eq!(driven.net.dialled(), ["10.0.0.3:1"]);
+}
+
+#[test]
+fn set_servers_stops_and_restarts_the_lookups() {
+    let mut driven = start_with_records("h1:1");
+
+    driven.client.set_servers("h2:1".parse().unwrap());
+    wait_for_refresh(&mut driven);
+    assert_eq!(driven.client.servers().to_string(), "h2:1");
+
+    driven.client.set_servers(format!("dns-srv://{NAME}").parse().unwrap());
+    driven.run_until_idle();
+    assert!(driven.is_connected());
+    assert_eq!(driven.client.servers().to_string(), "h1:1");
+}
+
+#[test]
+fn records_are_looked_up_again_while_their_servers_cannot_be_reached() {
+    let mut driven = start_with_records("gone:1");
+
+    set_records(&driven, "h3:1");
+    (0..80).for_each(|_| driven.advance(Duration::from_millis(100)));
+
+    assert!(driven.is_connected());
+}

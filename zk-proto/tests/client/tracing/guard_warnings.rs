@@ -1,0 +1,154 @@
+//! Warnings about misused guards: an acquire that waits behind its own client's stale guard, and
+//! work that outlives its guard.
+
+use super::{SESSION_MILLIS, record_recipes};
+use crate::prelude::*;
+
+fn own_guard_warning(path: &str) -> String {
+    format!(
+        "WARN acquire waits behind this client's lost or once doubted guard; if its work has ended, drop it path={path:?}"
+    )
+}
+
+/// Acquires twice more behind a guard that was in doubt, and expects one warning about `path`.
+fn assert_warns_of_own_guard<T>(path: &str, acquire: impl AsyncFn(&Client) -> T) {
+    record_recipes(async |scene, recorder| {
+        let _held = acquire(&scene.client).await;
+        scene.offline(scene.sleep_ms(10)).await;
+        scene.settle().await;
+        let waits = async {
+            zip(acquire(&scene.client), acquire(&scene.client)).await;
+            panic!("the guard still holds");
+        };
+        let checks = async {
+            scene.sleep_ms(SESSION_MILLIS - 1).await;
+            assert_eq!(recorder.take_matching("acquire waits"), [""; 0]);
+            scene.sleep_ms(2).await;
+            assert_eq!(recorder.take_matching("acquire waits"), [own_guard_warning(path)]);
+            scene.sleep_ms(5 * SESSION_MILLIS).await;
+            assert_eq!(recorder.take_matching("acquire waits"), [""; 0]);
+        };
+
+        smol::future::or(Box::pin(waits), checks).await;
+    });
+}
+
+#[test]
+fn an_acquire_warns_once_after_a_session_timeout_behind_a_doubted_guard_of_its_client() {
+    assert_warns_of_own_guard("/app/a", async |client| Lock::new(client, "/a").unwrap().acquire().await.unwrap());
+    assert_warns_of_own_guard("/app/a", async |client| RwLock::new(client, "/a").unwrap().write().await.unwrap());
+    assert_warns_of_own_guard("/app/a", async |client| {
+        MultiLock::new(client, ["/a", "/b"]).unwrap().acquire().await.unwrap()
+    });
+    assert_warns_of_own_guard("/app/a/leases", async |client| {
+        Semaphore::new(client, "/a", 2).unwrap().acquire_many(2).await.unwrap()
+    });
+}
+
+#[test]
+fn an_acquire_warns_when_the_guard_ahead_is_lost_during_the_wait() {
+    record_recipes(async |scene, recorder| {
+        let lock = Lock::new(&scene.client, "/a").unwrap();
+        let held = lock.acquire().await.unwrap();
+        let waiting = scene.spawn(async move { lock.acquire().await.unwrap() });
+        scene.sleep_ms(5 * SESSION_MILLIS).await;
+        assert_eq!(recorder.take_matching("acquire waits"), [""; 0], "tasks may share a lock");
+
+        let mut states = scene.client.states();
+        scene.offline(async { while states.next().await != Some(State::PresumedLost) {} }).await;
+        scene.sleep_ms(2 * SESSION_MILLIS).await;
+
+        assert_eq!(recorder.take_matching("acquire waits"), [own_guard_warning("/app/a")]);
+        drop(held);
+        assert_eq!(waiting.await.status(), LockStatus::Held);
+    });
+}
+
+/// Lets `end` pass the lock to another client, and waits behind that one.
+fn assert_no_warning_after(end: impl AsyncFnOnce(&Scene, &mut Option<LockGuard>)) {
+    record_recipes(async |scene, recorder| {
+        let lock = Lock::new(&scene.client, "/a").unwrap();
+        let mut held = Some(lock.acquire().await.unwrap());
+        let rival = Lock::new(&scene.other, "/app/a").unwrap();
+        let _rival = scene.spawn(async move { rival.acquire().await.unwrap() });
+        scene.sleep_ms(1).await;
+        scene.offline(end(&scene, &mut held)).await;
+
+        let waited = lock.acquire_timeout(Duration::from_millis(5 * SESSION_MILLIS)).await.unwrap();
+
+        assert!(waited.is_none());
+        assert_eq!(recorder.take_matching("acquire waits"), [""; 0]);
+    });
+}
+
+#[test]
+fn an_acquire_does_not_warn_of_a_guard_whose_node_is_gone() {
+    assert_no_warning_after(async |_, held| *held = None);
+    assert_no_warning_after(async |_, held| _ = held.as_ref().unwrap().lost().await);
+    assert_no_warning_after(async |scene, _| scene.sleep_ms(2 * SESSION_MILLIS).await);
+}
+
+#[test]
+fn work_that_outlives_its_term_is_traced() {
+    for is_polled in [true, false] {
+        record_recipes(async |scene, recorder| {
+            let candidate = LeaderLatch::new(&scene.client, "/a").unwrap().campaign();
+            let path = format!("/app{}", candidate.gained().await.unwrap().path());
+            let mut leading = Box::pin(candidate.lead(|_| std::future::pending::<()>()));
+            assert!(poll_once(&mut leading).await.is_none());
+
+            scene.other.delete(&path).await.unwrap();
+            if is_polled {
+                assert_eq!((&mut leading).await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
+            }
+            scene.settle().await;
+
+            let warning = format!("WARN `lead` cannot stop its work: it blocks, or is not polled path={path:?}");
+            assert_eq!(recorder.take_matching("`lead`"), Vec::from_iter((!is_polled).then_some(warning)));
+        });
+    }
+}
+
+fn late_work_warning(guard: &LockGuard) -> String {
+    format!("WARN `run` cannot stop its work: it blocks, or is not polled path=\"/app{}\"", guard.path())
+}
+
+#[test]
+fn work_that_outlives_its_guard_is_traced() {
+    for is_polled in [true, false] {
+        record_recipes(async |scene, recorder| {
+            let lock = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
+            let locks = MultiLock::new(&scene.client, ["/b", "/c"]).unwrap().acquire().await.unwrap();
+            let mut running = Box::pin(lock.run(locks.run(std::future::pending::<()>())));
+            assert!(poll_once(&mut running).await.is_none());
+            // Other work that has ended does not hide the work that continues.
+            lock.run(scene.sleep_ms(1)).await.unwrap();
+
+            let lost = [&lock, locks.get("/c").unwrap()];
+            for guard in lost {
+                scene.client.delete(guard.path()).await.unwrap();
+                scene.sleep_ms(1).await;
+            }
+            if is_polled {
+                assert!((&mut running).await.is_err());
+            }
+            scene.settle().await;
+
+            let expected = if is_polled { vec![] } else { lost.map(late_work_warning).to_vec() };
+            assert_eq!(recorder.take_matching("`run`"), expected);
+        });
+    }
+}
+
+#[test]
+fn work_that_blocks_the_driver_until_after_the_loss_is_traced_once_for_each_guard() {
+    record_recipes(async |scene, recorder| {
+        let lock = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
+        let locks = MultiLock::new(&scene.client, ["/b"]).unwrap().acquire().await.unwrap();
+        let work = async { scene.block_for(Duration::from_millis(SESSION_MILLIS)) };
+
+        assert_eq!(locks.run(lock.run(lock.run(work))).await, Ok(Ok(Ok(()))));
+
+        assert_eq!(recorder.take_matching("`run`"), [&lock, locks.get("/b").unwrap()].map(late_work_warning));
+    });
+}

@@ -1,0 +1,127 @@
+//! The events that a client and its recipes emit for `tracing`, and their counters.
+
+mod guard_warnings;
+mod recipes;
+mod session;
+
+use std::fmt::{Debug, Write};
+
+use tracing::{
+    Event, Metadata, Subscriber,
+    field::{Field, Visit},
+    span,
+    subscriber::NoSubscriber,
+};
+
+use crate::prelude::*;
+
+/// The session timeout of a [`Scene`], in milliseconds.
+const SESSION_MILLIS: u64 = 60_000;
+
+/// Runs a test with a subscriber for its thread.
+fn with_recorder(recorder: Recorder, test: impl FnOnce(&Recorder)) {
+    // While there is only one subscriber, a thread without one that reaches an event first turns it
+    // off for all threads.
+    let _second = tracing::Dispatch::new(NoSubscriber::new());
+    tracing::subscriber::with_default(recorder.clone(), || test(&recorder));
+}
+
+/// Runs a script, and records the events of recipes. The first client has the chroot `/app`.
+fn record_recipes(script: impl AsyncFnOnce(Scene, &Recorder)) {
+    let recorder = Recorder { is_for_recipes: true, ..Recorder::default() };
+    let script = async |mut scene: Scene| {
+        scene.other.create("/app", b"").await.unwrap();
+        scene.client = scene.client.chroot("/app").unwrap();
+        *recorder.client.lock().unwrap() = Some(scene.client.clone());
+        script(scene, &recorder).await;
+        *recorder.client.lock().unwrap() = None;
+    };
+    with_recorder(recorder.clone(), |_| run(script));
+}
+
+/// Records each event as a line, and calls the client in between.
+#[derive(Clone, Default)]
+struct Recorder {
+    reported: Arc<Mutex<Vec<String>>>,
+    spans: Arc<Mutex<Vec<String>>>,
+    client: Arc<Mutex<Option<Client>>>,
+    /// Whether it listens to `zk::recipes` instead of the other targets.
+    is_for_recipes: bool,
+}
+
+impl Recorder {
+    fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.reported.lock().unwrap())
+    }
+
+    /// Returns the events since the last call that contain `text`.
+    fn take_matching(&self, text: &str) -> Vec<String> {
+        self.take().into_iter().filter(|line| line.contains(text)).collect()
+    }
+
+    /// Lets the scene settle, and returns the new events above the debug level.
+    async fn take_above_debug(&self, scene: &Scene) -> Vec<String> {
+        scene.settle().await;
+        self.take().into_iter().filter(|line| !line.starts_with("DEBUG")).collect()
+    }
+
+    /// Takes the client's lock, which would deadlock if the client logged while holding it.
+    fn call_client(&self) {
+        if let Some(client) = &*self.client.lock().unwrap() {
+            assert!(client.metrics().dials > 0);
+        }
+    }
+}
+
+impl Subscriber for Recorder {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        let targets: &[&str] =
+            if self.is_for_recipes { &["zk::recipes"] } else { &["zk", "zk::request", "zk::cleanup"] };
+        targets.contains(&metadata.target())
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        self.call_client();
+        let mut line = Line(event.metadata().level().to_string());
+        event.record(&mut line);
+        self.reported.lock().unwrap().push(line.0);
+    }
+
+    fn new_span(&self, attributes: &span::Attributes<'_>) -> span::Id {
+        self.call_client();
+        let mut line = Line(attributes.metadata().name().to_string());
+        attributes.record(&mut line);
+        let mut spans = self.spans.lock().unwrap();
+        spans.push(line.0);
+        span::Id::from_u64(spans.len() as u64)
+    }
+
+    fn record(&self, id: &span::Id, values: &span::Record<'_>) {
+        let mut line = Line(String::new());
+        values.record(&mut line);
+        self.spans.lock().unwrap()[id.into_u64() as usize - 1].push_str(&line.0);
+    }
+
+    fn try_close(&self, id: span::Id) -> bool {
+        self.call_client();
+        self.spans.lock().unwrap()[id.into_u64() as usize - 1].push_str(" closed");
+        true
+    }
+
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+
+    fn enter(&self, _: &span::Id) {}
+
+    fn exit(&self, _: &span::Id) {}
+}
+
+struct Line(String);
+
+impl Visit for Line {
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        match field.name() {
+            "message" => write!(self.0, " {value:?}").unwrap(),
+            name => write!(self.0, " {name}={value:?}").unwrap(),
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Log events and counters of locks, elections, kept nodes and shared values.
+
+use super::{SESSION_MILLIS, record_recipes};
+use crate::prelude::*;
+
+#[test]
+fn a_lock_is_traced_when_it_is_acquired_and_when_it_is_lost() {
+    record_recipes(async |scene, recorder| {
+        let held = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
+        let path = format!("/app{}", held.path());
+        let token = held.fencing_token().0;
+        assert!(recorder.take().contains(&format!("DEBUG lock acquired path={path:?} token={token}")));
+
+        scene.other.delete(&path).await.unwrap();
+
+        assert_eq!(recorder.take_above_debug(&scene).await, [format!("WARN lock lost path={path:?} cause=Removed")]);
+        assert_eq!(scene.client.metrics().locks_lost, 1);
+    });
+}
+
+#[test]
+fn a_lock_that_outlasts_its_connection_is_lost_once() {
+    record_recipes(async |scene, recorder| {
+        let _held = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
+
+        scene.offline(scene.sleep_ms(100_000)).await;
+
+        let notices = recorder.take_above_debug(&scene).await;
+        assert!(matches!(&notices[..], [lost] if lost.ends_with("cause=Presumed")), "{notices:?}");
+        assert_eq!(scene.client.metrics().locks_lost, 1);
+    });
+}
+
+#[test]
+fn a_deliberate_release_is_not_traced_as_a_loss() {
+    record_recipes(async |scene, recorder| {
+        let client = &scene.client;
+        let queue = WorkQueue::new(client, "/queue").unwrap();
+        _ = queue.put(b"").await.unwrap();
+        let lock = async |path| Lock::new(client, path).unwrap().acquire().await.unwrap();
+        let released = lock("/a").await;
+        let dropped = lock("/b").await;
+        let _closed = lock("/c").await;
+        let several = MultiLock::new(client, ["/d", "/e"]).unwrap().acquire().await.unwrap();
+        let writer = RwLock::new(client, "/f").unwrap().write().await.unwrap();
+        let lease = Semaphore::new(client, "/g", 1).unwrap().acquire().await.unwrap();
+        let delivery = queue.take().await.unwrap();
+        // By now each holder watches its node.
+        scene.settle().await;
+
+        released.release().await.unwrap();
+        drop(dropped);
+        several.release().await.unwrap();
+        let _reader = writer.downgrade().await.unwrap();
+        lease.release().await.unwrap();
+        assert_eq!(delivery.ack().await, Ok(Settled::Done));
+        client.close().await;
+
+        assert_eq!(recorder.take_above_debug(&scene).await, [""; 0]);
+        assert_eq!(client.metrics().locks_lost, 0);
+    });
+}
+
+#[test]
+fn each_gain_and_end_of_leadership_is_traced() {
+    record_recipes(async |scene, recorder| {
+        let candidate = LeaderLatch::new(&scene.client, "/a").unwrap().campaign();
+        let lead = async || {
+            let term = candidate.gained().await.unwrap();
+            (format!("path=\"/app{}\" token={}", term.path(), term.fencing_token().0), term)
+        };
+        let gained = |fields| format!("INFO leadership gained {fields}");
+        let (first, term) = lead().await;
+        assert_eq!(recorder.take_above_debug(&scene).await, [gained(&first)]);
+
+        scene.offline(scene.sleep_ms(10)).await;
+        let lost = format!("WARN leadership lost {first} cause=Suspended");
+        assert_eq!(recorder.take_above_debug(&scene).await, [lost, gained(&first)]);
+
+        scene.other.delete(&format!("/app{}", term.path())).await.unwrap();
+        let notices = recorder.take_above_debug(&scene).await;
+        let (second, term) = lead().await;
+        assert_eq!(notices, [format!("WARN leadership lost {first} cause=Removed"), gained(&second)]);
+
+        candidate.relinquish(&term);
+        let notices = recorder.take_above_debug(&scene).await;
+        let (third, _) = lead().await;
+        assert_eq!(notices, [format!("INFO leadership given up {second}"), gained(&third)]);
+
+        drop(candidate);
+        assert_eq!(recorder.take_above_debug(&scene).await, [format!("INFO leadership given up {third}")]);
+        let metrics = scene.client.metrics();
+        assert_eq!((metrics.leaderships_lost, metrics.locks_lost), (2, 0));
+    });
+}
+
+#[test]
+fn a_kept_node_that_fails_is_traced_once_and_again_when_it_recovers() {
+    record_recipes(async |scene, recorder| {
+        scene.other.set_acl("/app", &[Acl::anyone(Perms::READ | Perms::ADMIN)]).await.unwrap();
+        let kept = KeptNode::new(&scene.client, "/a").unwrap().keep();
+        let failed = r#"WARN kept node failed path="/app/a" error=permission missing"#;
+        assert_eq!(recorder.take_above_debug(&scene).await, [failed]);
+
+        scene.other.set_acl("/app", &Acl::open()).await.unwrap();
+        scene.sleep_ms(60_000).await;
+
+        assert_eq!(recorder.take_above_debug(&scene).await, [r#"INFO kept node recovered path="/app/a""#]);
+        assert!(kept.presence().is_some());
+        assert_eq!(scene.client.metrics().kept_node_failures, 1);
+    });
+}
+
+#[test]
+fn a_duplicate_registration_is_traced_and_counted_once_after_two_session_timeouts() {
+    record_recipes(async |scene, recorder| {
+        let instance = discovery::ServiceInstance::new("orders", "one");
+        let register = |client, path| discovery::Discovery::new(client, path).unwrap().register(&instance).unwrap();
+        let first = register(&scene.other, "/app/services");
+        first.registered().await.unwrap();
+        let second = register(&scene.client, "/services");
+        let failures = || scene.client.metrics().kept_node_failures;
+
+        scene.sleep_ms(2 * SESSION_MILLIS - 1).await;
+        assert_eq!(recorder.take_matching("kept node"), [""; 0]);
+        assert_eq!(failures(), 0);
+        scene.sleep_ms(2).await;
+        let path = "/app/services/orders/one";
+        let owner = scene.other.session().unwrap();
+        let warning = format!("WARN kept node blocked by another client's node path={path:?} owner={owner}");
+        assert_eq!(recorder.take_matching("kept node"), [warning]);
+        assert_eq!(failures(), 1);
+
+        scene.expire(&scene.client);
+        scene.sleep_ms(5 * SESSION_MILLIS).await;
+        assert_eq!(recorder.take_matching("kept node"), [""; 0]);
+        assert_eq!(failures(), 1);
+        drop(first);
+        second.registered().await.unwrap();
+        assert_eq!(recorder.take_above_debug(&scene).await, [format!("INFO kept node recovered path={path:?}")]);
+    });
+}
+
+#[test]
+fn a_member_that_waits_for_the_session_of_its_predecessor_is_no_failure() {
+    record_recipes(async |scene, recorder| {
+        let predecessor = scene.new_client();
+        let old = Group::new(&predecessor, "/app/g").unwrap().join("me", b"").unwrap();
+        old.joined().await.unwrap();
+        predecessor.detach().unwrap();
+
+        let member = Group::new(&scene.client, "/g").unwrap().join("me", b"").unwrap();
+        let took = timed(&scene, async { member.joined().await.unwrap() }).await;
+        scene.sleep_ms(5 * SESSION_MILLIS).await;
+
+        assert!(took >= Duration::from_millis(SESSION_MILLIS), "{took:?}");
+        assert_eq!(recorder.take_matching("kept node"), [""; 0]);
+        assert_eq!(scene.client.metrics().kept_node_failures, 0);
+    });
+}
+
+#[test]
+fn a_refused_request_of_a_recipe_is_traced_with_operation_and_path() {
+    record_recipes(async |scene, recorder| {
+        scene.other.set_acl("/app", &Acl::read_only()).await.unwrap();
+
+        scene.client.create("/own", b"").await.unwrap_err();
+        ensure_path(&scene.client, "/a/b", None).await.unwrap_err();
+
+        let expected = [
+            r#"DEBUG request failed operation=create2 path="/app/a/b" error=no such node"#,
+            r#"WARN request refused operation=create2 path="/app/a" error=permission missing"#,
+        ];
+        assert_eq!(recorder.take(), expected);
+
+        let _candidate = LeaderLatch::new(&scene.client, "/a").unwrap().campaign();
+        let notices = recorder.take_above_debug(&scene).await;
+        let refused = r#"WARN candidate refused path="/app/a" error=permission missing"#;
+        assert!(!notices.is_empty() && notices.iter().all(|line| line == refused), "{notices:?}");
+    });
+}
+
+#[test]
+fn a_rejected_value_is_traced_once_and_without_its_data() {
+    record_recipes(async |scene, recorder| {
+        let _value = SharedValue::new(&scene.client, "/value", Count).unwrap();
+        let _map = SharedMap::new(&scene.client, "/map", Count).unwrap();
+        let _releases = ConfigReleases::new(&scene.client, "/releases", RawSettings).unwrap().follow().unwrap();
+
+        for path in ["/app/value", "/app/map/key", "/app/releases/current"] {
+            scene.other.create(path, b"swordfish").parents().await.unwrap();
+            scene.sleep_ms(60_000).await;
+            scene.drop_connection().await;
+
+            let rejected = format!("WARN value rejected; `rejected` of the view says why path={path:?}");
+            assert_eq!(recorder.take_above_debug(&scene).await, [rejected]);
+        }
+    });
+}

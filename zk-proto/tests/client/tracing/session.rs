@@ -1,0 +1,266 @@
+//! Log events and spans of sessions, connections and requests.
+
+use super::{Recorder, SESSION_MILLIS, with_recorder};
+use crate::prelude::*;
+
+#[test]
+fn each_change_of_a_session_is_traced_once_and_without_secrets() {
+    with_recorder(Recorder::default(), |recorder| {
+        let builder =
+            Builder::from_config(config()).session_timeout(TIMEOUT).auth(AuthInfo::digest("user", "swordfish"));
+        let (mut server, client) = ScriptedServer::with_builder(builder);
+        *recorder.client.lock().unwrap() = Some(client.clone());
+        server.dial();
+        server.disconnect();
+        server.handshake = None;
+        assert_eq!(
+            recorder.take(),
+            ["WARN could not connect session=0x0 server=h1:2181 cause=\"connection closed or refused\""]
+        );
+        server.dial();
+        server.accept_session(SESSION, Duration::from_secs(9));
+        server.answer(&EmptyRecord);
+        assert_eq!(
+            recorder.take(),
+            ["INFO connected session=0x77 server=h1:2181 timeout_ms=9000 resumed=false read_only=false"]
+        );
+
+        let mut read = server.start(client.get_data("/secret/path"));
+        server.now = server.now + Duration::from_millis(1_500);
+        server.answer(&data("secret data"));
+        assert!(read.result().is_ok());
+        drop(read);
+        assert_eq!(recorder.take(), ["WARN slow reply session=0x77 op=getData took_ms=1500"]);
+
+        let mut refused = server.start(client.get_data("/none"));
+        server.refuse(ErrorCode::NoNode);
+        assert!(refused.result().is_err());
+        drop(refused);
+        assert_eq!(recorder.take(), [""; 0], "an ordinary error reply is not logged");
+
+        drop(client.exists("/secret/path").send());
+        let mut sent = server.start(client.delete("/secret/path").send());
+        server.disconnect();
+        assert!(sent.result().is_err());
+        drop(sent);
+        assert_eq!(
+            *recorder.spans.lock().unwrap(),
+            [
+                "request operation=getData closed",
+                "request operation=getData error=no such node closed",
+                "request operation=exists closed",
+                "request operation=delete error=connection lost before the reply; the request may have been applied closed",
+            ]
+        );
+
+        server.advance(Duration::from_secs(9));
+        let reported = recorder.take();
+        assert!(
+            reported[0]
+                .starts_with("WARN connection lost session=0x77 cause=connection closed or refused valid_for_ms=")
+        );
+        let in_doubt = "WARN the session may have expired session=0x77 loss=connection lost: ";
+        assert!(reported.iter().any(|line| line.starts_with(in_doubt)), "{reported:?}");
+        *recorder.client.lock().unwrap() = None;
+        drop((client, server));
+        assert_eq!(recorder.take().last().map(String::as_str), Some("INFO session closed session=0x77"));
+
+        an_undeleted_node_is_traced_once_and_again_when_it_is_gone(recorder);
+    });
+}
+
+fn an_undeleted_node_is_traced_once_and_again_when_it_is_gone(recorder: &Recorder) {
+    let (mut server, client) = ScriptedServer::connected();
+    *recorder.client.lock().unwrap() = Some(client.clone());
+    let kept = KeptNode::new(&client, "/node").unwrap().keep();
+    let stat = Stat { ephemeral_owner: SESSION, ..Stat::default() };
+    server.run_until_idle();
+    server.answer(&Create2Response { path: Some("/node".into()), stat });
+    server.answer(&ExistsResponse { stat });
+    recorder.take();
+
+    drop(kept);
+    for _ in 0..3 {
+        server.advance(Duration::from_millis(500));
+        while !server.requests.is_empty() {
+            server.refuse(ErrorCode::ThrottledOp);
+        }
+    }
+    let warning = "WARN could not delete a node; retrying path=\"/node\" error=throttled, not executed";
+    assert_eq!(recorder.take(), [warning]);
+
+    server.expire();
+    server.advance(Duration::from_secs(1));
+    server.connect(SessionId(0x78));
+    assert!(recorder.take().contains(&"INFO the node is gone path=\"/node\"".to_string()));
+    *recorder.client.lock().unwrap() = None;
+}
+
+#[test]
+fn too_many_ephemeral_nodes_are_traced_once() {
+    with_recorder(Recorder::default(), |recorder| {
+        let (mut server, client) = ScriptedServer::connected();
+        recorder.take();
+
+        for (number, expected) in [0, 0, 1, 0].into_iter().enumerate() {
+            let path = format!("/{number}{}", "x".repeat(200_000));
+            let reply = Create2Response { path: Some(path.as_str().into()), stat: Stat::default() };
+            server.call(client.create(&path, b"").ephemeral(), &reply).unwrap();
+
+            let traced = recorder.take();
+            assert_eq!(traced.len(), expected, "{traced:?}");
+            assert!(traced.iter().all(|line| line.starts_with("WARN too many ephemeral nodes")), "{traced:?}");
+        }
+        assert_eq!(client.metrics().ephemeral_bytes, 4 * 200_006);
+    });
+}
+
+#[test]
+fn a_node_above_the_small_node_limit_is_traced_once() {
+    with_recorder(Recorder::default(), |recorder| {
+        let (mut server, client) = ScriptedServer::connected();
+        let client = client.with_small_nodes(10);
+        recorder.take();
+
+        for (bytes, expected) in [(10, 0), (11, 1), (11, 0)] {
+            let mut read = server.start(client.get_data("/a"));
+            let data = Some(vec![0; bytes].into());
+            server.answer(&zk_proto::record::GetDataResponse { data, stat: Stat::default() });
+            read.result().unwrap();
+
+            let traced = recorder.take();
+            assert_eq!(traced.len(), expected, "{traced:?}");
+            assert!(traced.iter().all(|line| line.starts_with("WARN a node is larger than promised")), "{traced:?}");
+        }
+    });
+}
+
+#[test]
+fn the_cause_of_a_loss_is_traced_and_a_move_is_no_warning() {
+    with_recorder(Recorder::default(), |recorder| {
+        let (mut server, client) = ScriptedServer::connected();
+        recorder.take();
+
+        client.move_to_another_server();
+        server.connect(SESSION);
+        let reported = recorder.take();
+        assert!(reported.iter().all(|line| line.starts_with("INFO") && !line.contains("loss")), "{reported:?}");
+
+        let Wants::Link { id, .. } = server.driver.wants() else { panic!("it is connected") };
+        server.driver.handle_failure(id, &"Connection reset by peer", server.now);
+        assert!(recorder.take()[0].ends_with(r#"error="Connection reset by peer""#));
+
+        server.now = server.now + Duration::from_secs(20);
+        server.dial();
+        server.accept_session(SESSION, Duration::ZERO);
+        let reported = recorder.take();
+        let ended = "WARN session ended session=0x77 end=expired loss=session lost: the program did not run the client";
+        assert!(reported.iter().any(|line| line.starts_with(ended)), "{reported:?}");
+
+        drop(server);
+        assert!(recorder.take()[0].ends_with("the program dropped the client's driver"));
+    });
+}
+
+#[test]
+fn a_lost_connection_names_its_server_and_not_the_next_one() {
+    with_recorder(Recorder::default(), |recorder| {
+        let (mut server, client) = ScriptedServer::with_builder(Builder::new("h1,h2").unwrap());
+        server.connect(SESSION);
+        server.call(client.get_data("/a"), &data("")).unwrap();
+        server.advance(Duration::from_secs(2));
+        let lost = client.metrics().server.unwrap();
+
+        server.disconnect();
+
+        assert_ne!(client.metrics().server.unwrap(), lost);
+        let events = recorder.take_matching("WARN connection lost");
+        assert!(matches!(&events[..], [event] if event.contains(&format!(" server={lost}"))), "{events:?}");
+    });
+}
+
+#[test]
+fn a_changed_session_timeout_is_traced_once() {
+    for requested_ms in [1_000, 60_000] {
+        with_recorder(Recorder::default(), |recorder| {
+            let builder = Builder::from_config(config()).session_timeout(Duration::from_millis(requested_ms));
+            let (mut server, _client) = ScriptedServer::with_builder(builder);
+
+            server.connect(SESSION);
+            server.disconnect();
+            server.connect(SESSION);
+            server.expire();
+            server.connect(SessionId(0x78));
+
+            let events = recorder.take_matching("WARN the server changed the session timeout");
+            let fields = format!("session=0x77 requested_ms={requested_ms} timeout_ms=9000");
+            assert!(matches!(&events[..], [event] if event.ends_with(&fields)), "{events:?}");
+        });
+    }
+}
+
+#[test]
+fn a_timeout_that_was_rounded_or_comes_from_a_ticket_is_no_warning() {
+    with_recorder(Recorder::default(), |recorder| {
+        let builder = |timeout| Builder::from_config(config()).session_timeout(timeout);
+        let (mut server, client) = ScriptedServer::with_builder(builder(TIMEOUT + Duration::from_micros(1)));
+        server.connect(SESSION);
+
+        let (mut server, _successor) =
+            ScriptedServer::with_builder(builder(2 * TIMEOUT).resume(client.session_ticket().unwrap()));
+        server.dial();
+        server.accept_session(SESSION, 2 * TIMEOUT);
+
+        assert_eq!(recorder.take_matching("WARN"), [""; 0]);
+    });
+}
+
+#[test]
+fn a_healthy_client_logs_only_debug_events_between_connect_and_close() {
+    for is_for_recipes in [false, true] {
+        with_recorder(Recorder { is_for_recipes, ..Recorder::default() }, |recorder| {
+            run(async |scene| {
+                let client = &scene.client;
+                let at_start = recorder.take_above_debug(&scene).await;
+                // A scene refuses the first connection.
+                let mut since_connect = at_start.iter().skip_while(|line| line.contains("could not connect"));
+                assert!(since_connect.all(|line| line.starts_with("INFO connected")), "{at_start:?}");
+
+                let _cache = TreeCache::new(client, "/").unwrap();
+                let _member = Group::new(client, "/group").unwrap().join("me", b"").unwrap();
+                let held = Lock::new(client, "/lock").unwrap().acquire().await.unwrap();
+                let (_, mut watcher) = client.exists("/a").watch().await.unwrap();
+                client.create("/a", b"").await.unwrap();
+                client.create("/a", b"").await.unwrap_err();
+                watcher.changed().await.unwrap();
+                scene.sleep_ms(10 * SESSION_MILLIS).await;
+                held.release().await.unwrap();
+
+                assert_eq!(recorder.take_above_debug(&scene).await, [""; 0]);
+            });
+        });
+    }
+}
+
+#[test]
+fn dial_and_slow_reply_warnings_are_limited_to_five_a_minute() {
+    with_recorder(Recorder::default(), |recorder| {
+        run(async |scene| {
+            let count = |text: &str| {
+                let lines = recorder.take();
+                ["WARN", "DEBUG"]
+                    .map(|level| lines.iter().filter(|line| line.starts_with(&format!("{level} {text}"))).count())
+            };
+
+            scene.offline(scene.sleep_ms(110_000)).await;
+            assert_eq!(count("could not connect"), [10, scene.client.metrics().links_failed as usize - 10]);
+
+            scene.settle().await;
+            scene.limit_replies_per_second(10);
+            for read in Vec::from_iter((0..30).map(|_| scene.client.get_data("/").send())) {
+                read.await.unwrap();
+            }
+            assert_eq!(count("slow reply"), [5, scene.client.metrics().slow as usize - 5]);
+        });
+    });
+}
