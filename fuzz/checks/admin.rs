@@ -1,7 +1,6 @@
-//! The answer to a four-letter word is parsed or refused, and the result contains only what the
-//! server sent.
+//! Parsing the response to a four-letter word either fails, or returns only what the server sent.
 //!
-//! The first byte of the input chooses the word, the others are the answer.
+//! The first input byte selects the word. The rest is the response.
 
 use std::str;
 
@@ -39,6 +38,6 @@ pub fn check(data: &[u8]) {
         Answer::Connections(connections) => assert!(connections.len() <= text.lines().count()),
         Answer::WatchSummary(summary) => assert!(!format!("{summary:?}").is_empty()),
         Answer::ReadOnly(read_only) => assert!(text.contains(if read_only { "ro" } else { "rw" }), "{text:?}"),
-        other => panic!("what is {other:?}?"),
+        other => panic!("unexpected variant: {other:?}"),
     }
 }

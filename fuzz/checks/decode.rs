@@ -1,7 +1,7 @@
-//! Any bytes decode as a record or do not; what they decode to encodes to the same bytes, and
-//! requests read their replies alike.
+//! If bytes decode as a record, that record encodes to the same bytes. The typed requests' reply
+//! decoders agree with the generic record decoder.
 //!
-//! The first byte of the input chooses the record, the others are it.
+//! The first input byte selects the record type. The rest is decoded.
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::{
@@ -11,7 +11,7 @@ use zk_proto::{
 
 use super::reply;
 
-/// What clients send. Seeds choose by position: append.
+/// Records that clients send. Only append to this list: seeds select by index.
 pub const CLIENT: &[&str] = &[
     "ConnectRequest",
     "ConnectRequestPre34",
@@ -45,7 +45,7 @@ pub const CLIENT: &[&str] = &[
     "Id",
 ];
 
-/// What servers send. Seeds choose by position: append.
+/// Records that servers send. Only append to this list: seeds select by index.
 pub const SERVER: &[&str] = &[
     "ConnectResponse",
     "ConnectResponsePre34",
@@ -74,7 +74,7 @@ pub const SERVER: &[&str] = &[
     "ClientInfo",
 ];
 
-/// Checks one input against the records of one side.
+/// Checks one input. `records` is [`CLIENT`] or [`SERVER`].
 pub fn check(records: &[&str], data: &[u8]) {
     let Some((&choice, bytes)) = data.split_first() else { return };
     let name = records[usize::from(choice) % records.len()];
@@ -94,10 +94,13 @@ pub fn check(records: &[&str], data: &[u8]) {
             return;
         }
     };
-    let taken = &bytes[..bytes.len() - input.remaining()];
+    let consumed = &bytes[..bytes.len() - input.remaining()];
 
     let encoded = encode(record, &value);
-    assert!(encoded.len() == taken.len() && same_but_for_booleans(&encoded, taken), "{name}: {taken:x?} {encoded:x?}");
+    assert!(
+        encoded.len() == consumed.len() && equal_except_booleans(&encoded, consumed),
+        "{name}: {consumed:x?} {encoded:x?}"
+    );
     let mut again = Decoder::new(encoded.clone());
     assert_eq!(record.decode(&mut again).as_ref(), Ok(&value), "{name}");
     assert_eq!(again.remaining(), 0, "{name}");
@@ -110,7 +113,7 @@ fn encode(record: &RecordType, value: &Value) -> Bytes {
     out.freeze()
 }
 
-/// Every byte but 0 is true, and true is written as 1.
-fn same_but_for_booleans(encoded: &[u8], taken: &[u8]) -> bool {
-    encoded.iter().zip(taken).all(|(encoded, taken)| encoded == taken || (*encoded == 1 && *taken > 1))
+/// Compares two encodings. Any nonzero byte decodes as `true`, but `true` is encoded as 1.
+fn equal_except_booleans(encoded: &[u8], consumed: &[u8]) -> bool {
+    encoded.iter().zip(consumed).all(|(encoded, consumed)| encoded == consumed || (*encoded == 1 && *consumed > 1))
 }

@@ -1,30 +1,31 @@
-//! A stream contains the same frames in pieces of any size, and a claimed length reserves little
-//! memory.
+//! A stream yields the same frames however it is split into reads, and a length prefix alone
+//! reserves little memory.
 //!
-//! The input is the limit, four bytes, and then a run of reads: a byte below 0x80 says how many of
-//! the following bytes arrive, any other one how many KiB of ones, which are the inside of a frame
-//! and no good length.
+//! The first four input bytes are the frame size limit. Each read then starts with one byte `n`:
+//!
+//! * Below 0x80, the read is the next `n` input bytes.
+//! * Otherwise, it is `(n & 0x7F) + 1` KiB of 0x01: valid as a frame body, but not as a length.
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::wire::{FrameError, reserve_frame, split_frame};
 
-const LIMIT_BYTES: usize = 1 << 20;
+const MAX_FRAME_LIMIT_BYTES: usize = 1 << 20;
 const STREAM_LIMIT_BYTES: usize = 768 * 1024;
 
-/// So much has to be there before more than that is reserved for the rest of a frame.
-const EARNED_FROM_BYTES: usize = 64 * 1024;
+/// Until this much of a frame has arrived, at most this much is reserved for its rest.
+const FULL_RESERVE_THRESHOLD_BYTES: usize = 64 * 1024;
 
-/// The frames of a stream, and why they end where they do.
+/// The frames of a stream, and the error that ended it, if any.
 type Frames = (Vec<Bytes>, Option<FrameError>);
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
     let Some((limit, data)) = data.split_first_chunk::<4>() else { return };
-    let limit = usize::try_from(u32::from_be_bytes(*limit)).unwrap_or(usize::MAX) % LIMIT_BYTES;
-    let reads = reads(data);
+    let limit = usize::try_from(u32::from_be_bytes(*limit)).unwrap_or(usize::MAX) % MAX_FRAME_LIMIT_BYTES;
+    let reads = parse_reads(data);
     let stream = reads.concat();
 
-    let expected = by_hand(&stream, limit);
+    let expected = reference_split(&stream, limit);
     assert_eq!(split(reads.iter().map(Vec::as_slice), limit), expected);
     assert_eq!(split([&stream[..]], limit), expected);
     if stream.len() <= 4096 {
@@ -32,7 +33,7 @@ pub fn check(data: &[u8]) {
     }
 }
 
-fn reads(mut data: &[u8]) -> Vec<Vec<u8>> {
+fn parse_reads(mut data: &[u8]) -> Vec<Vec<u8>> {
     let mut reads = Vec::new();
     let mut total = 0;
     while let Some((&op, rest)) = data.split_first() {
@@ -54,14 +55,14 @@ fn reads(mut data: &[u8]) -> Vec<Vec<u8>> {
     reads
 }
 
-/// Reads a stream as a connection does, with an eye on the memory that this takes.
+/// Splits a stream as a connection does, and checks the buffer's capacity after each read.
 fn split<'a>(reads: impl IntoIterator<Item = &'a [u8]>, limit: usize) -> Frames {
     let mut input = BytesMut::new();
     let mut frames = Vec::new();
-    let mut earned = 0;
+    let mut allowed_capacity = 0;
     for read in reads {
         input.extend_from_slice(read);
-        earned = earned.max(input.len());
+        allowed_capacity = allowed_capacity.max(input.len());
         loop {
             match split_frame(&mut input, limit) {
                 Ok(Some(frame)) => frames.push(frame),
@@ -69,16 +70,24 @@ fn split<'a>(reads: impl IntoIterator<Item = &'a [u8]>, limit: usize) -> Frames 
                 Err(error) => return (frames, Some(error)),
             }
         }
-        reserve_frame(&mut input, limit).expect("the length was good a moment ago");
-        earned = earned.max(if input.len() < EARNED_FROM_BYTES { input.len() + EARNED_FROM_BYTES } else { limit + 4 });
+        reserve_frame(&mut input, limit).expect("split_frame accepted this length");
+        allowed_capacity = allowed_capacity.max(if input.len() < FULL_RESERVE_THRESHOLD_BYTES {
+            input.len() + FULL_RESERVE_THRESHOLD_BYTES
+        } else {
+            limit + 4
+        });
         // Buffers grow by doubling.
-        assert!(input.capacity() <= 2 * earned + 1024, "{} bytes of room for {earned}", input.capacity());
+        assert!(
+            input.capacity() <= 2 * allowed_capacity + 1024,
+            "capacity {} for {allowed_capacity}",
+            input.capacity()
+        );
     }
     (frames, None)
 }
 
-/// The same without buffers.
-fn by_hand(mut stream: &[u8], limit: usize) -> Frames {
+/// Computes the expected result of `split` directly from the whole stream.
+fn reference_split(mut stream: &[u8], limit: usize) -> Frames {
     let mut frames = Vec::new();
     while let Some((field, rest)) = stream.split_first_chunk::<4>() {
         let claimed = i32::from_be_bytes(*field);

@@ -1,5 +1,7 @@
-//! What each fuzz target checks, apart from the fuzzer: `zk-proto/tests/protocol/fuzz_seeds` runs
-//! the same on the seeds.
+//! The property that each fuzz target checks.
+//!
+//! These modules do not depend on libFuzzer, so `zk-proto/tests/protocol/fuzz_seeds` also compiles
+//! them, to replay the seeds on stable Rust.
 
 pub mod admin;
 pub mod decode;
@@ -13,9 +15,3 @@ pub mod seeds;
 pub mod session;
 pub mod storage;
 pub mod text;
-
-#[path = "../../zk-proto/tests/protocol/samples.rs"]
-#[allow(dead_code, reason = "the tests use other parts of it")]
-mod samples;
-#[path = "../../zk-proto/tests/data/stores/mod.rs"]
-mod stores;

@@ -1,4 +1,5 @@
-//! What clients make of a reply agrees with its record.
+//! Part of the `decode` check: each typed request accepts the same reply bodies as the generic
+//! record decoder.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -11,14 +12,22 @@ use zk_proto::{
     wire::{DecodeError, Decoder},
 };
 
-/// A request, its operation's record, and whether it reads replies.
-type Reader = (&'static str, &'static str, fn(&mut Decoder) -> Result<(), DecodeError>);
+/// The reply decoder of one request type.
+struct Reader {
+    request: &'static str,
+    /// The name of the reply's record.
+    record: &'static str,
+    decode: fn(&mut Decoder) -> Result<(), DecodeError>,
+}
 
 macro_rules! readers {
     ($($request:ident = $record:literal,)*) => {
         /// Every request that reads something from its reply.
-        const READERS: &[Reader] =
-            &[$((stringify!($request), $record, |body| $request::decode(body).map(drop))),*];
+        const READERS: &[Reader] = &[$(Reader {
+            request: stringify!($request),
+            record: $record,
+            decode: |body| $request::decode(body).map(drop),
+        }),*];
     };
 }
 
@@ -41,25 +50,24 @@ readers! {
     WhoAmI = "WhoAmIResponse",
 }
 
-/// Checks the body of a reply, which is a record or not.
+/// Checks a reply body. `value` is the generic decoder's result, or `None` if that failed.
 pub fn check(record: &str, body: &Bytes, value: Option<&Value>) {
-    for (request, _, decode) in READERS.iter().filter(|(_, name, _)| *name == record) {
+    for Reader { request, decode, .. } in READERS.iter().filter(|reader| reader.record == record) {
         let decoded = decode(&mut Decoder::new(body.clone()));
         let Some(value) = value else {
-            assert!(decoded.is_err(), "{request} reads what is no {record}: {body:x?}");
+            assert!(decoded.is_err(), "{request} accepts an invalid {record}: {body:x?}");
             continue;
         };
-        // A multi may consist of results that do not go together. Elsewhere, only null is not
-        // taken.
-        let is_taken = record != "MultiResponse" && !has_null_text(value);
-        assert!(decoded.is_ok() || !is_taken, "{request} refuses {value:?}: {decoded:?}");
+        // Typed decoders are stricter in two cases: inconsistent multi results, and null strings.
+        let must_decode = record != "MultiResponse" && !has_null_text(value);
+        assert!(decoded.is_ok() || !must_decode, "{request} refuses {value:?}: {decoded:?}");
     }
-    // These are told by the header alone, and must not stumble over what follows.
-    let ignored = [Delete::decode, Sync::decode, AddWatch::decode, CheckWatches::decode, RemoveWatches::decode];
-    assert!(ignored.iter().all(|decode| decode(&mut Decoder::new(body.clone())).is_ok()));
+    // These requests need only the reply header, and must ignore any body.
+    let header_only = [Delete::decode, Sync::decode, AddWatch::decode, CheckWatches::decode, RemoveWatches::decode];
+    assert!(header_only.iter().all(|decode| decode(&mut Decoder::new(body.clone())).is_ok()));
 }
 
-/// Returns whether a path or a name is null. Null data, users and lists mean something.
+/// Returns whether a path or a name is null. Null data, users and lists are valid.
 fn has_null_text(value: &Value) -> bool {
     match value {
         Value::Record(fields) => fields.iter().any(|(name, value)| match value {

@@ -1,7 +1,6 @@
-//! What a caller requests is refused with a reason, or is what a server reads: the record of its
-//! operation, to the last byte.
+//! A request either fails validation with a message, or encodes to exactly its operation's record.
 //!
-//! The input becomes the request, with its paths, data, access control lists and TTLs.
+//! The input is turned into a request with arbitrary paths, data, ACLs and TTLs.
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::{Bytes, BytesMut};
@@ -26,7 +25,7 @@ pub fn check(data: &[u8]) {
     let record = record_type(name).expect("the record of an operation is in the table");
     let mut input = Decoder::new(encoded.clone());
     let value = record.decode(&mut input).unwrap_or_else(|error| panic!("{error} in {request:?}"));
-    assert_eq!(input.remaining(), 0, "bytes behind {name}: {request:?}");
+    assert_eq!(input.remaining(), 0, "trailing bytes after {name}: {request:?}");
     assert_eq!(encode(|out| record.encode(&value, out).expect("it was decoded")), encoded, "{request:?}");
 }
 

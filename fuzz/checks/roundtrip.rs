@@ -1,8 +1,7 @@
-//! Any record survives being encoded and decoded, and a value that is made by hand gives one or is
-//! refused.
+//! Every record decodes to what was encoded. A mutated [`Value`] either encodes to a valid record,
+//! or is rejected.
 //!
-//! The first byte of the input chooses the record, the others become its fields, and then changes
-//! to its value.
+//! The first input byte selects the record type. The rest supplies its fields, then the mutation.
 
 use std::fmt::Debug;
 
@@ -15,11 +14,11 @@ use zk_proto::{
 
 macro_rules! records {
     ($($type:ident = $name:literal,)*) => {
-        /// Every record with its check. Seeds choose by position: append.
+        /// Every record with its check. Only append to this list: seeds select by index.
         pub const RECORDS: &[(&str, fn(&mut Unstructured<'_>) -> Result<()>)] = &[
             $(($name, |fields| {
-                let value = survives::<$type>($name, &$type::arbitrary(fields)?, fields.arbitrary()?);
-                fits_or_is_refused($name, value, fields)
+                let value = check_roundtrip::<$type>($name, &$type::arbitrary(fields)?, fields.arbitrary()?);
+                check_mutated($name, value, fields)
             })),*
         ];
     };
@@ -82,13 +81,13 @@ records! {
 pub fn check(data: &[u8]) {
     let Some((&choice, fields)) = data.split_first() else { return };
     let (_, check) = RECORDS[usize::from(choice) % RECORDS.len()];
-    // An input that is too short for a record is no finding.
+    // An input that is too short for a record is not a failure.
     let _ = check(&mut Unstructured::new(fields));
 }
 
-/// Checks that a record gives bytes that give the record, with its type and by its name, and that
-/// no less than all of them will do. Returns its value.
-fn survives<T: Jute + PartialEq + Debug>(name: &str, record: &T, cut: u16) -> Value {
+/// Checks the round trip through both the typed and the generic codec, and that decoding fails if
+/// the bytes are truncated at `cut`. Returns the record's generic value.
+fn check_roundtrip<T: Jute + PartialEq + Debug>(name: &str, record: &T, cut: u16) -> Value {
     let bytes = encode(record);
     let mut input = Decoder::new(bytes.clone());
     let decoded = input.get::<T>().unwrap_or_else(|error| panic!("{error} in {record:?}"));
@@ -98,22 +97,22 @@ fn survives<T: Jute + PartialEq + Debug>(name: &str, record: &T, cut: u16) -> Va
     assert!(bytes.len() >= T::MIN_BYTES, "{record:?}");
 
     let by_name = record_type(name).expect("every name is in the table");
-    let value = by_name.decode(&mut Decoder::new(bytes.clone())).expect("decoded a moment ago");
+    let value = by_name.decode(&mut Decoder::new(bytes.clone())).expect("the typed decoder accepted these bytes");
     let mut out = BytesMut::new();
     by_name.encode(&value, &mut Encoder::new(&mut out)).expect("a decoded record fits its type");
     assert_eq!(out, bytes, "{record:?}");
 
     let cut = usize::from(cut) % bytes.len().max(1);
-    let shorter = Decoder::new(bytes.slice(..cut)).get::<T>();
-    // The one field that may be absent is the last byte of a greeting.
-    let may_lack_its_end = name.starts_with("Connect") && cut + 1 == bytes.len();
-    assert!(shorter.is_err() || may_lack_its_end, "{record:?} of {} bytes cut at {cut}", bytes.len());
+    let truncated = Decoder::new(bytes.slice(..cut)).get::<T>();
+    // The only optional field is `read_only`, the last byte of a connect request or response.
+    let lacks_only_optional_field = name.starts_with("Connect") && cut + 1 == bytes.len();
+    assert!(truncated.is_err() || lacks_only_optional_field, "{record:?} of {} bytes cut at {cut}", bytes.len());
     value
 }
 
-/// Checks that a value which no record gave is encoded as a record, or not at all.
-fn fits_or_is_refused(name: &str, mut value: Value, changes: &mut Unstructured<'_>) -> Result<()> {
-    change(&mut value, changes)?;
+/// Mutates `value`, and checks that the encoder writes either a valid record or nothing.
+fn check_mutated(name: &str, mut value: Value, changes: &mut Unstructured<'_>) -> Result<()> {
+    mutate(&mut value, changes)?;
     let record = record_type(name).expect("every name is in the table");
     let mut out = BytesMut::new();
     if let Err(refused) = record.encode(&value, &mut Encoder::new(&mut out)) {
@@ -129,8 +128,8 @@ fn fits_or_is_refused(name: &str, mut value: Value, changes: &mut Unstructured<'
     Ok(())
 }
 
-/// Replaces or removes something in a value.
-fn change(value: &mut Value, u: &mut Unstructured<'_>) -> Result<()> {
+/// Replaces or removes one part of a value.
+fn mutate(value: &mut Value, u: &mut Unstructured<'_>) -> Result<()> {
     match value {
         Value::Record(fields) if !fields.is_empty() && u.ratio(7, 8)? => {
             let index = u.choose_index(fields.len())?;
@@ -138,28 +137,28 @@ fn change(value: &mut Value, u: &mut Unstructured<'_>) -> Result<()> {
                 fields.remove(index);
                 return Ok(());
             }
-            change(&mut fields[index].1, u)
+            mutate(&mut fields[index].1, u)
         }
         Value::Vector(items) if !items.is_empty() && u.ratio(3, 4)? => {
             let index = u.choose_index(items.len())?;
-            change(&mut items[index], u)
+            mutate(&mut items[index], u)
         }
         _ => {
-            *value = made_up(u, 2)?;
+            *value = arbitrary_value(u, 2)?;
             Ok(())
         }
     }
 }
 
-fn made_up(u: &mut Unstructured<'_>, depth: usize) -> Result<Value> {
+fn arbitrary_value(u: &mut Unstructured<'_>, depth: usize) -> Result<Value> {
     Ok(match u.int_in_range(0..=if depth == 0 { 4 } else { 6 })? {
         0 => Value::Null,
         1 => Value::Boolean(u.arbitrary()?),
         2 => Value::Number(u.arbitrary()?),
         3 => Value::Text(u.arbitrary()?),
         4 => Value::Buffer(Bytes::from(u.arbitrary::<Vec<u8>>()?)),
-        5 => Value::Vector((0..u.int_in_range(0..=3)?).map(|_| made_up(u, depth - 1)).collect::<Result<_>>()?),
-        _ => Value::Record(vec![("id", made_up(u, depth - 1)?), ("perms", made_up(u, depth - 1)?)]),
+        5 => Value::Vector((0..u.int_in_range(0..=3)?).map(|_| arbitrary_value(u, depth - 1)).collect::<Result<_>>()?),
+        _ => Value::Record(vec![("id", arbitrary_value(u, depth - 1)?), ("perms", arbitrary_value(u, depth - 1)?)]),
     })
 }
 

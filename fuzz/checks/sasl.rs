@@ -1,8 +1,7 @@
-//! DIGEST-MD5 ends after any tokens of a server, with success or failure, and never sends the
-//! password.
+//! Whatever tokens a server sends, the DIGEST-MD5 exchange terminates and never sends the password.
 //!
-//! The input is a list of tokens, each with its length before it in one byte (a length of 255 goes
-//! on in the next one).
+//! The input is a list of tokens, each prefixed with a length byte. After a length byte of 255, the
+//! next byte is added to the length.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -14,40 +13,40 @@ const PASSWORD: &str = "correct horse battery staple";
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
-    // What the server says itself is no secret, and comes back to it.
+    // The client echoes parts of the challenge, so skip inputs that contain the password.
     let unquoted: Vec<u8> = data.iter().copied().filter(|byte| *byte != b'\\').collect();
     if contains(&unquoted, PASSWORD.as_bytes()) {
         return;
     }
     let server: Server = "zk1:2181".parse().expect("a server");
     let mut mechanism = DigestMd5::new("bob", PASSWORD).start(&server, [7; 16]);
-    assert!(goes_on(mechanism.step(None)), "it does not begin");
+    assert!(check_step(mechanism.step(None)), "the exchange does not start");
     let mut rounds = 0;
     for token in tokens(data) {
         if let Ok(directives) = Directives::parse(&token) {
             assert!(directives.all("nonce").all(|nonce| nonce.len() <= token.len()));
         }
-        let goes_on = goes_on(mechanism.step(Some(token)));
+        let continues = check_step(mechanism.step(Some(token)));
         rounds += 1;
-        assert!(!goes_on || rounds < 2, "it goes on for ever");
+        assert!(!continues || rounds < 2, "the exchange does not terminate");
     }
 }
 
-/// Checks a step, and returns whether the exchange goes on after it.
-fn goes_on(step: Step) -> bool {
+/// Checks a step, and returns whether the exchange continues after it.
+fn check_step(step: Step) -> bool {
     match step {
-        Step::Send(said) | Step::SendLast(said) => {
-            assert!(!contains(&said, PASSWORD.as_bytes()), "the password is on the wire");
-            assert!(said.len() < 16 << 10, "{} bytes", said.len());
+        Step::Send(token) | Step::SendLast(token) => {
+            assert!(!contains(&token, PASSWORD.as_bytes()), "the password is on the wire");
+            assert!(token.len() < 16 << 10, "{} bytes", token.len());
             true
         }
-        Step::Fail(why) | Step::Abort(why) => {
-            assert!(!why.0.is_empty() && !why.0.contains(PASSWORD));
+        Step::Fail(reason) | Step::Abort(reason) => {
+            assert!(!reason.0.is_empty() && !reason.0.contains(PASSWORD));
             false
         }
         // Only a server that knows the password can prove it.
-        Step::Done => panic!("a proof came from nowhere"),
-        other => panic!("what is {other:?}?"),
+        Step::Done => panic!("accepted a server that does not know the password"),
+        other => panic!("unexpected variant: {other:?}"),
     }
 }
 

@@ -1,4 +1,6 @@
-//! The generated seeds of the fuzz targets, also of those in `servers`.
+//! Generates the seed inputs of all fuzz targets, including those in `servers`.
+//!
+//! The module docs of each check describe its input format.
 
 use std::{
     collections::BTreeMap,
@@ -11,6 +13,8 @@ use zk_proto::admin::Word;
 use super::{
     decode::{CLIENT, SERVER},
     roundtrip,
+};
+use crate::{
     samples::{Sample, frames, samples},
     stores::FILES,
 };
@@ -19,10 +23,11 @@ use super::{
 pub const FUZZ: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz");
 
 /// The targets in a crate of their own, because their dependencies take minutes to build.
-const WITH_SERVERS: [&str; 8] =
+const SERVER_TARGETS: [&str; 8] =
     ["client_server", "documents", "key_stores", "recipe_values", "recipes", "server", "settings", "tls_link"];
 
-/// Files with few iterations, in each format. Some have no MAC, so that changes reach their bags.
+/// Key files in each format, with few key derivation iterations. Some have no MAC, so that
+/// mutations reach the parser of their PKCS #12 bags.
 const KEY_STORES: [&str; 9] = [
     "generated-ec.pem",
     "keytool.jks",
@@ -37,7 +42,7 @@ const KEY_STORES: [&str; 9] = [
 
 /// Returns the folder with the seeds of a target.
 pub fn corpus_folder(target: &str) -> PathBuf {
-    let folder = if WITH_SERVERS.contains(&target) { "servers/corpus" } else { "corpus" };
+    let folder = if SERVER_TARGETS.contains(&target) { "servers/corpus" } else { "corpus" };
     Path::new(FUZZ).join(folder).join(target)
 }
 
@@ -69,7 +74,7 @@ pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
         add("frame", name, data);
     }
     for (index, (name, _)) in roundtrip::RECORDS.iter().enumerate() {
-        add("roundtrip", name, [vec![index_byte(index)], noise(index, 160)].concat());
+        add("roundtrip", name, [vec![index_byte(index)], small_random_bytes(index, 160)].concat());
     }
     for (index, answer) in ADMIN.iter().enumerate() {
         let (word, text) = answer.split_once(' ').expect("a word and its answer");
@@ -80,17 +85,22 @@ pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
         add("path_and_chroot", &format!("{index:02}"), text.as_bytes().to_vec());
     }
     for (index, tokens) in TOKENS.iter().enumerate() {
-        add("sasl", &format!("{index:02}"), tokens.iter().flat_map(|token| piece(&[], token.as_bytes())).collect());
+        add(
+            "sasl",
+            &format!("{index:02}"),
+            tokens.iter().flat_map(|token| length_prefixed(&[], token.as_bytes())).collect(),
+        );
     }
     for (index, len) in [40, 100, 200, 400, 800, 1600].into_iter().enumerate() {
-        add("session", &format!("chance-{len}"), chance(index, len));
-        add("client_server", &format!("chance-{len}"), chance(index + 100, len));
+        add("session", &format!("chance-{len}"), random_bytes(index, len));
+        add("client_server", &format!("chance-{len}"), random_bytes(index + 100, len));
     }
     for (index, (choice, text)) in DOCUMENTS.iter().enumerate() {
         add("documents", &format!("{index:02}"), [&[*choice], text.as_bytes()].concat());
     }
     // `printf '[1,1,1,1,1,1]' | gzip -n`
-    add("documents", "gzip", [&[2], &b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03\x8b\x36\xd4\x81\xc3\x58\x00\x27\x2d\xe3\x21\x0d\x00\x00\x00"[..]].concat());
+    let gzip = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03\x8b\x36\xd4\x81\xc3\x58\x00\x27\x2d\xe3\x21\x0d\x00\x00\x00";
+    add("documents", "gzip", [&[2], &gzip[..]].concat());
     for name in KEY_STORES {
         add("key_stores", &name.replace('.', "-"), FILES[name].clone());
     }
@@ -109,10 +119,14 @@ pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
     add("storage", "log-claims-much", [b"ZKLG\0\0\0\x02".as_slice(), &[0; 8], one, claim].concat());
     add("storage", "snapshot-claims-many", [b"ZKSN\0\0\0\x02".as_slice(), &[0xff; 8], one, one, claim].concat());
     for recipe in 0..8 {
-        add("recipe_values", &format!("{recipe}"), [vec![index_byte(recipe)], noise(recipe + 100, 100)].concat());
+        add(
+            "recipe_values",
+            &format!("{recipe}"),
+            [vec![index_byte(recipe)], small_random_bytes(recipe + 100, 100)].concat(),
+        );
     }
     for recipe in 0..28 {
-        add("recipes", &format!("{recipe:02}"), [vec![index_byte(recipe)], chance(recipe + 200, 160)].concat());
+        add("recipes", &format!("{recipe:02}"), [vec![index_byte(recipe)], random_bytes(recipe + 200, 160)].concat());
     }
     for (name, data) in server_seeds() {
         add("server", &name, data);
@@ -124,7 +138,7 @@ pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
         add("text", &format!("{index:02}"), text.as_bytes().to_vec());
     }
     for (index, len) in [20, 40, 80, 160, 320].into_iter().enumerate() {
-        add("request", &format!("noise-{len}"), noise(index + 200, len));
+        add("request", &format!("noise-{len}"), small_random_bytes(index + 200, len));
     }
     seeds
 }
@@ -138,7 +152,7 @@ const STORAGE: [(&str, usize); 5] = [
     ("3.9.3/snapshot.20", 775),
 ];
 
-/// Settings, behind the byte that chooses their format.
+/// Settings, each with the byte that selects its format.
 const SETTINGS: &[(u8, &str)] = &[
     (
         2,
@@ -224,7 +238,7 @@ const PATHS: &[&str] = &[
     "/\u{e000}\0/\u{7f}",
 ];
 
-/// Instances of services, templates of URIs, JSON and PEM, each with the number of its kind.
+/// Service instances, URI templates, JSON and PEM, each with the byte that selects its parser.
 const DOCUMENTS: &[(u8, &str)] = &[
     (
         0,
@@ -282,8 +296,8 @@ const TOKENS: &[&[&str]] = &[
     &["", "rspauth="],
 ];
 
-/// Makes up to two seeds for every record: the longest captured one, and one with a changed length.
-/// For a record that is a string, also strings that are not UTF-8.
+/// Makes seeds for every record: the two longest captured samples, and one with a corrupted length.
+/// The `sync` records, which are a single string, also get invalid UTF-8.
 fn decode_seeds(records: &[&str]) -> Vec<(String, Vec<u8>)> {
     let mut seeds = Vec::new();
     let samples = samples();
@@ -296,6 +310,7 @@ fn decode_seeds(records: &[&str]) -> Vec<(String, Vec<u8>)> {
         }
         let longest = &found.first().expect("every record was captured").bytes;
         let (kind, length) = [("null", -1), ("negative", -2), ("claim", i32::MAX)][index % 3];
+        // The first field that looks like a short length.
         let place = longest.windows(4).position(|field| field[..3] == [0; 3] && field[3] > 0).unwrap_or(0);
         let data = [&choice, &longest[..place], &i32::to_be_bytes(length), &longest[place + 4..]].concat();
         seeds.push((format!("{name}-{kind}"), data));
@@ -310,9 +325,9 @@ fn decode_seeds(records: &[&str]) -> Vec<(String, Vec<u8>)> {
 fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
     let limit = |bytes: u32| bytes.to_be_bytes().to_vec();
     let read = |bytes: &[u8]| [&[index_byte(bytes.len())], bytes].concat();
-    let captured = frames().into_iter().take(12).flat_map(|(_, frame, _)| {
-        let len = u32::try_from(frame.len()).expect("a short frame").to_be_bytes();
-        [&len[..], &frame].concat()
+    let captured = frames().into_iter().take(12).flat_map(|frame| {
+        let len = u32::try_from(frame.body.len()).expect("a short frame").to_be_bytes();
+        [&len[..], &frame.body].concat()
     });
     let captured: Vec<u8> = captured.collect();
     let in_reads_of = |len| captured.chunks(len).flat_map(read).collect::<Vec<_>>();
@@ -331,52 +346,58 @@ fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
 
 /// Captured conversations, as frames and in pieces, and four-letter words.
 fn server_seeds() -> Vec<(String, Vec<u8>)> {
-    let requests: Vec<_> = frames().into_iter().filter(|(name, ..)| name.ends_with("_request")).collect();
+    let requests: Vec<_> = frames().into_iter().filter(|frame| frame.name.ends_with("_request")).collect();
     let mut seeds = Vec::new();
     for (index, chunk) in requests.chunks(12).enumerate() {
-        let pieces = chunk.iter().filter(|(_, frame, _)| frame.len() < 256);
-        let pieces: Vec<u8> = pieces.flat_map(|(_, frame, _)| piece(&[0], frame)).collect();
+        let pieces = chunk.iter().filter(|frame| frame.body.len() < 256);
+        let pieces: Vec<u8> = pieces.flat_map(|frame| length_prefixed(&[0], &frame.body)).collect();
         seeds.push((format!("captured-{index}"), [vec![index_byte(index)], pieces].concat()));
     }
-    let in_halves = [&[1][..], &piece(&[0x84], &[0, 0, 0, 9]), &[0xFF, 0], &piece(&[0x84], &[7; 9])].concat();
+    let in_halves =
+        [&[1][..], &length_prefixed(&[0x84], &[0, 0, 0, 9]), &[0xFF, 0], &length_prefixed(&[0x84], &[7; 9])].concat();
     seeds.push(("in-halves".into(), in_halves));
-    seeds.push(("negative".into(), [&[0][..], &piece(&[0x80], &[0xFF; 4])].concat()));
-    seeds.push(("word".into(), [&[1][..], &piece(&[0x84], b"mntr")].concat()));
-    seeds.push(("hang-up".into(), [&[1][..], &piece(&[0], &[0; 8]), &[0, 0]].concat()));
+    seeds.push(("negative".into(), [&[0][..], &length_prefixed(&[0x80], &[0xFF; 4])].concat()));
+    seeds.push(("word".into(), [&[1][..], &length_prefixed(&[0x84], b"mntr")].concat()));
+    seeds.push(("hang-up".into(), [&[1][..], &length_prefixed(&[0], &[0; 8]), &[0, 0]].concat()));
     seeds
 }
 
 /// Plain text instead of TLS, invalid TLS, and TLS with changed bytes.
 fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
-    const CARRY: u8 = 0x86;
+    const DELIVER_ALL: u8 = 0x86;
+    // A framed connect response: length, protocol version, timeout, session id and password.
     let handshake =
         [&[0, 0, 0, 37, 0, 0, 0, 0, 0, 0, 0x13, 0x88, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 16][..], &[7; 17]].concat();
-    let honest = [&[0, CARRY, CARRY][..], &piece(&[], &handshake), &[CARRY]].concat();
-    let alert = piece(&[], &[21, 3, 3, 0, 2, 2, 40]);
+    let honest = [&[0, DELIVER_ALL, DELIVER_ALL][..], &length_prefixed(&[], &handshake), &[DELIVER_ALL]].concat();
+    // A TLS record with the fatal alert `handshake_failure`.
+    let alert = length_prefixed(&[], &[21, 3, 3, 0, 2, 2, 40]);
     vec![
         ("honest", honest.clone()),
-        ("nonsense", [&[0, CARRY, CARRY][..], &piece(&[], &chance(1, 100)), &[CARRY]].concat()),
-        ("spoilt", [&[0, 0x8A, CARRY, CARRY][..], &honest[3..], &[0x93, CARRY]].concat()),
-        ("slow", [&[0, 0x89, 0x89, 0xF9, CARRY][..], &honest[3..]].concat()),
-        ("plain", [&[1][..], &piece(&[], &handshake)].concat()),
+        (
+            "nonsense",
+            [&[0, DELIVER_ALL, DELIVER_ALL][..], &length_prefixed(&[], &random_bytes(1, 100)), &[DELIVER_ALL]].concat(),
+        ),
+        ("spoilt", [&[0, 0x8A, DELIVER_ALL, DELIVER_ALL][..], &honest[3..], &[0x93, DELIVER_ALL]].concat()),
+        ("slow", [&[0, 0x89, 0x89, 0xF9, DELIVER_ALL][..], &honest[3..]].concat()),
+        ("plain", [&[1][..], &length_prefixed(&[], &handshake)].concat()),
         ("alert", [&[1][..], &alert, &[0x88], &alert].concat()),
-        ("handshake", [&[1][..], &piece(&[], &[22, 3, 3, 0, 4, 2, 0, 0, 0])].concat()),
-        ("claim", [&[1][..], &piece(&[], &[22, 3, 3, 0xFF, 0xFF])].concat()),
+        ("handshake", [&[1][..], &length_prefixed(&[], &[22, 3, 3, 0, 4, 2, 0, 0, 0])].concat()),
+        ("claim", [&[1][..], &length_prefixed(&[], &[22, 3, 3, 0xFF, 0xFF])].concat()),
     ]
 }
 
-/// Returns bytes after their prefix and length.
-fn piece(before: &[u8], bytes: &[u8]) -> Vec<u8> {
+/// Returns `tag`, a length byte, and `bytes`.
+fn length_prefixed(tag: &[u8], bytes: &[u8]) -> Vec<u8> {
     let len = u8::try_from(bytes.len()).ok().filter(|len| *len < 255).expect("a short piece");
-    [before, &[len], bytes].concat()
+    [tag, &[len], bytes].concat()
 }
 
 fn index_byte(index: usize) -> u8 {
     u8::try_from(index).expect("fewer than 256")
 }
 
-/// Returns bytes that look random but are always the same.
-fn chance(seed: usize, len: usize) -> Vec<u8> {
+/// Returns reproducible pseudo-random bytes, from a linear congruential generator.
+fn random_bytes(seed: usize, len: usize) -> Vec<u8> {
     let mut state = u32::try_from(seed).expect("a small number") + 1;
     let byte = || {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -385,8 +406,8 @@ fn chance(seed: usize, len: usize) -> Vec<u8> {
     std::iter::repeat_with(byte).take(len).collect()
 }
 
-/// Returns bytes that look random but are always the same, to make arbitrary records from.
-fn noise(seed: usize, len: usize) -> Vec<u8> {
+/// Like `random_bytes`, but biased to small values, for building arbitrary records.
+fn small_random_bytes(seed: usize, len: usize) -> Vec<u8> {
     let mut state = u32::try_from(seed).expect("a small number") + 1;
     let byte = || {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);

@@ -1,18 +1,22 @@
-//! A session keeps its guarantees in any order of requests, bytes, lost links, time, and watches
-//! that are given up.
+//! A session keeps its guarantees under any interleaving of requests, received bytes, disconnects,
+//! timeouts and watch removals.
 //!
-//! The first byte of the input says whether servers are honest; the others take the place of random
-//! numbers.
+//! The first input byte selects honest or hostile servers. The rest supplies the random choices of
+//! a [`RandomRun`].
 
-#[path = "../../zk-proto/tests/protocol/session_random/worlds/mod.rs"]
+// By path, because the model belongs to the tests of `zk-proto`. Those already have the module.
+#[cfg(not(test))]
+#[path = "../../zk-proto/tests/protocol/session_random/model/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "the tests use other parts of it")]
-mod worlds;
+mod model;
+#[cfg(test)]
+use crate::model;
 
-use worlds::{Rng, ServerBehaviour, World};
+use model::{RandomRun, Rng, ServerBehaviour};
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
-    let Some((&first, told)) = data.split_first() else { return };
+    let Some((&first, choices)) = data.split_first() else { return };
     let behaviour = if first % 4 == 0 { ServerBehaviour::Hostile } else { ServerBehaviour::Honest };
-    World::new(Rng::from_input(told), behaviour).run();
+    RandomRun::new(Rng::from_input(choices), behaviour).run();
 }

@@ -1,27 +1,30 @@
-//! A log or a snapshot contains the same records in pieces of any size, and these can be applied.
+//! A transaction log or snapshot decodes to the same items however it is split into chunks, and
+//! applying those items to a [`Tree`] does not panic.
+//!
+//! The input is the file's contents.
 
 use bytes::BytesMut;
 use zk_proto::storage::{LogDecoder, LogItem, Scope, SnapshotDecoder, SnapshotEnd, SnapshotItem, StorageError, Tree};
 
-/// What a log consists of, and how it ends.
+/// The items of a log, and the decoder's final result.
 type Log = (Vec<LogItem>, Result<(), StorageError>);
-/// What a snapshot consists of, and how it ends.
+/// The items of a snapshot, and the decoder's final result.
 type Snapshot = (Vec<SnapshotItem>, Result<SnapshotEnd, StorageError>);
 
 /// Checks one input, as a log and as a snapshot.
 pub fn check(data: &[u8]) {
-    let (items, end) = log(data, data.len());
-    for piece in [1, 1000] {
-        assert_eq!(log(data, piece), (items.clone(), end.clone()), "in pieces of {piece}");
+    let (items, end) = decode_log(data, data.len());
+    for chunk_len in [1, 1000] {
+        assert_eq!(decode_log(data, chunk_len), (items.clone(), end.clone()), "in chunks of {chunk_len}");
     }
-    let (nodes, end) = snapshot(data, data.len());
-    for piece in [1, 1000] {
-        assert_eq!(snapshot(data, piece), (nodes.clone(), end.clone()), "in pieces of {piece}");
+    let (nodes, end) = decode_snapshot(data, data.len());
+    for chunk_len in [1, 1000] {
+        assert_eq!(decode_snapshot(data, chunk_len), (nodes.clone(), end.clone()), "in chunks of {chunk_len}");
     }
 
-    let mut read = Tree::of_snapshot(Scope::All);
-    nodes.into_iter().for_each(|item| _ = read.add(item));
-    for mut tree in [read, Tree::unknown(Scope::Below("/a".into())), Tree::fresh(Scope::All)] {
+    let mut restored = Tree::of_snapshot(Scope::All);
+    nodes.into_iter().for_each(|item| _ = restored.add(item));
+    for mut tree in [restored, Tree::unknown(Scope::Below("/a".into())), Tree::fresh(Scope::All)] {
         for item in &items {
             if let LogItem::Record(record) = item {
                 tree.apply(record);
@@ -32,12 +35,12 @@ pub fn check(data: &[u8]) {
     }
 }
 
-fn log(data: &[u8], piece: usize) -> Log {
+fn decode_log(data: &[u8], chunk_len: usize) -> Log {
     let mut decoder = LogDecoder::new();
     let mut input = BytesMut::new();
     let mut items = Vec::new();
-    for piece in data.chunks(piece.max(1)) {
-        input.extend_from_slice(piece);
+    for chunk in data.chunks(chunk_len.max(1)) {
+        input.extend_from_slice(chunk);
         loop {
             match decoder.decode(&mut input) {
                 Ok(Some(item)) => items.push(item),
@@ -50,12 +53,12 @@ fn log(data: &[u8], piece: usize) -> Log {
     (items, end)
 }
 
-fn snapshot(data: &[u8], piece: usize) -> Snapshot {
+fn decode_snapshot(data: &[u8], chunk_len: usize) -> Snapshot {
     let mut decoder = SnapshotDecoder::new();
     let mut input = BytesMut::new();
     let mut items = Vec::new();
-    for piece in data.chunks(piece.max(1)) {
-        input.extend_from_slice(piece);
+    for chunk in data.chunks(chunk_len.max(1)) {
+        input.extend_from_slice(chunk);
         loop {
             match decoder.decode(&mut input) {
                 Ok(Some(item)) => items.push(item),

@@ -1,4 +1,5 @@
-//! A text that is parsed, as any type, is printed in a form that means the same.
+//! Connect strings, ACLs and other types with a text form print as text that parses to the same
+//! value.
 
 use std::{
     fmt::{Debug, Display},
@@ -23,26 +24,26 @@ pub fn check(data: &[u8]) {
     }
     let Ok(text) = str::from_utf8(data) else { return };
     assert_eq!(wire.as_str(), text);
-    if let Some(parsed) = printed_alike::<ConnectString>(text) {
+    if let Some(parsed) = check_roundtrip::<ConnectString>(text) {
         assert!(parsed.servers.iter().all(|server| server.port != 0 && !server.host.is_empty()), "{text:?}");
     }
     if let Some(member) = Member::parse(text) {
         let mut addresses = member.plain.into_iter().chain(member.secure);
         assert!(addresses.all(|(host, port)| text.contains(host) && port != 0), "{text:?}");
     }
-    printed_alike::<Servers>(text);
-    printed_alike::<Server>(text);
-    printed_alike::<Chroot>(text);
-    printed_alike::<Perms>(text);
-    printed_alike::<Word>(text);
-    printed_alike::<Acl>(text);
+    check_roundtrip::<Servers>(text);
+    check_roundtrip::<Server>(text);
+    check_roundtrip::<Chroot>(text);
+    check_roundtrip::<Perms>(text);
+    check_roundtrip::<Word>(text);
+    check_roundtrip::<Acl>(text);
     if let Ok(list) = Acl::parse_list(text) {
         assert!((1..=text.split([',', '\r', '\n']).count()).contains(&list.len()), "{text:?}");
     }
 }
 
-/// Parses a text, and checks that what was understood survives being printed.
-fn printed_alike<T>(text: &str) -> Option<T>
+/// Parses `text`, and checks that the value can be printed and parsed again.
+fn check_roundtrip<T>(text: &str) -> Option<T>
 where
     T: FromStr<Err: Display> + Display + PartialEq + Debug,
 {

@@ -1,3 +1,6 @@
+//! Fuzzes the parser of four-letter word responses.
+//!
+//! `../checks/admin.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

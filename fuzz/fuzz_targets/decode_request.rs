@@ -1,3 +1,6 @@
+//! Fuzzes the decoder of client records.
+//!
+//! `../checks/decode.rs` describes the input and the property.
 #![no_main]
 
 use zk_fuzz::decode;

@@ -1,3 +1,6 @@
+//! Fuzzes the splitting of a byte stream into frames.
+//!
+//! `../checks/frame.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

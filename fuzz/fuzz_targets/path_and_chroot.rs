@@ -1,3 +1,6 @@
+//! Fuzzes path validation and chroots.
+//!
+//! `../checks/path_and_chroot.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

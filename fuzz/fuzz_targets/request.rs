@@ -1,3 +1,6 @@
+//! Fuzzes request validation and encoding.
+//!
+//! `../checks/request.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

@@ -1,3 +1,6 @@
+//! Fuzzes the encoding and decoding of every record.
+//!
+//! `../checks/roundtrip.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

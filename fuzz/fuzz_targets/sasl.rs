@@ -1,3 +1,6 @@
+//! Fuzzes the DIGEST-MD5 mechanism.
+//!
+//! `../checks/sasl.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

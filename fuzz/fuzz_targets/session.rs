@@ -1,3 +1,6 @@
+//! Fuzzes the session state machine.
+//!
+//! `../checks/session.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

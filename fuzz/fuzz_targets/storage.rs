@@ -1,3 +1,6 @@
+//! Fuzzes the transaction log and snapshot decoders.
+//!
+//! `../checks/storage.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

@@ -1,3 +1,6 @@
+//! Fuzzes the parsers of connect strings, ACLs and other text.
+//!
+//! `../checks/text.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

@@ -1,8 +1,9 @@
-//! A session and the server in memory, with a network between them that delivers what it likes when
-//! it likes, and breaks: every request is answered once, a read shows what belongs to its path, and
-//! no watch is lost.
+//! Runs a session against the in-memory server, over a network that delays, splits and disconnects.
 //!
-//! The input is what would be left to chance.
+//! Every request must get exactly one reply, every read must return its own node's data, and no
+//! watch may be lost. Each node's data is its path.
+//!
+//! The input supplies all random choices.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -17,32 +18,33 @@ use zk_proto::{
 };
 use zk_testing::server::{self, ConnectionId, Options, Server};
 
-use super::worlds::{Ledger, Open, Read, Rng};
+use crate::model::{Ledger, PendingRequest, Read, Rng};
 
 const PATHS: [&str; 6] = ["/a", "/b", "/a/x", "/a/y", "/b/z", "/e"];
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
-    run(data, World::step);
+    run(data, SessionAndServer::step);
     check_one_path(data);
 }
 
-/// Checks one input in which all watches are on one path, where they replace and carry each other.
+/// Checks one input in which all watches are on one path, where one watch on the server may replace
+/// another, or serve several.
 pub fn check_one_path(data: &[u8]) {
-    run(data, World::step_on_one_path);
+    run(data, SessionAndServer::step_on_one_path);
 }
 
-fn run(data: &[u8], step: fn(&mut World)) {
-    let mut world = World::new(Rng::from_input(data));
-    while world.rng.left() > 0 {
-        step(&mut world);
+fn run(data: &[u8], step: fn(&mut SessionAndServer)) {
+    let mut pair = SessionAndServer::new(Rng::from_input(data));
+    while pair.rng.left() > 0 {
+        step(&mut pair);
     }
-    world.heal();
-    world.assert_nothing_was_missed();
-    world.close();
+    pair.settle();
+    pair.assert_nothing_was_missed();
+    pair.close();
 }
 
-struct World {
+struct SessionAndServer {
     rng: Rng,
     session: Session<u32, u32>,
     server: Server,
@@ -52,19 +54,19 @@ struct World {
     next_tag: u32,
 }
 
-/// A transport of the session's, with what is on its way.
+/// The session's connection, with the bytes in transit.
 struct Link {
     id: LinkId,
     connection: ConnectionId,
-    up: BytesMut,
-    down: BytesMut,
-    /// What the server was given and has left.
+    to_server: BytesMut,
+    to_client: BytesMut,
+    /// Delivered to the server, and not yet consumed.
     server_input: BytesMut,
-    /// What the session was given and has left.
+    /// Delivered to the session, and not yet consumed.
     input: BytesMut,
 }
 
-impl World {
+impl SessionAndServer {
     fn new(mut rng: Rng) -> Self {
         let mut config = Config::from("a,b".parse::<ConnectString>().expect("two servers"));
         config.session_timeout = Duration::from_secs(9);
@@ -88,18 +90,18 @@ impl World {
 
     fn step(&mut self) {
         match self.rng.below(16) {
-            0..5 => self.ask(),
-            5 => self.give_up(),
+            0..5 => self.submit_random(),
+            5 => self.unwatch_random(),
             6 => self.write(),
-            7 => self.carry_up(),
-            8 | 9 => self.carry_down(),
-            10 => self.fetch(),
-            11 | 12 => self.turn(),
-            13 => self.wait(),
-            14 => self.other_writes(),
+            7 => self.deliver_to_server(),
+            8 | 9 => self.deliver_to_client(),
+            10 => self.drain_events(),
+            11 | 12 => self.run_once(),
+            13 => self.advance_randomly(),
+            14 => self.write_as_other_client(),
             _ => self.inject_fault(),
         }
-        self.dial();
+        self.sync_link();
     }
 
     fn step_on_one_path(&mut self) {
@@ -115,26 +117,26 @@ impl World {
             10 | 11 => self.submit(&Create2::new(path, path.as_bytes()), None),
             12 => self.submit(&Create2::new(child, child.as_bytes()), None),
             13 => self.submit(&Delete { path: child, version: Version::Any }, None),
-            14 => self.other_writes_to(path),
-            15 | 16 => self.other_writes_to(child),
-            17..20 => self.give_up(),
+            14 => self.write_as_other_client_to(path),
+            15 | 16 => self.write_as_other_client_to(child),
+            17..20 => self.unwatch_random(),
             20 => self.withdraw(),
             21 => self.write(),
-            22 => self.carry_up(),
-            23 => self.carry_down(),
+            22 => self.deliver_to_server(),
+            23 => self.deliver_to_client(),
             24 => {
                 self.break_link();
-                self.pass(Duration::from_secs(1));
+                self.advance(Duration::from_secs(1));
             }
             _ => {
-                self.turn();
-                self.fetch();
+                self.run_once();
+                self.drain_events();
             }
         }
-        self.dial();
+        self.sync_link();
     }
 
-    fn ask(&mut self) {
+    fn submit_random(&mut self) {
         let path = self.rng.choose(&PATHS);
         match self.rng.below(12) {
             0 => self.submit(&Create2::new(path, path.as_bytes()), None),
@@ -153,30 +155,31 @@ impl World {
     }
 
     fn submit<R: Request>(&mut self, request: &R, read: Option<(Read, &str)>) {
-        let tag = self.tag();
+        let tag = self.new_tag();
         let read = read.map(|(read, path)| (read, path.to_owned()));
         let options = SubmitOptions { resend: read.is_some() && tag % 2 == 0, ..SubmitOptions::default() };
-        let promise = if options.resend { 100 } else { usize::MAX };
-        if let Ok(id) = self.session.submit_small(request, promise, tag, options) {
-            self.ledger.took(tag, Open { id: Some(id), read, watch: None });
+        let max_node_bytes = if options.resend { 100 } else { usize::MAX };
+        if let Ok(id) = self.session.submit_small(request, max_node_bytes, tag, options) {
+            self.ledger.on_submit(tag, PendingRequest { id: Some(id), read, watch: None });
         }
     }
 
     fn submit_watched<R: Watched>(&mut self, request: &R, read: Option<Read>) {
-        let tag = self.tag();
+        let tag = self.new_tag();
         let path = request.path().to_owned();
         if let Ok((id, watch)) = self.session.submit_watched(request, tag, tag, SubmitOptions::default()) {
-            self.ledger.set(tag, watch, path.clone(), request.kind());
-            self.ledger.took(tag, Open { id: Some(id), read: read.map(|read| (read, path)), watch: Some(tag) });
+            self.ledger.on_watch(tag, watch, path.clone(), request.kind());
+            self.ledger
+                .on_submit(tag, PendingRequest { id: Some(id), read: read.map(|read| (read, path)), watch: Some(tag) });
         }
     }
 
-    fn tag(&mut self) -> u32 {
+    fn new_tag(&mut self) -> u32 {
         self.next_tag += 1;
         self.next_tag
     }
 
-    fn give_up(&mut self) {
+    fn unwatch_random(&mut self) {
         let watches: Vec<_> = self.ledger.watches.iter().map(|(name, watch)| (*name, watch.id)).collect();
         if watches.is_empty() {
             return;
@@ -184,22 +187,22 @@ impl World {
         let (name, id) = self.rng.choose(&watches);
         if let Some(handle) = self.session.unwatch(id) {
             assert_eq!(handle, name);
-            self.ledger.gave_up(name);
+            self.ledger.on_unwatch(name);
         }
     }
 
     fn withdraw(&mut self) {
-        let requests: Vec<_> = self.ledger.open.values().filter_map(|open| open.id).collect();
+        let requests: Vec<_> = self.ledger.pending.values().filter_map(|open| open.id).collect();
         if requests.is_empty() {
             return;
         }
         if let Some(tag) = self.session.withdraw(self.rng.choose(&requests)) {
-            self.ledger.withdrew(tag);
+            self.ledger.on_withdraw(tag);
         }
     }
 
-    /// Opens the link that is wanted, and lets go of any other.
-    fn dial(&mut self) {
+    /// Opens the connection that the session wants, and closes any other.
+    fn sync_link(&mut self) {
         let wanted = match self.session.wants() {
             Wants::Link { id, .. } => Some(id),
             Wants::Offline | Wants::Nothing(_) => None,
@@ -212,8 +215,8 @@ impl World {
         }
         if let Some(id) = wanted {
             let connection = self.server.connect(([127, 0, 0, 1], 50_000).into(), self.now);
-            let [up, down, server_input, input] = Default::default();
-            self.link = Some(Link { id, connection, up, down, server_input, input });
+            let [to_server, to_client, server_input, input] = Default::default();
+            self.link = Some(Link { id, connection, to_server, to_client, server_input, input });
             self.session.handle_connected(id, self.now);
         }
     }
@@ -221,33 +224,33 @@ impl World {
     fn write(&mut self) {
         let Some(link) = &mut self.link else { return };
         while let Some(transmit) = self.session.poll_transmit(link.id, self.now) {
-            link.up.put(transmit);
+            link.to_server.put(transmit);
         }
     }
 
-    fn carry_up(&mut self) {
-        let most = self.rng.choose(&[1, 7, 100, usize::MAX]);
+    fn deliver_to_server(&mut self) {
+        let max_bytes = self.rng.choose(&[1, 7, 100, usize::MAX]);
         let Some(link) = &mut self.link else { return };
-        let piece = link.up.split_to(most.min(link.up.len()));
+        let piece = link.to_server.split_to(max_bytes.min(link.to_server.len()));
         link.server_input.unsplit(piece);
         self.server.handle_input(link.connection, &mut link.server_input, self.now);
-        self.collect();
+        self.drain_server();
     }
 
-    fn carry_down(&mut self) {
-        let most = self.rng.choose(&[1, 7, 100, usize::MAX]);
+    fn deliver_to_client(&mut self) {
+        let max_bytes = self.rng.choose(&[1, 7, 100, usize::MAX]);
         let Some(link) = &mut self.link else { return };
-        let piece = link.down.split_to(most.min(link.down.len()));
+        let piece = link.to_client.split_to(max_bytes.min(link.to_client.len()));
         link.input.unsplit(piece);
         self.session.handle_input(link.id, &mut link.input, self.now);
     }
 
     /// Takes what the server has to send.
-    fn collect(&mut self) {
+    fn drain_server(&mut self) {
         while let Some(id) = self.server.poll_ready() {
             while let Some(bytes) = self.server.poll_transmit(id) {
                 if let Some(link) = self.link.as_mut().filter(|link| link.connection == id) {
-                    link.down.extend_from_slice(&bytes);
+                    link.to_client.extend_from_slice(&bytes);
                 }
             }
             if self.server.wants_close(id) {
@@ -255,7 +258,7 @@ impl World {
             }
         }
         let is_gone = |link: &Link| !self.server.connections().contains(&link.connection);
-        if self.link.as_ref().is_some_and(|link| is_gone(link) && link.down.is_empty()) {
+        if self.link.as_ref().is_some_and(|link| is_gone(link) && link.to_client.is_empty()) {
             self.break_link();
         }
     }
@@ -266,74 +269,82 @@ impl World {
         self.session.handle_disconnected(link.id, self.now);
     }
 
-    fn fetch(&mut self) {
+    fn drain_events(&mut self) {
         while let Some(event) = self.session.poll_event() {
             if let Event::Reply { tag, result: Ok(reply) } = &event {
-                if let Some((Read::Data, path)) = &self.ledger.open[tag].read {
+                if let Some((Read::Data, path)) = &self.ledger.pending[tag].read {
                     let node = reply.clone().decode::<GetData<'_>>().expect("an honest server");
                     assert_eq!(node.data.as_deref(), Some(path.as_bytes()), "what was read from {path}");
                 }
             }
             self.ledger.on_event(event);
         }
-        self.ledger.drained();
+        self.ledger.on_drained();
     }
 
-    fn wait(&mut self) {
+    fn advance_randomly(&mut self) {
         let millis = self.rng.choose(&[0, 1, 50, 1000, 3000, 12_000]);
-        self.pass(Duration::from_millis(millis));
+        self.advance(Duration::from_millis(millis));
     }
 
-    fn pass(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         self.now = self.now + time;
         self.server.handle_timeout(self.now);
-        self.collect();
+        self.drain_server();
         self.session.handle_timeout(self.now);
     }
 
-    /// One turn of a loop as it should be.
-    fn turn(&mut self) {
-        self.dial();
+    /// Runs one iteration of a correct event loop, without faults.
+    fn run_once(&mut self) {
+        self.sync_link();
         self.write();
         if let Some(link) = &mut self.link {
-            let sent = link.up.split();
+            let sent = link.to_server.split();
             link.server_input.unsplit(sent);
             self.server.handle_input(link.connection, &mut link.server_input, self.now);
         }
-        self.collect();
+        self.drain_server();
         if let Some(link) = &mut self.link {
-            let outgoing = link.down.split();
+            let outgoing = link.to_client.split();
             link.input.unsplit(outgoing);
             self.session.handle_input(link.id, &mut link.input, self.now);
         }
-        self.collect();
-        self.pass(Duration::from_millis(20));
+        self.drain_server();
+        self.advance(Duration::from_millis(20));
     }
 
     /// Lets another client change a node.
-    fn other_writes(&mut self) {
+    fn write_as_other_client(&mut self) {
         let path = self.rng.choose(&PATHS);
-        self.other_writes_to(path);
+        self.write_as_other_client_to(path);
     }
 
-    fn other_writes_to(&mut self, path: &str) {
+    fn write_as_other_client_to(&mut self, path: &str) {
         let name = || Some(Text::from(path));
         let data = || Some(path.as_bytes().to_vec().into());
         let mut input = BytesMut::new();
-        put(&mut input, None, &ConnectRequest { timeout_ms: 10_000, read_only: Some(false), ..Default::default() });
+        put_frame(
+            &mut input,
+            None,
+            &ConnectRequest { timeout_ms: 10_000, read_only: Some(false), ..Default::default() },
+        );
         match self.rng.below(3) {
             0 => {
                 let acl = Some(Acl::open());
                 let mode = CreateMode::Persistent;
-                put(&mut input, Some(OpCode::Create), &CreateRequest { path: name(), data: data(), acl, mode });
+                put_frame(&mut input, Some(OpCode::Create), &CreateRequest { path: name(), data: data(), acl, mode });
             }
-            1 => put(&mut input, Some(OpCode::Delete), &DeleteRequest { path: name(), version: -1 }),
-            _ => put(&mut input, Some(OpCode::SetData), &SetDataRequest { path: name(), data: data(), version: -1 }),
+            1 => put_frame(&mut input, Some(OpCode::Delete), &DeleteRequest { path: name(), version: -1 }),
+            _ => put_frame(
+                &mut input,
+                Some(OpCode::SetData),
+                &SetDataRequest { path: name(), data: data(), version: -1 },
+            ),
         }
         let connection = self.server.connect(([127, 0, 0, 2], 50_000).into(), self.now);
         self.server.handle_input(connection, &mut input, self.now);
-        assert!(!input.has_remaining(), "the server has taken all");
-        self.collect();
+        assert!(!input.has_remaining(), "the server left input unread");
+        self.drain_server();
         self.server.handle_disconnected(connection);
     }
 
@@ -348,68 +359,68 @@ impl World {
                 }
             }
             _ => {
-                self.fetch();
+                self.drain_events();
                 self.session.renew();
             }
         }
-        self.collect();
+        self.drain_server();
     }
 
-    /// Lets nothing go wrong until all is answered.
-    fn heal(&mut self) {
+    /// Runs without faults until every request has its reply.
+    fn settle(&mut self) {
         for _ in 0..5_000 {
-            self.turn();
-            self.fetch();
+            self.run_once();
+            self.drain_events();
             if let Wants::Nothing(_) = self.session.wants() {
                 assert!(self.session.renew(), "an expired session is renewed");
-                self.fetch();
+                self.drain_events();
             }
             // The session's own requests count too: one may remove a watch.
             let is_idle = self.session.in_flight_len() + self.session.backlog_len() == 0;
-            if self.ledger.open.is_empty() && is_idle && self.has_session() {
+            if self.ledger.pending.is_empty() && is_idle && self.has_session() {
                 return;
             }
         }
-        panic!("after all that time there is no answer to {:?} in {:?}", self.ledger.open, self.session);
+        panic!("no reply to {:?} in {:?}", self.ledger.pending, self.session);
     }
 
     fn has_session(&self) -> bool {
         matches!(self.session.state(), State::Connected { .. })
     }
 
-    /// What is read now is what the watches told, and the server holds the watches that the client
-    /// counts on.
+    /// Asserts that the watches reported every change, and that client and server agree on which
+    /// paths are watched.
     fn assert_nothing_was_missed(&mut self) {
         for path in PATHS {
             self.submit(&Exists::new(path), Some((Read::Exists, path)));
             self.submit(&GetChildren2::new(path), Some((Read::Children, path)));
             self.submit(&GetData::new(path), Some((Read::Data, path)));
         }
-        self.heal();
+        self.settle();
         let id = self.session.id().expect("there is a session");
-        let held = self.server.watches().into_iter().filter(|watch| watch.session == id).map(|watch| watch.path);
-        let held: BTreeSet<_> = held.collect();
-        let counted: BTreeSet<_> = self.ledger.watched().into_iter().map(str::to_owned).collect();
-        assert_eq!(counted, held, "what the client counts on, and what the server watches");
+        let on_server = self.server.watches().into_iter().filter(|watch| watch.session == id).map(|watch| watch.path);
+        let on_server: BTreeSet<_> = on_server.collect();
+        let on_client: BTreeSet<_> = self.ledger.watched().into_iter().map(str::to_owned).collect();
+        assert_eq!(on_client, on_server, "watched paths differ");
     }
 
     fn close(&mut self) {
         let id = self.session.id();
         self.session.close();
         for _ in 0..500 {
-            self.turn();
-            self.fetch();
+            self.run_once();
+            self.drain_events();
             if let Wants::Nothing(_) = self.session.wants() {
                 break;
             }
         }
-        assert!(self.ledger.ended && self.ledger.open.is_empty(), "closed, and yet {:?}", self.ledger.open);
-        assert!(self.server.sessions().iter().all(|session| Some(session.id) != id), "the server was not told");
+        assert!(self.ledger.ended && self.ledger.pending.is_empty(), "pending after close: {:?}", self.ledger.pending);
+        assert!(self.server.sessions().iter().all(|session| Some(session.id) != id), "the session is still open");
     }
 }
 
-/// Writes a frame: a connect request, or another request.
-pub(super) fn put<T: Jute>(out: &mut BytesMut, op: Option<OpCode>, record: &T) {
+/// Writes a request frame. `op` is `None` for a connect request, which has no header.
+pub(super) fn put_frame<T: Jute>(out: &mut BytesMut, op: Option<OpCode>, record: &T) {
     let mut body = BytesMut::new();
     let mut encoder = Encoder::new(&mut body);
     if let Some(op) = op {

@@ -1,31 +1,32 @@
-//! Any bytes are read as a key store and as an encrypted key, or refused by a message that is one
-//! line and does not show the password.
+//! Loading any bytes as a key store or an encrypted key either succeeds, or fails with a one-line
+//! message that does not contain the password.
 
 use std::sync::Arc;
 
 use zk_proto::tls::{KeyStore, Tls};
 
-use super::stores::FILES;
+use crate::stores::FILES;
 
 /// The password of the seeds.
 const PASSWORD: &str = "swordfish-and-chips";
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
-    // An integer of three bytes may ask for a million iterations, which a fuzzer takes for a hang.
+    // Skip three-byte DER integers (tag 0x02). One may request a million key derivation iterations,
+    // which the fuzzer would report as a hang.
     if data.windows(3).any(|bytes| matches!(bytes, [0x02, 3, 0x01..=0x2D])) {
         return;
     }
     #[allow(deprecated, reason = "nothing here needs post-quantum algorithms")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let trusting = || Tls::builder().provider(provider.clone()).roots(&FILES["root.pem"]).accept_common_name();
-    // Without a password, the hash of a JKS store does not stop changed bytes.
+    let with_roots = || Tls::builder().provider(provider.clone()).roots(&FILES["root.pem"]).accept_common_name();
+    // Without a password, a JKS store's hash is not verified, so mutated bytes reach the parser.
     let store = KeyStore::bytes(data);
     for builder in [
-        trusting().roots_store(store.clone()),
-        trusting().identity_store(store.clone()).key_password(PASSWORD),
-        trusting().identity_store(store.password(PASSWORD).alias("client")),
-        trusting().identity(&FILES["client.pem"], data).key_password(PASSWORD),
+        with_roots().roots_store(store.clone()),
+        with_roots().identity_store(store.clone()).key_password(PASSWORD),
+        with_roots().identity_store(store.password(PASSWORD).alias("client")),
+        with_roots().identity(&FILES["client.pem"], data).key_password(PASSWORD),
     ] {
         let Err(error) = builder.build() else { continue };
         let message = error.to_string();

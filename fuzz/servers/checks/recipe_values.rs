@@ -1,6 +1,6 @@
-//! What one client writes by a recipe is read as the same.
+//! A value that is written through a recipe is read back unchanged.
 //!
-//! The first byte of the input chooses the recipe, the others become the value.
+//! The first input byte selects the recipe. The rest supplies the value.
 
 use std::fmt::Debug;
 
@@ -15,9 +15,9 @@ use zk_proto::{
     },
 };
 
-use super::recipes::World;
+use super::recipes::ClientAndServer;
 
-/// The parts of any value.
+/// Arbitrary fields, from which each recipe builds its value.
 #[derive(Arbitrary, Debug)]
 struct Parts {
     text: String,
@@ -33,17 +33,17 @@ type Error = Box<dyn std::error::Error>;
 /// Checks one input.
 pub fn check(data: &[u8]) {
     let Some((&choice, value)) = data.split_first() else { return };
-    // An input that is too short for a value is no finding.
+    // An input that is too short for a value is not a failure.
     let Ok(parts) = Parts::arbitrary_take_rest(Unstructured::new(value)) else { return };
-    let mut world = World::new();
-    let client = world.client.clone();
-    // A value that a recipe refuses is no finding either.
-    let _ = world.finish(choice, write_and_read(&client, choice, &parts));
+    let mut pair = ClientAndServer::new();
+    let client = pair.client.clone();
+    // A value that a recipe refuses is not a failure either.
+    let _ = pair.block_on(choice, write_and_read(&client, choice, &parts));
 }
 
 async fn write_and_read(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
     let Parts { text, other, data, number, layout, port } = parts;
-    let same = |read: &dyn Debug, is_same: bool| assert!(is_same, "{choice}: {read:?} of {parts:?}");
+    let assert_read = |read: &dyn Debug, is_same: bool| assert!(is_same, "{choice}: {read:?} of {parts:?}");
     match choice % 8 {
         0 => {
             let value = SharedValue::new(client, "/r", Utf8)?;
@@ -52,51 +52,52 @@ async fn write_and_read(client: &Client, choice: u8, parts: &Parts) -> Result<()
             while seen.value().is_none() {
                 seen = value.changed(&seen).await?;
             }
-            same(&seen, seen.value() == Some(text));
+            assert_read(&seen, seen.value() == Some(text));
         }
         1 => {
             let layouts = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
             let queue = Queue::new(client, "/r")?.layout(layouts[usize::from(layout % 4)]);
             let Put::Done = queue.put(data).await? else { return Ok(()) };
             let taken = queue.try_take().await?.map(|taken| taken.into_item());
-            same(&taken, taken.as_ref().is_some_and(|item| item.data() == *data && item.parts().len() == 1));
+            assert_read(&taken, taken.as_ref().is_some_and(|item| item.data() == *data && item.parts().len() == 1));
         }
         2 => {
-            let (name, range) = [
+            let (layout, range) = [
                 (PriorityLayout::Native, i32::MIN..=i32::MAX),
                 (PriorityLayout::Curator, i32::MIN..=i32::MAX),
                 (PriorityLayout::Kazoo, 0..=999),
             ][usize::from(layout % 3)]
             .clone();
-            let queue = PriorityQueue::new(client, "/r")?.layout(name);
+            let queue = PriorityQueue::new(client, "/r")?.layout(layout);
             let [first, second] = [*number as i32, (*number >> 32) as i32];
             for priority in [first, second] {
                 let Put::Done = queue.put(priority, data).await? else { return Ok(()) };
             }
             let expected = first.min(second).clamp(*range.start(), *range.end());
             let taken = queue.try_take().await?.map(|taken| taken.into_item());
-            let is_it = |item: &zk_proto::recipes::Item| item.data() == *data && item.priority() == Some(expected);
-            same(&taken, taken.as_ref().is_some_and(is_it));
+            let is_expected =
+                |item: &zk_proto::recipes::Item| item.data() == *data && item.priority() == Some(expected);
+            assert_read(&taken, taken.as_ref().is_some_and(is_expected));
         }
         3 => {
             let queue = IdQueue::new(client, "/r")?;
             let Put::Done = queue.put(text, data).await? else { return Ok(()) };
             let removed = queue.remove(text).await?;
-            same(&removed, removed == 1);
+            assert_read(&removed, removed == 1);
         }
         4 => {
             let layouts = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
             let counter = AtomicNumber::new(client, "/r")?.layout(layouts[usize::from(layout % 3)]);
             let Outcome::Applied(()) = counter.set(*number).await? else { return Ok(()) };
             let read = counter.get().await?;
-            same(&read, read == *number);
+            assert_read(&read, read == *number);
         }
         5 => {
             let group = Group::new(client, "/r")?.layout(GroupLayout::Curator);
             let membership = group.join(text, data)?;
             membership.joined().await?;
             let view = group.members()?.synced().await?;
-            same(&view, view.by_id(text).any(|member| member.payload == *data));
+            assert_read(&view, view.by_id(text).any(|member| member.payload == *data));
         }
         6 => {
             let mut instance = ServiceInstance::new("svc", text).address(other).registered_at_ms(*number);
@@ -106,14 +107,14 @@ async fn write_and_read(client: &Client, choice: u8, parts: &Parts) -> Result<()
             let registration = discovery.register(&instance)?;
             registration.registered().await?;
             let view = discovery.directory("svc")?.synced().await?;
-            same(&view, view.iter().any(|found| found.instance == instance));
+            assert_read(&view, view.iter().any(|found| found.instance == instance));
         }
         _ => {
             let settings = Settings::from([(text.clone(), Bytes::from(data.clone())), (other.clone(), Bytes::new())]);
             let releases = ConfigReleases::new(client, "/r", RawSettings)?;
             let Outcome::Applied(_) = releases.publish(&settings).await? else { return Ok(()) };
             let seen = releases.follow()?.ready().await?;
-            same(&seen, seen.value() == Some(&settings));
+            assert_read(&seen, seen.value() == Some(&settings));
 
             let map = SharedMap::new(client, "/map", Utf8)?;
             let Outcome::Applied(_) = map.set(text, other).await? else { return Ok(()) };
@@ -123,7 +124,7 @@ async fn write_and_read(client: &Client, choice: u8, parts: &Parts) -> Result<()
             while seen.get(text).is_none() && expected.is_some() {
                 seen = map.changed(&seen).await?;
             }
-            same(&seen, seen.get(text) == expected);
+            assert_read(&seen, seen.get(text) == expected);
         }
     }
     Ok(())

@@ -1,8 +1,8 @@
-//! The calls of a recipe end, with any nodes that other programs have left there, and the client
-//! works afterwards.
+//! A recipe's calls terminate whatever nodes other programs have created under its path, and the
+//! client still works afterwards.
 //!
-//! A client and its driver run against the server in memory, in virtual time. The first byte of the
-//! input chooses the recipe, the others become the nodes.
+//! A client and its driver run against the in-memory server, in virtual time. The first input byte
+//! selects the recipe. The rest supplies the nodes.
 
 use std::{
     future::Future,
@@ -26,7 +26,7 @@ use zk_proto::{
 };
 use zk_testing::server::{ConnectionId, Options, Server};
 
-use super::client_server::put;
+use super::client_server::put_frame;
 
 /// Where recipes keep nodes. `/r` is the path that each of them is given.
 const PARENTS: &[&str] = &[
@@ -42,7 +42,7 @@ const PARENTS: &[&str] = &[
     "/r-__lock__",
 ];
 
-/// Names by which recipes of some library find their nodes. `#` stands for a number.
+/// Node names that the recipes of this or other libraries recognize. `#` is replaced by a number.
 const NAMES: &[&str] = &[
     "lock-#",
     "_c_3be498f4-5ab6-4c4e-8f5e-1a1a1a1a1a1a-lock-#",
@@ -74,7 +74,7 @@ const NAMES: &[&str] = &[
     "#",
 ];
 
-/// What recipes read from nodes.
+/// Node data that some recipe recognizes.
 const DATA: &[&[u8]] = &[
     b"",
     b"here",
@@ -99,57 +99,58 @@ const TIME_LIMIT: Duration = Duration::from_secs(600);
 /// Checks one input.
 pub fn check(data: &[u8]) {
     let Some((&choice, nodes)) = data.split_first() else { return };
-    let mut world = World::new();
-    // An input that is too short for another node is no finding.
-    let _ = world.leave_nodes(&mut Unstructured::new(nodes));
-    let client = world.client.clone();
-    world.finish(choice, call(&client, choice));
-    let served = world.finish(choice, async { client.get_data("/").await });
+    let mut pair = ClientAndServer::new();
+    // An input that is too short for another node is not a failure.
+    let _ = pair.create_foreign_nodes(&mut Unstructured::new(nodes));
+    let client = pair.client.clone();
+    pair.block_on(choice, call_with_timeout(&client, choice));
+    let served = pair.block_on(choice, async { client.get_data("/").await });
     assert!(served.is_ok(), "after recipe {choice}: {served:?}");
 }
 
-/// Calls what a recipe has that reads nodes. What comes of it is up to the nodes.
-async fn call(client: &Client, choice: u8) {
+/// Calls those methods of a recipe that read nodes.
+async fn call_with_timeout(client: &Client, choice: u8) {
     let limit = Duration::from_secs(30);
-    // Errors are as good as values here.
+    // Any result is acceptable, since the nodes are arbitrary.
     let _ = client.timeout(limit, call_recipe(client, choice)).await;
 }
 
 async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Box<dyn std::error::Error>> {
     let clock = || SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
-    let moment = Duration::from_secs(1);
-    let is_other = choice >= 0x80;
+    let timeout = Duration::from_secs(1);
+    // The high bit selects a recipe's second layout or policy.
+    let use_alternative = choice >= 0x80;
     match choice % 28 {
         0 => {
-            let layout = if is_other { LockLayout::Kazoo } else { LockLayout::Curator };
+            let layout = if use_alternative { LockLayout::Kazoo } else { LockLayout::Curator };
             let lock = Lock::new(client, "/r")?.layout(layout);
             lock.contenders().await?;
-            if let Some(guard) = lock.acquire_timeout(moment).await? {
+            if let Some(guard) = lock.acquire_timeout(timeout).await? {
                 guard.release().await?;
             }
         }
         1 => {
-            let layout = if is_other { RwLockLayout::Kazoo } else { RwLockLayout::Curator };
+            let layout = if use_alternative { RwLockLayout::Kazoo } else { RwLockLayout::Curator };
             let lock = RwLock::new(client, "/r")?.layout(layout);
             lock.contenders().await?;
-            if let Some(guard) = lock.read_timeout(moment).await? {
+            if let Some(guard) = lock.read_timeout(timeout).await? {
                 guard.release().await?;
             }
             drop(lock.try_write().await?);
         }
         2 => {
-            let layout = if is_other { SemaphoreLayout::Kazoo } else { SemaphoreLayout::Curator };
+            let layout = if use_alternative { SemaphoreLayout::Kazoo } else { SemaphoreLayout::Curator };
             drop(Semaphore::new(client, "/r", 2)?.layout(layout).try_acquire().await?);
         }
         3 => {
-            let layout = if is_other { ElectionLayout::Kazoo } else { ElectionLayout::Curator };
+            let layout = if use_alternative { ElectionLayout::Kazoo } else { ElectionLayout::Curator };
             let observer = LeaderObserver::new(client, "/r")?.layout(layout);
             observer.participants().await?;
             LeaderLatch::new(client, "/r")?.layout(layout).participants().await?;
         }
         4 => {
-            let layout = if is_other { DoubleBarrierLayout::Kazoo } else { DoubleBarrierLayout::Curator };
-            drop(DoubleBarrier::new(client, "/r", 2)?.layout(layout).enter_timeout(moment).await?);
+            let layout = if use_alternative { DoubleBarrierLayout::Kazoo } else { DoubleBarrierLayout::Curator };
+            drop(DoubleBarrier::new(client, "/r", 2)?.layout(layout).enter_timeout(timeout).await?);
         }
         5 => {
             let layout = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
@@ -197,7 +198,7 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
             discovery.services().await?;
             discovery.directory("svc")?.synced().await?;
         }
-        16 => drop(TimeLease::new(client, "/r", "me", clock)?.try_obtain(moment).await?),
+        16 => drop(TimeLease::new(client, "/r", "me", clock)?.try_obtain(timeout).await?),
         17 => drop(ChildrenCache::new(client, "/r")?.synced().await?),
         18 => drop(TreeCache::new(client, "/")?.synced().await?),
         19 => {
@@ -209,7 +210,7 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
         20 => drop(Barrier::new(client, "/r")?.remove().await?),
         21 => drop(NodeCache::new(client, "/r")?.when(|view| view.is_initialized().then_some(())).await?),
         22 => {
-            let policy = if is_other { OnForeign::Steal } else { OnForeign::Wait };
+            let policy = if use_alternative { OnForeign::Steal } else { OnForeign::Wait };
             KeptNode::new(client, "/r/a")?.on_foreign(policy).keep().established().await?;
         }
         23 => drop(MultiLock::new(client, ["/r", "/r/locks"])?.try_acquire().await?),
@@ -226,7 +227,8 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
     Ok(())
 }
 
-pub(super) struct World {
+/// A client that is connected to an in-memory server, in virtual time.
+pub(super) struct ClientAndServer {
     pub(super) client: Client,
     driver: Driver,
     server: Server,
@@ -234,24 +236,28 @@ pub(super) struct World {
     now: Instant,
 }
 
-impl World {
+impl ClientAndServer {
     pub(super) fn new() -> Self {
         let (client, driver) = Builder::new("a").expect("a connect string").build([7; 32]);
         let server = Server::new(Options::default(), 7);
         Self { client, driver, server, link: None, now: Instant::from_nanos(1) }
     }
 
-    /// Lets another program create nodes. Some of them are ephemeral, and stay.
-    fn leave_nodes(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
+    /// Creates nodes in another session, which stays open so that its ephemeral nodes remain.
+    fn create_foreign_nodes(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
         let mut input = BytesMut::new();
-        put(&mut input, None, &ConnectRequest { timeout_ms: 40_000, read_only: Some(false), ..Default::default() });
+        put_frame(
+            &mut input,
+            None,
+            &ConnectRequest { timeout_ms: 40_000, read_only: Some(false), ..Default::default() },
+        );
         let mut create = |path: &str, data: Vec<u8>, mode: CreateMode| {
             let path = Some(Text::from(path));
             let data = Some(data.into());
             let acl = Some(Acl::open());
-            put(&mut input, Some(OpCode::Create), &CreateRequest { path, data, acl, mode });
+            put_frame(&mut input, Some(OpCode::Create), &CreateRequest { path, data, acl, mode });
         };
-        create("/r", Data::arbitrary(u)?.0, CreateMode::Persistent);
+        create("/r", NodeData::arbitrary(u)?.0, CreateMode::Persistent);
         let mut left = 30;
         while !u.is_empty() && left > 0 {
             left -= 1;
@@ -259,19 +265,19 @@ impl World {
             let above: Vec<&str> = path::ancestors(parent).collect();
             above.iter().rev().skip(1).for_each(|path| create(path, Vec::new(), CreateMode::Persistent));
             let mode = if u.ratio(1, 4)? { CreateMode::Ephemeral } else { CreateMode::Persistent };
-            let path = format!("{parent}/{}", name(u)?);
+            let path = format!("{parent}/{}", node_name(u)?);
             if path::validate(&path).is_ok() {
-                create(&path, Data::arbitrary(u)?.0, mode);
+                create(&path, NodeData::arbitrary(u)?.0, mode);
             }
         }
         let connection = self.server.connect(([127, 0, 0, 2], 50_000).into(), self.now);
         self.server.handle_input(connection, &mut input, self.now);
-        assert!(input.is_empty(), "the server has taken all");
+        assert!(input.is_empty(), "the server left input unread");
         Ok(())
     }
 
-    /// Lets time pass until a future is complete.
-    pub(super) fn finish<F: Future>(&mut self, choice: u8, future: F) -> F::Output {
+    /// Drives client and server until `future` completes. `choice` is only for the panic message.
+    pub(super) fn block_on<F: Future>(&mut self, choice: u8, future: F) -> F::Output {
         let mut future = pin!(future);
         let begin = self.now;
         let mut cx = Context::from_waker(Waker::noop());
@@ -279,13 +285,13 @@ impl World {
             if let Poll::Ready(output) = future.as_mut().poll(&mut cx) {
                 return output;
             }
-            self.turn(&mut cx);
+            self.run_once(&mut cx);
         }
-        panic!("recipe {choice} does not come to an end");
+        panic!("recipe {choice} does not terminate");
     }
 
-    /// One turn of a loop around the driver. Time passes when there is nothing else to do.
-    fn turn(&mut self, cx: &mut Context<'_>) {
+    /// Runs one iteration of the event loop. Advances time if there was nothing to do.
+    fn run_once(&mut self, cx: &mut Context<'_>) {
         let wanted = match self.driver.wants() {
             Wants::Link { id, .. } => Some(id),
             Wants::Offline | Wants::Nothing(_) => None,
@@ -299,52 +305,52 @@ impl World {
                 self.driver.handle_connected(id, self.now);
             }
         }
-        let mut has_moved = false;
+        let mut made_progress = false;
         if let Some((id, connection)) = self.link {
-            let mut up = BytesMut::new();
+            let mut to_server = BytesMut::new();
             while let Some(transmit) = self.driver.poll_transmit(id, self.now) {
-                up.put(transmit);
+                to_server.put(transmit);
             }
-            has_moved |= !up.is_empty();
-            self.server.handle_input(connection, &mut up, self.now);
-            let mut down = BytesMut::new();
+            made_progress |= !to_server.is_empty();
+            self.server.handle_input(connection, &mut to_server, self.now);
+            let mut to_client = BytesMut::new();
             while let Some(ready) = self.server.poll_ready() {
                 while let Some(bytes) = self.server.poll_transmit(ready) {
                     if ready == connection {
-                        down.extend_from_slice(&bytes);
+                        to_client.extend_from_slice(&bytes);
                     }
                 }
             }
-            has_moved |= !down.is_empty();
-            self.driver.handle_input(id, &mut down, self.now);
+            made_progress |= !to_client.is_empty();
+            self.driver.handle_input(id, &mut to_client, self.now);
         }
-        has_moved |= self.driver.poll_work(cx, self.now).is_ready();
-        if !has_moved {
+        made_progress |= self.driver.poll_work(cx, self.now).is_ready();
+        if !made_progress {
             let due = [self.driver.poll_timeout(), self.server.poll_timeout()].into_iter().flatten().min();
-            let moment = self.now + Duration::from_millis(1);
-            self.now = due.unwrap_or(moment).max(moment);
+            let earliest = self.now + Duration::from_millis(1);
+            self.now = due.unwrap_or(earliest).max(earliest);
             self.server.handle_timeout(self.now);
             self.driver.handle_timeout(self.now);
         }
     }
 }
 
-struct Data(Vec<u8>);
+struct NodeData(Vec<u8>);
 
-impl<'a> Arbitrary<'a> for Data {
+impl<'a> Arbitrary<'a> for NodeData {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         if u.ratio(3, 4)? { Ok(Self(u.choose(DATA)?.to_vec())) } else { u.arbitrary().map(Self) }
     }
 }
 
-fn name(u: &mut Unstructured<'_>) -> Result<String> {
+fn node_name(u: &mut Unstructured<'_>) -> Result<String> {
     if u.ratio(1, 8)? {
         return u.arbitrary();
     }
     let mut name = String::new();
     for letter in u.choose(NAMES)?.chars() {
         match letter {
-            // Numbers of servers have ten digits, and some are negative.
+            // Sequence numbers have ten digits, and some are negative.
             '#' if u.ratio(7, 8)? => name += &format!("{:010}", u.arbitrary::<i8>()?),
             '#' => name += &u.arbitrary::<i64>()?.to_string(),
             letter => name.push(letter),

@@ -1,10 +1,13 @@
-//! Any bytes cost at most their own connection: the server in memory still serves a correct client
-//! after them.
+//! Invalid input closes at most its own connection: afterwards the in-memory server still serves a
+//! correct client.
 //!
-//! The first byte of the input chooses the version. Then come pieces: a byte that names a
-//! connection (its low two bits) and how the piece goes in (a frame with the length that fits, or
-//! as it is), a byte of length, and the bytes. A piece of no length closes the connection, or lets
-//! time pass.
+//! The first input byte selects the server version. Each step is then a control byte, a length
+//! byte, and a payload of that length. The control byte's low two bits select a connection.
+//!
+//! | payload | high bit clear | high bit set |
+//! |---|---|---|
+//! | empty | closes the connection | advances time |
+//! | not empty | sends it as a frame | sends it without a length prefix |
 
 use std::time::Duration;
 
@@ -17,31 +20,34 @@ use zk_proto::{
 };
 use zk_testing::server::{ConnectionId, Options, Server, Version};
 
-/// More than the server may have queued for a connection by its options.
+/// A bound on one connection's queued output: twice the server's `output_limit_bytes`.
 const OUTPUT_BYTES: usize = 2 << 20;
+
+/// With this bit in the control byte, a new connection sends no connect request.
+const SKIP_HANDSHAKE: u8 = 4;
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
     let Some((&first, mut rest)) = data.split_first() else { return };
     let mut connections = Connections::new(if first % 2 == 0 { Version::V3_8 } else { Version::V3_9 });
-    while let Some((&[how, len], after)) = rest.split_first_chunk::<2>() {
-        let (piece, after) = after.split_at(usize::from(len).min(after.len()));
+    while let Some((&[control, len], after)) = rest.split_first_chunk::<2>() {
+        let (payload, after) = after.split_at(usize::from(len).min(after.len()));
         rest = after;
-        match (piece.is_empty(), how & 0x80) {
-            (true, 0) => connections.hang_up(how),
-            (true, _) => connections.wait(Duration::from_millis(u64::from(how & 0x7F) * 100)),
-            (false, 0) => connections.say(how, &framed(piece)),
-            (false, _) => connections.say(how, piece),
+        match (payload.is_empty(), control & 0x80) {
+            (true, 0) => connections.disconnect(control),
+            (true, _) => connections.advance(Duration::from_millis(u64::from(control & 0x7F) * 100)),
+            (false, 0) => connections.send(control, &framed(payload)),
+            (false, _) => connections.send(control, payload),
         }
     }
-    connections.assert_well();
+    connections.assert_serves_new_client();
 }
 
 /// Four connections to one server.
 struct Connections {
     server: Server,
     now: Instant,
-    members: [Option<(ConnectionId, BytesMut)>; 4],
+    slots: [Option<(ConnectionId, BytesMut)>; 4],
 }
 
 impl Connections {
@@ -49,58 +55,62 @@ impl Connections {
         let mut options = Options::default();
         options.version = version;
         options.output_limit_bytes = 1 << 20;
-        Self { server: Server::new(options, 7), now: Instant::ORIGIN, members: Default::default() }
+        Self { server: Server::new(options, 7), now: Instant::ORIGIN, slots: Default::default() }
     }
 
-    fn say(&mut self, how: u8, bytes: &[u8]) {
-        let (id, mut input) = self.members[usize::from(how % 4)].take().unwrap_or_else(|| self.dial(how & 4 == 0));
+    fn send(&mut self, control: u8, bytes: &[u8]) {
+        let (id, mut input) = self.slots[usize::from(control % 4)].take().unwrap_or_else(|| {
+            if control & SKIP_HANDSHAKE == 0 { self.connect_with_session() } else { self.connect() }
+        });
         input.extend_from_slice(bytes);
-        self.hand_in(id, &mut input);
+        self.exchange(id, &mut input);
         if self.server.connections().contains(&id) {
-            self.members[usize::from(how % 4)] = Some((id, input));
+            self.slots[usize::from(control % 4)] = Some((id, input));
         }
     }
 
-    /// Opens a connection, mostly with a session.
-    fn dial(&mut self, greets: bool) -> (ConnectionId, BytesMut) {
-        let id = self.server.connect(([127, 0, 0, 1], 1).into(), self.now);
-        let mut input = BytesMut::new();
-        if greets {
-            input.extend_from_slice(&greeting());
-            self.hand_in(id, &mut input);
-        }
+    /// Opens a connection. Returns it with its input buffer.
+    fn connect(&mut self) -> (ConnectionId, BytesMut) {
+        (self.server.connect(([127, 0, 0, 1], 1).into(), self.now), BytesMut::new())
+    }
+
+    fn connect_with_session(&mut self) -> (ConnectionId, BytesMut) {
+        let (id, mut input) = self.connect();
+        input.extend_from_slice(&connect_request());
+        self.exchange(id, &mut input);
         (id, input)
     }
 
-    fn hang_up(&mut self, how: u8) {
-        if let Some((id, _)) = self.members[usize::from(how % 4)].take() {
+    fn disconnect(&mut self, control: u8) {
+        if let Some((id, _)) = self.slots[usize::from(control % 4)].take() {
             self.server.handle_disconnected(id);
         }
     }
 
-    fn wait(&mut self, time: Duration) {
+    fn advance(&mut self, time: Duration) {
         self.now = self.now + time;
         self.server.handle_timeout(self.now);
-        self.collect(None);
+        self.drain_server(None);
         let due = self.server.poll_timeout();
         assert!(due.is_none_or(|due| due > self.now), "due at {due:?} although it is {:?}", self.now);
     }
 
-    /// Hands in bytes, and returns what comes back on the same connection.
-    fn hand_in(&mut self, id: ConnectionId, input: &mut BytesMut) -> BytesMut {
+    /// Passes `input` to the server, and returns its output for that connection.
+    fn exchange(&mut self, id: ConnectionId, input: &mut BytesMut) -> BytesMut {
         let mut answer = BytesMut::new();
         loop {
             let before = input.len();
             self.server.handle_input(id, input, self.now);
-            answer.unsplit(self.collect(Some(id)));
+            answer.unsplit(self.drain_server(Some(id)));
             if input.len() == before || input.is_empty() {
                 return answer;
             }
         }
     }
 
-    /// Takes what the server has to send, and closes what it wants closed.
-    fn collect(&mut self, wanted: Option<ConnectionId>) -> BytesMut {
+    /// Drains the server's output, and closes connections at its request. Returns the output for
+    /// `wanted`.
+    fn drain_server(&mut self, wanted: Option<ConnectionId>) -> BytesMut {
         let mut answer = BytesMut::new();
         while let Some(id) = self.server.poll_ready() {
             let mut sent = 0;
@@ -118,17 +128,17 @@ impl Connections {
         answer
     }
 
-    fn assert_well(&mut self) {
-        let (id, mut input) = self.dial(false);
-        input.extend_from_slice(&greeting());
+    fn assert_serves_new_client(&mut self) {
+        let (id, mut input) = self.connect();
+        input.extend_from_slice(&connect_request());
         let read = GetDataRequest { path: Some(Text::from("/")), watch: false };
         input.extend_from_slice(&frame(|out| {
             out.put(&RequestHeader { xid: 1, op: OpCode::GetData });
             out.put(&read);
         }));
-        let mut answer = self.hand_in(id, &mut input);
-        let greeting: ConnectResponse = next(&mut answer);
-        assert!(greeting.timeout_ms > 0, "a well-behaved client is not taken");
+        let mut answer = self.exchange(id, &mut input);
+        let response: ConnectResponse = next_record(&mut answer);
+        assert!(response.timeout_ms > 0, "a well-behaved client is rejected");
         let mut reply = Decoder::new(next_frame(&mut answer));
         let header: ReplyHeader = reply.get().expect("a header");
         assert_eq!((header.xid, header.err), (1, ErrorCode::Ok), "a well-behaved client is not served");
@@ -136,7 +146,7 @@ impl Connections {
     }
 }
 
-fn greeting() -> Bytes {
+fn connect_request() -> Bytes {
     frame(|out| out.put(&ConnectRequest { timeout_ms: 10_000, read_only: Some(false), ..Default::default() }))
 }
 
@@ -156,6 +166,6 @@ fn next_frame(answer: &mut BytesMut) -> Bytes {
     frame.expect("a well-behaved client gets an answer")
 }
 
-fn next<T: Jute>(answer: &mut BytesMut) -> T {
-    Decoder::new(next_frame(answer)).get().expect("a server sends what is due")
+fn next_record<T: Jute>(answer: &mut BytesMut) -> T {
+    Decoder::new(next_frame(answer)).get().expect("the server sends a valid record")
 }

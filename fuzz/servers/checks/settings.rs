@@ -1,7 +1,7 @@
-//! Settings in any format are read or refused with a message that is safe to print, and a password
-//! that is written by the rules of Java's formats is read as the same.
+//! Parsing settings in any format either succeeds, or fails with a message that is safe to print. A
+//! password that is escaped for a Java properties or JAAS file is read back unchanged.
 //!
-//! The first byte of the input chooses what the others are.
+//! The first input byte selects the format. The rest is the text.
 
 use std::fmt::Debug;
 
@@ -12,39 +12,39 @@ use zk_settings::{KerberosSettings, LimitSettings, Password, Sasl, Settings, Set
 pub fn check(data: &[u8]) {
     let Some((&choice, text)) = data.split_first() else { return };
     match choice % 6 {
-        0 => is_printable(Settings::from_toml(text)),
-        1 => is_printable(Settings::from_properties(text)),
-        2 => is_printable(Sasl::from_jaas(text, "Client")),
-        3 => variables(&String::from_utf8_lossy(text)),
+        0 => assert_printable_error(Settings::from_toml(text)),
+        1 => assert_printable_error(Settings::from_properties(text)),
+        2 => assert_printable_error(Sasl::from_jaas(text, "Client")),
+        3 => check_variables(&String::from_utf8_lossy(text)),
         4 => {
-            json::<Settings>(text);
-            json::<KerberosSettings>(text);
-            json::<LimitSettings>(text);
-            json::<TlsSettings>(text);
+            parse_json::<Settings>(text);
+            parse_json::<KerberosSettings>(text);
+            parse_json::<LimitSettings>(text);
+            parse_json::<TlsSettings>(text);
         }
-        _ => password_survives(&String::from_utf8_lossy(text)),
+        _ => check_password_roundtrip(&String::from_utf8_lossy(text)),
     }
 }
 
-fn is_printable(result: Result<impl Debug, SettingsError>) {
+fn assert_printable_error(result: Result<impl Debug, SettingsError>) {
     let Err(error) = result else { return };
     assert!(!error.reason().is_empty() && !error.to_string().contains(char::is_control), "{:?}", error.to_string());
 }
 
 /// Reads lines of the form `NAME=value`.
-fn variables(text: &str) {
+fn check_variables(text: &str) {
     let value_of = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
-    is_printable(Settings::from_variables(|name| value_of(name).map(Into::into)));
-    is_printable(text.parse::<Sasl>());
-    is_printable(parse_auth(text.as_bytes()));
+    assert_printable_error(Settings::from_variables(|name| value_of(name).map(Into::into)));
+    assert_printable_error(text.parse::<Sasl>());
+    assert_printable_error(parse_auth(text.as_bytes()));
 }
 
-fn json<T: DeserializeOwned>(text: &[u8]) {
+fn parse_json<T: DeserializeOwned>(text: &[u8]) {
     _ = serde_json::from_slice::<T>(text);
 }
 
-fn password_survives(text: &str) {
-    // The letters keep ZooKeeper from trimming it. The other characters have a meaning in JAAS.
+fn check_password_roundtrip(text: &str) {
+    // The outer letters prevent trimming. The removed characters are special in JAAS files.
     let password = format!("a{}z", text.replace(['$', char::REPLACEMENT_CHARACTER], ""));
 
     let escaped: Vec<_> = password.encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect();

@@ -1,3 +1,6 @@
+//! Fuzzes a session against the in-memory server.
+//!
+//! `../checks/client_server.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

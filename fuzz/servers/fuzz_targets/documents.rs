@@ -1,3 +1,6 @@
+//! Fuzzes the JSON, URI template and PEM parsers.
+//!
+//! `../checks/documents.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

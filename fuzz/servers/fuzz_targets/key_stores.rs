@@ -1,3 +1,6 @@
+//! Fuzzes the key store and encrypted key parsers.
+//!
+//! `../checks/key_stores.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

@@ -1,3 +1,6 @@
+//! Fuzzes the values that recipes write and read.
+//!
+//! `../checks/recipe_values.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

@@ -1,3 +1,6 @@
+//! Fuzzes recipes with nodes that other programs created.
+//!
+//! `../checks/recipes.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

@@ -1,3 +1,6 @@
+//! Fuzzes the in-memory server.
+//!
+//! `../checks/server.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

@@ -1,3 +1,6 @@
+//! Fuzzes the parsers of client settings.
+//!
+//! `../checks/settings.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

@@ -1,3 +1,6 @@
+//! Fuzzes the TLS layer around a session.
+//!
+//! `../checks/tls_link.rs` describes the input and the property.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(

@@ -1,4 +1,5 @@
-//! A proxy passes on what it reads, in pieces of any size.
+//! A template for fuzzing a proxy: it must forward both directions of a ZooKeeper connection
+//! unchanged, also when frames arrive in pieces.
 #![no_main]
 
 use bytes::{BufMut, BytesMut};

@@ -1,4 +1,5 @@
-//! A struct that a program keeps in a node is read as it was written.
+//! A template for fuzzing a struct that your program stores in a node: it must be read back
+//! unchanged.
 #![no_main]
 
 use arbitrary::Arbitrary;

@@ -1,4 +1,5 @@
-//! The records in the vectors.
+//! Sample records, extracted from the test vectors: the captured frames in
+//! `data/vectors/frames.json`.
 
 use std::collections::BTreeSet;
 
@@ -24,11 +25,10 @@ pub(crate) struct Sample {
     pub(crate) value: Value,
 }
 
-/// Returns every different record of the vectors, in the vectors' order, and then some that are
-/// part of others.
+/// Returns each distinct record in the vectors, in order, followed by some nested records.
 pub(crate) fn samples() -> Vec<Sample> {
     let mut samples = Vec::new();
-    for (vector, frame, records) in frames() {
+    for CapturedFrame { name: vector, body: frame, records } in frames() {
         let mut input = Decoder::new(frame.clone());
         for record in records {
             let start = frame.len() - input.remaining();
@@ -37,13 +37,19 @@ pub(crate) fn samples() -> Vec<Sample> {
             samples.push(Sample { vector: vector.clone(), record, bytes, value });
         }
     }
-    for (inner, outer, path) in [
-        ("Id", "GetACLResponse", &["acl", "0", "id"][..]),
-        ("ACL", "GetACLResponse", &["acl", "0"]),
-        ("Stat", "ExistsResponse", &["stat"]),
-        ("ClientInfo", "WhoAmIResponse", &["clientInfo", "0"]),
-        ("MultiHeader", "MultiRequest", &["entries", "0", "header"]),
-    ] {
+    struct Nested {
+        inner: &'static str,
+        outer: &'static str,
+        path: &'static [&'static str],
+    }
+    let nested = [
+        Nested { inner: "Id", outer: "GetACLResponse", path: &["acl", "0", "id"] },
+        Nested { inner: "ACL", outer: "GetACLResponse", path: &["acl", "0"] },
+        Nested { inner: "Stat", outer: "ExistsResponse", path: &["stat"] },
+        Nested { inner: "ClientInfo", outer: "WhoAmIResponse", path: &["clientInfo", "0"] },
+        Nested { inner: "MultiHeader", outer: "MultiRequest", path: &["entries", "0", "header"] },
+    ];
+    for Nested { inner, outer, path } in nested {
         let outer = samples.iter().find(|sample| sample.record.name == outer).expect("such a record was captured");
         let value = path.iter().fold(&outer.value, |value, step| child(value, step));
         let vector = outer.vector.clone();
@@ -56,15 +62,24 @@ pub(crate) fn samples() -> Vec<Sample> {
     samples
 }
 
-/// Returns the name of every vector, its frame without the length, and the types of its records.
-pub(crate) fn frames() -> Vec<(String, Bytes, Vec<&'static RecordType>)> {
+/// One test vector.
+pub(crate) struct CapturedFrame {
+    pub(crate) name: String,
+    /// The frame without its length prefix.
+    pub(crate) body: Bytes,
+    /// The types of the records in it.
+    pub(crate) records: Vec<&'static RecordType>,
+}
+
+/// Returns all test vectors.
+pub(crate) fn frames() -> Vec<CapturedFrame> {
     let file: Json = serde_json::from_str(FRAMES).expect("vectors are JSON");
     let frame = |json: &Json| {
         let text = |key: &str| json[key].as_str().unwrap_or_else(|| panic!("{}: no {key}", json["name"]));
         let mut bytes = BytesMut::from(&unhex(text("hex"))[..]);
         let frame = split_frame(&mut bytes, usize::MAX).expect("a good length").expect("a whole frame");
         let records = text("record").split('+').map(|name| record_type(name).expect("a known record")).collect();
-        (text("name").to_owned(), frame, records)
+        CapturedFrame { name: text("name").to_owned(), body: frame, records }
     };
     file["vectors"].as_array().expect("a list of vectors").iter().map(frame).collect()
 }

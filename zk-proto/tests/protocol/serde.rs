@@ -12,21 +12,24 @@ use zk_proto::{
 };
 
 #[track_caller]
-fn is<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T, expected: Value) {
+fn assert_json<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T, expected: Value) {
     assert_eq!(to_value(&value).unwrap(), expected);
     assert_eq!(from_value::<T>(expected).unwrap(), value);
 }
 
 #[test]
 fn ids_are_numbers_and_permissions_are_letters() {
-    is(Zxid(i64::MAX), json!(i64::MAX));
-    is(SessionId(-1), json!(-1));
-    is(Perms::READ | Perms::CREATE, json!("cr"));
-    is(
+    assert_json(Zxid(i64::MAX), json!(i64::MAX));
+    assert_json(SessionId(-1), json!(-1));
+    assert_json(Perms::READ | Perms::CREATE, json!("cr"));
+    assert_json(
         Acl::digest(Perms::ALL, "bob:hash"),
         json!({ "perms": "cdrwa", "id": { "scheme": "digest", "id": "bob:hash" } }),
     );
-    is(ClientInfo { auth_scheme: Some("ip".into()), user: None }, json!({ "auth_scheme": "ip", "user": null }));
+    assert_json(
+        ClientInfo { auth_scheme: Some("ip".into()), user: None },
+        json!({ "auth_scheme": "ip", "user": null }),
+    );
 }
 
 #[test]
@@ -36,7 +39,7 @@ fn a_stat_has_the_names_of_its_fields() {
         "czxid": 7, "mzxid": 0, "ctime": 0, "mtime": 0, "version": 3, "cversion": 0, "aversion": 0,
         "ephemeral_owner": 9, "data_length": 5, "num_children": 0, "pzxid": 0,
     });
-    is(stat, value);
+    assert_json(stat, value);
 }
 
 #[test]

@@ -17,13 +17,14 @@ use zk_proto::{
 
 use crate::size::sized;
 
-const OLD: &str = "3.4.13";
-const NEW: &str = "3.9.3";
+const V3_4: &str = "3.4.13";
+const V3_9: &str = "3.9.3";
+/// The files of this release come from a follower in an ensemble.
 const FOLLOWER: &str = "3.8.0";
 
 #[test]
 fn each_release_logs_which_session_deleted_a_node_and_its_data() {
-    for release in [OLD, NEW] {
+    for release in [V3_4, V3_9] {
         let mut tree = Tree::fresh(Scope::Node("/config/db".into()));
         let records = records(release);
         let changes: Vec<_> = records.iter().flat_map(|record| tree.apply(record)).collect();
@@ -37,7 +38,7 @@ fn each_release_logs_which_session_deleted_a_node_and_its_data() {
 
 #[test]
 fn ephemeral_nodes_are_deleted_with_their_session_whether_or_not_the_log_lists_them() {
-    for (release, is_listed) in [(OLD, false), (NEW, true)] {
+    for (release, is_listed) in [(V3_4, false), (V3_9, true)] {
         let mut tree = Tree::fresh(Scope::All);
         let mut found = None;
         for record in records(release) {
@@ -57,7 +58,7 @@ fn ephemeral_nodes_are_deleted_with_their_session_whether_or_not_the_log_lists_t
 
 #[test]
 fn refused_requests_change_nothing_and_say_why() {
-    for release in [OLD, NEW] {
+    for release in [V3_4, V3_9] {
         let mut tree = Tree::fresh(Scope::All);
         let refused: Vec<_> = records(release)
             .iter()
@@ -72,8 +73,8 @@ fn refused_requests_change_nothing_and_say_why() {
 
 #[test]
 fn a_snapshot_and_the_logs_behind_it_give_the_same_as_all_logs() {
-    for (release, name) in [(OLD, "snapshot.14"), (NEW, "snapshot.20")] {
-        let (mut tree, _) = snapshot(&file(release, name)).unwrap();
+    for (release, name) in [(V3_4, "snapshot.14"), (V3_9, "snapshot.20")] {
+        let (mut tree, _) = decode_snapshot(&read_file(release, name)).unwrap();
         let from = Zxid(i64::from_str_radix(name.rsplit('.').next().unwrap(), 16).unwrap());
         let mut whole = Tree::fresh(Scope::All);
         for record in records(release) {
@@ -138,13 +139,20 @@ fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
     }
     let expected: Vec<_> = states.last().unwrap().nodes().collect();
 
-    for named in 0..records.len() {
-        for (begun, step) in (named..states.len()).flat_map(|begun| (0..5).map(move |step| (begun, step))) {
+    // A snapshot is named after one transaction, but the server may start to write it later.
+    for name_index in 0..records.len() {
+        for (start_index, step) in
+            (name_index..states.len()).flat_map(|start_index| (0..5).map(move |step| (start_index, step)))
+        {
             let mut tree = Tree::of_snapshot(Scope::All);
-            write(&states, &mut { begun }, step, "/", &mut tree);
-            records[named..].iter().for_each(|record| _ = tree.apply(record));
+            write(&states, &mut { start_index }, step, "/", &mut tree);
+            records[name_index..].iter().for_each(|record| _ = tree.apply(record));
 
-            assert_eq!(tree.nodes().collect::<Vec<_>>(), expected, "named {named}, begun {begun}, step {step}");
+            assert_eq!(
+                tree.nodes().collect::<Vec<_>>(),
+                expected,
+                "named {name_index}, begun {start_index}, step {step}"
+            );
         }
     }
 }
@@ -152,20 +160,20 @@ fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
 #[test]
 fn digests_are_those_of_the_server() {
     let mut tree = Tree::fresh(Scope::All);
-    for record in records(NEW) {
+    for record in records(V3_9) {
         tree.apply(&record);
         let digest = record.digest.expect("3.9 writes a digest into each record");
         assert_eq!(tree.digest(digest.version), Some(digest.tree_digest), "after {}", record.header.zxid);
     }
-    let (tree, end) = snapshot(&file(NEW, "snapshot.20")).unwrap();
+    let (tree, end) = decode_snapshot(&read_file(V3_9, "snapshot.20")).unwrap();
     assert_eq!(tree.digest(2), Some(end.digest.unwrap().digest));
     assert_eq!(end.last_zxid, Some(Zxid(0x20)));
-    assert_eq!(snapshot(&file(OLD, "snapshot.14")).unwrap().1, SnapshotEnd::default());
+    assert_eq!(decode_snapshot(&read_file(V3_4, "snapshot.14")).unwrap().1, SnapshotEnd::default());
 }
 
 #[test]
-fn history_begins_with_what_the_files_hold() {
-    let records = records(NEW);
+fn a_node_is_unknown_before_its_first_logged_change() {
+    let records = records(V3_9);
     let set = records.iter().position(|record| matches!(&record.txn, Txn::SetData(_))).unwrap();
     let mut tree = Tree::unknown(Scope::Node("/config/db".into()));
 
@@ -178,28 +186,28 @@ fn history_begins_with_what_the_files_hold() {
 
 #[test]
 fn no_changed_byte_of_a_snapshot_goes_unnoticed() {
-    for (release, name) in [(OLD, "snapshot.14"), (NEW, "snapshot.20")] {
-        let whole = file(release, name);
+    for (release, name) in [(V3_4, "snapshot.14"), (V3_9, "snapshot.20")] {
+        let whole = read_file(release, name);
         for at in 0..whole.len() {
             let mut changed = whole.clone();
             changed[at] ^= 1 << (at % 8);
-            assert!(snapshot(&changed).is_err(), "byte {at} of {name} of {release}");
+            assert!(decode_snapshot(&changed).is_err(), "byte {at} of {name} of {release}");
         }
     }
 }
 
 #[test]
 fn no_changed_byte_of_a_log_goes_unnoticed() {
-    for release in [OLD, NEW] {
-        let whole = file(release, "log.1");
-        let (expected, end) = log(&whole);
+    for release in [V3_4, V3_9] {
+        let whole = read_file(release, "log.1");
+        let (expected, end) = decode_log(&whole);
         assert_eq!(end, Ok(()));
         let boundaries = boundaries(&whole);
         // The eight bytes of `dbid` in the header have no meaning.
         for at in (0..8).chain(16..whole.len()).step_by(sized(13, 1)) {
             let mut changed = whole.clone();
             changed[at] ^= 1 << (at % 8);
-            let (items, end) = log(&changed);
+            let (items, end) = decode_log(&changed);
             let is_reported = end.is_err() || items.iter().any(|item| matches!(item, LogItem::Damaged(_)));
             assert!(is_reported, "byte {at} of {release}");
             let intact = items.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();
@@ -211,8 +219,8 @@ fn no_changed_byte_of_a_log_goes_unnoticed() {
 
 #[test]
 fn a_file_that_is_cut_off_says_so_or_lacks_whole_records() {
-    let whole = file(NEW, "log.1");
-    let (expected, _) = log(&whole);
+    let whole = read_file(V3_9, "log.1");
+    let (expected, _) = decode_log(&whole);
     let boundaries = boundaries(&whole);
     // A record begins with zeros, like the padding.
     let is_between = |len: usize| {
@@ -220,7 +228,7 @@ fn a_file_that_is_cut_off_says_so_or_lacks_whole_records() {
         last.is_some_and(|last| whole[*last..len].iter().all(|byte| *byte == 0))
     };
     for len in 0..*boundaries.last().unwrap() {
-        let (items, end) = log(&whole[..len]);
+        let (items, end) = decode_log(&whole[..len]);
         assert!(items.iter().zip(&expected).all(|(found, expected)| found == expected));
         match end {
             Ok(()) => assert!(is_between(len), "{len} bytes"),
@@ -230,14 +238,14 @@ fn a_file_that_is_cut_off_says_so_or_lacks_whole_records() {
 
     // Each part after the tree has its own checksum. Without the last parts, the file is a valid
     // one of an older release.
-    let whole = file(NEW, "snapshot.20");
-    let accepted = (0..whole.len()).filter(|len| snapshot(&whole[..*len]).is_ok()).count();
+    let whole = read_file(V3_9, "snapshot.20");
+    let accepted = (0..whole.len()).filter(|len| decode_snapshot(&whole[..*len]).is_ok()).count();
     assert_eq!(accepted, 2);
 }
 
 #[test]
-fn a_record_that_was_half_written_into_the_padding_is_told() {
-    let whole = file(NEW, "log.1");
+fn a_half_written_record_is_reported_as_damaged() {
+    let whole = read_file(V3_9, "log.1");
     let boundaries = boundaries(&whole);
     let [.., start, end] = boundaries[..] else { panic!("{boundaries:?}") };
     // The checksum begins with zeros.
@@ -245,7 +253,7 @@ fn a_record_that_was_half_written_into_the_padding_is_told() {
         let mut torn = whole.clone();
         torn[written..end].fill(0);
 
-        let (items, end) = log(&torn);
+        let (items, end) = decode_log(&torn);
 
         assert_eq!(end, Ok(()), "{written}");
         let Some(LogItem::Damaged(StorageError { kind, .. })) = items.last() else { panic!("{written}: {items:?}") };
@@ -254,14 +262,14 @@ fn a_record_that_was_half_written_into_the_padding_is_told() {
 }
 
 #[test]
-fn other_files_are_refused_by_name() {
+fn other_files_are_refused_with_a_reason() {
     for (bytes, expected) in [
         (&b"#!/bin/sh\n"[..], "this is not a transaction log, at byte 0"),
         (b"ZKSN\0\0\0\x02\0\0\0\0\0\0\0\0", "this is not a transaction log, at byte 0"),
         (b"ZKLG\0\0\0\x03\0\0\0\0\0\0\0\0", "unknown version 3 of the format, at byte 0"),
         (b"ZKLG", "the file ends in the middle of a header, at byte 0"),
     ] {
-        assert_eq!(log(bytes).1.unwrap_err().to_string(), expected);
+        assert_eq!(decode_log(bytes).1.unwrap_err().to_string(), expected);
     }
 }
 
@@ -276,18 +284,18 @@ fn boundaries(file: &[u8]) -> Vec<usize> {
     boundaries
 }
 
-fn file(release: &str, name: &str) -> Vec<u8> {
+fn read_file(release: &str, name: &str) -> Vec<u8> {
     fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/storage").join(release).join(name)).unwrap()
 }
 
 fn records(release: &str) -> Vec<LogRecord> {
     let names: &[&str] = match release {
-        OLD => &["log.1", "log.16"],
+        V3_4 => &["log.1", "log.16"],
         FOLLOWER => &["log.100000001", "log.100000004", "log.200000001", "log.300000001"],
         _ => &["log.1"],
     };
     let items = names.iter().flat_map(|name| {
-        let (items, end) = log(&file(release, name));
+        let (items, end) = decode_log(&read_file(release, name));
         assert_eq!(end, Ok(()));
         items
     });
@@ -298,7 +306,7 @@ fn records(release: &str) -> Vec<LogRecord> {
     items.map(record).collect()
 }
 
-fn log(file: &[u8]) -> (Vec<LogItem>, Result<(), StorageError>) {
+fn decode_log(file: &[u8]) -> (Vec<LogItem>, Result<(), StorageError>) {
     let mut decoder = LogDecoder::new();
     let mut input = BytesMut::from(file);
     let mut items = Vec::new();
@@ -311,7 +319,7 @@ fn log(file: &[u8]) -> (Vec<LogItem>, Result<(), StorageError>) {
     }
 }
 
-fn snapshot(file: &[u8]) -> Result<(Tree, SnapshotEnd), StorageError> {
+fn decode_snapshot(file: &[u8]) -> Result<(Tree, SnapshotEnd), StorageError> {
     let mut decoder = SnapshotDecoder::new();
     let mut input = BytesMut::from(file);
     let mut tree = Tree::of_snapshot(Scope::All);

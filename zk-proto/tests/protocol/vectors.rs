@@ -1,4 +1,5 @@
-//! Checks the vectors, and checks that the checker finds errors.
+//! Checks the codec against the test vectors in `data/vectors`, which are captured frames with
+//! their expected fields. Also checks that the checker notices and locates every error in a vector.
 
 use std::{
     fs,
@@ -7,6 +8,7 @@ use std::{
 
 use serde_json::{Value as Json, json};
 
+// By path, because the checker belongs to an example, which a test cannot import.
 #[path = "../../examples/vectors/check/mod.rs"]
 mod check;
 
@@ -47,7 +49,7 @@ fn every_wrong_field_of_every_vector_is_named() {
         for field in leaves(&vector) {
             let mut wrong = vector.clone();
             let value = wrong.pointer_mut(&field).unwrap();
-            *value = another(value);
+            *value = different_value(value);
             assert_named(&wrong, &field);
         }
     }
@@ -133,14 +135,23 @@ fn a_connect_message_must_name_its_own_form() {
 
 #[test]
 fn null_and_empty_are_not_the_same() {
-    for (name, pointer, other) in [
-        ("create_null_data_request", "/fields/body/data", json!("")),
-        ("create_empty_path_request", "/fields/body/path", json!(null)),
-        ("create_empty_path_request", "/fields/body/data", json!(null)),
-        ("create_empty_acl_request", "/fields/body/acl", json!(null)),
-    ] {
+    #[derive(Debug)]
+    struct Case {
+        name: &'static str,
+        pointer: &'static str,
+        replacement: Json,
+    }
+    let cases = [
+        Case { name: "create_null_data_request", pointer: "/fields/body/data", replacement: json!("") },
+        Case { name: "create_empty_path_request", pointer: "/fields/body/path", replacement: json!(null) },
+        Case { name: "create_empty_path_request", pointer: "/fields/body/data", replacement: json!(null) },
+        Case { name: "create_empty_acl_request", pointer: "/fields/body/acl", replacement: json!(null) },
+    ];
+    for case in cases {
+        println!("{case:?}");
+        let Case { name, pointer, replacement } = case;
         let mut vector = frame(name);
-        *vector.pointer_mut(pointer).unwrap() = other;
+        *vector.pointer_mut(pointer).unwrap() = replacement;
         assert_named(&vector, pointer);
     }
 }
@@ -201,7 +212,7 @@ fn other_files_than_vectors_are_ignored() {
 
 #[test]
 fn strings_may_be_of_any_bytes_and_in_any_notation() {
-    let holds = |hex: &str, text: &str| {
+    let passes = |hex: &str, text: &str| {
         let len = hex.len() / 2;
         let vector = format!(
             r#"{{"record": "SyncResponse", "hex": "{:08x}{len:08X}{hex}",
@@ -212,18 +223,18 @@ fn strings_may_be_of_any_bytes_and_in_any_notation() {
         check_text(vector.as_bytes()) == [Outcome::Passed]
     };
 
-    assert!(holds("2f", r#""\/""#) && holds("2F", r#""\u002f""#) && !holds("2f", r#""\\/""#));
-    assert!(holds("5c7564383364", r#""\\ud83d""#), "an escaped backslash begins no escape");
+    assert!(passes("2f", r#""\/""#) && passes("2F", r#""\u002f""#) && !passes("2f", r#""\\/""#));
+    assert!(passes("5c7564383364", r#""\\ud83d""#), "an escaped backslash begins no escape");
     for readable in ["f09f9880", "eda0bdedb880"] {
-        assert!(holds(readable, "\"😀\"") && holds(readable, r#""\ud83d\uDE00""#));
-        assert!(!holds(readable, "\"😁\"") && !holds(readable, r#""""#));
+        assert!(passes(readable, "\"😀\"") && passes(readable, r#""\ud83d\uDE00""#));
+        assert!(!passes(readable, "\"😁\"") && !passes(readable, r#""""#));
     }
-    assert!(!holds("f09f9880", r#""\ufffd""#), "UTF-8 has one reading only");
+    assert!(!passes("f09f9880", r#""\ufffd""#), "UTF-8 has one reading only");
     // Half of a surrogate pair, as decoders with and without support for surrogates read it.
     for reading in [r#""a\ufffd/""#, r#""a\ufffd\ufffd\ufffd/""#, r#""a\ud83d/""#, r#""a\udced\udca0\udcbd/""#] {
-        assert!(holds("61eda0bd2f", reading), "{reading}");
+        assert!(passes("61eda0bd2f", reading), "{reading}");
     }
-    assert!(!holds("61eda0bd2f", r#""a/""#) && !holds("61eda0bd2f", r#""b\ufffd/""#));
+    assert!(!passes("61eda0bd2f", r#""a/""#) && !passes("61eda0bd2f", r#""b\ufffd/""#));
 }
 
 #[test]
@@ -271,12 +282,13 @@ fn a_request_that_the_server_could_not_read_either_is_no_failure() {
         ]}))
     };
 
+    // The codes are those of `MarshallingError` (-5) and `NoNode` (-101).
     assert_eq!(conversation("fffffffb"), None);
     assert!(conversation("ffffff9b").unwrap().contains("GetDataRequest"));
 }
 
 #[test]
-fn a_folder_is_searched_to_its_ends_and_failures_name_the_file() {
+fn a_folder_is_searched_recursively_and_failures_name_the_file() {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("vectors-folder");
     let deep = folder.join("a/b");
     let _ = fs::remove_dir_all(&folder);
@@ -318,7 +330,7 @@ fn place(pointer: &str) -> String {
 }
 
 /// Returns another value of the same type.
-fn another(value: &Json) -> Json {
+fn different_value(value: &Json) -> Json {
     match value {
         Json::Null => "00".into(),
         Json::Bool(boolean) => (!boolean).into(),

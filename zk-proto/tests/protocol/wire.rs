@@ -1,4 +1,5 @@
-//! Checks that hold for every record, on all captured records and on changed ones.
+//! Properties of the Jute codec, checked on every captured record and on mutations of it: round
+//! trips, no panics, and bounded allocation.
 
 use std::{fmt::Debug, panic};
 
@@ -21,7 +22,7 @@ fn every_record_survives_any_value_in_any_field() {
                 let mut changed = sample.value.clone();
                 *at_mut(&mut changed, &leaf) = value;
                 if fits(&sample, &changed, &leaf) {
-                    assert_survives(sample.record, &changed);
+                    assert_roundtrip(sample.record, &changed);
                     tried += 1;
                 }
             }
@@ -31,7 +32,7 @@ fn every_record_survives_any_value_in_any_field() {
 }
 
 #[test]
-fn a_multi_is_made_only_of_values_with_one_end() {
+fn a_multi_needs_exactly_one_end_marker() {
     let entry = |done| {
         let header = [("type", Value::Number(-1)), ("done", Value::Boolean(done)), ("err", Value::Number(-1))];
         Value::Record(vec![("header", Value::Record(header.into()))])
@@ -43,7 +44,8 @@ fn a_multi_is_made_only_of_values_with_one_end() {
 
         let encoded = multi.encode(&Value::Record(vec![("entries", entries)]), &mut Encoder::new(&mut out));
 
-        assert_eq!((encoded.is_ok(), out.is_empty()), (is_multi, !is_multi), "{ends:?}");
+        assert_eq!(encoded.is_ok(), is_multi, "{ends:?}");
+        assert_eq!(out.is_empty(), !is_multi, "{ends:?}");
     }
 }
 
@@ -76,7 +78,7 @@ fn no_changed_byte_panics_or_allocates_more_than_the_frame_could_hold() {
             // the rest.
             for change in [1, 2, 4, 8, 16, 32, 64, 128, u8::MAX] {
                 bytes[at] = original ^ change;
-                assert_total(&sample, &Bytes::copy_from_slice(&bytes));
+                assert_decodes_safely(&sample, &Bytes::copy_from_slice(&bytes));
             }
             bytes[at] = original;
         }
@@ -90,7 +92,7 @@ fn no_length_anywhere_allocates_what_it_claims() {
             for claim in [i32::MAX, 0x00FF_FFFF, 0x0001_0000, i32::MIN, -2, -1] {
                 let mut bytes = sample.bytes.to_vec();
                 bytes[at..at + 4].copy_from_slice(&claim.to_be_bytes());
-                assert_total(&sample, &Bytes::from(bytes));
+                assert_decodes_safely(&sample, &Bytes::from(bytes));
             }
         }
     }
@@ -153,7 +155,7 @@ fn a_boolean_is_true_unless_it_is_0() {
 }
 
 #[test]
-fn what_follows_a_record_is_left_alone() {
+fn trailing_bytes_are_not_consumed() {
     for sample in samples() {
         let may_grow = sample.record.name.starts_with("Connect") && sample.value.get("readOnly").is_none();
         if may_grow {
@@ -167,7 +169,7 @@ fn what_follows_a_record_is_left_alone() {
 
 #[test]
 fn frames_are_split_correctly_from_pieces_of_any_size() {
-    let frames: Vec<Bytes> = frames().into_iter().map(|(_, frame, _)| frame).collect();
+    let frames: Vec<Bytes> = frames().into_iter().map(|frame| frame.body).collect();
     let longest = frames.iter().map(Bytes::len).max().unwrap();
     let stream: Vec<u8> = frames.iter().flat_map(|frame| [&len_field(frame)[..], frame].concat()).collect();
 
@@ -190,7 +192,7 @@ fn len_field(frame: &Bytes) -> [u8; 4] {
 }
 
 /// Asserts that a value can be encoded, and that decoding the bytes returns it.
-fn assert_survives(record: &RecordType, value: &Value) {
+fn assert_roundtrip(record: &RecordType, value: &Value) {
     let bytes = encode(record, value);
     let mut input = Decoder::new(bytes.clone());
     let decoded = record.decode(&mut input).unwrap_or_else(|error| panic!("{}: {error} in {value:?}", record.name));
@@ -201,7 +203,7 @@ fn assert_survives(record: &RecordType, value: &Value) {
 
 /// Asserts that decoding the bytes neither panics nor allocates too much. A decoded value must
 /// survive a round trip.
-fn assert_total(sample: &Sample, bytes: &Bytes) {
+fn assert_decodes_safely(sample: &Sample, bytes: &Bytes) {
     let mut outcome = None;
     let peak = measure(|| {
         outcome = panic::catch_unwind(|| decode(sample.record, bytes)).ok();
@@ -212,7 +214,7 @@ fn assert_total(sample: &Sample, bytes: &Bytes) {
     let limit = 128 * bytes.len() as u64 + 1024;
     assert!(peak.bytes_max < limit, "{}: {} bytes for {bytes:x?}", sample.record.name, peak.bytes_max);
     if let Ok(value) = outcome {
-        assert_survives(sample.record, &value);
+        assert_roundtrip(sample.record, &value);
     }
 }
 

@@ -1,13 +1,15 @@
-//! The files that `keytool` and `openssl` have written, by the script `make`. Each is a section of
-//! `files.txt`: PEM as it is, key stores in hexadecimal.
+//! Key stores, keys and certificates for tests.
+//!
+//! The script `make` in this folder generates them with `keytool` and `openssl`. Each is a section
+//! of `files.txt`: PEM verbatim, key stores in hexadecimal.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
 /// The contents of each file, by its name.
 pub(crate) static FILES: LazyLock<BTreeMap<&str, Vec<u8>>> =
-    LazyLock::new(|| include_str!("files.txt").split("==> ").skip(1).map(file).collect());
+    LazyLock::new(|| include_str!("files.txt").split("==> ").skip(1).map(parse_section).collect());
 
-fn file(section: &str) -> (&str, Vec<u8>) {
+fn parse_section(section: &str) -> (&str, Vec<u8>) {
     let (name, text) = section.split_once(" <==").expect("a section begins with a name");
     // Git may have changed the line ends.
     let lines = text.lines().skip(1);

@@ -2,7 +2,6 @@
 //!
 //! `fuzz/checks/seeds.rs` generates most seeds. Only the others are committed, such as
 //! `regression-….seed` for an input that once caused a crash.
-#![allow(clippy::duplicate_mod, reason = "the crates of fuzz targets include modules of these tests")]
 
 use std::{
     collections::BTreeMap,
@@ -13,6 +12,7 @@ use std::{
 use zk_proto::record::RECORDS;
 use zk_testing::sim::Rng;
 
+// By path, because the fuzz crates are outside the workspace and depend on libFuzzer.
 #[path = "../../../../fuzz/checks/mod.rs"]
 #[expect(dead_code, unreachable_pub, reason = "a library in its own crate")]
 mod checks;
@@ -64,7 +64,7 @@ fn every_seed_passes_its_target() {
 }
 
 #[test]
-fn changed_seeds_pass_their_target() {
+fn mutated_seeds_pass_their_target() {
     let rotation = env::var("ZK_TEST_ROTATION").map_or(0, |number| number.parse().expect("it is a number"));
     println!("the changes are those of ZK_TEST_ROTATION={rotation}");
     for (target, check) in TARGETS {
@@ -72,7 +72,7 @@ fn changed_seeds_pass_their_target() {
         let mut rng = Rng::new(rotation);
         for seed in seeds.iter().cycle().take(sized(10, 300)) {
             let mut data = seed.clone();
-            change(&mut data, &mut rng);
+            mutate(&mut data, &mut rng);
             assert!(panic::catch_unwind(|| check(&data)).is_ok(), "{target} fails on {data:02x?}");
         }
     }
@@ -103,12 +103,12 @@ fn every_record_is_fuzzed() {
         assert!(CLIENT.contains(&record.name) || SERVER.contains(&record.name), "{} is not decoded", record.name);
         let is_alias = record.name.ends_with("Pre34");
         let is_built = checks::roundtrip::RECORDS.iter().any(|(name, _)| *name == record.name);
-        assert!(is_built || is_alias, "{} does not go round", record.name);
+        assert!(is_built || is_alias, "{} has no round-trip check", record.name);
     }
 }
 
-/// Makes up to four changes: to a byte, to a bit, to the end, or by repeating a piece.
-fn change(data: &mut Vec<u8>, rng: &mut Rng) {
+/// Applies up to four mutations: replace a byte, flip a bit, truncate, or repeat the tail.
+fn mutate(data: &mut Vec<u8>, rng: &mut Rng) {
     for _ in 0..=rng.below(4) {
         if data.is_empty() {
             return;

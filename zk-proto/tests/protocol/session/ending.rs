@@ -1,4 +1,8 @@
-//! How sessions end, and what follows.
+//! Expiring, closing, detaching and renewing a session, and what happens to its pending requests.
+//!
+//! A *pinned* request may only be sent in the session that it names.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use crate::session::support::*;
 
@@ -7,15 +11,15 @@ fn expiry_fails_every_open_request_once_and_is_reported_last() {
     let mut pair = Pair::connected();
     pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data(b""));
-    let again = SubmitOptions { resend: true, timeout: Some(100 * SECOND), ..SubmitOptions::default() };
+    let options = SubmitOptions { resend: true, timeout: Some(100 * SECOND), ..SubmitOptions::default() };
     pair.submit(&GetData::new("/b"), 'b');
-    pair.submit_with(&GetData::new("/c"), 'c', again).unwrap();
+    pair.submit_with(&GetData::new("/c"), 'c', options).unwrap();
     pair.flush();
     pair.watch(&GetData::new("/d"), 'd', "w");
-    pair.app(|session| session.add_auth(AuthInfo::digest("x", "y"), 'e').unwrap());
-    pair.cut();
+    pair.with_session(|session| session.add_auth(AuthInfo::digest("x", "y"), 'e').unwrap());
+    pair.disconnect();
     pair.submit(&GetData::new("/f"), 'f');
-    pair.reported();
+    pair.take_events();
 
     pair.connect(&Handshake::refused());
 
@@ -26,28 +30,30 @@ fn expiry_fails_every_open_request_once_and_is_reported_last() {
         "e: Ended { end: Expired, sent: No }",
         "Ended(Expired)",
     ];
-    assert_eq!(pair.reported(), reported);
-    assert_eq!((pair.session().watch_count(), pair.session().backlog_len()), (0, 0));
-    pair.pass(1000 * SECOND);
-    pair.assert_quiet();
+    assert_eq!(pair.take_events(), reported);
+    assert_eq!(pair.session().watch_count(), 0);
+    assert_eq!(pair.session().backlog_len(), 0);
+    pair.advance(1000 * SECOND);
+    pair.assert_no_events();
 }
 
 #[test]
 fn an_ended_session_accepts_no_request() {
     let mut pair = Pair::connected();
     pair.expire();
-    assert_eq!((pair.session().valid_until(), pair.session().poll_timeout()), (None, None));
-    let over = SubmitErrorKind::Ended(End::Expired);
+    assert_eq!(pair.session().valid_until(), None);
+    assert_eq!(pair.session().poll_timeout(), None);
+    let ended = SubmitErrorKind::Ended(End::Expired);
 
     let refused = pair.submit_with(&GetData::new("/a"), 'a', SubmitOptions::default()).unwrap_err();
-    assert_eq!((refused.tag, refused.reason), ('a', over.clone()));
+    assert_eq!((refused.tag, refused.reason), ('a', ended.clone()));
     let watched =
         |session: &mut Session<_, _>| session.submit_watched(&GetData::new("/a"), 'a', "w", SubmitOptions::default());
-    assert_eq!(pair.app(watched).unwrap_err().reason, over);
-    let refused = pair.app(|session| session.add_auth(AuthInfo::digest("x", "y"), 'a'));
-    assert_eq!(refused.unwrap_err().reason, over);
-    pair.app(|session| session.close());
-    pair.app(|session| session.set_servers(servers("b")));
+    assert_eq!(pair.with_session(watched).unwrap_err().reason, ended);
+    let refused = pair.with_session(|session| session.add_auth(AuthInfo::digest("x", "y"), 'a'));
+    assert_eq!(refused.unwrap_err().reason, ended);
+    pair.with_session(|session| session.close());
+    pair.with_session(|session| session.set_servers(servers("b")));
     assert_eq!(pair.session().wants(), Wants::Nothing(End::Expired));
 }
 
@@ -56,79 +62,84 @@ fn a_renewed_session_keeps_the_clients_settings_and_drops_the_old_sessions_state
     let mut pair = Pair::connected();
     pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data(b""));
-    pair.app(|session| session.add_auth(AuthInfo::digest("x", "y"), 'e').unwrap());
+    pair.with_session(|session| session.add_auth(AuthInfo::digest("x", "y"), 'e').unwrap());
     pair.flush();
-    pair.send(&reply(-4, 0, Default::default(), &[]));
-    pair.app(|session| session.set_servers(servers("a,b,c")));
-    pair.cut();
+    pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]));
+    pair.with_session(|session| session.set_servers(servers("a,b,c")));
+    pair.disconnect();
     // The last server is asked too, because the session may be local to it.
     pair.connect(&Handshake::refused());
     pair.connect(&Handshake::refused());
-    pair.reported();
+    pair.take_events();
 
-    assert!(pair.app(|session| session.renew()));
+    assert!(pair.with_session(|session| session.renew()));
 
-    assert_eq!(pair.reported(), ["Connecting"]);
-    assert_eq!((pair.session().id(), pair.session().last_zxid().0, pair.session().valid_until()), (None, 0, None));
+    assert_eq!(pair.take_events(), ["Connecting"]);
+    assert_eq!(pair.session().id(), None);
+    assert_eq!(pair.session().last_zxid().0, 0);
+    assert_eq!(pair.session().valid_until(), None);
     let handshake = pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
     assert_eq!((handshake.session_id, handshake.last_zxid_seen.0), (SessionId(0), 0));
     assert_eq!(handshake.passwd.as_bytes(), [0; 16]);
-    assert_eq!(pair.ops(), [OpCode::Auth], "credentials go on");
-    pair.send(&reply(-4, 0, Default::default(), &[]));
-    assert_eq!(pair.ops(), [], "watches do not");
-    assert_eq!(pair.reported(), ["Connected new"]);
+    assert_eq!(pair.take_ops(), [OpCode::Auth], "credentials are kept");
+    pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]));
+    assert_eq!(pair.take_ops(), [], "watches are dropped");
+    assert_eq!(pair.take_events(), ["Connected new"]);
     assert_eq!(pair.session().config().servers.len(), 3);
 }
 
 #[test]
 fn only_a_session_that_has_expired_or_was_rejected_is_renewed() {
     let mut pair = Pair::connected();
-    assert!(!pair.app(|session| session.renew()), "while it lives");
-    pair.app(|session| session.detach().is_some());
-    assert!(!pair.app(|session| session.renew()), "after it was closed");
+    assert!(!pair.with_session(|session| session.renew()), "while it lives");
+    pair.with_session(|session| session.detach().is_some());
+    assert!(!pair.with_session(|session| session.renew()), "after it was closed");
 }
 
 #[test]
-fn a_successor_that_expires_before_it_was_up_backs_off() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.backoff.max = 5 * SECOND));
+fn sessions_that_keep_expiring_are_renewed_with_back_off() {
+    let mut pair = Pair::connected_with(config_with(|config| config.backoff.max = 5 * SECOND));
     let mut pauses = Vec::new();
     for _ in 0..5 {
         pair.expire();
-        assert!(pair.app(|session| session.renew()));
+        assert!(pair.with_session(|session| session.renew()));
         let before = pair.now;
         pair.dial();
         pauses.push(pair.now.saturating_since(before));
         pair.open();
         pair.flush();
-        pair.send(&Handshake { session: 0x77, ..Handshake::default() }.frame());
+        pair.deliver(&Handshake { session: 0x77, ..Handshake::default() }.frame());
     }
     assert!(pauses.windows(2).all(|two| two[0] < two[1]), "{pauses:?}");
 }
 
 #[test]
 fn a_pinned_request_is_refused_in_another_session_and_fails_unsent_when_that_begins() {
-    let mut pair = Pair::after_handshake(settings_with(|config| config.read_only = true), &Handshake::read_only());
+    let mut pair = Pair::after_handshake(config_with(|config| config.read_only = true), &Handshake::read_only());
     let pinned = |session| SubmitOptions { pin: Some(SessionId(session)), ..SubmitOptions::default() };
     let refused = pair.submit_with(&GetData::new("/a"), 'x', pinned(0xBAD)).unwrap_err();
     assert_eq!((refused.tag, refused.reason), ('x', SubmitErrorKind::SessionChanged));
-    pair.cut();
+    pair.disconnect();
     pair.submit_with(&GetData::new("/a"), 'a', pinned(0x5E55)).unwrap();
     pair.submit(&GetData::new("/b"), 'b');
 
     pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
 
-    assert_eq!(pair.reported(), ["Connected new read-only", "Suspended(Hangup)", "a: SessionChanged", "Connected new"]);
-    assert_eq!(pair.ask().path(), "/b");
+    assert_eq!(
+        pair.take_events(),
+        ["Connected new read-only", "Suspended(Hangup)", "a: SessionChanged", "Connected new"]
+    );
+    assert_eq!(pair.take_request().path(), "/b");
 }
 
 #[test]
 fn a_pinned_request_goes_out_when_its_session_is_resumed() {
     let mut pair = Pair::connected();
-    pair.cut();
+    pair.disconnect();
     let pinned = SubmitOptions { pin: Some(SessionId(0x5E55)), ..SubmitOptions::default() };
     pair.submit_with(&GetData::new("/a"), 'a', pinned).unwrap();
     pair.connect(&Handshake::default());
-    assert_eq!(pair.ask().path(), "/a");
+    assert_eq!(pair.take_request().path(), "/a");
 }
 
 #[test]
@@ -136,44 +147,44 @@ fn closing_sends_the_queued_requests_first_and_accepts_no_other() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/e", mode: Default::default() }, 'w', "w");
     pair.answer_next(&stat());
-    pair.reported();
+    pair.take_events();
     pair.submit(&GetData::new("/a"), 'a');
-    pair.app(|session| session.close());
+    pair.with_session(|session| session.close());
     // Neither a second call nor a new list of servers changes that.
-    pair.app(|session| session.close());
-    pair.app(|session| session.set_servers(servers("b,c")));
+    pair.with_session(|session| session.close());
+    pair.with_session(|session| session.set_servers(servers("b,c")));
     let refused = pair.submit_with(&GetData::new("/b"), 'b', SubmitOptions::default()).unwrap_err();
     assert_eq!(refused.reason, SubmitErrorKind::Ended(End::Closed));
 
-    let asked = pair.asked();
-    assert_eq!(ops(&asked), [OpCode::GetData, OpCode::CloseSession]);
-    pair.answer(&asked[0], &data(b""));
+    let sent = pair.take_requests();
+    assert_eq!(ops(&sent), [OpCode::GetData, OpCode::CloseSession]);
+    pair.answer(&sent[0], &data(b""));
     // The end of the session deletes its ephemeral nodes, and its own watches get these events
     // before the reply.
-    pair.send(&event(EventType::NodeDeleted, "/e", 7));
-    pair.answer(&asked[1], &[]);
+    pair.deliver(&event(EventType::NodeDeleted, "/e", 7));
+    pair.answer(&sent[1], &[]);
 
-    assert_eq!(pair.reported(), ["a: Ok", "w: NodeDeleted /e", "Ended(Closed)"]);
+    assert_eq!(pair.take_events(), ["a: Ok", "w: NodeDeleted /e", "Ended(Closed)"]);
     assert_eq!(pair.session().wants(), Wants::Nothing(End::Closed));
 }
 
 #[test]
 fn closing_ends_at_its_time_limit() {
-    for handed_out in [false, true] {
+    for is_sent in [false, true] {
         let mut pair = Pair::connected();
         pair.submit(&GetData::new("/a"), 'a');
-        pair.pause(SECOND);
-        pair.app(|session| session.close());
+        pair.advance_clock_only(SECOND);
+        pair.with_session(|session| session.close());
         assert!(pair.session().poll_timeout().unwrap() <= pair.now, "due at once, to learn the time");
         pair.tick();
-        if handed_out {
+        if is_sent {
             pair.flush();
         }
 
-        pair.pass_quietly(2 * SECOND);
+        pair.advance_quietly(2 * SECOND);
 
-        let sent = if handed_out { "Perhaps" } else { "No" };
-        assert_eq!(pair.reported(), [&format!("a: Ended {{ end: Closed, sent: {sent} }}"), "Ended(Closed)"]);
+        let sent = if is_sent { "Perhaps" } else { "No" };
+        assert_eq!(pair.take_events(), [&format!("a: Ended {{ end: Closed, sent: {sent} }}"), "Ended(Closed)"]);
     }
 }
 
@@ -181,15 +192,15 @@ fn closing_ends_at_its_time_limit() {
 fn a_link_that_is_lost_while_closing_ends_the_session() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
-    pair.app(|session| session.close());
+    pair.with_session(|session| session.close());
     pair.flush();
-    pair.cut();
-    assert_eq!(pair.reported(), ["a: Lost", "Suspended(Hangup)", "Ended(Closed)"]);
+    pair.disconnect();
+    assert_eq!(pair.take_events(), ["a: Lost", "Suspended(Hangup)", "Ended(Closed)"]);
 }
 
 #[test]
-fn without_a_link_that_is_up_closing_ends_the_session_at_once() {
-    let phases: [(&str, Act); 3] = [
+fn closing_before_the_handshake_ends_the_session_at_once() {
+    let phases: [(&str, Action); 3] = [
         ("offline", |_| ()),
         ("dialing", |pair| _ = pair.dial()),
         ("open", |pair| {
@@ -198,13 +209,13 @@ fn without_a_link_that_is_up_closing_ends_the_session_at_once() {
         }),
     ];
     for (phase, enter) in phases {
-        let mut pair = Pair::new(settings_with(|config| config.auth.push(AuthInfo::digest("x", "y"))));
+        let mut pair = Pair::new(config_with(|config| config.auth.push(AuthInfo::digest("x", "y"))));
         enter(&mut pair);
         pair.submit(&GetData::new("/a"), 'a');
 
-        pair.app(|session| session.close());
+        pair.with_session(|session| session.close());
 
-        assert_eq!(pair.reported(), ["a: Ended { end: Closed, sent: No }", "Ended(Closed)"], "{phase}");
+        assert_eq!(pair.take_events(), ["a: Ended { end: Closed, sent: No }", "Ended(Closed)"], "{phase}");
         assert_eq!(pair.session().wants(), Wants::Nothing(End::Closed));
     }
 }
@@ -212,78 +223,81 @@ fn without_a_link_that_is_up_closing_ends_the_session_at_once() {
 #[test]
 fn closing_during_the_handshake_tells_the_server_as_soon_as_possible() {
     for accepted in [false, true] {
-        let mut pair = Pair::new(settings_with(|config| config.auth.push(AuthInfo::digest("x", "y"))));
+        let mut pair = Pair::new(config_with(|config| config.auth.push(AuthInfo::digest("x", "y"))));
         pair.submit(&GetData::new("/a"), 'a');
-        pair.knock();
+        pair.start_handshake();
         if accepted {
-            pair.send(&Handshake::default().frame());
+            pair.deliver(&Handshake::default().frame());
         }
 
-        pair.app(|session| session.close());
-        pair.assert_quiet();
+        pair.with_session(|session| session.close());
+        pair.assert_no_events();
         if !accepted {
-            pair.send(&Handshake::default().frame());
+            pair.deliver(&Handshake::default().frame());
         }
         pair.answer_next(&[]);
 
-        assert_eq!(pair.reported(), ["Connected new"]);
-        let asked = pair.asked();
-        assert_eq!(ops(&asked), [OpCode::GetData, OpCode::CloseSession]);
-        pair.answer(&asked[0], &data(b""));
-        pair.answer(&asked[1], &[]);
-        assert_eq!(pair.reported(), ["a: Ok", "Ended(Closed)"]);
+        assert_eq!(pair.take_events(), ["Connected new"]);
+        let sent = pair.take_requests();
+        assert_eq!(ops(&sent), [OpCode::GetData, OpCode::CloseSession]);
+        pair.answer(&sent[0], &data(b""));
+        pair.answer(&sent[1], &[]);
+        assert_eq!(pair.take_events(), ["a: Ok", "Ended(Closed)"]);
     }
 }
 
 #[test]
 fn closing_during_the_handshake_ends_at_its_time_limit() {
-    let mut pair = Pair::new(settings());
-    pair.knock();
-    pair.app(|session| session.close());
+    let mut pair = Pair::new(default_config());
+    pair.start_handshake();
+    pair.with_session(|session| session.close());
     pair.tick();
-    pair.pass(2 * SECOND);
-    assert_eq!(pair.reported(), ["Ended(Closed)"]);
+    pair.advance(2 * SECOND);
+    assert_eq!(pair.take_events(), ["Ended(Closed)"]);
 }
 
 #[test]
-fn a_detached_session_is_resumed_by_another_machine() {
+fn a_detached_session_is_resumed_by_another_process() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
     pair.zxid = 0x41;
     pair.answer_next(&data(b""));
     pair.submit(&GetData::new("/b"), 'b');
 
-    let credentials = pair.app(|session| session.detach()).expect("there is a session");
+    let credentials = pair.with_session(|session| session.detach()).expect("there is a session");
 
-    assert_eq!(pair.reported(), ["a: Ok", "b: Ended { end: Closed, sent: No }", "Ended(Closed)"]);
+    assert_eq!(pair.take_events(), ["a: Ok", "b: Ended { end: Closed, sent: No }", "Ended(Closed)"]);
     let mut other = Pair::new(resuming(Some(credentials)));
     assert_eq!(other.session().valid_until(), None, "nothing is known until a server says so");
     let handshake = other.connect(&Handshake::default());
     assert_eq!((handshake.session_id, handshake.last_zxid_seen.0), (SessionId(0x5E55), 0x42));
     assert_eq!(handshake.passwd.as_bytes(), b"session-password");
-    assert_eq!(other.reported(), ["Connected resumed"]);
+    assert_eq!(other.take_events(), ["Connected resumed"]);
     other.submit(&GetData::new("/c"), 'c');
-    assert!(other.ask().xid > 2, "a commit for the first machine would pass for its reply");
+    assert!(other.take_request().xid > 2, "a reused xid could match a reply to the first process");
 }
 
 #[test]
-fn a_session_that_another_machine_cannot_resume_has_expired() {
+fn a_session_that_another_process_cannot_resume_has_expired() {
     let credentials = Pair::connected().session().session_ticket();
     let mut other = Pair::new(resuming(credentials));
     other.connect(&Handshake::refused());
-    assert_eq!(other.reported(), ["Ended(Expired)"]);
-    assert!(other.app(|session| session.renew()));
+    assert_eq!(other.take_events(), ["Ended(Expired)"]);
+    assert!(other.with_session(|session| session.renew()));
     assert_eq!(other.connect(&Handshake::default()).session_id, SessionId(0));
 }
 
 #[test]
 fn without_a_session_there_is_no_ticket() {
-    let mut pair = Pair::new(settings());
+    let mut pair = Pair::new(default_config());
     assert_eq!(pair.session().session_ticket(), None);
-    assert_eq!(pair.app(|session| session.detach()), None);
+    assert_eq!(pair.with_session(|session| session.detach()), None);
     assert_eq!(pair.session().state(), &State::Ended(End::Closed));
 }
 
 fn resuming(credentials: Option<SessionTicket>) -> Config {
-    settings_with(|config| (config.servers, config.credentials) = (servers("b"), credentials))
+    config_with(|config| {
+        config.servers = servers("b");
+        config.credentials = credentials;
+    })
 }

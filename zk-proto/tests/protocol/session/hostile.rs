@@ -1,4 +1,6 @@
 //! Servers that break the protocol, and secrets that must not appear in logs.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use allocation_counter::measure;
 use bytes::{Buf, BytesMut};
@@ -7,7 +9,7 @@ use crate::session::support::*;
 use crate::size::sized;
 
 #[test]
-fn a_length_that_cannot_be_costs_the_link_before_the_body_arrives() {
+fn an_invalid_length_causes_a_disconnect_before_the_body_arrives() {
     let cases = [
         (-1, "Suspended(Violation(Frame(Negative(-1))))"),
         (i32::MIN, "Suspended(Violation(Frame(Negative(-2147483648))))"),
@@ -18,44 +20,44 @@ fn a_length_that_cannot_be_costs_the_link_before_the_body_arrives() {
     ];
     for (len, reported) in cases {
         let mut pair = Pair::connected();
-        pair.send(&len.to_be_bytes());
-        assert_eq!(pair.reported(), [reported]);
+        pair.deliver(&len.to_be_bytes());
+        assert_eq!(pair.take_events(), [reported]);
     }
 }
 
 #[test]
-fn a_frame_shorter_than_a_header_costs_the_link() {
+fn a_frame_shorter_than_a_header_causes_a_disconnect() {
     for len in 0..16 {
         let mut pair = Pair::connected();
-        pair.send(&frame(&[0; 16][..len]));
-        let reported = pair.reported();
+        pair.deliver(&frame(&[0; 16][..len]));
+        let reported = pair.take_events();
         assert!(reported.len() == 1 && reported[0].starts_with("Suspended(Violation(Decode"), "{len}: {reported:?}");
     }
 }
 
 #[test]
-fn an_event_that_ends_early_costs_the_link() {
+fn an_event_that_ends_early_causes_a_disconnect() {
     let whole = event(EventType::NodeCreated, "/a", 7);
     for len in 16..whole.len() - 4 {
         let mut pair = Pair::connected();
-        pair.send(&frame(&whole[4..4 + len]));
-        assert!(pair.reported()[0].starts_with("Suspended(Violation(Decode"), "{len}");
+        pair.deliver(&frame(&whole[4..4 + len]));
+        assert!(pair.take_events()[0].starts_with("Suspended(Violation(Decode"), "{len}");
     }
 }
 
 #[test]
-fn bytes_behind_a_record_are_left_alone() {
+fn trailing_bytes_after_a_record_are_ignored() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/a", mode: Default::default() }, 'a', "w");
     pair.answer_next(&[0; 40]);
     let longer = [&event(EventType::NodeCreated, "/a", 7)[4..], b"from the future"].concat();
-    pair.send(&frame(&longer));
-    assert_eq!(pair.reported(), ["a: Ok", "w: NodeCreated /a"]);
+    pair.deliver(&frame(&longer));
+    assert_eq!(pair.take_events(), ["a: Ok", "w: NodeCreated /a"]);
 }
 
 #[test]
 fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and_over() {
-    let mut session: Session<char> = Session::new(settings(), [0; 32]);
+    let mut session: Session<char> = Session::new(default_config(), [0; 32]);
     let now = Instant::ORIGIN;
     session.handle_timeout(now);
     let Wants::Link { id, .. } = session.wants() else { panic!("a link is wanted") };
@@ -83,23 +85,23 @@ fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and
 }
 
 #[test]
-fn an_event_of_a_million_levels_does_not_take_a_million_long_looks() {
+fn a_path_of_a_million_levels_does_not_take_quadratic_time() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/app", mode: AddWatchMode::PersistentRecursive }, 'a', "w");
     pair.answer_next(&stat());
-    pair.reported();
+    pair.take_events();
     let deep = "/app".to_owned() + &"/a".repeat(sized(50_000, 1_000_000));
 
-    pair.send(&event(EventType::NodeDataChanged, &deep, 7));
-    pair.send(&event(EventType::NodeDataChanged, &deep.replace("/app/", "/other/"), 8));
+    pair.deliver(&event(EventType::NodeDataChanged, &deep, 7));
+    pair.deliver(&event(EventType::NodeDataChanged, &deep.replace("/app/", "/other/"), 8));
 
-    assert_eq!(pair.reported(), [format!("w: NodeDataChanged {deep}")]);
+    assert_eq!(pair.take_events(), [format!("w: NodeDataChanged {deep}")]);
 }
 
 #[test]
-fn nothing_secret_shows() {
+fn debug_output_contains_no_secrets() {
     let secrets = ["session-password", "bob:hidden", "hidden"];
-    let mut config = settings();
+    let mut config = default_config();
     config.auth.push(AuthInfo::digest("bob", "hidden"));
     let mut pair = Pair::new(config.clone());
     let mut shown = vec![format!("{config:?}"), format!("{:?}", pair.session())];
@@ -107,25 +109,26 @@ fn nothing_secret_shows() {
     pair.open();
     let link = pair.link_id();
     let now = pair.now;
-    for step in ["greeting", "auth", "again"] {
-        shown.push(pair.app(|session| format!("{:?}", session.poll_transmit(link, now).map(seen))));
-        let next = if step == "greeting" { Handshake::default().frame() } else { reply(-4, 0, ErrorCode::Ok, &[]) };
+    for step in ["handshake", "auth", "again"] {
+        shown.push(pair.with_session(|session| format!("{:?}", session.poll_transmit(link, now).map(log_line))));
+        let next =
+            if step == "handshake" { Handshake::default().frame() } else { reply(AUTH_XID, 0, ErrorCode::Ok, &[]) };
         if step != "again" {
-            pair.send(&next);
+            pair.deliver(&next);
         }
         shown.push(format!("{:?} {:?}", pair.session(), pair.session().state()));
     }
     shown.push(format!("{:?}", pair.session().session_ticket().expect("there is a session")));
-    shown.push(format!("{:?}", settings_with(|config| config.credentials = pair.session().session_ticket())));
-    pair.cut();
+    shown.push(format!("{:?}", config_with(|config| config.credentials = pair.session().session_ticket())));
+    pair.disconnect();
     pair.dial();
     pair.open();
     let link = pair.link_id();
-    shown.push(pair.app(|session| format!("{:?}", session.poll_transmit(link, now).map(seen))));
-    pair.cut();
-    shown.push(format!("{:?}", pair.knock()));
-    pair.send(&Handshake::default().frame());
-    shown.push(format!("{:?}", pair.ask().record::<AuthPacket>()));
+    shown.push(pair.with_session(|session| format!("{:?}", session.poll_transmit(link, now).map(log_line))));
+    pair.disconnect();
+    shown.push(format!("{:?}", pair.start_handshake()));
+    pair.deliver(&Handshake::default().frame());
+    shown.push(format!("{:?}", pair.take_request().record::<AuthPacket>()));
     shown.push(format!("{:?}", zk_proto::sasl::Step::Send("hidden".into())));
     shown.push(format!("{:?}", zk_proto::sasl::Step::SendLast("hidden".into())));
 
@@ -135,6 +138,6 @@ fn nothing_secret_shows() {
 }
 
 /// Formats a transmit as a log would.
-fn seen(transmit: zk_proto::Transmit) -> String {
+fn log_line(transmit: zk_proto::Transmit) -> String {
     format!("{transmit:?} of {} bytes", transmit.remaining())
 }

@@ -1,5 +1,7 @@
-//! Deliberate mistakes that a simulator of whole clients rarely notices: a client distributes all
-//! events of one read at once, so a caller that finds the reply mostly finds the event too.
+//! Checks that a session test catches an injected bug (`--cfg zk_broken`).
+//!
+//! The simulator rarely catches this one: a client dispatches all events of one read together, so a
+//! caller that sees the reply usually sees the event too.
 
 use std::panic::catch_unwind;
 

@@ -1,8 +1,8 @@
-//! Tests of the session's guarantees and of known traps, using only bytes and virtual time.
+//! Tests of the sans-IO session, using only bytes and virtual time.
 //!
-//! The folders are those of `src/session`: connections are in `link`, then there are `requests` and
-//! `watches`. What concerns all of these is beside them. Begin with `requests/order.rs`, and with
-//! `support`, which runs two sessions at once: one of them gets each byte alone.
+//! The folders mirror `src/session`: `link` (connections), `requests` and `watches`. The other
+//! files span all three. Begin with the harness in `support/pair.rs`, then read
+//! `requests/order.rs`.
 
 mod chroot;
 mod ending;

@@ -1,4 +1,7 @@
-//! How long a session is certain to be alive, and what a lost link means for it.
+//! `Session::valid_until`, the time until which the session cannot have expired, and the session's
+//! states during an outage.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use crate::session::support::*;
 
@@ -6,105 +9,118 @@ use crate::session::support::*;
 const VALID: Duration = Duration::from_millis(22_500);
 
 #[test]
-fn validity_counts_from_the_moment_the_latest_answered_message_was_handed_out() {
-    let mut pair = Pair::new(settings());
+fn validity_counts_from_when_the_last_answered_request_was_sent() {
+    let mut pair = Pair::new(default_config());
     assert_eq!(pair.session().valid_until(), None, "before the first link");
-    pair.knock();
+    pair.start_handshake();
     let accepted = pair.now;
-    pair.pass(3 * SECOND);
-    pair.send(&Handshake::default().frame());
-    assert_eq!(valid(&pair), accepted + VALID, "the greeting");
+    pair.advance(3 * SECOND);
+    pair.deliver(&Handshake::default().frame());
+    assert_eq!(validity_of(&pair), accepted + VALID, "the handshake");
 
-    pair.pass(2 * SECOND);
+    pair.advance(2 * SECOND);
     pair.submit(&GetData::new("/a"), 'a');
-    pair.pass(SECOND);
-    let asked = pair.ask();
-    let handed_out = pair.now;
-    pair.pass(SECOND);
-    assert_eq!(valid(&pair), accepted + VALID, "it is not answered");
-    pair.answer(&asked, &data(b""));
-    assert_eq!(valid(&pair), handed_out + VALID, "a request");
+    pair.advance(SECOND);
+    let sent = pair.take_request();
+    let sent_at = pair.now;
+    pair.advance(SECOND);
+    assert_eq!(validity_of(&pair), accepted + VALID, "it is not answered");
+    pair.answer(&sent, &data(b""));
+    assert_eq!(validity_of(&pair), sent_at + VALID, "a request");
 
-    pair.pass(9 * SECOND);
+    pair.advance(9 * SECOND);
     pair.flush();
     let pinged = pair.now;
-    pair.pass(4 * SECOND);
+    pair.advance(4 * SECOND);
     pair.pong();
-    assert_eq!(valid(&pair), pinged + VALID, "a ping");
+    assert_eq!(validity_of(&pair), pinged + VALID, "a ping");
 }
 
 #[test]
-fn validity_is_not_extended_by_anything_that_does_not_prove_that_the_server_heard_us() {
+fn events_auth_replies_and_partial_frames_do_not_extend_validity() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/a", mode: Default::default() }, 'a', "w");
     pair.answer_next(&[0; 4]);
-    let before = valid(&pair);
-    pair.pass(5 * SECOND);
+    let before = validity_of(&pair);
+    pair.advance(5 * SECOND);
 
-    pair.send(&event(EventType::NodeDataChanged, "/a", 7));
-    assert_eq!(valid(&pair), before, "an event");
-    pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'x').unwrap());
+    pair.deliver(&event(EventType::NodeDataChanged, "/a", 7));
+    assert_eq!(validity_of(&pair), before, "an event");
+    pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'x').unwrap());
     pair.flush();
-    pair.send(&reply(-4, 0, ErrorCode::Ok, &[]));
-    assert_eq!(valid(&pair), before, "credentials do not touch the session");
+    pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]));
+    assert_eq!(validity_of(&pair), before, "credentials do not touch the session");
     pair.submit(&GetData::new("/a"), 'b');
-    let asked = pair.asked().pop().unwrap();
-    let whole = reply(asked.xid, 9, ErrorCode::Ok, &data(&[0; 100]));
-    pair.send(&whole[..50]);
-    assert_eq!(valid(&pair), before, "bytes");
-    pair.cut();
-    assert_eq!(valid(&pair), before, "a lost link");
-    pair.knock();
-    assert_eq!(valid(&pair), before, "a link that is open");
+    let sent = pair.take_requests().pop().unwrap();
+    let whole = reply(sent.xid, 9, ErrorCode::Ok, &data(&[0; 100]));
+    pair.deliver(&whole[..50]);
+    assert_eq!(validity_of(&pair), before, "bytes");
+    pair.disconnect();
+    assert_eq!(validity_of(&pair), before, "a lost link");
+    pair.start_handshake();
+    assert_eq!(validity_of(&pair), before, "a link that is open");
 }
 
 #[test]
-fn an_answer_that_the_session_is_over_proves_nothing() {
+fn an_expired_or_moved_reply_does_not_extend_validity() {
     for error in [ErrorCode::SessionExpired, ErrorCode::SessionMoved] {
         let mut pair = Pair::connected();
-        let before = valid(&pair);
-        pair.pass(5 * SECOND);
+        let before = validity_of(&pair);
+        pair.advance(5 * SECOND);
         pair.submit(&GetData::new("/a"), 'a');
         pair.refuse_next(error);
-        assert_eq!(valid(&pair), before, "{error}");
+        assert_eq!(validity_of(&pair), before, "{error}");
     }
 }
 
 #[test]
-fn a_read_only_server_proves_nothing_of_a_session_of_the_whole_ensemble() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.read_only = true));
-    let before = valid(&pair);
-    pair.pass(5 * SECOND);
-    pair.cut();
+fn a_read_only_server_does_not_extend_a_global_session() {
+    let mut pair = Pair::connected_with(config_with(|config| config.read_only = true));
+    let before = validity_of(&pair);
+    pair.advance(5 * SECOND);
+    pair.disconnect();
     pair.connect(&Handshake::read_only());
     pair.complete_read("/a", 'a');
-    assert_eq!(valid(&pair), before);
+    assert_eq!(validity_of(&pair), before);
 }
 
 #[test]
-fn an_old_answer_does_not_take_back_what_a_newer_one_has_proved() {
+fn a_reply_to_an_older_request_does_not_shorten_validity() {
     let mut pair = Pair::connected();
-    let asked = pair.send_read("/a", 'a');
-    pair.pass(10 * SECOND);
+    let sent = pair.send_read("/a", 'a');
+    pair.advance(10 * SECOND);
     pair.flush();
     let pinged = pair.now;
     pair.pong();
-    assert_eq!(valid(&pair), pinged + VALID);
+    assert_eq!(validity_of(&pair), pinged + VALID);
 
-    pair.answer(&asked, &data(b""));
+    pair.answer(&sent, &data(b""));
 
-    assert_eq!(valid(&pair), pinged + VALID);
+    assert_eq!(validity_of(&pair), pinged + VALID);
 }
 
 #[test]
 fn the_margin_can_be_chosen() {
-    for (margin, valid_for, silent_ms) in [(0, 30, 20_000), (10, 20, 17_500), (60, 0, 12_500)] {
-        let mut pair = Pair::connected_with(settings_with(|config| config.validity_margin = Some(margin * SECOND)));
-        assert_eq!(valid(&pair), pair.now + valid_for * SECOND);
-        for _ in 0..silent_ms / 500 {
+    #[derive(Debug)]
+    struct Case {
+        margin_secs: u32,
+        valid_secs: u32,
+        disconnects_after_ms: u32,
+    }
+    let cases = [
+        Case { margin_secs: 0, valid_secs: 30, disconnects_after_ms: 20_000 },
+        Case { margin_secs: 10, valid_secs: 20, disconnects_after_ms: 17_500 },
+        Case { margin_secs: 60, valid_secs: 0, disconnects_after_ms: 12_500 },
+    ];
+    for case in cases {
+        println!("{case:?}");
+        let Case { margin_secs, valid_secs, disconnects_after_ms } = case;
+        let mut pair = Pair::connected_with(config_with(|config| config.validity_margin = Some(margin_secs * SECOND)));
+        assert_eq!(validity_of(&pair), pair.now + valid_secs * SECOND);
+        for _ in 0..disconnects_after_ms / 500 {
             assert!(matches!(pair.session().state(), State::Connected { .. }));
             pair.flush();
-            pair.pass(SECOND / 2);
+            pair.advance(SECOND / 2);
         }
         assert!(!matches!(pair.session().state(), State::Connected { .. }), "a silent server is left");
     }
@@ -113,9 +129,9 @@ fn the_margin_can_be_chosen() {
 #[test]
 fn a_session_is_suspended_then_presumed_lost_and_yet_may_be_resumed() {
     let mut pair = Pair::connected();
-    let until = valid(&pair);
-    pair.pass(3 * SECOND);
-    pair.cut();
+    let until = validity_of(&pair);
+    pair.advance(3 * SECOND);
+    pair.disconnect();
     let State::Suspended { valid_until, .. } = pair.session().state().clone() else { panic!("suspended") };
     assert_eq!(valid_until, until);
 
@@ -124,16 +140,16 @@ fn a_session_is_suspended_then_presumed_lost_and_yet_may_be_resumed() {
             pair.session().state(),
             &State::Suspended { cause: zk_proto::session::DisconnectReason::Hangup, valid_until }
         );
-        pair.pass(SECOND);
+        pair.advance(SECOND);
         if pair.link().is_some() {
-            pair.cut();
+            pair.disconnect();
         }
     }
     assert_eq!(pair.session().state(), &State::PresumedLost);
-    pair.reported();
+    pair.take_events();
 
     pair.connect(&Handshake::default());
-    assert_eq!(pair.reported(), ["Connected resumed"]);
+    assert_eq!(pair.take_events(), ["Connected resumed"]);
 }
 
 #[test]
@@ -141,27 +157,27 @@ fn an_outage_of_ten_timeouts_ends_no_session() {
     let mut pair = Pair::connected();
     let end = pair.now + 300 * SECOND;
     while pair.now < end {
-        pair.cut();
+        pair.disconnect();
         pair.dial();
     }
 
     pair.connect(&Handshake::default());
 
-    let reported = pair.reported();
+    let reported = pair.take_events();
     assert_eq!(reported.iter().filter(|line| *line == "PresumedLost").count(), 1);
     assert_eq!(reported.last().map(String::as_str), Some("Connected resumed"));
 }
 
 #[test]
-fn an_outage_ends_the_session_where_that_is_asked_for() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.give_up_after = Some(40 * SECOND)));
-    pair.pass(5 * SECOND);
-    pair.cut();
+fn give_up_after_ends_the_session_during_an_outage() {
+    let mut pair = Pair::connected_with(config_with(|config| config.give_up_after = Some(40 * SECOND)));
+    pair.advance(5 * SECOND);
+    pair.disconnect();
     let lost = pair.now;
     while pair.session().state() != &State::Ended(End::Expired) {
         assert!(pair.now < lost + 40 * SECOND);
         if pair.link().is_some() {
-            pair.cut();
+            pair.disconnect();
         }
         let due = pair.session().poll_timeout().unwrap();
         pair.now = due;
@@ -172,12 +188,12 @@ fn an_outage_ends_the_session_where_that_is_asked_for() {
 
 #[test]
 fn an_outage_that_is_over_in_time_does_not_count_for_the_next() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.give_up_after = Some(40 * SECOND)));
+    let mut pair = Pair::connected_with(config_with(|config| config.give_up_after = Some(40 * SECOND)));
     for _ in 0..5 {
-        pair.cut();
-        pair.pass(25 * SECOND);
+        pair.disconnect();
+        pair.advance(25 * SECOND);
         if pair.link().is_some() {
-            pair.cut();
+            pair.disconnect();
         }
         pair.connect(&Handshake::default());
     }
@@ -185,30 +201,30 @@ fn an_outage_that_is_over_in_time_does_not_count_for_the_next() {
 }
 
 #[test]
-fn time_that_goes_back_stands_still() {
+fn an_earlier_timestamp_is_ignored() {
     let mut pair = Pair::connected();
-    pair.pass(7 * SECOND);
+    pair.advance(7 * SECOND);
     let before = pair.session().poll_timeout();
 
     let earlier = Instant::ORIGIN;
-    pair.app(|session| session.handle_timeout(earlier));
+    pair.with_session(|session| session.handle_timeout(earlier));
     assert_eq!(pair.session().poll_timeout(), before);
     pair.submit(&GetData::new("/a"), 'a');
     let link = pair.link_id();
-    pair.app(|session| session.poll_transmit(link, earlier).is_some());
+    pair.with_session(|session| session.poll_transmit(link, earlier).is_some());
     assert_eq!(pair.session().poll_timeout(), before.map(|at| at + 7 * SECOND), "sent now, not then");
-    pair.app(|session| session.handle_disconnected(link, earlier));
+    pair.with_session(|session| session.handle_disconnected(link, earlier));
     assert!(pair.session().poll_timeout().is_none_or(|at| at > pair.now - SECOND));
 }
 
 #[test]
-fn the_timeout_in_force_is_what_counts_and_not_the_one_asked_for() {
-    let mut pair = Pair::new(settings_with(|config| config.session_timeout = 300 * SECOND));
+fn validity_uses_the_negotiated_timeout() {
+    let mut pair = Pair::new(config_with(|config| config.session_timeout = 300 * SECOND));
     pair.connect(&Handshake { timeout_ms: 4_000, ..Handshake::default() });
-    assert_eq!(valid(&pair), pair.now + 3 * SECOND);
+    assert_eq!(validity_of(&pair), pair.now + 3 * SECOND);
 }
 
-fn valid(pair: &Pair) -> Instant {
+fn validity_of(pair: &Pair) -> Instant {
     pair.session().valid_until().expect("a session that was up has a validity")
 }
 
@@ -216,13 +232,13 @@ fn valid(pair: &Pair) -> Instant {
 fn a_server_that_got_no_result_from_its_leader_confirms_nothing() {
     for code in [ErrorCode::ConnectionLoss, ErrorCode::OperationTimeout] {
         let mut pair = Pair::connected();
-        let before = valid(&pair);
-        pair.pass(SECOND);
+        let before = validity_of(&pair);
+        pair.advance(SECOND);
         pair.submit(&GetData::new("/a"), 'a');
 
         pair.refuse_next(code);
 
         assert!(matches!(pair.session().state(), State::Suspended { .. }), "{code}");
-        assert_eq!(valid(&pair), before);
+        assert_eq!(validity_of(&pair), before);
     }
 }

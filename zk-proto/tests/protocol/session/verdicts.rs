@@ -1,12 +1,12 @@
-//! Checks the causes that the session reports: the tests simulate each cause, alone and in pairs,
-//! with random durations, timeouts and numbers of servers.
+//! Checks the session's *verdict* on a lost connection: the cause in its [`SessionReport`]. The
+//! tests simulate each cause, alone and in pairs, with random durations, timeouts and numbers of
+//! servers.
 //!
 //! ```text
 //! VERDICTS=300 cargo test -p zk-proto --all-features --test protocol verdicts -- --nocapture
 //! ```
 //!
-//! prints how often which cause was named, in 300 worlds for each cause, and why where it was
-//! wrong.
+//! prints how often each cause was reported, in 300 runs for each fault, and every wrong report.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use bytes::{Buf, BytesMut};
 use zk_proto::{Delivery, session::SessionReport, wire::split_frame};
 
 use crate::session::support::*;
-use crate::session_random::worlds::Rng;
+use crate::session_random::model::Rng;
 use crate::size::sized;
 
 /// Something that goes wrong.
@@ -33,7 +33,7 @@ enum Fault {
     /// The servers have no leader.
     NoLeader,
     /// Connections are closed, and name servers do not answer.
-    NoNames,
+    NoDns,
     /// An operator closes the session.
     Killed,
     /// A load balancer closes the connection.
@@ -48,13 +48,13 @@ impl Fault {
         Self::NoNetwork,
         Self::Stopped,
         Self::NoLeader,
-        Self::NoNames,
+        Self::NoDns,
         Self::Killed,
         Self::Closed,
     ];
 
     /// Returns the names of the causes that are right.
-    fn right(self) -> &'static [&'static str] {
+    fn correct_causes(self) -> &'static [&'static str] {
         match self {
             Self::Stall => &["program-stalled"],
             Self::Suspension => &["machine-suspended"],
@@ -62,7 +62,7 @@ impl Fault {
             Self::NoNetwork => &["network-lost", "server-unreachable"],
             Self::Stopped => &["servers-down"],
             Self::NoLeader => &["no-quorum", "election-too-long"],
-            Self::NoNames => &["step-too-slow"],
+            Self::NoDns => &["step-too-slow"],
             Self::Killed => &["ended-by-server"],
             Self::Closed => &["server-closed"],
         }
@@ -70,31 +70,31 @@ impl Fault {
 
     /// Returns whether connections that are open are closed when it begins.
     fn closes(self) -> bool {
-        matches!(self, Self::Stopped | Self::NoLeader | Self::NoNames | Self::Killed | Self::Closed)
+        matches!(self, Self::Stopped | Self::NoLeader | Self::NoDns | Self::Killed | Self::Closed)
     }
 }
 
-/// A trouble from one point in time to another, by the wall clock.
+/// The wall-clock interval during which a fault is active.
 #[derive(Clone, Copy, Debug)]
-struct Window {
+struct FaultPeriod {
     fault: Fault,
     from: Duration,
     to: Duration,
 }
 
-/// One client and its servers.
-struct World {
+/// A session, a minimal model of its servers, and a schedule of faults.
+struct FaultySession {
     session: Session<(), ()>,
     timeout: Duration,
-    windows: Vec<Window>,
+    periods: Vec<FaultPeriod>,
     wall: Duration,
     /// How long the machine was suspended so far.
     asleep: Duration,
     link: Option<Link>,
-    /// When a server last heard the client.
-    heard: Duration,
+    /// When a server last received a message from the client.
+    last_contact: Duration,
     is_killed: bool,
-    /// Whether the system tells which bytes were acknowledged.
+    /// Whether the operating system reports which bytes were acknowledged.
     knows_delivery: bool,
     retransmissions: u32,
 }
@@ -106,17 +106,17 @@ struct Link {
     sent: BytesMut,
 }
 
-impl World {
+impl FaultySession {
     fn new(faults: &[Fault], seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let timeout = MS * u32::try_from(4_000 + rng.below(26_000)).unwrap();
         let mut config = Config::new(servers(rng.choose(&["a,b", "a,b,c", "a,b,c,d,e"])));
         config.session_timeout = timeout;
         let mut from = timeout + timeout * u32::try_from(rng.below(100)).unwrap() / 100;
-        let mut windows = Vec::new();
+        let mut periods = Vec::new();
         for fault in faults {
             let length = timeout * u32::try_from(110 + rng.below(190)).unwrap() / 100;
-            windows.push(Window { fault: *fault, from, to: from + length });
+            periods.push(FaultPeriod { fault: *fault, from, to: from + length });
             // The next one begins in the middle of this one, or when it is over.
             from += length * u32::try_from(50 + rng.below(51)).unwrap() / 100;
         }
@@ -125,11 +125,11 @@ impl World {
         Self {
             session: Session::new(config, bytes),
             timeout,
-            windows,
+            periods,
             wall: Duration::ZERO,
             asleep: Duration::ZERO,
             link: None,
-            heard: Duration::ZERO,
+            last_contact: Duration::ZERO,
             is_killed: false,
             knows_delivery: seed % 2 == 0,
             retransmissions: 3,
@@ -137,7 +137,7 @@ impl World {
     }
 
     fn has(&self, fault: Fault) -> bool {
-        self.windows.iter().any(|window| window.fault == fault && (window.from..window.to).contains(&self.wall))
+        self.periods.iter().any(|period| period.fault == fault && (period.from..period.to).contains(&self.wall))
     }
 
     fn now(&self) -> Instant {
@@ -146,43 +146,43 @@ impl World {
 
     /// Runs until the first loss is over, and returns the report on it.
     fn run(&mut self) -> Option<SessionReport> {
-        let end = self.windows.last()?.to + 3 * self.timeout;
+        let end = self.periods.last()?.to + 3 * self.timeout;
         while self.wall < end {
-            self.turn();
+            self.run_once();
             while self.session.poll_event().is_some() {}
             let is_settled = matches!(self.session.state(), State::Connected { .. } | State::Ended(_));
             if let Some(report) = self.session.last_loss().filter(|_| is_settled) {
                 return Some(report);
             }
             let next = [self.session.poll_timeout().map(|due| self.asleep + due.saturating_since(Instant::ORIGIN))];
-            let bounds = self.windows.iter().flat_map(|window| [window.from, window.to]);
+            let bounds = self.periods.iter().flat_map(|period| [period.from, period.to]);
             let next = bounds.map(Some).chain(next).flatten().filter(|at| *at > self.wall).min();
             self.advance(next.unwrap_or(end));
         }
         None
     }
 
-    /// Goes on to that time, or to the end of what keeps the client from running.
+    /// Advances to `to`, and further to the end of any stall or suspension.
     fn advance(&mut self, to: Duration) {
         let before = self.wall;
         self.wall = to;
-        for window in self.windows.clone().iter().filter(|window| window.from == to) {
-            self.is_killed |= window.fault == Fault::Killed;
-            if window.fault.closes() && (self.has_session() || window.fault != Fault::Killed) {
+        for period in self.periods.clone().iter().filter(|period| period.from == to) {
+            self.is_killed |= period.fault == Fault::Killed;
+            if period.fault.closes() && (self.has_session() || period.fault != Fault::Killed) {
                 self.close();
             }
         }
         if self.has(Fault::NoLeader) {
             // A new leader gives each session its whole timeout again.
-            self.heard = self.windows.iter().rfind(|window| window.fault == Fault::NoLeader).unwrap().to;
+            self.last_contact = self.periods.iter().rfind(|period| period.fault == Fault::NoLeader).unwrap().to;
         }
-        while let Some(window) = self.windows.iter().copied().find(|window| {
-            matches!(window.fault, Fault::Stall | Fault::Suspension) && (window.from..window.to).contains(&self.wall)
+        while let Some(period) = self.periods.iter().copied().find(|period| {
+            matches!(period.fault, Fault::Stall | Fault::Suspension) && (period.from..period.to).contains(&self.wall)
         }) {
-            if window.fault == Fault::Suspension {
-                self.asleep += window.to - self.wall;
+            if period.fault == Fault::Suspension {
+                self.asleep += period.to - self.wall;
             }
-            self.wall = window.to;
+            self.wall = period.to;
         }
         if self.has(Fault::SilentServers) || self.has(Fault::NoNetwork) || self.wall == before {
             return;
@@ -201,7 +201,7 @@ impl World {
     }
 
     fn is_expired(&self) -> bool {
-        self.is_killed || self.wall.saturating_sub(self.heard) > self.timeout
+        self.is_killed || self.wall.saturating_sub(self.last_contact) > self.timeout
     }
 
     fn close(&mut self) {
@@ -210,8 +210,8 @@ impl World {
         }
     }
 
-    /// One turn of the loop that drives the session.
-    fn turn(&mut self) {
+    /// Runs one iteration of the event loop.
+    fn run_once(&mut self) {
         loop {
             let now = self.now();
             if self.session.poll_timeout().is_some_and(|due| due <= now) {
@@ -232,7 +232,7 @@ impl World {
         }
     }
 
-    /// Tells the session, if it has given up the connection, what became of the last bytes.
+    /// After the session has abandoned a connection, reports whether TCP delivered its last bytes.
     fn report_delivery(&mut self) {
         let Some(Link { id, has_session: true, .. }) = self.link else { return };
         let is_wanted = matches!(self.session.wants(), Wants::Link { id: wanted, .. } if wanted == id);
@@ -248,7 +248,7 @@ impl World {
 
     fn dial(&mut self, id: LinkId, now: Instant) {
         self.session.handle_stage(id, Stage::Lookup, now);
-        if self.has(Fault::NoNames) {
+        if self.has(Fault::NoDns) {
             return;
         }
         self.session.handle_stage(id, Stage::Connect { addresses: 1 }, now);
@@ -273,92 +273,97 @@ impl World {
         }
         while let Some(link) = &mut self.link {
             let Ok(Some(_)) = split_frame(&mut link.sent, usize::MAX) else { return };
-            let handshake = Handshake {
-                timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap(),
-                ..if is_expired && self.session.id().is_some() { Handshake::refused() } else { Handshake::default() }
+            let handshake = if is_expired && self.session.id().is_some() {
+                Handshake::refused()
+            } else {
+                Handshake { timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap(), ..Handshake::default() }
             };
-            let handshake =
-                Handshake { timeout_ms: if handshake.session == 0 { 0 } else { handshake.timeout_ms }, ..handshake };
-            let answer = if link.has_session { reply(-2, 0, ErrorCode::Ok, &[]) } else { handshake.frame() };
+            let answer = if link.has_session { reply(PING_XID, 0, ErrorCode::Ok, &[]) } else { handshake.frame() };
             link.has_session = true;
-            self.heard = self.heard.max(self.wall);
+            self.last_contact = self.last_contact.max(self.wall);
             self.session.handle_input(id, &mut BytesMut::from(&answer[..]), now);
         }
     }
 }
 
-/// How the reports on some troubles turned out.
+/// Counts of the reports for one combination of faults.
 #[derive(Default)]
-struct Row {
+struct Tally {
     named: BTreeMap<&'static str, u32>,
     right: u32,
     wrong_with_certainty: u32,
-    all: u32,
+    total: u32,
 }
 
-/// How many worlds there are for each cause. Pairs get a tenth.
-fn worlds() -> u64 {
-    std::env::var("VERDICTS").map_or(sized(10, 100), |worlds| worlds.parse().expect("VERDICTS is a number"))
+/// Returns the number of runs for each fault. Pairs of faults get a tenth.
+fn runs_per_fault() -> u64 {
+    std::env::var("VERDICTS").map_or(sized(10, 100), |runs| runs.parse().expect("VERDICTS is a number"))
 }
 
-fn try_out(faults: &[Fault], worlds: u64) -> Row {
-    let mut row = Row::default();
-    for seed in 0..worlds {
-        let Some(report) = World::new(faults, seed).run() else { continue };
+fn simulate(faults: &[Fault], runs: u64) -> Tally {
+    let mut tally = Tally::default();
+    for seed in 0..runs {
+        let Some(report) = FaultySession::new(faults, seed).run() else { continue };
         let name = report.cause.name();
-        let is_right = faults.iter().any(|fault| fault.right().contains(&name));
-        row.all += 1;
-        row.right += u32::from(is_right);
-        row.wrong_with_certainty += u32::from(!is_right && report.is_certain);
-        *row.named.entry(name).or_default() += 1;
+        let is_right = faults.iter().any(|fault| fault.correct_causes().contains(&name));
+        tally.total += 1;
+        tally.right += u32::from(is_right);
+        tally.wrong_with_certainty += u32::from(!is_right && report.is_certain);
+        *tally.named.entry(name).or_default() += 1;
         if !is_right {
             println!("{faults:?}, seed {seed}: {report:#}\n");
         }
     }
-    row
+    tally
 }
 
-fn print(faults: &[Fault], row: &Row) {
+fn print(faults: &[Fault], tally: &Tally) {
     let names: Vec<String> = faults.iter().map(|fault| format!("{fault:?}")).collect();
-    let named: Vec<String> = row.named.iter().map(|(name, count)| format!("{name} {count}")).collect();
-    println!("| {} | {} of {} | {} |", names.join(" + "), row.right, row.all, named.join(", "));
+    let named: Vec<String> = tally.named.iter().map(|(name, count)| format!("{name} {count}")).collect();
+    println!("| {} | {} of {} | {} |", names.join(" + "), tally.right, tally.total, named.join(", "));
 }
 
 #[test]
 fn verdicts_name_the_cause_that_was_made_to_happen() {
     println!("| what went wrong | named | as |\n|---|---|---|");
     for fault in Fault::ALL {
-        let row = try_out(&[fault], worlds());
-        print(&[fault], &row);
-        assert!(u64::from(row.all) * 100 >= worlds() * 95, "{fault:?} costs a connection: {}", row.all);
-        assert!(row.right * 100 >= row.all * 95, "{fault:?}");
-        assert_eq!(row.wrong_with_certainty, 0, "{fault:?}");
+        let tally = simulate(&[fault], runs_per_fault());
+        print(&[fault], &tally);
+        assert!(
+            u64::from(tally.total) * 100 >= runs_per_fault() * 95,
+            "{fault:?} causes a disconnect: {}",
+            tally.total
+        );
+        assert!(tally.right * 100 >= tally.total * 95, "{fault:?}");
+        assert_eq!(tally.wrong_with_certainty, 0, "{fault:?}");
     }
 }
 
 #[test]
 fn verdicts_name_one_of_two_causes() {
     println!("| what went wrong | named | as |\n|---|---|---|");
-    let mut all = Row::default();
+    let mut overall = Tally::default();
     for first in Fault::ALL {
         for second in Fault::ALL.into_iter().filter(|second| *second != first) {
-            let row = try_out(&[first, second], worlds().div_ceil(10));
-            print(&[first, second], &row);
-            all.all += row.all;
-            all.right += row.right;
-            all.wrong_with_certainty += row.wrong_with_certainty;
+            let tally = simulate(&[first, second], runs_per_fault().div_ceil(10));
+            print(&[first, second], &tally);
+            overall.total += tally.total;
+            overall.right += tally.right;
+            overall.wrong_with_certainty += tally.wrong_with_certainty;
         }
     }
-    println!("{} of {}, {} wrong with certainty", all.right, all.all, all.wrong_with_certainty);
-    assert!(all.right * 100 >= all.all * 95);
-    assert_eq!(all.wrong_with_certainty, 0);
+    println!("{} of {}, {} wrong with certainty", overall.right, overall.total, overall.wrong_with_certainty);
+    assert!(overall.right * 100 >= overall.total * 95);
+    assert_eq!(overall.wrong_with_certainty, 0);
 }
 
 #[test]
-fn bytes_that_are_still_on_their_way_change_no_verdict() {
+fn unacknowledged_bytes_without_retransmissions_change_no_verdict() {
     for seed in 0..20 {
         let verdict = |knows_delivery| {
-            let report = World { knows_delivery, retransmissions: 0, ..World::new(&[Fault::NoNetwork], seed) }.run();
+            let report =
+                FaultySession { knows_delivery, retransmissions: 0, ..FaultySession::new(&[Fault::NoNetwork], seed) }
+                    .run();
             report.map(|report| (report.cause.name(), report.is_certain))
         };
 
@@ -368,7 +373,7 @@ fn bytes_that_are_still_on_their_way_change_no_verdict() {
 
 #[test]
 fn a_report_says_probably_only_if_it_is_not_certain() {
-    let mut report = World::new(&[Fault::Stopped], 0).run().unwrap();
+    let mut report = FaultySession::new(&[Fault::Stopped], 0).run().unwrap();
     for is_certain in [true, false] {
         report.is_certain = is_certain;
 

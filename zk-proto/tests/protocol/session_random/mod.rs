@@ -1,12 +1,12 @@
-//! Sessions in random worlds: requests, watches, lost links, bytes in any pieces, time in any
-//! steps, calls in any order.
+//! Randomized tests of the session: requests, watches, disconnects, partial reads and timeouts in
+//! any order.
 //!
-//! Each seed gives another world, which runs twice. The outputs of both runs must be identical. A
-//! failure prints its seed. The environment variable `SEED` selects a single seed, or a range such
-//! as `0..30000`. `.ci/nightly` runs other ranges than CI.
+//! Each seed runs twice, and both runs must produce the same output. A failure prints its seed. The
+//! environment variable `SEED` selects a single seed, or a range such as `0..30000`. `.ci/nightly`
+//! runs other ranges than CI.
 
-#[allow(dead_code, unused_imports, reason = "the fuzz targets use the other parts")]
-pub(crate) mod worlds;
+#[allow(dead_code, unused_imports, reason = "only the fuzz checks use some parts")]
+pub(crate) mod model;
 
 use std::{
     env,
@@ -14,7 +14,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
 };
 
-use worlds::{Rng, ServerBehaviour, World};
+use model::{RandomRun, Rng, ServerBehaviour};
 
 use crate::size::sized;
 
@@ -38,7 +38,7 @@ fn seeds(count: u64) -> Range<u64> {
 }
 
 fn run(seed: u64, behaviour: ServerBehaviour) {
-    let once = || catch_unwind(AssertUnwindSafe(|| World::new(Rng::new(seed), behaviour).run()));
+    let once = || catch_unwind(AssertUnwindSafe(|| RandomRun::new(Rng::new(seed), behaviour).run()));
     let transcripts = [once(), once()].map(|outcome| {
         outcome.unwrap_or_else(|panic| {
             eprintln!("seed {seed}, {behaviour:?}");
@@ -47,5 +47,5 @@ fn run(seed: u64, behaviour: ServerBehaviour) {
     });
     let [first, second] = &transcripts;
     let differs = first.lines().zip(second.lines()).find(|(first, second)| first != second);
-    assert_eq!(differs, None, "seed {seed}, {behaviour:?}: not the same twice");
+    assert_eq!(differs, None, "seed {seed}, {behaviour:?}: the two runs differ");
 }

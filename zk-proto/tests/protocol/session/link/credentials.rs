@@ -1,58 +1,60 @@
-//! Credentials, which come before any request.
+//! Auth packets (`add_auth`), which the session sends on every connection before any request.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use crate::session::support::*;
 
 /// Returns the answer of a server that accepts credentials.
 pub(super) fn accepted() -> Bytes {
-    reply(-4, 0, ErrorCode::Ok, &[])
+    reply(AUTH_XID, 0, ErrorCode::Ok, &[])
 }
 
 #[test]
 fn credentials_are_sent_in_order_before_any_request() {
     let mut pair =
-        Pair::new(settings_with(|config| config.auth = vec![AuthInfo::digest("a", "1"), AuthInfo::new("ip", b"")]));
+        Pair::new(config_with(|config| config.auth = vec![AuthInfo::digest("a", "1"), AuthInfo::new("ip", b"")]));
     pair.submit(&GetData::new("/a"), 'a');
-    pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+    pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
     pair.connect(&Handshake::default());
 
-    let packets: Vec<AuthPacket> = pair.asked().iter().map(ReceivedRequest::record).collect();
+    let packets: Vec<AuthPacket> = pair.take_requests().iter().map(ReceivedRequest::record).collect();
 
     let secrets: Vec<_> = packets.iter().map(|packet| packet.auth.as_bytes()).collect();
     assert_eq!(secrets, [&b"a:1"[..], b"", b"b:2"]);
-    (0..3).for_each(|_| pair.send(&accepted()));
-    assert_eq!(pair.reported(), ["b: Ok", "Connected new"]);
-    assert_eq!(pair.ops(), [OpCode::GetData]);
+    (0..3).for_each(|_| pair.deliver(&accepted()));
+    assert_eq!(pair.take_events(), ["b: Ok", "Connected new"]);
+    assert_eq!(pair.take_ops(), [OpCode::GetData]);
 }
 
 #[test]
 fn credentials_added_later_keep_their_place_and_their_answer_may_overtake() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/1"), '1');
-    pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+    pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
     pair.submit(&GetData::new("/2"), '2');
-    let asked = pair.asked();
-    let ops: Vec<_> = asked.iter().map(|asked| (asked.op, asked.xid)).collect();
-    assert_eq!(ops, [(OpCode::GetData, 1), (OpCode::Auth, -4), (OpCode::GetData, 2)]);
+    let sent = pair.take_requests();
+    let ops: Vec<_> = sent.iter().map(|request| (request.op, request.xid)).collect();
+    assert_eq!(ops, [(OpCode::GetData, 1), (OpCode::Auth, AUTH_XID), (OpCode::GetData, 2)]);
 
-    pair.send(&accepted());
-    pair.answer(&asked[0], &data(b""));
-    pair.answer(&asked[2], &data(b""));
+    pair.deliver(&accepted());
+    pair.answer(&sent[0], &data(b""));
+    pair.answer(&sent[2], &data(b""));
 
-    assert_eq!(pair.reported(), ["b: Ok", "1: Ok", "2: Ok"]);
+    assert_eq!(pair.take_events(), ["b: Ok", "1: Ok", "2: Ok"]);
 }
 
 #[test]
 fn credentials_are_presented_on_every_link_and_their_tag_is_returned_once() {
     let mut pair = Pair::connected();
-    pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+    pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
     for reported in
         [&["Suspended(Hangup)", "b: Ok", "Connected resumed"][..], &["Suspended(Hangup)", "Connected resumed"]]
     {
         pair.flush();
         pair.reconnect();
-        assert_eq!(pair.ops(), [OpCode::Auth]);
-        pair.send(&accepted());
-        assert_eq!(pair.reported(), reported);
+        assert_eq!(pair.take_ops(), [OpCode::Auth]);
+        pair.deliver(&accepted());
+        assert_eq!(pair.take_events(), reported);
     }
     assert_eq!(pair.session().config().auth.len(), 1);
 }
@@ -61,21 +63,21 @@ fn credentials_are_presented_on_every_link_and_their_tag_is_returned_once() {
 fn credentials_that_are_added_twice_are_sent_once() {
     let mut pair = Pair::connected();
     let bob = || AuthInfo::digest("b", "2");
-    pair.app(|session| session.add_auth(bob(), '1').unwrap());
-    assert_eq!(pair.ops(), [OpCode::Auth]);
-    pair.send(&accepted());
-    pair.app(|session| session.add_auth(bob(), '2').unwrap());
-    assert_eq!(pair.ops(), [], "the server has them");
-    assert_eq!(pair.reported(), ["1: Ok", "2: Ok"]);
+    pair.with_session(|session| session.add_auth(bob(), '1').unwrap());
+    assert_eq!(pair.take_ops(), [OpCode::Auth]);
+    pair.deliver(&accepted());
+    pair.with_session(|session| session.add_auth(bob(), '2').unwrap());
+    assert_eq!(pair.take_ops(), [], "the server has them");
+    assert_eq!(pair.take_events(), ["1: Ok", "2: Ok"]);
 
-    pair.cut();
-    pair.app(|session| session.add_auth(bob(), '3').unwrap());
-    assert_eq!(pair.reported(), ["Suspended(Hangup)"], "no server has them now");
+    pair.disconnect();
+    pair.with_session(|session| session.add_auth(bob(), '3').unwrap());
+    assert_eq!(pair.take_events(), ["Suspended(Hangup)"], "no server has them now");
     pair.connect(&Handshake::default());
-    assert_eq!(pair.ops(), [OpCode::Auth]);
-    pair.send(&accepted());
+    assert_eq!(pair.take_ops(), [OpCode::Auth]);
+    pair.deliver(&accepted());
 
-    assert_eq!(pair.reported(), ["3: Ok", "Connected resumed"]);
+    assert_eq!(pair.take_events(), ["3: Ok", "Connected resumed"]);
     assert_eq!(pair.session().config().auth.len(), 1);
 }
 
@@ -83,68 +85,69 @@ fn credentials_that_are_added_twice_are_sent_once() {
 fn credentials_that_are_added_again_and_refused_end_the_session_for_both() {
     let mut pair = Pair::connected();
     for tag in ['1', '2'] {
-        pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), tag).unwrap());
+        pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), tag).unwrap());
     }
-    assert_eq!(pair.ops(), [OpCode::Auth; 2], "nothing is known of the first yet");
-    pair.send(&reply(-4, 0, ErrorCode::AuthFailed, &[]));
+    assert_eq!(pair.take_ops(), [OpCode::Auth; 2], "the first has no reply yet");
+    pair.deliver(&reply(AUTH_XID, 0, ErrorCode::AuthFailed, &[]));
     let ended = |tag| format!("{tag}: Ended {{ end: AuthFailed, sent: Perhaps }}");
-    assert_eq!(pair.reported()[1..], [ended('1'), ended('2'), "Ended(AuthFailed)".to_owned()]);
+    assert_eq!(pair.take_events()[1..], [ended('1'), ended('2'), "Ended(AuthFailed)".to_owned()]);
 }
 
 #[test]
 fn there_is_a_limit_to_credentials() {
     let mut pair = Pair::connected();
     for number in 0..256 {
-        pair.app(|session| session.add_auth(AuthInfo::digest("b", &number.to_string()), 'x').unwrap());
+        pair.with_session(|session| session.add_auth(AuthInfo::digest("b", &number.to_string()), 'x').unwrap());
     }
-    let refused = pair.app(|session| session.add_auth(AuthInfo::digest("b", "more"), 'y')).unwrap_err();
+    let refused = pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "more"), 'y')).unwrap_err();
     assert_eq!((refused.reason, refused.tag), (SubmitErrorKind::Full, 'y'));
 }
 
 #[test]
 fn credentials_that_are_refused_end_the_session_for_good() {
-    for later in [false, true] {
-        let mut config = settings();
-        if !later {
+    for is_added_later in [false, true] {
+        let mut config = default_config();
+        if !is_added_later {
             config.auth.push(AuthInfo::digest("b", "2"));
         }
         let mut pair = Pair::after_handshake(config, &Handshake::default());
-        pair.reported();
+        pair.take_events();
         pair.submit(&GetData::new("/a"), 'a');
-        if later {
-            pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+        if is_added_later {
+            pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
         }
         pair.flush();
 
-        pair.send(&reply(-4, 0, ErrorCode::AuthFailed, &[]));
+        pair.deliver(&reply(AUTH_XID, 0, ErrorCode::AuthFailed, &[]));
 
-        let reported = pair.reported();
+        let reported = pair.take_events();
         assert_eq!(reported.last().map(String::as_str), Some("Ended(AuthFailed)"), "{reported:?}");
-        assert_eq!(reported.len(), if later { 4 } else { 3 });
+        assert_eq!(reported.len(), if is_added_later { 4 } else { 3 });
         let failure = AuthFailure::Credentials { scheme: "digest".into(), error: ErrorCode::AuthFailed };
         assert_eq!(pair.session().auth_failure(), Some(&failure));
-        assert!(!pair.app(|session| session.renew()), "never renewed");
+        assert!(!pair.with_session(|session| session.renew()), "never renewed");
     }
 }
 
 #[test]
 fn credentials_larger_than_a_frame_are_refused() {
     let mut pair = Pair::connected();
-    let refused = pair.app(|session| session.add_auth(AuthInfo::new("digest", &vec![0; 2 << 20]), 'x')).unwrap_err();
+    let refused =
+        pair.with_session(|session| session.add_auth(AuthInfo::new("digest", &vec![0; 2 << 20]), 'x')).unwrap_err();
     assert!(matches!(refused.reason, SubmitErrorKind::TooLarge { .. }) && refused.tag == 'x');
 }
 
 #[test]
-fn an_answer_to_credentials_that_were_not_presented_costs_the_link() {
-    let mut config = settings();
+fn an_answer_to_credentials_that_were_not_presented_causes_a_disconnect() {
+    let mut config = default_config();
     config.auth.push(AuthInfo::digest("b", "2"));
-    for (handed_out, xid) in [(false, -4), (true, -2), (true, 1)] {
+    for (is_sent, xid) in [(false, AUTH_XID), (true, PING_XID), (true, 1)] {
         let mut pair = Pair::after_handshake(config.clone(), &Handshake::default());
-        if handed_out {
+        if is_sent {
             pair.flush();
         }
-        pair.send(&reply(xid, 0, ErrorCode::Ok, &[]));
-        assert_eq!(pair.reported(), [format!("LinkFailed a:2181 Violation(Unasked({xid}))")]);
+        pair.deliver(&reply(xid, 0, ErrorCode::Ok, &[]));
+        assert_eq!(pair.take_events(), [format!("LinkFailed a:2181 Violation(Unasked({xid}))")]);
     }
 }
 
@@ -155,20 +158,20 @@ fn credentials_may_fill_a_frame_to_the_last_byte() {
     // The header, the type, two lengths and the scheme take 26 bytes.
     let secret = vec![0; limit - 26];
 
-    pair.app(|session| session.add_auth(AuthInfo::new("digest", &secret), 'x').unwrap());
+    pair.with_session(|session| session.add_auth(AuthInfo::new("digest", &secret), 'x').unwrap());
 
     assert_eq!(pair.next_frame().map(|frame| frame.len()), Some(limit));
 }
 
 #[test]
 fn known_credentials_count_as_accepted_only_when_the_next_server_has_answered() {
-    let mut pair = Pair::new(settings_with(|config| config.auth.push(AuthInfo::digest("b", "2"))));
+    let mut pair = Pair::new(config_with(|config| config.auth.push(AuthInfo::digest("b", "2"))));
     pair.connect(&Handshake::default());
     pair.flush();
 
-    pair.app(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+    pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
 
-    pair.assert_quiet();
-    pair.send(&accepted());
-    assert_eq!(pair.reported(), ["b: Ok", "Connected new"]);
+    pair.assert_no_events();
+    pair.deliver(&accepted());
+    assert_eq!(pair.take_events(), ["b: Ok", "Connected new"]);
 }

@@ -1,12 +1,14 @@
 //! The connect request and its response.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use crate::session::support::*;
 
 #[test]
-fn the_first_greeting_asks_for_a_new_session_with_a_password_of_sixteen_zero_bytes() {
-    let mut pair = Pair::new(settings());
+fn the_first_handshake_asks_for_a_new_session_with_a_password_of_sixteen_zero_bytes() {
+    let mut pair = Pair::new(default_config());
 
-    let handshake = pair.knock();
+    let handshake = pair.start_handshake();
 
     assert_eq!((handshake.protocol_version, handshake.timeout_ms), (0, 30_000));
     assert_eq!((handshake.session_id, handshake.last_zxid_seen), (SessionId(0), Zxid(0)));
@@ -15,7 +17,7 @@ fn the_first_greeting_asks_for_a_new_session_with_a_password_of_sixteen_zero_byt
 }
 
 #[test]
-fn a_later_greeting_names_the_session_its_password_and_the_last_transaction_seen() {
+fn a_later_handshake_names_the_session_its_password_and_the_last_transaction_seen() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
     pair.zxid = 0x777;
@@ -25,21 +27,21 @@ fn a_later_greeting_names_the_session_its_password_and_the_last_transaction_seen
 
     assert_eq!((handshake.session_id, handshake.last_zxid_seen), (SessionId(0x5E55), Zxid(0x778)));
     assert_eq!(handshake.passwd.as_bytes(), b"session-password");
-    assert_eq!(pair.reported(), ["a: Ok", "Suspended(Hangup)", "Connected resumed"]);
+    assert_eq!(pair.take_events(), ["a: Ok", "Suspended(Hangup)", "Connected resumed"]);
 }
 
 #[test]
 fn every_link_asks_for_the_wanted_timeout_and_the_shortest_granted_one_counts() {
-    let mut pair = Pair::new(settings());
-    for (timeout_ms, in_force) in [(39_000, 39_000), (6_000, 6_000), (30_000, 6_000)] {
-        let asked = pair.connect(&Handshake { timeout_ms, ..Handshake::default() });
-        assert_eq!(asked.timeout_ms, 30_000);
-        let reported = pair.reported();
+    let mut pair = Pair::new(default_config());
+    for (timeout_ms, effective_ms) in [(39_000, 39_000), (6_000, 6_000), (30_000, 6_000)] {
+        let sent = pair.connect(&Handshake { timeout_ms, ..Handshake::default() });
+        assert_eq!(sent.timeout_ms, 30_000);
+        let reported = pair.take_events();
         assert!(reported.last().is_some_and(|line| line.starts_with("Connected")), "{reported:?}");
-        assert_eq!(pair.ops(), []);
-        pair.pass(Duration::from_millis(in_force / 3));
-        assert_eq!(pair.ops(), [OpCode::Ping], "a third of the timeout in force");
-        pair.cut();
+        assert_eq!(pair.take_ops(), []);
+        pair.advance(Duration::from_millis(effective_ms / 3));
+        assert_eq!(pair.take_ops(), [OpCode::Ping], "a third of the timeout in force");
+        pair.disconnect();
     }
 }
 
@@ -50,14 +52,14 @@ fn a_bare_error_header_or_another_protocol_version_is_no_expiry() {
         (Handshake { protocol_version: 42, ..Handshake::refused() }.frame(), "ProtocolVersion(42)"),
     ] {
         let mut pair = Pair::connected();
-        pair.cut();
-        pair.knock();
+        pair.disconnect();
+        pair.start_handshake();
 
-        pair.send(&response);
+        pair.deliver(&response);
 
-        assert_eq!(pair.reported(), ["Suspended(Hangup)", &format!("LinkFailed a:2181 TurnedAway({reason})")]);
+        assert_eq!(pair.take_events(), ["Suspended(Hangup)", &format!("LinkFailed a:2181 TurnedAway({reason})")]);
         assert_eq!(pair.connect(&Handshake::default()).session_id, SessionId(0x5E55));
-        assert_eq!(pair.reported(), ["Connected resumed"]);
+        assert_eq!(pair.take_events(), ["Connected resumed"]);
     }
 }
 
@@ -73,14 +75,14 @@ fn after_a_refusal_or_an_invalid_response_a_new_session_is_asked_for_again() {
         (b"\x15\x04\x03\x00\x02\x02\x46", "Violation(Frame(TooLong { len: 352584448, limit: 1024 }))"),
     ];
     for (response, cause) in table {
-        let mut pair = Pair::new(settings());
-        pair.knock();
+        let mut pair = Pair::new(default_config());
+        pair.start_handshake();
 
-        pair.send(response);
+        pair.deliver(response);
 
-        assert_eq!(pair.reported(), [format!("LinkFailed a:2181 {cause}")]);
+        assert_eq!(pair.take_events(), [format!("LinkFailed a:2181 {cause}")]);
         pair.connect(&Handshake::default());
-        assert_eq!(pair.reported(), ["Connected new"]);
+        assert_eq!(pair.take_events(), ["Connected new"]);
     }
 }
 
@@ -89,32 +91,33 @@ fn another_session_than_asked_for_is_an_expiry() {
     // ClickHouse Keeper leaves the flag out, and never resumes a session.
     for read_only in [Some(false), None] {
         let mut pair = Pair::connected();
-        pair.cut();
+        pair.disconnect();
 
         pair.connect(&Handshake { session: 0xBAD, password: [0; 16], read_only, ..Handshake::default() });
 
-        assert_eq!(pair.reported(), ["Suspended(Hangup)", "Ended(Expired)"]);
+        assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Ended(Expired)"]);
     }
 }
 
 #[test]
 fn a_client_can_ask_for_a_read_only_server() {
-    let mut pair = Pair::new(settings_with(|config| config.read_only = true));
-    let asked = pair.connect(&Handshake::read_only());
-    assert_eq!(asked.read_only, Some(true));
-    assert_eq!(pair.reported(), ["Connected new read-only"]);
+    let mut pair = Pair::new(config_with(|config| config.read_only = true));
+    let sent = pair.connect(&Handshake::read_only());
+    assert_eq!(sent.read_only, Some(true));
+    assert_eq!(pair.take_events(), ["Connected new read-only"]);
 }
 
 #[test]
-fn a_greeting_that_ends_early_costs_the_link_wherever_it_ends() {
+fn a_truncated_connect_response_causes_a_disconnect() {
     let whole = Handshake::default().frame();
+    // 36 bytes are a response without the optional flag, and 16 a bare reply header.
     for len in (0..36).filter(|len| *len != 16) {
-        let mut pair = Pair::new(settings());
-        pair.knock();
+        let mut pair = Pair::new(default_config());
+        pair.start_handshake();
 
-        pair.send(&frame(&whole[4..4 + len]));
+        pair.deliver(&frame(&whole[4..4 + len]));
 
-        let reported = pair.reported();
+        let reported = pair.take_events();
         assert!(
             reported.len() == 1 && reported[0].starts_with("LinkFailed a:2181 Violation(Decode"),
             "{len}: {reported:?}"
@@ -123,22 +126,22 @@ fn a_greeting_that_ends_early_costs_the_link_wherever_it_ends() {
 }
 
 #[test]
-fn a_server_that_speaks_before_it_is_spoken_to_loses_the_link() {
-    let mut pair = Pair::new(settings());
+fn a_response_before_the_connect_request_causes_a_disconnect() {
+    let mut pair = Pair::new(default_config());
     pair.dial();
     pair.open();
 
-    pair.send(&Handshake::default().frame());
+    pair.deliver(&Handshake::default().frame());
 
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 Violation(Unasked(0))"]);
+    assert_eq!(pair.take_events(), ["LinkFailed a:2181 Violation(Unasked(0))"]);
 }
 
 #[test]
-fn what_follows_the_greeting_in_the_same_read_is_taken_too() {
-    let mut pair = Pair::new(settings());
-    pair.knock();
+fn a_frame_in_the_same_read_as_the_handshake_is_handled() {
+    let mut pair = Pair::new(default_config());
+    pair.start_handshake();
 
-    pair.send(&[&Handshake::default().frame()[..], &reply(77, 1, ErrorCode::Ok, &[])].concat());
+    pair.deliver(&[&Handshake::default().frame()[..], &reply(77, 1, ErrorCode::Ok, &[])].concat());
 
-    assert_eq!(pair.reported(), ["Connected new", "Suspended(Violation(Unasked(77)))"]);
+    assert_eq!(pair.take_events(), ["Connected new", "Suspended(Violation(Unasked(77)))"]);
 }

@@ -1,4 +1,6 @@
-//! Which server is dialled, and when.
+//! The order in which servers are dialled, the back-off between dials, and moves to another server.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +13,10 @@ fn all_addresses_of_one_name_are_tried_before_pauses_grow() {
     for _ in 0..5 {
         let link = pair.link_id();
         let now = pair.now;
-        pair.app(|session| session.handle_stage(link, Stage::Connect { addresses: 5 }, now));
+        pair.with_session(|session| session.handle_stage(link, Stage::Connect { addresses: 5 }, now));
         pair.open();
 
-        pair.cut();
+        pair.disconnect();
         pair.dial();
 
         assert!(pair.now.saturating_since(now) <= Backoff::default().initial);
@@ -22,7 +24,7 @@ fn all_addresses_of_one_name_are_tried_before_pauses_grow() {
 }
 
 #[test]
-fn every_server_of_a_round_is_dialled_once_and_knows_how_often_it_was() {
+fn each_round_dials_every_server_once_and_counts_the_attempt() {
     let mut pair = Pair::new(config("a,b,c,d"));
     for round in 0..3 {
         let mut hosts = BTreeSet::new();
@@ -30,7 +32,7 @@ fn every_server_of_a_round_is_dialled_once_and_knows_how_often_it_was() {
             let server = pair.dial();
             assert_eq!(server.attempt, round);
             hosts.insert(server.host);
-            pair.cut();
+            pair.disconnect();
         }
         assert_eq!(hosts.len(), 4);
     }
@@ -51,23 +53,23 @@ fn the_first_dial_is_made_at_once_and_later_ones_are_spread() {
         let mut pair = Pair::seeded(config("a,b,c"), seed);
         pair.dial();
         assert_eq!(pair.now, Default::default());
-        pair.cut();
+        pair.disconnect();
         pair.dial();
         waits.push(pair.now);
     }
     assert!(waits.iter().all(|at| at.as_nanos() < 100_000_000), "{waits:?}");
-    assert_eq!(waits.iter().collect::<BTreeSet<_>>().len(), 20, "no herd");
+    assert_eq!(waits.iter().collect::<BTreeSet<_>>().len(), 20, "each client has its own jitter");
 }
 
 #[test]
-fn after_a_full_round_the_pauses_grow_to_the_longest() {
+fn the_back_off_doubles_each_round_up_to_its_maximum() {
     let mut pair = Pair::new(config("a,b"));
     let mut pauses = Vec::new();
     for _ in 0..10 {
         pair.dial();
-        pair.cut();
+        pair.disconnect();
         pair.dial();
-        pair.cut();
+        pair.disconnect();
         let before = pair.now;
         pair.dial();
         pauses.push(pair.now.saturating_since(before).as_millis());
@@ -82,11 +84,11 @@ fn after_a_full_round_the_pauses_grow_to_the_longest() {
 fn a_link_that_worked_is_replaced_at_once_by_one_to_the_next_server() {
     let mut pair = Pair::after_handshake(config("a,b,c"), &Handshake::default());
     pair.complete_read("/a", 'a');
-    pair.pass(Duration::from_secs(1));
+    pair.advance(Duration::from_secs(1));
     let before = pair.now;
     let server = pair.session().server().unwrap().clone();
 
-    pair.cut();
+    pair.disconnect();
 
     let next = pair.dial();
     assert_eq!(pair.now, before);
@@ -94,80 +96,93 @@ fn a_link_that_worked_is_replaced_at_once_by_one_to_the_next_server() {
 }
 
 #[test]
-fn a_link_that_was_lost_before_anything_was_answered_did_not_work() {
+fn a_disconnect_before_any_reply_causes_a_back_off() {
     let mut config = config("a");
     config.backoff = Backoff { initial: Duration::from_secs(4), max: Duration::from_secs(4) };
     let mut pair = Pair::after_handshake(config, &Handshake::default());
     let before = pair.now;
-    pair.cut();
+    pair.disconnect();
     pair.dial();
     assert!(pair.now.saturating_since(before) >= Duration::from_secs(2));
 }
 
 #[test]
-fn a_link_may_take_its_share_of_the_timeout() {
-    for (list, timeout, limit, expected) in
-        [("a,b,c,d,e", 30, None, 6), ("a", 28, None, 7), ("a,b,c,d,e,f,g,h,i,j", 6, None, 1), ("a", 30, Some(2), 2)]
-    {
+fn the_dial_timeout_is_a_share_of_the_session_timeout() {
+    #[derive(Debug)]
+    struct Case {
+        list: &'static str,
+        session_timeout_secs: u64,
+        link_timeout_secs: Option<u64>,
+        fails_after_secs: u64,
+    }
+    let cases = [
+        Case { list: "a,b,c,d,e", session_timeout_secs: 30, link_timeout_secs: None, fails_after_secs: 6 },
+        Case { list: "a", session_timeout_secs: 28, link_timeout_secs: None, fails_after_secs: 7 },
+        Case { list: "a,b,c,d,e,f,g,h,i,j", session_timeout_secs: 6, link_timeout_secs: None, fails_after_secs: 1 },
+        Case { list: "a", session_timeout_secs: 30, link_timeout_secs: Some(2), fails_after_secs: 2 },
+    ];
+    for case in cases {
+        println!("{case:?}");
+        let Case { list, session_timeout_secs, link_timeout_secs, fails_after_secs } = case;
         let mut config = config(list);
-        config.session_timeout = Duration::from_secs(timeout);
-        config.link_timeout = limit.map(Duration::from_secs);
+        config.session_timeout = Duration::from_secs(session_timeout_secs);
+        config.link_timeout = link_timeout_secs.map(Duration::from_secs);
         let mut pair = Pair::new(config);
         let server = pair.dial();
-        pair.pass_quietly(Duration::from_secs(expected));
-        assert_eq!(pair.reported(), [format!("LinkFailed {server} Silence")]);
+        pair.advance_quietly(Duration::from_secs(fails_after_secs));
+        assert_eq!(pair.take_events(), [format!("LinkFailed {server} Silence")]);
     }
 }
 
 #[test]
-fn a_session_moves_to_a_new_list_without_its_server_when_all_requests_are_answered() {
+fn a_session_leaves_a_removed_server_when_all_requests_are_answered() {
     let mut pair = Pair::after_handshake(config("a,b"), &Handshake::default());
-    let asked = pair.send_read("/1", '1');
+    let sent = pair.send_read("/1", '1');
 
-    pair.app(|session| session.set_servers(servers("c,d")));
+    pair.with_session(|session| session.set_servers(servers("c,d")));
     pair.submit(&GetData::new("/2"), '2');
-    assert_eq!(pair.ops(), []);
-    assert_eq!(pair.reported(), ["Connected new"], "nothing is lost");
-    pair.answer(&asked, &data(b""));
+    assert_eq!(pair.take_ops(), []);
+    assert_eq!(pair.take_events(), ["Connected new"], "nothing is lost");
+    pair.answer(&sent, &data(b""));
 
-    assert_eq!(pair.reported(), ["1: Ok", "Suspended(Left)"]);
+    assert_eq!(pair.take_events(), ["1: Ok", "Suspended(Left)"]);
     assert!(matches!(&*pair.dial().host, "c" | "d"));
     pair.connect(&Handshake::default());
-    assert_eq!(pair.ask().path(), "/2");
+    assert_eq!(pair.take_request().path(), "/2");
 }
 
 #[test]
 fn a_session_moves_when_all_requests_are_answered() {
     let mut pair = Pair::new(config("a,b,c"));
-    pair.app(|session| session.move_to_another_server());
+    pair.with_session(|session| session.move_to_another_server());
     pair.connect(&Handshake::default());
     let before = pair.session().server().unwrap().clone();
-    let asked = pair.send_read("/1", '1');
+    let sent = pair.send_read("/1", '1');
 
-    pair.app(|session| session.move_to_another_server());
-    assert_eq!(pair.reported(), ["Connected new"]);
-    pair.answer(&asked, &data(b""));
+    pair.with_session(|session| session.move_to_another_server());
+    assert_eq!(pair.take_events(), ["Connected new"]);
+    pair.answer(&sent, &data(b""));
 
-    assert_eq!(pair.reported(), ["1: Ok", "Suspended(Left)"]);
+    assert_eq!(pair.take_events(), ["1: Ok", "Suspended(Left)"]);
     assert_ne!(pair.dial().host, before.host);
 }
 
 #[test]
-fn an_idle_session_asks_for_a_turn_to_move_to_a_new_list() {
+fn set_servers_makes_an_idle_session_due_at_once() {
     let mut pair = Pair::connected();
 
-    pair.app(|session| session.set_servers(servers("c,d")));
+    pair.with_session(|session| session.set_servers(servers("c,d")));
 
     assert_eq!(pair.session().poll_timeout(), Some(pair.now));
 }
 
 #[test]
-fn a_link_that_is_not_up_yet_is_left_at_once_for_a_new_list() {
+fn set_servers_abandons_a_handshake_with_a_removed_server() {
     let mut pair = Pair::new(config("a,b"));
-    pair.knock();
+    pair.start_handshake();
     let old = pair.link_id();
 
-    pair.app(|session| session.set_servers(servers("c")));
+    pair.with_session(|session| session.set_servers(servers("c")));
     let before = pair.now;
 
     assert_eq!(&*pair.dial().host, "c");
@@ -176,47 +191,47 @@ fn a_link_that_is_not_up_yet_is_left_at_once_for_a_new_list() {
 }
 
 #[test]
-fn a_server_of_a_new_list_gets_its_full_time_although_the_clock_was_last_seen_long_ago() {
+fn a_dial_after_set_servers_gets_its_full_timeout_despite_a_stale_clock() {
     let mut pair = Pair::after_handshake(config("a,b"), &Handshake::default());
-    pair.pause(Duration::from_secs(8));
-    pair.app(|session| session.set_servers(servers("c")));
+    pair.advance_clock_only(Duration::from_secs(8));
+    pair.with_session(|session| session.set_servers(servers("c")));
     pair.tick();
     assert_eq!(&*pair.dial().host, "c");
-    pair.reported();
+    pair.take_events();
 
-    pair.pass(Duration::from_secs(7));
+    pair.advance(Duration::from_secs(7));
 
-    pair.assert_quiet();
+    pair.assert_no_events();
 }
 
 #[test]
-fn a_new_list_ends_a_pause() {
+fn set_servers_ends_the_back_off() {
     let mut pair = Pair::new(config("a"));
     for _ in 0..5 {
         pair.dial();
-        pair.cut();
+        pair.disconnect();
     }
     let before = pair.now;
 
-    pair.app(|session| session.set_servers(servers("a,b")));
+    pair.with_session(|session| session.set_servers(servers("a,b")));
 
     pair.dial();
     assert_eq!(pair.now, before);
 }
 
 #[test]
-fn a_server_that_refuses_the_watches_is_not_asked_again_and_again_without_a_pause() {
+fn a_refused_set_watches_causes_a_back_off() {
     let mut pair = Pair::after_handshake(config("a"), &Handshake::default());
     pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data(b""));
-    pair.pass(Duration::from_secs(2));
+    pair.advance(Duration::from_secs(2));
     let before = pair.now;
 
-    pair.cut();
+    pair.disconnect();
     for _ in 0..20 {
         pair.connect(&Handshake::default());
-        let asked = pair.asked().swap_remove(0);
-        pair.refuse(&asked, ErrorCode::MarshallingError);
+        let sent = pair.take_requests().swap_remove(0);
+        pair.refuse(&sent, ErrorCode::MarshallingError);
     }
 
     let took = pair.now.saturating_since(before);
@@ -224,19 +239,19 @@ fn a_server_that_refuses_the_watches_is_not_asked_again_and_again_without_a_paus
 }
 
 #[test]
-fn a_server_that_never_answers_what_is_in_flight_does_not_hold_up_a_move_for_ever() {
+fn a_silent_server_does_not_block_a_move() {
     let mut pair = Pair::after_handshake(config("a"), &Handshake::default());
     pair.submit(&GetData::new("/1"), '1');
     pair.flush();
-    pair.app(|session| session.set_servers(servers("b")));
+    pair.with_session(|session| session.set_servers(servers("b")));
 
-    pair.pass(Duration::from_secs(20));
+    pair.advance(Duration::from_secs(20));
 
-    assert_eq!(pair.reported(), ["Connected new", "1: Lost", "Suspended(Silence)"]);
+    assert_eq!(pair.take_events(), ["Connected new", "1: Lost", "Suspended(Silence)"]);
     assert!(pair.session().poll_timeout().is_some());
     assert_eq!(&*pair.dial().host, "b");
 }
 
 fn config(list: &str) -> Config {
-    settings_with(|config| config.servers = servers(list))
+    config_with(|config| config.servers = servers(list))
 }

@@ -1,70 +1,74 @@
-//! The ids of links, and calls in any order.
+//! Each connection has a [`LinkId`]. The session tolerates calls with a stale id, or in an
+//! unexpected order.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use crate::session::support::*;
 
 #[test]
-fn nothing_that_bears_an_old_name_reaches_the_session() {
+fn calls_with_an_old_link_id_are_ignored() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/a", mode: Default::default() }, 'a', "w");
     pair.answer_next(&[0; 4]);
     let old = pair.link_id();
     pair.reconnect();
-    pair.reported();
+    pair.take_events();
     pair.flush();
     let link = pair.link_id();
     let deadline = pair.session().poll_timeout();
     assert_ne!(link, old);
 
-    pair.send_on(old, &event(EventType::NodeDataChanged, "/a", 7));
-    pair.send_on(old, b"\xFF\xFF\xFF\xFF garbage");
+    pair.deliver_on(old, &event(EventType::NodeDataChanged, "/a", 7));
+    pair.deliver_on(old, b"\xFF\xFF\xFF\xFF garbage");
     pair.open_link(old);
-    pair.cut_link(old);
+    pair.disconnect_link(old);
     pair.submit(&GetData::new("/a"), 'b');
     assert_eq!(pair.flush_once(old), None);
 
-    pair.assert_quiet();
-    assert_eq!((pair.link_id(), pair.session().poll_timeout()), (link, deadline));
-    assert!(pair.flush_once(link).is_some(), "the request waits for the present one");
+    pair.assert_no_events();
+    assert_eq!(pair.link_id(), link);
+    assert_eq!(pair.session().poll_timeout(), deadline);
+    assert!(pair.flush_once(link).is_some(), "the request waits for the current link");
 }
 
 #[test]
 fn a_session_that_was_not_driven_yet_is_due_at_once() {
-    let pair = Pair::new(settings());
+    let pair = Pair::new(default_config());
     assert_eq!(pair.session().wants(), Wants::Offline);
     assert_eq!(pair.session().poll_timeout(), Some(pair.now));
 }
 
 #[test]
-fn a_link_that_opens_twice_opens_once() {
-    let mut pair = Pair::new(settings());
+fn repeated_handle_connected_calls_are_ignored() {
+    let mut pair = Pair::new(default_config());
     pair.dial();
     pair.open();
     pair.open();
     assert!(pair.next_frame().is_some());
     assert_eq!(pair.next_frame(), None);
     pair.open();
-    pair.send(&Handshake::default().frame());
+    pair.deliver(&Handshake::default().frame());
     pair.open();
-    assert_eq!(pair.reported(), ["Connected new"]);
-    pair.assert_quiet();
+    assert_eq!(pair.take_events(), ["Connected new"]);
+    pair.assert_no_events();
 }
 
 #[test]
-fn bytes_before_the_link_is_open_cost_it() {
-    let mut pair = Pair::new(settings());
+fn input_before_handle_connected_fails_the_link() {
+    let mut pair = Pair::new(default_config());
     pair.dial();
-    pair.send(&Handshake::default().frame());
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 Violation(Unasked(0))"]);
+    pair.deliver(&Handshake::default().frame());
+    assert_eq!(pair.take_events(), ["LinkFailed a:2181 Violation(Unasked(0))"]);
 }
 
 #[test]
-fn an_empty_read_is_no_read() {
+fn an_empty_read_does_not_move_the_deadline() {
     let mut pair = Pair::connected();
     let deadline = pair.session().poll_timeout();
-    pair.pause(Duration::from_secs(1));
-    pair.send(&[]);
+    pair.advance_clock_only(Duration::from_secs(1));
+    pair.deliver(&[]);
     assert_eq!(pair.session().poll_timeout(), deadline);
-    pair.assert_quiet();
+    pair.assert_no_events();
 }
 
 #[test]
@@ -75,29 +79,29 @@ fn only_the_wanted_link_matches_until_the_session_is_over() {
     assert!(!pair.session().links_match(None, None));
     assert!(!pair.session().links_match(link, link));
 
-    pair.cut();
+    pair.disconnect();
     assert!(!pair.session().links_match(link, None));
     assert!(pair.session().links_match(None, None));
 
-    pair.app(|session| session.close());
+    pair.with_session(|session| session.close());
     pair.tick();
     assert!(matches!(pair.session().wants(), Wants::Nothing(_)));
-    assert!(!pair.session().links_match(None, None), "there is more to do than to wait");
+    assert!(!pair.session().links_match(None, None), "an ended session matches nothing");
 }
 
 #[test]
-fn the_steps_of_links_add_up() {
-    let mut pair = Pair::new(settings());
+fn steps_has_one_bit_for_each_phase_transition_taken() {
+    let mut pair = Pair::new(default_config());
     assert_eq!(pair.session().steps(), 0);
     pair.connect(&Handshake::default());
-    assert_eq!(pair.session().steps().count_ones(), 3, "dialled, opened, greeted");
+    assert_eq!(pair.session().steps().count_ones(), 3, "dialled, opened, connected");
     pair.reconnect();
-    assert_eq!(pair.session().steps().count_ones(), 4, "and lost; the rest are the same");
+    assert_eq!(pair.session().steps().count_ones(), 4, "only the disconnect is new");
 }
 
 #[test]
-fn what_the_transport_says_of_a_failure_is_in_the_event() {
-    let mut session: Session<()> = Session::new(settings(), [7; 32]);
+fn link_failed_contains_the_transport_error() {
+    let mut session: Session<()> = Session::new(default_config(), [7; 32]);
     session.handle_timeout(Instant::ORIGIN);
     let Wants::Link { id, .. } = session.wants() else { panic!("a new session wants a link") };
 

@@ -1,22 +1,26 @@
 //! Sessions that only one server knows (`localSessionsEnabled`).
+//!
+//! Other servers refuse such a session as expired, so the client first retries its *home* server.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use super::read_only::next_probe;
 use crate::session::support::*;
 
 fn three_servers() -> Config {
-    settings_with(|config| config.servers = servers("a,b,c"))
+    config_with(|config| config.servers = servers("a,b,c"))
 }
 
 /// Returns a session that has been connected for a while, and its server.
 fn settled() -> (Pair, Server) {
     let mut pair = Pair::connected_with(three_servers());
-    pair.idle(SECOND * 15);
+    pair.advance_answering_pings(SECOND * 15);
     let home = pair.session().server().unwrap().clone();
     (pair, home)
 }
 
 fn ask_to_move(pair: &mut Pair) {
-    pair.app(|session| session.move_to_another_server());
+    pair.with_session(|session| session.move_to_another_server());
 }
 
 /// Lets the next server, which must not be `home`, refuse the session.
@@ -25,13 +29,14 @@ fn refuse_elsewhere(pair: &mut Pair, home: &Server) {
     pair.connect(&Handshake::refused());
 }
 
+/// Returns the name of the last loss's cause, and whether it is certain.
 fn cause(pair: &Pair) -> Option<(&'static str, bool)> {
     pair.session().last_loss().map(|loss| (loss.cause.name(), loss.is_certain))
 }
 
 #[test]
 fn a_local_session_returns_to_its_server_with_its_watches() {
-    for (leave, expected) in [(ask_to_move as Act, None), (Pair::cut, Some("server-closed"))] {
+    for (leave, expected) in [(ask_to_move as Action, None), (Pair::disconnect, Some("server-closed"))] {
         let (mut pair, home) = settled();
         pair.watch(&Exists::new("/config"), 'e', "w");
         pair.refuse_next(ErrorCode::NoNode);
@@ -41,24 +46,24 @@ fn a_local_session_returns_to_its_server_with_its_watches() {
 
         assert!(pair.dial().same_place(&home));
         assert_eq!(pair.connect(&Handshake::default()).session_id, SessionId(0x5E55));
-        assert_eq!(pair.reported().last().unwrap(), "Connected resumed");
-        assert_eq!(pair.ops(), [OpCode::SetWatches]);
+        assert_eq!(pair.take_events().last().unwrap(), "Connected resumed");
+        assert_eq!(pair.take_ops(), [OpCode::SetWatches]);
         assert_eq!(cause(&pair).map(|(name, _)| name), expected);
     }
 }
 
 #[test]
 fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
-    let refuse: Act = |pair| _ = pair.connect(&Handshake::refused());
-    let read_only: Act = |pair| _ = pair.connect(&Handshake::read_only());
-    let silent: Act = |pair| pair.pass(SECOND * 12);
+    let refuse: Action = |pair| _ = pair.connect(&Handshake::refused());
+    let read_only: Action = |pair| _ = pair.connect(&Handshake::read_only());
+    let silent: Action = |pair| pair.advance(SECOND * 12);
     for (answer, expected) in [
         (refuse, "ended-by-server"),
         (read_only, "ended-by-server"),
-        (Pair::cut, "local-session"),
+        (Pair::disconnect, "local-session"),
         (silent, "local-session"),
     ] {
-        let mut pair = Pair::connected_with(settings_with(|config| {
+        let mut pair = Pair::connected_with(config_with(|config| {
             config.servers = servers("a,b,c");
             config.read_only = true;
         }));
@@ -76,14 +81,14 @@ fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
 
 #[test]
 fn the_last_server_is_not_asked_if_it_cannot_have_the_session() {
-    let silent: Act = |pair| pair.pass(SECOND * 21);
-    let removed: Act = |pair| {
-        pair.app(|session| session.set_servers(servers("x,y")));
+    let silent: Action = |pair| pair.advance(SECOND * 21);
+    let removed: Action = |pair| {
+        pair.with_session(|session| session.set_servers(servers("x,y")));
         pair.tick();
     };
-    let cut_and_late: Act = |pair| {
-        pair.cut();
-        pair.pause(SECOND * 31);
+    let cut_and_late: Action = |pair| {
+        pair.disconnect();
+        pair.advance_clock_only(SECOND * 31);
         pair.tick();
     };
     for leave in [cut_and_late, silent, removed] {
@@ -99,18 +104,18 @@ fn the_last_server_is_not_asked_if_it_cannot_have_the_session() {
 #[test]
 fn a_move_is_no_loss_unless_it_is_slow() {
     for (took, expected) in [(SECOND, None), (SECOND * 4, Some(("moved", true)))] {
-        let mut pair = Pair::new(settings_with(|config| {
+        let mut pair = Pair::new(config_with(|config| {
             config.servers = servers("a,b");
             config.link_timeout = Some(SECOND * 5);
         }));
         let handshake = Handshake { timeout_ms: 9_000, ..Handshake::default() };
         pair.connect(&handshake);
         ask_to_move(&mut pair);
-        pair.knock();
+        pair.start_handshake();
         assert_eq!(cause(&pair), None);
 
-        pair.pass(took);
-        pair.send(&handshake.frame());
+        pair.advance(took);
+        pair.deliver(&handshake.frame());
 
         assert_eq!(cause(&pair), expected);
         assert_eq!(pair.session().metrics().losses.len(), usize::from(expected.is_some()));
@@ -127,7 +132,7 @@ fn refused_by_the_preferred_server() -> Pair {
     let (probe, _) = next_probe(&mut pair);
     pair.open_link(probe);
     pair.flush_once(probe);
-    pair.send_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
+    pair.deliver_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
     assert_eq!(&*pair.dial().host, "c");
     pair.connect(&Handshake::refused());
     pair
@@ -140,12 +145,14 @@ fn a_local_session_tries_a_preferred_server_once_and_settles() {
     let dials = pair.session().metrics().dials;
 
     for _ in 0..600 {
-        pair.idle(SECOND / 2);
+        pair.advance_answering_pings(SECOND / 2);
         assert_eq!(pair.session().wants_probe(), None);
     }
 
     let metrics = pair.session().metrics();
-    assert_eq!((metrics.sessions, metrics.expired, metrics.dials), (1, 0, dials));
+    assert_eq!(metrics.sessions, 1);
+    assert_eq!(metrics.expired, 0);
+    assert_eq!(metrics.dials, dials);
 }
 
 #[test]
@@ -153,7 +160,7 @@ fn the_next_session_begins_at_a_preferred_server() {
     let mut pair = refused_by_the_preferred_server();
     pair.connect(&Handshake::refused());
 
-    assert!(pair.app(|session| session.renew()));
+    assert!(pair.with_session(|session| session.renew()));
 
     assert_eq!(&*pair.dial().host, "c");
 }

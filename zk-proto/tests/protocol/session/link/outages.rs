@@ -14,9 +14,9 @@ enum Behavior {
     /// Refuses connections, or serves once the outage is over.
     Refuses,
     /// Accepts connections and never sends anything.
-    IsSilent,
+    Silent,
     /// Never answers a packet.
-    IsGone,
+    Unreachable,
 }
 
 /// An outage of all servers that could serve the session.
@@ -58,21 +58,22 @@ impl Outage {
         client
     }
 
-    /// Cuts the connection of a client at the time `cut`, while the servers are back at `back`.
-    /// Returns when the client is served again. All times count from the last heartbeat.
-    fn served(&self, seed: u32, cut: Duration, back: Duration) -> Duration {
+    /// Disconnects a client at `cut_at`, with servers that are back at `back_at`. Returns when the
+    /// client is connected again. All times count from the last heartbeat.
+    fn time_until_served(&self, seed: u32, cut_at: Duration, back_at: Duration) -> Duration {
         let mut client = self.connected(seed);
         let last_confirmed = client.now;
-        client.now = last_confirmed + cut;
+        client.now = last_confirmed + cut_at;
         let link = client.link.expect("it is connected");
         client.session.handle_disconnected(link, client.now);
         while !matches!(client.session.state(), State::Connected { .. }) {
-            client.step(Some(last_confirmed + back));
+            client.step(Some(last_confirmed + back_at));
         }
         client.now.saturating_since(last_confirmed)
     }
 }
 
+/// A session that is driven through an [`Outage`].
 struct Client<'a> {
     outage: &'a Outage,
     session: Session<(), ()>,
@@ -83,30 +84,30 @@ struct Client<'a> {
 
 impl Client<'_> {
     /// Does what the client wants next, or lets time pass until its deadline. Servers serve from
-    /// `back` on.
-    fn step(&mut self, back: Option<Instant>) {
+    /// `back_at` on.
+    fn step(&mut self, back_at: Option<Instant>) {
         while self.session.poll_event().is_some() {}
         if let Wants::Link { id, server } = self.session.wants() {
             if self.link != Some(id) {
                 self.link = Some(id);
-                return self.dial(id, &server, back.is_some_and(|back| back <= self.now));
+                return self.dial(id, &server, back_at.is_some_and(|back_at| back_at <= self.now));
             }
         }
-        let due = self.session.poll_timeout().expect("it goes on");
+        let due = self.session.poll_timeout().expect("the session has a deadline");
         self.now = self.now.max(due);
         self.session.handle_timeout(self.now);
     }
 
     fn dial(&mut self, link: LinkId, server: &Server, is_back: bool) {
         let behavior = self.outage.behavior(server);
-        if behavior == Behavior::IsGone {
+        if behavior == Behavior::Unreachable {
             return;
         }
         if behavior == Behavior::Refuses && !is_back {
             return self.session.handle_disconnected(link, self.now);
         }
         self.session.handle_connected(link, self.now);
-        assert!(self.session.poll_transmit(link, self.now).is_some(), "it greets");
+        assert!(self.session.poll_transmit(link, self.now).is_some(), "the session sends a connect request");
         if behavior == Behavior::Refuses {
             let timeout_ms = i32::try_from(self.outage.timeout.as_millis()).unwrap();
             let handshake = Handshake { timeout_ms, ..Handshake::default() }.frame();
@@ -117,39 +118,46 @@ impl Client<'_> {
 
 #[test]
 fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
-    use Behavior::{IsGone, IsSilent};
+    use Behavior::{Silent, Unreachable};
     for timeout_ms in [2_000, 10_000, 30_000] {
         let outages = [
             Outage::new("a", timeout_ms),
             Outage::new("a,b,c", timeout_ms),
-            Outage::new("a,b", timeout_ms).with("a", IsSilent),
-            Outage::new("a,b,c", timeout_ms).with("a", IsSilent).with("b", IsGone),
-            Outage::new("a,b,c,d,e", timeout_ms).with("a", IsSilent).with("c", IsGone).with("e", IsGone),
+            Outage::new("a,b", timeout_ms).with("a", Silent),
+            Outage::new("a,b,c", timeout_ms).with("a", Silent).with("b", Unreachable),
+            Outage::new("a,b,c,d,e", timeout_ms).with("a", Silent).with("c", Unreachable).with("e", Unreachable),
         ];
         for outage in &outages {
             let tenth = outage.timeout / 10;
             for seed in 0..sized(35, 300) {
                 // The last heartbeat was sent up to a third of the timeout ago.
-                let cut = outage.timeout * (seed % 33) / 100;
+                let cut_at = outage.timeout * (seed % 33) / 100;
                 // The servers are back early, late, or just in time.
-                let back = cut + (outage.timeout * 9 / 10 - cut) * (seed % 7 + 1) / 7;
-                let served = outage.served(seed, cut, back);
-                let least = outage.timeout - tenth / 10;
-                assert!(served <= least, "{}, seed {seed}: cut {cut:?}, back {back:?}, served {served:?}", outage.list);
+                let back_at = cut_at + (outage.timeout * 9 / 10 - cut_at) * (seed % 7 + 1) / 7;
+                let served_at = outage.time_until_served(seed, cut_at, back_at);
+                let deadline = outage.timeout - tenth / 10;
+                assert!(
+                    served_at <= deadline,
+                    "{}, seed {seed}: cut {cut_at:?}, back {back_at:?}, served {served_at:?}",
+                    outage.list
+                );
             }
         }
     }
 }
 
 #[test]
-fn the_session_is_saved_whenever_within_its_last_ticks_the_server_expires_it() {
-    // The server may have heard from the client later than the client knows, and expires sessions
-    // at the end of a tick.
+fn dials_stay_frequent_shortly_after_the_session_timeout() {
+    // The server may have received a message later than the client knows, and expires sessions at
+    // the end of a tick.
     let outage = Outage::new("a,b,c", 10_000);
     for seed in 0..300 {
-        let back = Duration::from_millis(9_000 + u64::from(seed) * 15);
-        let served = outage.served(seed, Duration::from_secs(1), back);
-        assert!(served <= back + Duration::from_millis(900), "seed {seed}: back {back:?}, served {served:?}");
+        let back_at = Duration::from_millis(9_000 + u64::from(seed) * 15);
+        let served_at = outage.time_until_served(seed, Duration::from_secs(1), back_at);
+        assert!(
+            served_at <= back_at + Duration::from_millis(900),
+            "seed {seed}: back {back_at:?}, served {served_at:?}"
+        );
     }
 }
 
@@ -189,16 +197,17 @@ fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
     // The length of the outage, and the time within which all clients are back: with 9, 6 and 3 s
     // left, and when only a restart of the ensemble could save the session.
     for (seconds, window_ms) in [(1, 1_000), (4, 2_000), (7, 1_300), (60, 2_000)] {
-        let back = Duration::from_secs(seconds);
+        let back_at = Duration::from_secs(seconds);
         let mut arrivals = [0; 10];
         let clients = sized(400, 4_000);
         for seed in 0..clients {
-            let served = outage.served(seed, Duration::ZERO, back).saturating_sub(back).as_millis() as usize;
-            assert!(served <= window_ms, "an outage of {back:?}, seed {seed}: back after {served} ms");
-            arrivals[(served * 10 / window_ms).min(9)] += 1;
+            let served_at =
+                outage.time_until_served(seed, Duration::ZERO, back_at).saturating_sub(back_at).as_millis() as usize;
+            assert!(served_at <= window_ms, "an outage of {back_at:?}, seed {seed}: back after {served_at} ms");
+            arrivals[(served_at * 10 / window_ms).min(9)] += 1;
         }
-        println!("an outage of {back:?}: {clients} clients in tenths of {window_ms} ms: {arrivals:?}");
-        assert!(arrivals.iter().all(|count| *count <= clients / 4), "an outage of {back:?}: {arrivals:?}");
+        println!("an outage of {back_at:?}: {clients} clients in tenths of {window_ms} ms: {arrivals:?}");
+        assert!(arrivals.iter().all(|count| *count <= clients / 4), "an outage of {back_at:?}: {arrivals:?}");
     }
 }
 
@@ -230,18 +239,21 @@ fn a_restarted_ensemble_finds_the_session_within_its_timeout() {
         let mut outage = Outage::new("a,b,c", timeout_ms);
         outage.config = |config| config.backoff = Backoff { max: Duration::from_secs(60), ..Backoff::default() };
         for seed in 0..sized(10, 100) {
-            let back = Duration::from_secs(300);
-            let served = outage.served(seed, Duration::ZERO, back);
-            assert!(served <= back + outage.timeout * 3 / 4, "{timeout_ms} ms, seed {seed}: served {served:?}");
+            let back_at = Duration::from_secs(300);
+            let served_at = outage.time_until_served(seed, Duration::ZERO, back_at);
+            assert!(
+                served_at <= back_at + outage.timeout * 3 / 4,
+                "{timeout_ms} ms, seed {seed}: served {served_at:?}"
+            );
         }
     }
 }
 
 #[test]
-fn configured_pauses_that_are_short_enough_are_kept() {
+fn a_configured_back_off_of_zero_is_respected() {
     let mut outage = Outage::new("a", 10_000);
     outage.config = |config| config.backoff = Backoff { initial: Duration::ZERO, ..Backoff::default() };
-    let back = Duration::from_secs(3);
+    let back_at = Duration::from_secs(3);
 
     // Without pauses, a refused client dials again at once. Time has to pass between the dials.
     let mut client = outage.connected(1);
@@ -251,8 +263,8 @@ fn configured_pauses_that_are_short_enough_are_kept() {
     }
 
     assert_eq!(client.now, Instant::ORIGIN);
-    client.now = Instant::ORIGIN + back;
-    client.step(Some(Instant::ORIGIN + back));
+    client.now = Instant::ORIGIN + back_at;
+    client.step(Some(Instant::ORIGIN + back_at));
 }
 
 #[test]
@@ -265,17 +277,17 @@ fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
             if limit > delay {
                 return pair.now.saturating_since(began) + delay;
             }
-            pair.pass(limit);
+            pair.advance(limit);
         }
         panic!("no attempt lasts {delay:?}");
     };
     let cases = [("a", 16), ("a", 29), ("a,b,c", 16), ("a,b,c,d,e", 20)];
     for ((list, delay), idle) in cases.into_iter().flat_map(|case| (60..68).map(move |idle| (case, idle))) {
         let delay = delay * SECOND;
-        let config = settings_with(|config| config.servers = servers(list));
+        let config = config_with(|config| config.servers = servers(list));
         let mut running = Pair::connected_with(config.clone());
-        running.idle(idle * SECOND);
-        running.cut();
+        running.advance_answering_pings(idle * SECOND);
+        running.disconnect();
 
         let new = time_to_connect(Pair::new(config), delay);
         let running = time_to_connect(running, delay);
@@ -286,8 +298,8 @@ fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
 
 #[test]
 fn a_running_client_gives_a_slow_server_the_whole_link_timeout() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.link_timeout = Some(16 * SECOND)));
-    pair.cut();
+    let mut pair = Pair::connected_with(config_with(|config| config.link_timeout = Some(16 * SECOND)));
+    pair.disconnect();
 
     pair.dial();
 

@@ -1,9 +1,13 @@
-//! Servers that a client prefers.
+//! `Config::preferred`: a session dials these servers first. While it is on another server, it
+//! probes them with `srvr`, and returns when one serves again.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use super::read_only::next_probe;
 use crate::session::support::*;
 
-fn prefers(list: &str, preferred: &'static str) -> Config {
+/// Each letter of `preferred` is the name of a preferred server.
+fn config_preferring(list: &str, preferred: &'static str) -> Config {
     let mut config = Config::new(servers(list));
     config.preferred = Some(Preference::new(move |server| preferred.contains(&*server.host)));
     config
@@ -11,23 +15,23 @@ fn prefers(list: &str, preferred: &'static str) -> Config {
 
 /// Creates a session with the preferred server `c`, which has failed, so that the session is
 /// connected to another one.
-fn away() -> Pair {
-    let mut pair = Pair::new(prefers("a,b,c", "c"));
+fn on_fallback_server() -> Pair {
+    let mut pair = Pair::new(config_preferring("a,b,c", "c"));
     assert_eq!(&*pair.dial().host, "c");
     pair.reconnect();
     assert_ne!(&*pair.session().server().unwrap().host, "c");
-    pair.reported();
+    pair.take_events();
     pair
 }
 
 #[test]
 fn preferred_servers_are_dialled_before_the_others() {
     for seed in 0..20 {
-        let mut pair = Pair::seeded(prefers("a,b,c,d", "bd"), seed);
+        let mut pair = Pair::seeded(config_preferring("a,b,c,d", "bd"), seed);
         let mut hosts = Vec::new();
         for _ in 0..4 {
             hosts.push(pair.dial().host);
-            pair.cut();
+            pair.disconnect();
         }
         hosts[..2].sort();
         hosts[2..].sort();
@@ -37,48 +41,48 @@ fn preferred_servers_are_dialled_before_the_others() {
 
 #[test]
 fn a_session_returns_to_a_preferred_server_that_serves_again() {
-    let mut pair = away();
+    let mut pair = on_fallback_server();
     let before = pair.now;
     let (probe, server) = next_probe(&mut pair);
     assert_eq!(&*server.host, "c");
     assert!(pair.now.saturating_since(before) >= Duration::from_secs(10));
     pair.open_link(probe);
-    let word = pair.app(|session| session.poll_transmit(probe, Default::default()).map(bytes_of));
+    let word = pair.with_session(|session| session.poll_transmit(probe, Default::default()).map(bytes_of));
     assert_eq!(word.as_deref(), Some(&b"srvr"[..]));
 
-    pair.send_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
+    pair.deliver_on(probe, b"Zxid: 0x7fffffff\nMode: follower\n");
 
-    assert_eq!(pair.reported(), ["Suspended(Left)"]);
+    assert_eq!(pair.take_events(), ["Suspended(Left)"]);
     assert_eq!(&*pair.dial().host, "c");
     pair.connect(&Handshake::default());
-    pair.idle(Duration::from_secs(100));
-    assert_eq!(pair.session().wants_probe(), None, "it is where it wants to be");
+    pair.advance_answering_pings(Duration::from_secs(100));
+    assert_eq!(pair.session().wants_probe(), None, "a preferred server needs no probes");
 }
 
 #[test]
 fn a_session_stays_while_no_preferred_server_serves() {
-    let mut pair = away();
+    let mut pair = on_fallback_server();
     for answer in ["This ZooKeeper instance is not currently serving requests\n", "Zxid: 0x1\nMode: read-only\n"] {
         let (probe, _) = next_probe(&mut pair);
         pair.open_link(probe);
         pair.flush_once(probe);
-        pair.send_on(probe, answer.as_bytes());
-        pair.cut_link(probe);
-        assert_eq!(pair.reported(), [""; 0]);
+        pair.deliver_on(probe, answer.as_bytes());
+        pair.disconnect_link(probe);
+        assert_eq!(pair.take_events(), [""; 0]);
     }
 }
 
 #[test]
 fn a_preferred_server_that_lags_is_not_the_cause_of_a_later_loss() {
-    let mut pair = away();
+    let mut pair = on_fallback_server();
     pair.complete_read("/a", 'a');
     let (probe, _) = next_probe(&mut pair);
     pair.open_link(probe);
     pair.flush_once(probe);
-    pair.pass(SECOND / 10);
-    pair.send_on(probe, b"Zxid: 0x0\nMode: follower\n");
+    pair.advance(SECOND / 10);
+    pair.deliver_on(probe, b"Zxid: 0x0\nMode: follower\n");
 
-    pair.cut();
+    pair.disconnect();
 
     assert_eq!(pair.session().last_loss().unwrap().cause.name(), "server-closed");
 }
@@ -86,15 +90,15 @@ fn a_preferred_server_that_lags_is_not_the_cause_of_a_later_loss() {
 #[test]
 fn a_new_list_is_no_reason_to_leave_a_preferred_server() {
     for seed in 0..20 {
-        let mut pair = Pair::seeded(prefers("a,b", "a"), seed);
+        let mut pair = Pair::seeded(config_preferring("a,b", "a"), seed);
         pair.connect(&Handshake::default());
-        pair.reported();
+        pair.take_events();
 
-        pair.app(|session| session.set_servers(servers("a,b,c,d,e,f")));
-        assert_eq!(pair.reported(), [""; 0]);
-        pair.app(|session| session.set_servers(servers("b,c,d,a")));
-        pair.cut();
+        pair.with_session(|session| session.set_servers(servers("a,b,c,d,e,f")));
+        assert_eq!(pair.take_events(), [""; 0]);
+        pair.with_session(|session| session.set_servers(servers("b,c,d,a")));
+        pair.disconnect();
 
-        assert_eq!(pair.reported(), ["Suspended(Hangup)"]);
+        assert_eq!(pair.take_events(), ["Suspended(Hangup)"]);
     }
 }

@@ -1,4 +1,8 @@
-//! Servers that are cut off from the quorum.
+//! Sessions on a read-only server, which is cut off from the quorum.
+//!
+//! Such a session searches for a writable server with *probes*: extra connections that send `isro`.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use crate::session::support::*;
 
@@ -6,29 +10,29 @@ use crate::session::support::*;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
-fn a_session_of_a_read_only_server_is_not_asked_for_elsewhere() {
+fn a_session_created_on_a_read_only_server_is_not_resumed() {
     let mut pair = read_only("a,b");
-    assert_eq!(pair.session().session_ticket(), None, "nothing to hand over");
-    pair.cut();
+    assert_eq!(pair.session().session_ticket(), None, "the session cannot be resumed");
+    pair.disconnect();
 
     let handshake = pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
 
     assert_eq!(handshake.session_id, SessionId(0));
     assert_eq!(handshake.passwd.as_bytes(), [0; 16]);
-    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected new"]);
-    pair.cut();
-    assert_eq!(pair.knock().session_id, SessionId(0x77), "the one of a writable server is");
+    assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Connected new"]);
+    pair.disconnect();
+    assert_eq!(pair.start_handshake().session_id, SessionId(0x77), "a writable server's session is resumed");
 }
 
 #[test]
-fn a_session_that_a_read_only_server_resumes_stays_one_of_the_ensemble() {
+fn a_global_session_stays_resumable_after_a_read_only_server() {
     let mut pair = Pair::connected_with(config("a,b"));
-    pair.cut();
+    pair.disconnect();
     pair.connect(&Handshake::read_only());
-    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected resumed read-only"]);
-    pair.cut();
+    assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Connected resumed read-only"]);
+    pair.disconnect();
 
-    assert_eq!(pair.knock().session_id, SessionId(0x5E55));
+    assert_eq!(pair.start_handshake().session_id, SessionId(0x5E55));
 }
 
 #[test]
@@ -40,7 +44,7 @@ fn the_search_begins_at_100_ms_and_slows_down_to_a_minute() {
         let (probe, _) = next_probe(&mut pair);
         assert_eq!(pair.now.saturating_since(last), pause * MS);
         last = pair.now;
-        pair.cut_link(probe);
+        pair.disconnect_link(probe);
         pause = (pause * 2).min(60_000);
     }
     assert_eq!(pause, 60_000);
@@ -50,13 +54,13 @@ fn the_search_begins_at_100_ms_and_slows_down_to_a_minute() {
 fn the_search_is_quick_while_a_session_of_the_ensemble_can_be_saved() {
     let mut pair = Pair::connected_with(config("a,b,c"));
     let begin = pair.now;
-    pair.cut();
+    pair.disconnect();
     pair.connect(&Handshake::read_only());
     let mut pauses = Vec::new();
     while pair.now.saturating_since(begin) < 3 * TIMEOUT {
         let before = pair.now;
         let (probe, _) = next_probe(&mut pair);
-        pair.cut_link(probe);
+        pair.disconnect_link(probe);
         pauses.push((pair.now.saturating_since(begin), pair.now.saturating_since(before)));
     }
 
@@ -71,18 +75,18 @@ fn the_search_is_quick_while_a_session_of_the_ensemble_can_be_saved() {
 fn a_probe_asks_the_other_servers_in_turn() {
     let mut pair = read_only("a,b,c");
     let here = pair.session().server().unwrap().host.clone();
-    let mut asked = Vec::new();
+    let mut probed = Vec::new();
     for answer in ["ro", "ro", "null", "isro is not executed because it is not in the whitelist.\n"] {
         let (probe, server) = next_probe(&mut pair);
         pair.open_link(probe);
-        let word = pair.app(|session| session.poll_transmit(probe, Default::default()).map(bytes_of));
+        let word = pair.with_session(|session| session.poll_transmit(probe, Default::default()).map(bytes_of));
         assert_eq!(word.as_deref(), Some(&b"isro"[..]));
-        pair.send_on(probe, answer.as_bytes());
+        pair.deliver_on(probe, answer.as_bytes());
         assert_eq!(pair.session().wants_probe(), None);
-        asked.push(server.host);
+        probed.push(server.host);
     }
-    assert!(!asked.contains(&here), "{asked:?}");
-    assert!(asked[0] != asked[1] && asked[..2] == asked[2..], "{asked:?}");
+    assert!(!probed.contains(&here), "{probed:?}");
+    assert!(probed[0] != probed[1] && probed[..2] == probed[2..], "{probed:?}");
 }
 
 #[test]
@@ -92,15 +96,15 @@ fn the_session_moves_to_the_writable_server_that_was_found() {
     pair.open_link(probe);
     pair.flush_once(probe);
 
-    pair.send_on(probe, b"rw");
+    pair.deliver_on(probe, b"rw");
 
     let server = pair.dial();
     assert!(server.same_place(&found), "{server} instead of {found}");
     assert_eq!(server.attempt, found.attempt, "the address that answered");
-    assert_eq!(pair.reported(), ["Suspended(Left)"]);
+    assert_eq!(pair.take_events(), ["Suspended(Left)"]);
     pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
-    assert_eq!(pair.reported(), ["Connected new"]);
-    assert!(pair.idle(100 * Duration::from_secs(1)).is_empty());
+    assert_eq!(pair.take_events(), ["Connected new"]);
+    assert!(pair.advance_answering_pings(100 * Duration::from_secs(1)).is_empty());
     assert_eq!(pair.session().wants_probe(), None, "the search is over");
 }
 
@@ -110,21 +114,21 @@ fn an_unanswered_probe_is_given_up_after_a_second() {
     let (probe, _) = next_probe(&mut pair);
     pair.open_link(probe);
     pair.flush_once(probe);
-    pair.send_on(probe, b"r");
+    pair.deliver_on(probe, b"r");
 
-    pair.pass(999 * MS);
+    pair.advance(999 * MS);
     assert!(pair.session().wants_probe().is_some());
-    pair.pass(MS);
+    pair.advance(MS);
     assert_ne!(pair.session().wants_probe().map(|(id, _)| id), Some(probe));
-    pair.send_on(probe, b"w");
-    pair.assert_quiet();
+    pair.deliver_on(probe, b"w");
+    pair.assert_no_events();
 }
 
 #[test]
 fn a_probe_ends_with_its_link() {
     let mut pair = read_only("a,b");
     next_probe(&mut pair);
-    pair.cut();
+    pair.disconnect();
     assert_eq!(pair.session().wants_probe(), None);
 }
 
@@ -133,11 +137,11 @@ fn a_client_with_one_ip_address_looks_for_no_other_until_the_list_has_one() {
     let stays = |seed| {
         let mut pair = Pair::seeded(config("10.0.0.1"), seed);
         pair.connect(&Handshake::read_only());
-        pair.idle(Duration::from_secs(100));
+        pair.advance_answering_pings(Duration::from_secs(100));
         assert_eq!(pair.session().wants_probe(), None);
-        pair.app(|session| session.set_servers(servers("10.0.0.1,b")));
+        pair.with_session(|session| session.set_servers(servers("10.0.0.1,b")));
         pair.tick();
-        (pair.reported() == ["Connected new read-only"]).then_some(pair)
+        (pair.take_events() == ["Connected new read-only"]).then_some(pair)
     };
     let mut pair = (0..20).find_map(stays).expect("half of the clients stay");
 
@@ -147,14 +151,17 @@ fn a_client_with_one_ip_address_looks_for_no_other_until_the_list_has_one() {
 }
 
 fn config(list: &str) -> Config {
-    settings_with(|config| (config.read_only, config.servers) = (true, servers(list)))
+    config_with(|config| {
+        config.read_only = true;
+        config.servers = servers(list);
+    })
 }
 
 /// Returns a session on a read-only server.
 fn read_only(list: &str) -> Pair {
     let mut pair = Pair::after_handshake(config(list), &Handshake::read_only());
-    assert_eq!(pair.reported(), ["Connected new read-only"]);
-    assert_eq!(pair.ops(), []);
+    assert_eq!(pair.take_events(), ["Connected new read-only"]);
+    assert_eq!(pair.take_ops(), []);
     pair
 }
 
@@ -166,7 +173,7 @@ pub(crate) fn next_probe(pair: &mut Pair) -> (LinkId, Server) {
         }
         let due = pair.session().poll_timeout().expect("a ping at least");
         let wait = due.saturating_since(pair.now);
-        pair.idle(wait);
+        pair.advance_answering_pings(wait);
     }
     panic!("no probe is ever wanted");
 }

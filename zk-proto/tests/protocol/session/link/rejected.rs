@@ -1,38 +1,44 @@
 //! Ensembles in which every server closes the connection during the handshake without a response.
 //!
-//! Servers do so if they are behind what the session has seen, and also if they lack a quorum. Only
-//! the former means that the session has ended, and only such servers say so when asked.
+//! Servers do so if they are behind the session's last zxid, and also if they lack a quorum. Only
+//! the former ends the session, so it probes each server with `srvr` to find out which it is.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use zk_proto::session::LossCause;
 
 use crate::session::support::*;
 
-const SERVING: &str = "Zookeeper version: 3.8.0\nLatency min/avg/max: 0/0.0/0\nZxid: 0x1f\nMode: follower\n";
+const BEHIND: &str = "Zookeeper version: 3.8.0\nLatency min/avg/max: 0/0.0/0\nZxid: 0x1f\nMode: follower\n";
 
 #[test]
-fn a_session_that_every_server_is_behind_of_is_rejected() {
-    let mut pair = ahead("a,b,c");
+fn a_session_that_is_ahead_of_every_server_is_rejected() {
+    let mut pair = ahead_of_servers("a,b,c");
     let begun = pair.now;
 
-    let (end, asked) = close_each_handshake(&mut pair, 200, |_| Some(SERVING));
+    let (end, probes) = close_each_handshake(&mut pair, 200, |_| Some(BEHIND));
 
     assert_eq!(end, Some(End::Rejected));
-    assert_eq!(asked, 1 + 3, "one server was asked for the report, and then each");
+    assert_eq!(probes, 1 + 3, "one server was asked for the report, and then each");
     assert!(pair.now.saturating_since(begun) >= Duration::from_secs(30), "not before the timeout has passed");
-    assert_eq!(pair.reported().last().map(String::as_str), Some("Ended(Rejected)"));
-    assert!(pair.app(|session| session.renew()));
-    assert_eq!(pair.knock().last_zxid_seen, Zxid(0), "a new session has seen nothing");
+    assert_eq!(pair.take_events().last().map(String::as_str), Some("Ended(Rejected)"));
+    assert!(pair.with_session(|session| session.renew()));
+    assert_eq!(pair.start_handshake().last_zxid_seen, Zxid(0), "a new session has seen nothing");
 }
 
 #[test]
 fn servers_without_a_quorum_or_an_answer_never_end_it() {
-    for (list, words) in [
+    for (list, srvr_response) in [
         ("a,b,c", Some("This ZooKeeper instance is not currently serving requests\n")),
         ("a", Some("Zxid: 0x1f\nMode: read-only\n")),
         ("a,b", Some("srvr is not executed because it is not in the whitelist.\n")),
         ("a,b", None),
     ] {
-        assert_eq!(close_each_handshake(&mut ahead(list), 500, |_| words).0, None, "{words:?}");
+        assert_eq!(
+            close_each_handshake(&mut ahead_of_servers(list), 500, |_| srvr_response).0,
+            None,
+            "{srvr_response:?}"
+        );
     }
 }
 
@@ -40,23 +46,23 @@ fn servers_without_a_quorum_or_an_answer_never_end_it() {
 fn one_server_that_is_not_behind_keeps_the_session() {
     // The server is ahead of the session, or has seen as much.
     for not_behind in ["Zxid: 0xffff\nMode: leader\n", "Zxid: 0x100\nMode: leader\n"] {
-        let mut pair = ahead("a,b,c");
-        let words = |host: &str| Some(if host == "b" { not_behind } else { SERVING });
-        assert_eq!(close_each_handshake(&mut pair, 300, words).0, None);
+        let mut pair = ahead_of_servers("a,b,c");
+        let srvr_response = |host: &str| Some(if host == "b" { not_behind } else { BEHIND });
+        assert_eq!(close_each_handshake(&mut pair, 300, srvr_response).0, None);
     }
 }
 
 #[test]
 fn a_session_that_has_seen_nothing_is_never_rejected() {
-    let mut pair = Pair::new(settings());
-    assert_eq!(close_each_handshake(&mut pair, 100, |_| Some(SERVING)), (None, 1), "one question, for the report");
+    let mut pair = Pair::new(default_config());
+    assert_eq!(close_each_handshake(&mut pair, 100, |_| Some(BEHIND)), (None, 1), "one probe, for the loss report");
 }
 
 #[test]
 fn any_answer_of_a_server_resets_the_count() {
-    let mut pair = ahead("a");
+    let mut pair = ahead_of_servers("a");
     for _ in 0..20 {
-        let (end, _) = close_each_handshake(&mut pair, 5, |_| Some(SERVING));
+        let (end, _) = close_each_handshake(&mut pair, 5, |_| Some(BEHIND));
         assert_eq!(end, None);
         pair.connect(&Handshake { protocol_version: 42, ..Handshake::refused() });
     }
@@ -64,10 +70,10 @@ fn any_answer_of_a_server_resets_the_count() {
 
 #[test]
 fn a_server_that_cannot_be_reached_says_nothing_about_the_session() {
-    let mut pair = ahead("a,b");
+    let mut pair = ahead_of_servers("a,b");
     for _ in 0..100 {
         pair.dial();
-        pair.cut();
+        pair.disconnect();
         assert_eq!(pair.session().wants_probe(), None);
     }
 }
@@ -75,82 +81,87 @@ fn a_server_that_cannot_be_reached_says_nothing_about_the_session() {
 #[test]
 fn with_a_server_down_the_report_names_an_emptied_ensemble_and_the_way_out() {
     for rounds_without_leader in [0, 10] {
-        let mut pair = Pair::connected_with(settings_with(|config| config.servers = servers("a,b,down")));
+        let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b,down")));
         pair.submit(&Exists::new("/a"), 'a');
         pair.answer_next(&stat());
-        pair.cut();
+        pair.disconnect();
 
-        let mut questions = 0;
+        let mut probes = 0;
         for link in 0..3 * 40 {
             if &*pair.dial().host != "down" {
-                pair.knock();
+                pair.start_handshake();
             }
-            pair.cut();
+            pair.disconnect();
             if let Some((probe, _)) = pair.session().wants_probe() {
-                questions += 1;
+                probes += 1;
                 pair.open_link(probe);
-                pair.app(|session| session.poll_transmit(probe, Instant::ORIGIN).is_some());
+                pair.with_session(|session| session.poll_transmit(probe, Instant::ORIGIN).is_some());
                 let has_leader = link >= 3 * rounds_without_leader;
-                pair.send_on(probe, if has_leader { b"Zxid: 0x0\nMode: leader\n" } else { b"not currently serving" });
+                pair.deliver_on(
+                    probe,
+                    if has_leader { b"Zxid: 0x0\nMode: leader\n" } else { b"not currently serving" },
+                );
             }
         }
 
         let report = pair.session().last_loss().unwrap();
-        assert_eq!((&report.cause, report.is_certain, report.end), (&LossCause::Restored, false, None));
+        assert_eq!(&report.cause, &LossCause::Restored);
+        assert!(!report.is_certain);
+        assert_eq!(report.end, None);
         assert!(format!("{report:#}").contains("`give_up_after`"));
-        assert!(questions <= 6, "{questions}");
+        assert!(probes <= 6, "{probes}");
     }
 }
 
 #[test]
 fn servers_that_are_not_in_the_list_any_more_do_not_count() {
-    let mut pair = ahead("a,b,c");
-    // The first question is for the report.
+    let mut pair = ahead_of_servers("a,b,c");
+    // The first probe is for the loss report.
     for _ in 0..2 {
-        while close_each_handshake(&mut pair, 1, |_| Some(SERVING)).1 == 0 {}
+        while close_each_handshake(&mut pair, 1, |_| Some(BEHIND)).1 == 0 {}
     }
 
-    pair.app(|session| session.set_servers(servers("x,y")));
+    pair.with_session(|session| session.set_servers(servers("x,y")));
 
-    let (end, asked) = close_each_handshake(&mut pair, 200, |_| Some(SERVING));
-    assert_eq!((end, asked), (Some(End::Rejected), 2), "both of the new ones were asked");
+    let (end, probes) = close_each_handshake(&mut pair, 200, |_| Some(BEHIND));
+    assert_eq!((end, probes), (Some(End::Rejected), 2), "both of the new ones were asked");
 }
 
 /// Returns a session that has seen transaction 0x100 and is resumed.
-fn ahead(list: &str) -> Pair {
+fn ahead_of_servers(list: &str) -> Pair {
     let credentials = SessionTicket {
         session: SessionId(0x5E55),
         password: b"session-password"[..].into(),
         timeout: Duration::from_secs(30),
         last_zxid: Zxid(0x100),
     };
-    Pair::new(settings_with(|config| {
+    Pair::new(config_with(|config| {
         config.servers = servers(list);
         config.credentials = Some(credentials);
     }))
 }
 
-/// Opens `links` links. On each, the server closes the connection during the handshake, and `words`
-/// answers the probes. Returns how the session ended, and the number of probes.
+/// Opens `links` connections. On each, the server closes the connection during the handshake, and
+/// `srvr_response` answers the probes. Returns how the session ended, and the number of probes.
 fn close_each_handshake(
     pair: &mut Pair,
     links: usize,
-    words: impl Fn(&str) -> Option<&'static str>,
+    srvr_response: impl Fn(&str) -> Option<&'static str>,
 ) -> (Option<End>, usize) {
     let mut probes = 0;
     let mut last: Option<LinkId> = None;
     for _ in 0..links {
-        pair.knock();
-        pair.cut();
+        pair.start_handshake();
+        pair.disconnect();
         if let Some((probe, server)) = pair.session().wants_probe().filter(|(id, _)| last != Some(*id)) {
             probes += 1;
             last = Some(probe);
             pair.open_link(probe);
-            let word = pair.app(|session| session.poll_transmit(probe, Instant::ORIGIN).is_some());
-            assert!(word, "the probe asks");
-            if let Some(words) = words(&server.host) {
-                pair.send_on(probe, words.as_bytes());
-                pair.cut_link(probe);
+            let has_sent = pair.with_session(|session| session.poll_transmit(probe, Instant::ORIGIN).is_some());
+            assert!(has_sent, "the probe sends its command");
+            if let Some(srvr_response) = srvr_response(&server.host) {
+                pair.deliver_on(probe, srvr_response.as_bytes());
+                pair.disconnect_link(probe);
             }
         }
         if let Wants::Nothing(end) = pair.session().wants() {

@@ -1,4 +1,6 @@
 //! SASL, which comes before credentials and requests. A refusal ends the session.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use std::{fmt, sync::Arc};
 
@@ -20,38 +22,38 @@ fn sasl_comes_before_credentials_and_requests() {
     pair.connect(&Handshake::default());
 
     for token in ["hello", "secret"] {
-        let asked = pair.ask_for(OpCode::Sasl);
-        assert!(asked.xid > 0);
-        assert_eq!(asked.record::<GetSaslRequest>().token.as_bytes(), token.as_bytes());
-        pair.send(&challenge(&asked, Some("go on")));
+        let sent = pair.expect_request(OpCode::Sasl);
+        assert!(sent.xid > 0);
+        assert_eq!(sent.record::<GetSaslRequest>().token.as_bytes(), token.as_bytes());
+        pair.deliver(&challenge(&sent, Some("go on")));
     }
 
-    assert_eq!(pair.ops(), [OpCode::Auth]);
-    pair.send(&accepted());
-    assert_eq!(pair.ops(), [OpCode::GetData]);
-    assert_eq!(pair.reported(), ["Connected new"]);
+    assert_eq!(pair.take_ops(), [OpCode::Auth]);
+    pair.deliver(&accepted());
+    assert_eq!(pair.take_ops(), [OpCode::GetData]);
+    assert_eq!(pair.take_events(), ["Connected new"]);
 }
 
 #[test]
 fn a_null_token_before_the_mechanism_is_done_is_a_failure() {
     // A server without SASL support answers like this and continues as if nothing had happened.
     let mut pair = in_exchange(&[Step::Send("hello".into())]);
-    let asked = pair.ask();
-    pair.send(&challenge(&asked, None));
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(NoToken)", "Ended(AuthFailed)"]);
+    let sent = pair.take_request();
+    pair.deliver(&challenge(&sent, None));
+    assert_eq!(pair.take_events(), ["LinkFailed a:2181 AuthFailed(NoToken)", "Ended(AuthFailed)"]);
 }
 
 #[test]
 fn sasl_fails_when_the_server_or_the_mechanism_says_so() {
     let mut pair = in_exchange(&[Step::Send("hello".into())]);
     pair.refuse_next(ErrorCode::AuthFailed);
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(Refused(AuthFailed))", "Ended(AuthFailed)"]);
+    assert_eq!(pair.take_events(), ["LinkFailed a:2181 AuthFailed(Refused(AuthFailed))", "Ended(AuthFailed)"]);
 
     let mut pair = Pair::new(with_sasl(&[Step::Fail(SaslFailure("no ticket".into()))]));
     pair.submit(&GetData::new("/a"), 'a');
     pair.connect(&Handshake::default());
     let no_ticket = "LinkFailed a:2181 AuthFailed(Mechanism(SaslFailure(\"no ticket\")))";
-    assert_eq!(pair.reported(), [no_ticket, "a: Ended { end: AuthFailed, sent: No }", "Ended(AuthFailed)"]);
+    assert_eq!(pair.take_events(), [no_ticket, "a: Ended { end: AuthFailed, sent: No }", "Ended(AuthFailed)"]);
 }
 
 #[test]
@@ -59,16 +61,16 @@ fn a_deferred_step_is_reported_and_answered_later() {
     let steps = [Step::Deferred, Step::Done];
     let mut pair = in_exchange(&steps);
     let Some(Event::Challenge { link, token: Secret(None), .. }) = pair.event() else { panic!("a challenge") };
-    assert_eq!(pair.ops(), []);
+    assert_eq!(pair.take_ops(), []);
 
-    pair.app(|session| session.answer(link, Step::Send("ticket".into())));
-    let asked = pair.ask();
-    assert_eq!(asked.record::<GetSaslRequest>().token.as_bytes(), b"ticket");
-    pair.app(|session| session.answer(link, Step::Send("twice".into())));
-    assert_eq!(pair.ops(), [], "nothing was asked");
+    pair.with_session(|session| session.answer(link, Step::Send("ticket".into())));
+    let sent = pair.take_request();
+    assert_eq!(sent.record::<GetSaslRequest>().token.as_bytes(), b"ticket");
+    pair.with_session(|session| session.answer(link, Step::Send("twice".into())));
+    assert_eq!(pair.take_ops(), [], "no step is pending");
 
-    pair.send(&challenge(&asked, Some("fine")));
-    assert_eq!(pair.reported(), ["Connected new"]);
+    pair.deliver(&challenge(&sent, Some("fine")));
+    assert_eq!(pair.take_events(), ["Connected new"]);
 }
 
 #[test]
@@ -76,22 +78,22 @@ fn the_answer_for_an_old_link_is_ignored() {
     let mut pair = in_exchange(&[Step::Deferred]);
     let Some(Event::Challenge { link: old, .. }) = pair.event() else { panic!("a challenge") };
     pair.reconnect();
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 Hangup", "Challenge a:2181"]);
+    assert_eq!(pair.take_events(), ["LinkFailed a:2181 Hangup", "Challenge a:2181"]);
 
-    pair.app(|session| session.answer(old, Step::Send("stale".into())));
-    pair.app(|session| session.answer(old, Step::Fail(SaslFailure("stale".into()))));
+    pair.with_session(|session| session.answer(old, Step::Send("stale".into())));
+    pair.with_session(|session| session.answer(old, Step::Fail(SaslFailure("stale".into()))));
 
-    assert_eq!(pair.ops(), []);
-    pair.assert_quiet();
+    assert_eq!(pair.take_ops(), []);
+    pair.assert_no_events();
 }
 
 #[test]
 fn a_step_that_fails_later_ends_the_session() {
     let mut pair = in_exchange(&[Step::Deferred]);
-    pair.reported();
+    pair.take_events();
     let link = pair.link_id();
-    pair.app(|session| session.answer(link, Step::Fail(SaslFailure("no ticket".into()))));
-    assert_eq!(pair.reported().last().map(String::as_str), Some("Ended(AuthFailed)"));
+    pair.with_session(|session| session.answer(link, Step::Fail(SaslFailure("no ticket".into()))));
+    assert_eq!(pair.take_events().last().map(String::as_str), Some("Ended(AuthFailed)"));
     let no_ticket = AuthFailure::Mechanism(SaslFailure("no ticket".into()));
     assert_eq!(pair.session().auth_failure(), Some(&no_ticket));
 }
@@ -105,22 +107,22 @@ fn a_deferred_step_may_have_any_result() {
     ];
     for (answer, reported) in answers {
         let mut pair = in_exchange(&[Step::Deferred]);
-        pair.reported();
+        pair.take_events();
         let link = pair.link_id();
 
-        pair.app(|session| session.answer(link, answer.clone()));
+        pair.with_session(|session| session.answer(link, answer.clone()));
 
-        assert_eq!(pair.reported(), reported);
+        assert_eq!(pair.take_events(), reported);
     }
 
     // The server may answer the last token by anything, including null.
     let mut pair = in_exchange(&[Step::Deferred]);
-    pair.reported();
+    pair.take_events();
     let link = pair.link_id();
-    pair.app(|session| session.answer(link, Step::SendLast("last".into())));
-    let asked = pair.ask();
-    pair.send(&challenge(&asked, None));
-    assert_eq!(pair.reported(), ["Connected new"]);
+    pair.with_session(|session| session.answer(link, Step::SendLast("last".into())));
+    let sent = pair.take_request();
+    pair.deliver(&challenge(&sent, None));
+    assert_eq!(pair.take_events(), ["Connected new"]);
 }
 
 #[test]
@@ -128,35 +130,35 @@ fn an_aborted_exchange_starts_again_on_another_link() {
     let mut pair = Pair::new(with_sasl(&[Step::Abort(SaslFailure("no key server".into()))]));
     for _ in 0..2 {
         pair.connect(&Handshake::default());
-        assert_eq!(pair.reported(), ["LinkFailed a:2181 Sasl(SaslFailure(\"no key server\"))"]);
+        assert_eq!(pair.take_events(), ["LinkFailed a:2181 Sasl(SaslFailure(\"no key server\"))"]);
     }
 }
 
 #[test]
-fn an_unanswered_deferred_step_costs_the_link_and_is_not_blamed_on_the_server() {
+fn an_unanswered_deferred_step_causes_a_disconnect_and_is_not_blamed_on_the_server() {
     let mut pair = in_exchange(&[Step::Deferred]);
-    pair.reported();
-    pair.pass(Duration::from_secs(15));
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 Deferred"]);
+    pair.take_events();
+    pair.advance(Duration::from_secs(15));
+    assert_eq!(pair.take_events(), ["LinkFailed a:2181 Deferred"]);
 }
 
 #[test]
 fn tokens_do_not_appear_in_the_debug_output_of_their_event() {
     let mut pair = in_exchange(&[Step::Send("hello".into()), Step::Deferred]);
-    let asked = pair.ask();
-    pair.send(&challenge(&asked, Some("abracadabra")));
+    let sent = pair.take_request();
+    pair.deliver(&challenge(&sent, Some("abracadabra")));
     let event = pair.event().expect("a challenge");
     assert!(matches!(&event, Event::Challenge { token, .. } if token.as_bytes() == b"abracadabra"));
     assert!(!format!("{event:?}").contains("abracadabra"), "{event:?}");
 }
 
 #[test]
-fn a_token_longer_than_any_honest_one_costs_the_link() {
+fn an_oversized_token_causes_a_disconnect() {
     let mut pair = in_exchange(&[Step::Send("hello".into())]);
-    let asked = pair.ask();
+    let sent = pair.take_request();
     let token = Secret::from(vec![b'x'; 200 << 10]);
-    pair.send(&reply(asked.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token })));
-    let reported = pair.reported();
+    pair.deliver(&reply(sent.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token })));
+    let reported = pair.take_events();
     assert!(reported.len() == 1 && reported[0].starts_with("LinkFailed a:2181 Violation(Frame("), "{reported:?}");
 }
 
@@ -164,14 +166,14 @@ fn a_token_longer_than_any_honest_one_costs_the_link() {
 fn a_server_that_is_silent_during_sasl_is_noticed() {
     let mut pair = in_exchange(&[Step::Send("hello".into())]);
     pair.flush();
-    pair.pass(Duration::from_secs(15));
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 Silence"]);
+    pair.advance(Duration::from_secs(15));
+    assert_eq!(pair.take_events(), ["LinkFailed a:2181 Silence"]);
     assert_eq!(pair.session().stalled_at(), Some(Stage::Sasl));
 }
 
-/// What a dishonest server sends instead of its next token, and the result.
+/// Each row has the server's tokens, and a part of the expected failure.
 #[test]
-fn a_dishonest_server_is_detected_during_digest_md5_and_costs_at_most_the_session() {
+fn digest_md5_fails_on_invalid_server_tokens() {
     const CHALLENGE: &[u8] = b"realm=\"r\",nonce=\"n\",algorithm=md5-sess";
     let long = [CHALLENGE, b",x=\"", &[b'y'; 8000], b"\""].concat();
     let table: [(&[&[u8]], &str); 8] = [
@@ -185,36 +187,36 @@ fn a_dishonest_server_is_detected_during_digest_md5_and_costs_at_most_the_sessio
         (&[b"nonce=\"n\",algorithm=md5-sess,qop=\"auth-conf\""], "signing or encryption"),
     ];
     for (tokens, reason) in table {
-        let mut pair = Pair::new(settings_with(|config| config.sasl = Some(Arc::new(DigestMd5::new("bob", "secret")))));
+        let mut pair = Pair::new(config_with(|config| config.sasl = Some(Arc::new(DigestMd5::new("bob", "secret")))));
         pair.connect(&Handshake::default());
 
         for token in tokens {
-            let asked = pair.ask();
+            let sent = pair.take_request();
             let answer = SetSaslResponse { token: Secret::from(token.to_vec()) };
-            for byte in &reply(asked.xid, 0, ErrorCode::Ok, &record(&answer)) {
-                pair.send(&[*byte]);
+            for byte in &reply(sent.xid, 0, ErrorCode::Ok, &record(&answer)) {
+                pair.deliver(&[*byte]);
             }
         }
 
-        let failure = pair.session().auth_failure().expect("it was found out").to_string();
+        let failure = pair.session().auth_failure().expect("authentication fails").to_string();
         assert!(failure.contains(reason) && !failure.contains("secret"), "{reason}: {failure}");
     }
 }
 
 #[test]
-fn an_unexpected_token_costs_the_link() {
-    let mut pair = Pair::new(settings_with(|config| config.sasl = Some(Arc::new(DigestMd5::new("bob", "secret")))));
+fn an_unexpected_token_causes_a_disconnect() {
+    let mut pair = Pair::new(config_with(|config| config.sasl = Some(Arc::new(DigestMd5::new("bob", "secret")))));
     pair.connect(&Handshake::default());
 
     // Before the client has sent anything.
-    pair.send(&reply(1, 0, ErrorCode::Ok, &record(&SetSaslResponse { token: Secret::from(Vec::new()) })));
+    pair.deliver(&reply(1, 0, ErrorCode::Ok, &record(&SetSaslResponse { token: Secret::from(Vec::new()) })));
 
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 Violation(Unasked(1))"]);
+    assert_eq!(pair.take_events(), ["LinkFailed a:2181 Violation(Unasked(1))"]);
 }
 
-fn challenge(asked: &ReceivedRequest, token: Option<&'static str>) -> Bytes {
+fn challenge(sent: &ReceivedRequest, token: Option<&'static str>) -> Bytes {
     let token = Secret(token.map(|token| token.as_bytes().into()));
-    reply(asked.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token }))
+    reply(sent.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token }))
 }
 
 /// Returns a session whose mechanism has taken the first of these steps.
@@ -223,7 +225,7 @@ fn in_exchange(steps: &[Step]) -> Pair {
 }
 
 pub(super) fn with_sasl(steps: &[Step]) -> Config {
-    settings_with(|config| config.sasl = Some(Arc::new(Script(steps.to_vec()))))
+    config_with(|config| config.sasl = Some(Arc::new(Script(steps.to_vec()))))
 }
 
 /// A mechanism that follows a script.
@@ -254,65 +256,65 @@ fn a_server_that_repeatedly_closes_the_connection_after_a_token_has_refused_it()
     let mut pair = Pair::new(with_sasl(&[Step::Send("hello".into())]));
     for _ in 0..2 {
         pair.connect(&Handshake::default());
-        pair.ask();
-        pair.cut();
-        assert_eq!(pair.reported(), ["LinkFailed a:2181 Hangup"]);
+        pair.take_request();
+        pair.disconnect();
+        assert_eq!(pair.take_events(), ["LinkFailed a:2181 Hangup"]);
     }
     pair.connect(&Handshake::default());
-    pair.ask();
-    pair.cut();
+    pair.take_request();
+    pair.disconnect();
 
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(HungUp)", "Ended(AuthFailed)"]);
+    assert_eq!(pair.take_events(), ["LinkFailed a:2181 AuthFailed(HungUp)", "Ended(AuthFailed)"]);
     assert_eq!(pair.session().auth_failure(), Some(&AuthFailure::HungUp));
 }
 
 #[test]
-fn connections_lost_before_a_token_was_sent_or_with_a_success_in_between_are_no_refusal() {
+fn only_consecutive_disconnects_after_a_token_count_as_a_refusal() {
     let mut pair = Pair::new(with_sasl(&[Step::SendLast("all".into())]));
     for _ in 0..3 {
         for _ in 0..2 {
             pair.connect(&Handshake::default());
-            pair.ask();
-            pair.cut();
+            pair.take_request();
+            pair.disconnect();
         }
         pair.connect(&Handshake::default());
         pair.reconnect();
-        let asked = pair.ask();
-        pair.send(&challenge(&asked, None));
-        pair.cut();
+        let sent = pair.take_request();
+        pair.deliver(&challenge(&sent, None));
+        pair.disconnect();
     }
-    assert!(pair.reported().iter().all(|reported| !reported.contains("AuthFailed")));
+    assert!(pair.take_events().iter().all(|reported| !reported.contains("AuthFailed")));
 }
 
 #[test]
 fn a_confirmation_is_requested_and_reported_once() {
-    let mut pair = Pair::new(settings());
-    pair.app(|session| session.confirm('c').unwrap());
+    let mut pair = Pair::new(default_config());
+    pair.with_session(|session| session.confirm('c').unwrap());
     pair.connect(&Handshake::default());
-    assert_eq!(pair.ops(), [OpCode::Ping]);
-    assert_eq!(pair.reported(), ["Connected new"]);
+    assert_eq!(pair.take_ops(), [OpCode::Ping]);
+    assert_eq!(pair.take_events(), ["Connected new"]);
     pair.reconnect();
-    assert_eq!(pair.ops(), [OpCode::Ping], "the answer is still due");
+    assert_eq!(pair.take_ops(), [OpCode::Ping], "the answer is still due");
     pair.pong();
-    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected resumed", "c: Ok"]);
+    assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Connected resumed", "c: Ok"]);
 
     pair.reconnect();
-    assert_eq!(pair.ops(), []);
+    assert_eq!(pair.take_ops(), []);
 }
 
 #[test]
 fn a_server_that_requires_authentication_refuses_the_first_request() {
-    let mut pair = Pair::new(settings());
-    pair.app(|session| session.confirm('c').unwrap());
+    let mut pair = Pair::new(default_config());
+    pair.with_session(|session| session.confirm('c').unwrap());
     pair.connect(&Handshake::default());
     pair.flush();
 
-    pair.send(&reply(-2, 0, ErrorCode::SessionClosedRequireSaslAuth, &[]));
+    pair.deliver(&reply(PING_XID, 0, ErrorCode::SessionClosedRequireSaslAuth, &[]));
 
     assert_eq!(pair.session().auth_failure(), Some(&AuthFailure::Required));
-    let reported = pair.reported();
+    let reported = pair.take_events();
     assert_eq!(reported[2..], ["c: Ended { end: AuthFailed, sent: No }", "Ended(AuthFailed)"], "{reported:?}");
-    assert!(pair.app(|session| session.confirm('d')).is_err());
+    assert!(pair.with_session(|session| session.confirm('d')).is_err());
 }
 
 #[test]
@@ -341,24 +343,24 @@ fn a_mechanism_with_new_credentials_survives_one_refusal_of_any_form_for_each_se
     pair.refuse_next(ErrorCode::AuthFailed);
     for _ in 0..3 {
         pair.connect(&Handshake::default());
-        pair.ask();
-        pair.cut();
+        pair.take_request();
+        pair.disconnect();
     }
     for token in [None, Some("accepted")] {
         pair.connect(&Handshake::default());
-        let asked = pair.ask();
-        pair.send(&challenge(&asked, token));
+        let sent = pair.take_request();
+        pair.deliver(&challenge(&sent, token));
     }
 
-    let reported = pair.reported();
+    let reported = pair.take_events();
     assert_eq!(reported.iter().filter(|line| line.contains("new credentials")).count(), 3, "{reported:?}");
     assert_eq!(reported.last().unwrap(), "Connected resumed");
 
-    pair.cut();
+    pair.disconnect();
     for _ in 0..4 {
         assert_eq!(pair.session().auth_failure(), None);
         pair.connect(&Handshake::default());
         pair.refuse_next(ErrorCode::AuthFailed);
     }
-    assert_eq!(pair.reported().last().unwrap(), "Ended(AuthFailed)");
+    assert_eq!(pair.take_events().last().unwrap(), "Ended(AuthFailed)");
 }

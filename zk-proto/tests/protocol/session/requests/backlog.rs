@@ -1,4 +1,6 @@
-//! Requests that wait to be sent: their order, their limits, and withdrawing them.
+//! The send queue (*backlog*): its order, its limits, and withdrawing requests from it.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -14,30 +16,30 @@ use crate::session::support::*;
 
 #[test]
 fn queued_requests_survive_lost_links_and_keep_their_order() {
-    let mut pair = Pair::new(settings());
+    let mut pair = Pair::new(default_config());
     pair.submit(&GetData::new("/1"), '1');
     pair.dial();
     pair.submit(&GetData::new("/2"), '2');
-    pair.cut();
+    pair.disconnect();
     pair.submit(&GetData::new("/3"), '3');
-    pair.knock();
+    pair.start_handshake();
     pair.reconnect();
     pair.submit(&GetData::new("/4"), '4');
     pair.reconnect();
 
-    assert_eq!(pair.asked().iter().map(|asked| asked.path()).collect::<Vec<_>>(), ["/1", "/2", "/3", "/4"]);
+    assert_eq!(pair.take_requests().iter().map(|request| request.path()).collect::<Vec<_>>(), ["/1", "/2", "/3", "/4"]);
     assert!(
-        pair.reported().iter().all(|line| !line.contains(": ") || line.starts_with("Connected")),
+        pair.take_events().iter().all(|line| !line.contains(": ") || line.starts_with("Connected")),
         "none has failed"
     );
 }
 
 #[test]
 fn requests_in_flight_fail_in_the_same_way_however_the_link_is_lost() {
-    let ways: [(&str, Act); 3] = [
-        ("Hangup", Pair::cut),
-        ("Silence", |pair| pair.pass(Duration::from_secs(20))),
-        ("Violation(Unasked(-4))", |pair| pair.send(&reply(-4, 0, Default::default(), &[]))),
+    let ways: [(&str, Action); 3] = [
+        ("Hangup", Pair::disconnect),
+        ("Silence", |pair| pair.advance(Duration::from_secs(20))),
+        ("Violation(Unasked(-4))", |pair| pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]))),
     ];
     for (cause, lose) in ways {
         let mut pair = Pair::connected();
@@ -48,9 +50,9 @@ fn requests_in_flight_fail_in_the_same_way_however_the_link_is_lost() {
 
         lose(&mut pair);
 
-        assert_eq!(pair.reported(), ["1: Lost", "2: Lost", &format!("Suspended({cause})")]);
+        assert_eq!(pair.take_events(), ["1: Lost", "2: Lost", &format!("Suspended({cause})")]);
         pair.connect(&Handshake::default());
-        assert_eq!(pair.ask().path(), "/3");
+        assert_eq!(pair.take_request().path(), "/3");
     }
 }
 
@@ -61,38 +63,39 @@ fn a_request_can_be_withdrawn_until_it_is_sent() {
     assert_eq!(withdraw(&mut pair, ids[1]), Some('2'));
     assert_eq!(withdraw(&mut pair, ids[1]), None, "once");
 
-    let asked = pair.asked();
-    assert_eq!(asked.len(), 2);
+    let sent = pair.take_requests();
+    assert_eq!(sent.len(), 2);
     assert_eq!(withdraw(&mut pair, ids[0]), None, "too late");
 
-    asked.iter().for_each(|asked| pair.answer(asked, &data(b"")));
-    assert_eq!(pair.reported(), ["1: Ok", "3: Ok"]);
+    sent.iter().for_each(|request| pair.answer(request, &data(b"")));
+    assert_eq!(pair.take_events(), ["1: Ok", "3: Ok"]);
 }
 
 #[test]
-fn as_many_requests_wait_as_the_limit_allows() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.limits.backlog_requests = 3));
+fn backlog_requests_limits_the_queue() {
+    let mut pair = Pair::connected_with(config_with(|config| config.limits.backlog_requests = 3));
     let ids: Vec<_> = ['1', '2', '3'].into_iter().map(|tag| pair.submit(&GetData::new("/a"), tag)).collect();
 
     assert_full(&mut pair);
     withdraw(&mut pair, ids[0]);
     pair.submit(&GetData::new("/a"), '4');
     assert_full(&mut pair);
-    assert_eq!(pair.asked().len(), 3);
+    assert_eq!(pair.take_requests().len(), 3);
     pair.submit(&GetData::new("/a"), '5');
     assert_eq!(pair.session().backlog_len(), 1);
 }
 
 #[test]
-fn as_many_bytes_wait_as_the_limit_allows_and_one_request_always_does() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.limits.backlog_bytes = 1000));
+fn backlog_bytes_limits_the_queue_but_admits_one_request_of_any_size() {
+    let mut pair = Pair::connected_with(config_with(|config| config.limits.backlog_bytes = 1000));
     let large = vec![0; 5000];
     let first = pair.submit(&SetData { path: "/a", data: (&large).into(), version: Version::Any }, '1');
     assert_full(&mut pair);
     withdraw(&mut pair, first);
 
-    let each = 4 + 8 + 4 + 2 + 1;
-    for _ in 0..1000 / each {
+    // The length, the header, the path with its length, and the watch flag.
+    let request_bytes = 4 + 8 + 4 + 2 + 1;
+    for _ in 0..1000 / request_bytes {
         pair.submit(&GetData::new("/a"), 'x');
     }
     assert_full(&mut pair);
@@ -117,30 +120,44 @@ fn a_request_of_just_the_limit_is_sent_and_one_byte_more_is_refused() {
     }
     assert_eq!(pair.session().backlog_len(), 0);
     pair.submit(&GetData::new("/b"), 'c');
-    assert_eq!(pair.ask().path(), "/b", "and nothing is left of it");
+    assert_eq!(pair.take_request().path(), "/b", "the refused request left no bytes");
 }
 
 #[test]
 fn several_auth_entries_may_fill_twice_the_limit_in_the_servers_log() {
     // The frame has 26 bytes, and 16 for each entry. The log may need 256 more for each.
-    for (entries, limit, is_accepted) in [(2, 285, true), (2, 284, false), (1, 100, true)] {
-        let mut pair = Pair::connected_with(settings_with(|config| config.limits.send_frame_bytes = limit));
+    #[derive(Debug)]
+    struct Case {
+        entries: usize,
+        limit: usize,
+        is_accepted: bool,
+    }
+    let cases = [
+        Case { entries: 2, limit: 285, is_accepted: true },
+        Case { entries: 2, limit: 284, is_accepted: false },
+        Case { entries: 1, limit: 100, is_accepted: true },
+    ];
+    for case in cases {
+        println!("{case:?}");
+        let Case { entries, limit, is_accepted } = case;
+        let mut pair = Pair::connected_with(config_with(|config| config.limits.send_frame_bytes = limit));
         let acl = vec![Acl::creator(Perms::ALL); entries];
 
         let submitted =
             pair.submit_with(&SetAcl { path: "/a", acl: &acl, version: Version::Any }, 'a', Default::default());
 
-        assert_eq!(submitted.is_ok(), is_accepted, "{entries} entries, limit {limit}: {submitted:?}");
+        assert_eq!(submitted.is_ok(), is_accepted, "{submitted:?}");
     }
 }
 
 #[test]
 fn a_path_that_could_not_be_watched_again_is_refused() {
     let mut pair = Pair::connected();
+    // The longest path that fits in a getData frame. It would not fit in a setWatches frame.
     let path = format!("/{}", "x".repeat(1_048_575 - 8 - 4 - 1 - 1));
     pair.submit(&GetData::new(&path), 'a');
     let watched = |pair: &mut Pair| {
-        pair.app(|session| session.submit_watched(&GetData::new(&path), 'b', "w", Default::default()))
+        pair.with_session(|session| session.submit_watched(&GetData::new(&path), 'b', "w", Default::default()))
     };
     assert!(matches!(watched(&mut pair).unwrap_err().reason, SubmitErrorKind::TooLarge { .. }));
     assert_eq!(pair.session().watch_count(), 0);
@@ -148,20 +165,24 @@ fn a_path_that_could_not_be_watched_again_is_refused() {
 
 #[test]
 fn no_more_requests_are_unanswered_than_the_limit_allows() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.limits.in_flight_requests = 3));
-    (0..5).for_each(|_| _ = pair.submit(&GetData::new("/a"), 'a'));
+    let mut pair = Pair::connected_with(config_with(|config| config.limits.in_flight_requests = 3));
+    for _ in 0..5 {
+        pair.submit(&GetData::new("/a"), 'a');
+    }
 
-    let asked = pair.asked();
-    assert_eq!((asked.len(), pair.session().in_flight_len(), pair.session().backlog_len()), (3, 3, 2));
+    let sent = pair.take_requests();
+    assert_eq!(sent.len(), 3);
+    assert_eq!(pair.session().in_flight_len(), 3);
+    assert_eq!(pair.session().backlog_len(), 2);
     assert!(!pair.session().has_output());
 
-    pair.answer(&asked[0], &data(b""));
-    assert_eq!(pair.asked().len(), 1);
+    pair.answer(&sent[0], &data(b""));
+    assert_eq!(pair.take_requests().len(), 1);
 }
 
 #[test]
 fn one_transmit_is_bounded_so_that_little_is_in_doubt_at_a_time() {
-    let mut pair = Pair::connected_with(settings_with(|config| {
+    let mut pair = Pair::connected_with(config_with(|config| {
         config.limits.helping_bytes = 10_000;
         config.limits.min_in_flight_requests = usize::MAX;
     }));
@@ -174,12 +195,12 @@ fn one_transmit_is_bounded_so_that_little_is_in_doubt_at_a_time() {
     while let Some(written) = pair.flush_once(link) {
         assert!((1..10_000 + 5100).contains(&written), "{written} bytes");
     }
-    assert_eq!(pair.asked().len(), 60);
+    assert_eq!(pair.take_requests().len(), 60);
 }
 
 #[test]
 fn withdrawn_requests_hold_no_memory() {
-    let mut session: Session<u32> = Session::new(settings(), [1; 32]);
+    let mut session: Session<u32> = Session::new(default_config(), [1; 32]);
     let large = vec![0; 100_000];
     let measured = measure(|| {
         for tag in 0..2_000 {
@@ -200,12 +221,12 @@ fn the_memory_of_a_burst_is_released_when_the_link_is_idle() {
         for _ in 0..1_000 {
             pair.submit(&GetData::new("/a"), 'a');
         }
-        for asked in pair.asked() {
-            pair.answer(&asked, &[]);
+        for request in pair.take_requests() {
+            pair.answer(&request, &[]);
         }
-        assert_eq!(pair.events().len(), 1_000);
-        pair.pass(Duration::from_secs(10));
-        assert_eq!(pair.ops(), [OpCode::Ping]);
+        assert_eq!(pair.take_raw_events().len(), 1_000);
+        pair.advance(Duration::from_secs(10));
+        assert_eq!(pair.take_ops(), [OpCode::Ping]);
     });
     assert!(measured.bytes_current < 40_000, "{} bytes kept of {}", measured.bytes_current, measured.bytes_max);
 }
@@ -240,7 +261,7 @@ fn a_request_that_panics_while_it_is_written_leaves_nothing() {
     catch_unwind(AssertUnwindSafe(|| pair.submit(&PanicsWhileEncoded, 'x'))).unwrap_err();
     pair.submit(&GetData::new("/b"), 'b');
 
-    let paths: Vec<String> = pair.asked().iter().map(|asked| asked.path()).collect();
+    let paths: Vec<String> = pair.take_requests().iter().map(|request| request.path()).collect();
     assert_eq!(paths, ["/a", "/b"]);
 }
 
@@ -250,15 +271,17 @@ fn an_invalid_path_is_refused_and_leaves_nothing_in_the_queue() {
     for path in ["", "a", "/a/", "/a//b", "/a/../b", "/\0"] {
         let refused = pair.submit_with(&GetData::new(path), 'a', Default::default()).unwrap_err();
         assert!(matches!(refused.reason, SubmitErrorKind::Invalid(_)), "{path:?}");
-        let refused = pair.app(|session| session.submit_watched(&GetData::new(path), 'a', "w", Default::default()));
+        let refused =
+            pair.with_session(|session| session.submit_watched(&GetData::new(path), 'a', "w", Default::default()));
         assert!(refused.is_err());
     }
-    assert_eq!((pair.session().backlog_len(), pair.session().watch_count()), (0, 0));
-    assert_eq!(pair.ops(), [] as [OpCode; 0]);
+    assert_eq!(pair.session().backlog_len(), 0);
+    assert_eq!(pair.session().watch_count(), 0);
+    assert_eq!(pair.take_ops(), [] as [OpCode; 0]);
 }
 
 fn withdraw(pair: &mut Pair, request: RequestId) -> Option<char> {
-    pair.app(|session| session.withdraw(request))
+    pair.with_session(|session| session.withdraw(request))
 }
 
 fn assert_full(pair: &mut Pair) {

@@ -1,5 +1,9 @@
-//! Waiting reads of small nodes share a frame. Callers see no difference, but the server has less
-//! work.
+//! Batched reads: the session sends consecutive queued reads as one `multiRead`, a *bundle*.
+//!
+//! Only reads with a declared maximum node size (`submit_small`) are bundled. Callers see no
+//! difference, but the server has less work.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use zk_proto::record::{
     ErrorResponse, GetChildrenResponse, GetDataResponse, MultiEntry, MultiOp, MultiResponse, MultiResult,
@@ -8,58 +12,58 @@ use zk_proto::record::{
 use crate::session::support::*;
 
 /// A session on a server that has answered a `multiRead`.
-fn known_with(change: impl FnOnce(&mut Config)) -> Pair {
-    let mut pair = Pair::connected_with(settings_with(change));
+fn supporting_bundles_with(change: impl FnOnce(&mut Config)) -> Pair {
+    let mut pair = Pair::connected_with(config_with(change));
     read(&mut pair, "xy");
-    let asked = pair.ask();
-    answer(&mut pair, &asked, &[Ok(b""), Ok(&[0; 100])]);
-    assert_eq!(pair.reported(), ["x: Ok", "y: Ok"]);
-    assert_eq!(pair.session().metrics().oversized_node_bytes, 0, "a node may be as large as promised");
+    let sent = pair.take_request();
+    answer(&mut pair, &sent, &[Ok(b""), Ok(&[0; 100])]);
+    assert_eq!(pair.take_events(), ["x: Ok", "y: Ok"]);
+    assert_eq!(pair.session().metrics().oversized_node_bytes, 0, "a node may be as large as declared");
     pair
 }
 
-fn known() -> Pair {
-    known_with(|_| {})
+fn supporting_bundles() -> Pair {
+    supporting_bundles_with(|_| {})
 }
 
 /// Reads a small node for each letter, by its name.
 fn read(pair: &mut Pair, tags: &str) {
-    read_promising(pair, tags, 100);
+    read_with_max_size(pair, tags, 100);
 }
 
-fn read_promising(pair: &mut Pair, tags: &str, bytes: usize) {
+fn read_with_max_size(pair: &mut Pair, tags: &str, bytes: usize) {
     for tag in tags.chars() {
         let path = format!("/{tag}");
-        pair.app(|session| session.submit_small(&GetData::new(&path), bytes, tag, SubmitOptions::default())).unwrap();
+        pair.with_session(|session| session.submit_small(&GetData::new(&path), bytes, tag, SubmitOptions::default()))
+            .unwrap();
     }
 }
 
 fn submit_small(pair: &mut Pair, request: &impl Request, tag: char, options: SubmitOptions) {
-    pair.app(|session| session.submit_small(request, 100, tag, options.clone())).unwrap();
+    pair.with_session(|session| session.submit_small(request, 100, tag, options.clone())).unwrap();
 }
 
 fn write(pair: &mut Pair, tag: char) {
     pair.submit(&SetData { path: "/w", data: Default::default(), version: Version::Any }, tag);
 }
 
-/// Returns what the server is asked, in short: `abc` for a bundle, `a` for a read by itself, `=`
-/// for a write.
-fn shape(asked: &[ReceivedRequest]) -> Vec<String> {
-    let shape = |asked: &ReceivedRequest| match asked.op {
-        OpCode::GetData => asked.path().replace('/', ""),
-        OpCode::MultiRead => format!("({})", paths(asked).concat().replace('/', "")),
+/// Abbreviates requests: `(abc)` for a bundle, `a` for a single read, `=` for a write.
+fn shape(sent: &[ReceivedRequest]) -> Vec<String> {
+    let shape = |sent: &ReceivedRequest| match sent.op {
+        OpCode::GetData => sent.path().replace('/', ""),
+        OpCode::MultiRead => format!("({})", paths(sent).concat().replace('/', "")),
         OpCode::SetData => "=".to_owned(),
         op => op.to_string(),
     };
-    asked.iter().map(shape).collect()
+    sent.iter().map(shape).collect()
 }
 
-fn paths(asked: &ReceivedRequest) -> Vec<String> {
+fn paths(sent: &ReceivedRequest) -> Vec<String> {
     let path = |entry: MultiEntry<MultiOp>| match entry.body {
         MultiOp::GetData(read) => read.path.unwrap().to_string(),
         other => panic!("{other:?}"),
     };
-    asked.record::<MultiRequest>().entries.into_iter().map(path).collect()
+    sent.record::<MultiRequest>().entries.into_iter().map(path).collect()
 }
 
 fn result(result: &Result<&[u8], ErrorCode>) -> MultiEntry<MultiResult> {
@@ -80,11 +84,11 @@ fn results(results: &[Result<&[u8], ErrorCode>]) -> Bytes {
     record(&MultiResponse { entries: results.iter().map(result).collect(), end: MultiHeader::END })
 }
 
-fn answer(pair: &mut Pair, asked: &ReceivedRequest, with: &[Result<&[u8], ErrorCode>]) {
-    pair.answer(asked, &results(with));
+fn answer(pair: &mut Pair, sent: &ReceivedRequest, with: &[Result<&[u8], ErrorCode>]) {
+    pair.answer(sent, &results(with));
 }
 
-/// What became of reads: their data, or the error.
+/// Returns each completed read's tag, with its data or error.
 fn outcomes(pair: &mut Pair) -> Vec<(char, String)> {
     let outcome = |event| match event {
         Event::Reply { tag, result: Ok(reply) } => {
@@ -94,11 +98,11 @@ fn outcomes(pair: &mut Pair) -> Vec<(char, String)> {
         Event::Reply { tag, result: Err(error) } => Some((tag, format!("{error:?}"))),
         _ => None,
     };
-    pair.events().into_iter().filter_map(outcome).collect()
+    pair.take_raw_events().into_iter().filter_map(outcome).collect()
 }
 
-/// Returns how many reads of data were answered well, and how many by an error.
-fn reads_of(pair: &Pair) -> (u64, u64) {
+/// Returns the numbers of successful and of failed `getData` requests.
+fn read_counts(pair: &Pair) -> (u64, u64) {
     let operations = pair.session().metrics().operations;
     let reads = operations.iter().find(|tally| tally.op == OpCode::GetData).unwrap();
     (reads.ok, reads.errors)
@@ -106,27 +110,29 @@ fn reads_of(pair: &Pair) -> (u64, u64) {
 
 #[test]
 fn each_read_of_a_bundle_gets_its_own_result() {
-    let mut pair = known();
-    let before = reads_of(&pair);
+    let mut pair = supporting_bundles();
+    let before = read_counts(&pair);
     read(&mut pair, "abcd");
-    let asked = pair.ask();
-    assert_eq!(paths(&asked), ["/a", "/b", "/c", "/d"]);
+    let sent = pair.take_request();
+    assert_eq!(paths(&sent), ["/a", "/b", "/c", "/d"]);
 
     let all = [Ok(&b"first"[..]), Err(ErrorCode::NoNode), Ok(b""), Err(ErrorCode::NoAuth)];
-    answer(&mut pair, &asked, &all);
+    answer(&mut pair, &sent, &all);
 
     let expected = [('a', "first"), ('b', "Server(NoNode)"), ('c', ""), ('d', "Server(NoAuth)")];
     assert_eq!(outcomes(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
     assert_eq!(pair.session().last_zxid().0, pair.zxid);
-    assert_eq!(reads_of(&pair), (before.0 + 2, before.1 + 2));
+    assert_eq!(read_counts(&pair), (before.0 + 2, before.1 + 2));
     let metrics = pair.session().metrics();
     assert_eq!(metrics.operations.len(), 1, "they count as what the callers asked for");
-    assert_eq!((metrics.in_flight, metrics.queued, metrics.queued_bytes), (0, 0, 0));
+    assert_eq!(metrics.in_flight, 0);
+    assert_eq!(metrics.queued, 0);
+    assert_eq!(metrics.queued_bytes, 0);
 }
 
 #[test]
 fn only_plain_reads_that_follow_each_other_share_a_frame() {
-    let mut pair = known();
+    let mut pair = supporting_bundles();
     read(&mut pair, "ab");
     write(&mut pair, 'w');
     read(&mut pair, "c");
@@ -136,20 +142,20 @@ fn only_plain_reads_that_follow_each_other_share_a_frame() {
     read(&mut pair, "ghi");
     pair.submit(&GetChildren2::new("/"), 'j');
 
-    let shapes = shape(&pair.asked());
+    let shapes = shape(&pair.take_requests());
 
     assert_eq!(shapes, ["(ab)", "=", "c", "exists", "(de)", "watched", "(ghi)", "getChildren2"]);
 }
 
 #[test]
 fn lists_of_children_share_a_frame_with_data() {
-    let mut pair = known();
+    let mut pair = supporting_bundles();
     read(&mut pair, "a");
     submit_small(&mut pair, &GetChildren::new("/b"), 'b', SubmitOptions::default());
     submit_small(&mut pair, &GetChildren::new("/c"), 'c', SubmitOptions::default());
     read(&mut pair, "d");
-    let asked = pair.ask();
-    let ops: Vec<OpCode> = asked.record::<MultiRequest>().entries.iter().map(|entry| entry.header.op).collect();
+    let sent = pair.take_request();
+    let ops: Vec<OpCode> = sent.record::<MultiRequest>().entries.iter().map(|entry| entry.header.op).collect();
     assert_eq!(ops, [OpCode::GetData, OpCode::GetChildren, OpCode::GetChildren, OpCode::GetData]);
 
     let children = |names: &[&str]| {
@@ -159,10 +165,10 @@ fn lists_of_children_share_a_frame_with_data() {
     };
     let [first, last] = [b"1", b"4"].map(|data| result(&Ok(&data[..])));
     let entries = vec![first, children(&["x", "yz"]), children(&[]), last];
-    pair.answer(&asked, &record(&MultiResponse { entries, end: MultiHeader::END }));
+    pair.answer(&sent, &record(&MultiResponse { entries, end: MultiHeader::END }));
 
     let mut reported = Vec::new();
-    for event in pair.events() {
+    for event in pair.take_raw_events() {
         let Event::Reply { tag, result: Ok(reply) } = event else { panic!("{event:?}") };
         reported.push(match tag {
             'b' | 'c' => reply.decode::<GetChildren<'_>>().unwrap().to_sorted().join(" "),
@@ -173,34 +179,34 @@ fn lists_of_children_share_a_frame_with_data() {
 }
 
 #[test]
-fn one_setting_turns_it_off() {
+fn bundled_reads_below_two_disables_bundles() {
     for reads in [0, 1] {
-        let mut pair = Pair::connected_with(settings_with(|config| config.limits.bundled_reads = reads));
+        let mut pair = Pair::connected_with(config_with(|config| config.limits.bundled_reads = reads));
         read(&mut pair, "abc");
-        assert_eq!(shape(&pair.asked()), ["a", "b", "c"]);
+        assert_eq!(shape(&pair.take_requests()), ["a", "b", "c"]);
     }
 }
 
 #[test]
 fn a_bundle_is_bounded_in_reads() {
-    let mut pair = known_with(|config| config.limits.bundled_reads = 3);
+    let mut pair = supporting_bundles_with(|config| config.limits.bundled_reads = 3);
     read(&mut pair, "abcdefgh");
-    assert_eq!(shape(&pair.asked()), ["(abc)", "(def)", "(gh)"]);
+    assert_eq!(shape(&pair.take_requests()), ["(abc)", "(def)", "(gh)"]);
 }
 
 #[test]
-fn without_a_promise_each_read_is_a_request_and_none_waits() {
+fn reads_without_a_declared_size_are_not_bundled() {
     let mut pair = Pair::connected_with(without_window());
     for _ in 0..1000 {
-        pair.submit_with(&GetData::new("/a"), 'a', resent()).unwrap();
+        pair.submit_with(&GetData::new("/a"), 'a', with_resend()).unwrap();
     }
     write(&mut pair, 'w');
 
-    assert_eq!(shape(&pair.asked()).concat(), "a".repeat(1000) + "=");
+    assert_eq!(shape(&pair.take_requests()).concat(), "a".repeat(1000) + "=");
 }
 
 #[test]
-fn the_promises_of_a_bundle_add_up_to_one_large_node() {
+fn the_declared_sizes_limit_a_bundle() {
     let table: [(usize, &[&str]); 4] = [
         (0, &["(abcde)"]),
         (300_000, &["(abc)", "(de)"]),
@@ -208,102 +214,102 @@ fn the_promises_of_a_bundle_add_up_to_one_large_node() {
         (600_000, &["a", "b", "c", "d", "e"]),
     ];
     for (bytes, expected) in table {
-        let mut pair = known();
-        read_promising(&mut pair, "abcde", bytes);
-        assert_eq!(shape(&pair.asked()), expected, "{bytes}");
+        let mut pair = supporting_bundles();
+        read_with_max_size(&mut pair, "abcde", bytes);
+        assert_eq!(shape(&pair.take_requests()), expected, "{bytes}");
     }
 }
 
 #[test]
-fn a_node_that_is_larger_than_promised_ends_the_bundles_of_lower_promises() {
-    let mut pair = known_with(|config| config.limits.in_flight_requests = 2);
+fn an_oversized_node_stops_bundling_for_smaller_declared_sizes() {
+    let mut pair = supporting_bundles_with(|config| config.limits.in_flight_requests = 2);
     read(&mut pair, "abcd");
-    let asked = pair.ask();
+    let sent = pair.take_request();
 
-    answer(&mut pair, &asked, &[Ok(&[0; 100]), Ok(&[0; 101])]);
+    answer(&mut pair, &sent, &[Ok(&[0; 100]), Ok(&[0; 101])]);
 
-    assert_eq!(pair.reported(), ["a: Ok", "b: Ok"]);
+    assert_eq!(pair.take_events(), ["a: Ok", "b: Ok"]);
     assert_eq!(pair.session().metrics().oversized_node_bytes, 101);
     read(&mut pair, "ef");
-    read_promising(&mut pair, "gh", 101);
+    read_with_max_size(&mut pair, "gh", 101);
     for expected in [&["c", "d"][..], &["e", "f"]] {
-        let asked = pair.asked();
-        assert_eq!(shape(&asked), expected);
-        asked.iter().for_each(|asked| pair.answer(asked, &data(b"")));
+        let sent = pair.take_requests();
+        assert_eq!(shape(&sent), expected);
+        sent.iter().for_each(|request| pair.answer(request, &data(b"")));
     }
-    assert_eq!(shape(&pair.asked()), ["(gh)"]);
+    assert_eq!(shape(&pair.take_requests()), ["(gh)"]);
 }
 
 #[test]
 fn after_a_lost_bundle_bundles_grow_by_one_read_in_32() {
-    let mut pair = known_with(|config| config.limits.min_in_flight_requests = usize::MAX);
+    let mut pair = supporting_bundles_with(|config| config.limits.min_in_flight_requests = usize::MAX);
     read(&mut pair, "ab");
     pair.flush();
     pair.reconnect();
     read(&mut pair, &"cdefgh".repeat(12)[..67]);
 
-    let shapes = shape(&pair.asked());
+    let shapes = shape(&pair.take_requests());
 
     let reads: Vec<_> = shapes.iter().map(|shape| shape.trim_matches(['(', ')']).len()).collect();
     assert_eq!(reads, [vec![1; 2 + 32], vec![2; 16], vec![3]].concat());
 }
 
 #[test]
-fn each_read_has_its_own_chroot_and_a_reply_that_knows_it() {
-    let mut pair = known();
+fn each_read_of_a_bundle_has_its_own_chroot() {
+    let mut pair = supporting_bundles();
     for (root, tag) in [("/one", 'a'), ("/two", 'b')] {
         let options = SubmitOptions { root: Some(Chroot::new(root).unwrap()), ..SubmitOptions::default() };
         submit_small(&mut pair, &GetData::new("/n"), tag, options);
     }
-    assert_eq!(paths(&pair.ask()), ["/one/n", "/two/n"]);
+    assert_eq!(paths(&pair.take_request()), ["/one/n", "/two/n"]);
 }
 
 #[test]
 fn each_read_keeps_its_time_limit() {
-    let mut pair = known();
+    let mut pair = supporting_bundles();
     read(&mut pair, "a");
-    let limit = within(SECOND);
+    let limit = with_timeout(SECOND);
     submit_small(&mut pair, &GetData::new("/b"), 'b', limit);
     read(&mut pair, "c");
-    let asked = pair.ask();
+    let sent = pair.take_request();
 
-    pair.pass(2 * SECOND);
-    assert_eq!(pair.reported(), ["b: TimedOut { sent: Perhaps }"]);
-    answer(&mut pair, &asked, &[Ok(b"1"), Ok(b"2"), Ok(b"3")]);
+    pair.advance(2 * SECOND);
+    assert_eq!(pair.take_events(), ["b: TimedOut { sent: Perhaps }"]);
+    answer(&mut pair, &sent, &[Ok(b"1"), Ok(b"2"), Ok(b"3")]);
 
     assert_eq!(outcomes(&mut pair), [('a', "1".to_owned()), ('c', "3".to_owned())]);
 }
 
 #[test]
-fn a_read_that_was_taken_back_is_not_in_the_bundle() {
-    let mut pair = known();
+fn a_read_that_was_withdrawn_is_not_in_the_bundle() {
+    let mut pair = supporting_bundles();
     read(&mut pair, "a");
-    let taken_back = pair.submit(&GetData::new("/b"), 'b');
+    let withdrawn = pair.submit(&GetData::new("/b"), 'b');
     read(&mut pair, "cd");
-    assert_eq!(pair.app(|session| session.withdraw(taken_back)), Some('b'));
+    assert_eq!(pair.with_session(|session| session.withdraw(withdrawn)), Some('b'));
 
-    let shapes = shape(&pair.asked()).concat();
+    let shapes = shape(&pair.take_requests()).concat();
 
     assert!(["a(cd)", "(acd)"].contains(&shapes.as_str()), "{shapes}");
 }
 
 #[test]
-fn the_reads_of_a_lost_bundle_go_again_one_by_one_in_their_place_and_others_are_lost() {
-    let mut pair = known();
+fn the_reads_of_a_lost_bundle_are_resent_singly_and_in_order() {
+    let mut pair = supporting_bundles();
     read(&mut pair, "ab");
     pair.submit(&GetData::new("/c"), 'c');
     write(&mut pair, 'w');
     read(&mut pair, "d");
-    assert_eq!(shape(&pair.asked()), ["(ab)", "c", "=", "d"]);
+    assert_eq!(shape(&pair.take_requests()), ["(ab)", "c", "=", "d"]);
     read(&mut pair, "e");
 
     pair.reconnect();
 
-    assert_eq!(pair.reported(), ["c: Lost", "w: Lost", "Suspended(Hangup)", "Connected resumed"]);
-    let asked = pair.asked();
-    assert_eq!(shape(&asked), ["a", "b", "d", "e"]);
-    asked.iter().for_each(|asked| pair.answer(asked, &data(b"")));
-    assert_eq!(pair.reported(), ["a: Ok", "b: Ok", "d: Ok", "e: Ok"]);
+    assert_eq!(pair.take_events(), ["c: Lost", "w: Lost", "Suspended(Hangup)", "Connected resumed"]);
+    let sent = pair.take_requests();
+    assert_eq!(shape(&sent), ["a", "b", "d", "e"]);
+    sent.iter().for_each(|request| pair.answer(request, &data(b"")));
+    assert_eq!(pair.take_events(), ["a: Ok", "b: Ok", "d: Ok", "e: Ok"]);
     assert_eq!(pair.session().metrics().queued_bytes, 0);
 }
 
@@ -313,7 +319,7 @@ fn nothing_follows_the_first_bundle_for_a_server_before_its_reply() {
     read(&mut pair, "ab");
     pair.submit(&Exists::new("/e"), 'e');
 
-    assert_eq!(shape(&pair.asked()), ["(ab)"]);
+    assert_eq!(shape(&pair.take_requests()), ["(ab)"]);
 }
 
 #[test]
@@ -322,16 +328,16 @@ fn a_write_waits_for_the_reply_to_the_first_bundle_for_a_server() {
     read(&mut pair, "ab");
     write(&mut pair, 'w');
     read(&mut pair, "cd");
-    let asked = pair.ask();
-    assert_eq!(shape(std::slice::from_ref(&asked)), ["(ab)"]);
-    pair.assert_quiet();
-    pair.pass(10 * SECOND);
-    assert_eq!(pair.ops(), [OpCode::Ping]);
+    let sent = pair.take_request();
+    assert_eq!(shape(std::slice::from_ref(&sent)), ["(ab)"]);
+    pair.assert_no_events();
+    pair.advance(10 * SECOND);
+    assert_eq!(pair.take_ops(), [OpCode::Ping]);
     pair.pong();
 
-    answer(&mut pair, &asked, &[Ok(b""), Ok(b"")]);
+    answer(&mut pair, &sent, &[Ok(b""), Ok(b"")]);
 
-    assert_eq!(shape(&pair.asked()), ["=", "(cd)"]);
+    assert_eq!(shape(&pair.take_requests()), ["=", "(cd)"]);
 }
 
 #[test]
@@ -339,42 +345,42 @@ fn the_first_bundle_for_a_server_waits_for_writes_that_could_be_lost() {
     let mut pair = Pair::connected();
     write(&mut pair, 'w');
     read(&mut pair, "ab");
-    let asked = pair.asked();
-    assert_eq!(shape(&asked), ["="]);
+    let sent = pair.take_requests();
+    assert_eq!(shape(&sent), ["="]);
 
-    pair.answer(&asked[0], &stat());
+    pair.answer(&sent[0], &stat());
 
-    let asked = pair.ask();
-    assert_eq!(shape(std::slice::from_ref(&asked)), ["(ab)"]);
-    answer(&mut pair, &asked, &[Ok(b""), Ok(b"")]);
+    let sent = pair.take_request();
+    assert_eq!(shape(std::slice::from_ref(&sent)), ["(ab)"]);
+    answer(&mut pair, &sent, &[Ok(b""), Ok(b"")]);
 
     write(&mut pair, 'w');
     read(&mut pair, "cd");
-    assert_eq!(shape(&pair.asked()), ["=", "(cd)"], "later ones wait for nothing");
+    assert_eq!(shape(&pair.take_requests()), ["=", "(cd)"], "later ones wait for nothing");
 }
 
 #[test]
-fn an_old_server_costs_the_connection_once_and_no_request() {
+fn an_old_server_causes_one_disconnect_and_fails_no_request() {
     let mut pair = Pair::connected();
     read(&mut pair, "a");
-    assert_eq!(shape(&pair.asked()), ["a"]);
+    assert_eq!(shape(&pair.take_requests()), ["a"]);
     read(&mut pair, "bc");
     write(&mut pair, 'w');
-    let asked = pair.ask();
+    let sent = pair.take_request();
 
-    // It does so while it still works on what came before.
-    pair.refuse_unknown(&asked);
+    // The refusal overtakes the reply to the earlier read.
+    pair.refuse_unknown(&sent);
     pair.connect(&Handshake::default());
 
-    assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed"]);
-    assert_eq!(shape(&pair.asked()), ["a", "b", "c", "="]);
+    assert_eq!(pair.take_events(), ["Suspended(Left)", "Connected resumed"]);
+    assert_eq!(shape(&pair.take_requests()), ["a", "b", "c", "="]);
     pair.reconnect();
     read(&mut pair, "de");
-    assert_eq!(shape(&pair.asked()), ["a", "b", "c", "d", "e"], "it is known of this server");
+    assert_eq!(shape(&pair.take_requests()), ["a", "b", "c", "d", "e"], "the session remembers this server");
 }
 
 #[test]
-fn a_server_that_refuses_bundles_or_answers_them_with_nonsense_is_asked_for_each_node() {
+fn a_refused_or_malformed_bundle_falls_back_to_single_reads() {
     let refusals: [(ErrorCode, Bytes); 4] = [
         (ErrorCode::MarshallingError, Bytes::new()),
         (ErrorCode::Ok, Bytes::new()),
@@ -384,80 +390,80 @@ fn a_server_that_refuses_bundles_or_answers_them_with_nonsense_is_asked_for_each
     for (err, body) in refusals {
         let mut pair = Pair::connected();
         read(&mut pair, "abc");
-        let asked = pair.ask();
+        let sent = pair.take_request();
 
-        pair.send(&reply(asked.xid, 200, err, &body));
+        pair.deliver(&reply(sent.xid, 200, err, &body));
 
-        let again = pair.asked();
+        let again = pair.take_requests();
         assert_eq!(shape(&again), ["a", "b", "c"], "{err} {body:?}");
-        again.iter().for_each(|asked| pair.answer(asked, &data(b"")));
-        assert_eq!(pair.reported(), ["a: Ok", "b: Ok", "c: Ok"]);
+        again.iter().for_each(|request| pair.answer(request, &data(b"")));
+        assert_eq!(pair.take_events(), ["a: Ok", "b: Ok", "c: Ok"]);
         assert_eq!(pair.session().metrics().queued_bytes, 0);
     }
 }
 
 #[test]
 fn results_that_end_early_are_used_and_the_rest_is_asked_for() {
-    let mut pair = known();
+    let mut pair = supporting_bundles();
     read(&mut pair, "abc");
-    let asked = pair.ask();
+    let sent = pair.take_request();
 
-    answer(&mut pair, &asked, &[Ok(b"1")]);
+    answer(&mut pair, &sent, &[Ok(b"1")]);
 
-    assert_eq!(pair.reported(), ["a: Ok"]);
-    assert_eq!(shape(&pair.asked()), ["b", "c"]);
+    assert_eq!(pair.take_events(), ["a: Ok"]);
+    assert_eq!(shape(&pair.take_requests()), ["b", "c"]);
 }
 
 #[test]
 fn an_error_of_the_whole_request_is_that_of_each_read() {
-    let mut pair = known();
+    let mut pair = supporting_bundles();
     read(&mut pair, "ab");
     pair.refuse_next(ErrorCode::ThrottledOp);
-    assert_eq!(pair.reported(), ["a: Server(ThrottledOp)", "b: Server(ThrottledOp)"]);
+    assert_eq!(pair.take_events(), ["a: Server(ThrottledOp)", "b: Server(ThrottledOp)"]);
 }
 
 #[test]
-fn what_a_server_cannot_do_at_once_it_is_asked_for_one_by_one() {
-    let mut pair = known();
+fn a_bundle_that_gets_a_system_error_is_resent_as_single_reads() {
+    let mut pair = supporting_bundles();
     read(&mut pair, "abcd");
     for shapes in [&["(abcd)"][..], &["a", "b", "c", "d"]] {
-        let asked = pair.asked();
-        assert_eq!(shape(&asked), shapes);
-        asked.iter().for_each(|asked| pair.refuse(asked, ErrorCode::SystemError));
+        let sent = pair.take_requests();
+        assert_eq!(shape(&sent), shapes);
+        sent.iter().for_each(|request| pair.refuse(request, ErrorCode::SystemError));
     }
-    assert_eq!(pair.reported().len(), 4, "what a node alone is refused with is its outcome");
+    assert_eq!(pair.take_events().len(), 4, "a single read's error is final");
 }
 
 #[test]
 fn reads_are_never_repeated_behind_a_later_request() {
     for (err, body) in [(ErrorCode::SystemError, Bytes::new()), (ErrorCode::Ok, results(&[]))] {
-        let mut pair = known();
+        let mut pair = supporting_bundles();
         read(&mut pair, "ab");
         write(&mut pair, 'w');
-        let asked = pair.asked();
+        let sent = pair.take_requests();
 
-        pair.send(&reply(asked[0].xid, 200, err, &body));
+        pair.deliver(&reply(sent[0].xid, 200, err, &body));
 
         let is_failed = |event: &Event<_, _>| match event {
             Event::Reply { result, .. } => result.clone().map_or(true, |reply| reply.decode::<GetData<'_>>().is_err()),
             _ => false,
         };
-        assert_eq!(pair.events().iter().filter(|event| is_failed(event)).count(), 2, "{err}");
-        pair.answer(&asked[1], &stat());
-        assert_eq!(pair.ops(), [], "{err}");
+        assert_eq!(pair.take_raw_events().iter().filter(|event| is_failed(event)).count(), 2, "{err}");
+        pair.answer(&sent[1], &stat());
+        assert_eq!(pair.take_ops(), [], "{err}");
     }
 }
 
 #[test]
 fn a_result_with_an_error_in_its_header_is_no_data() {
-    let mut pair = known();
+    let mut pair = supporting_bundles();
     read(&mut pair, "abc");
-    let asked = pair.ask();
+    let sent = pair.take_request();
     let failed = record(&MultiHeader { op: OpCode::GetData, done: false, err: ErrorCode::NoNode });
     // As ClickHouse Keeper writes it: the read's own operation, and no body.
     let body = [failed, results(&[Ok(b"2"), Ok(b"3")])].concat();
 
-    pair.answer(&asked, &body);
+    pair.answer(&sent, &body);
 
     let expected = [('a', "Server(NoNode)"), ('b', "2"), ('c', "3")];
     assert_eq!(outcomes(&mut pair), expected.map(|(tag, reported)| (tag, reported.to_owned())));
@@ -468,19 +474,19 @@ fn a_result_with_an_error_in_its_header_is_no_data() {
 
 #[test]
 fn an_empty_multi_read_is_sent_with_one_read() {
-    let mut pair = known();
+    let mut pair = supporting_bundles();
     pair.submit(&zk_proto::request::MultiRead::default(), 'a');
-    assert_eq!(paths(&pair.ask()), ["/keeper/feature_flags"]);
+    assert_eq!(paths(&pair.take_request()), ["/keeper/feature_flags"]);
 }
 
 #[test]
 fn equal_reads_share_a_result() {
-    let mut pair = known();
+    let mut pair = supporting_bundles();
     read(&mut pair, "abaab");
-    let asked = pair.ask();
-    assert_eq!(paths(&asked), ["/a", "/b"]);
+    let sent = pair.take_request();
+    assert_eq!(paths(&sent), ["/a", "/b"]);
 
-    answer(&mut pair, &asked, &[Ok(b"1"), Err(ErrorCode::NoNode)]);
+    answer(&mut pair, &sent, &[Ok(b"1"), Err(ErrorCode::NoNode)]);
 
     let a = ('a', "1".to_owned());
     let b = ('b', "Server(NoNode)".to_owned());
@@ -489,19 +495,19 @@ fn equal_reads_share_a_result() {
 
 #[test]
 fn the_reads_of_a_bundle_are_sent_one_by_one_after_its_reply_broke_the_protocol() {
-    let mut pair = known();
+    let mut pair = supporting_bundles();
     read(&mut pair, "abc");
     pair.flush();
 
-    pair.send(&(-1_i32).to_be_bytes());
+    pair.deliver(&(-1_i32).to_be_bytes());
     pair.connect(&Handshake::default());
 
-    assert_eq!(shape(&pair.asked()), ["a", "b", "c"]);
+    assert_eq!(shape(&pair.take_requests()), ["a", "b", "c"]);
 }
 
 #[test]
 fn a_bundle_keeps_to_the_limit_of_frames() {
-    let mut pair = known_with(|config| config.limits.send_frame_bytes = 60);
+    let mut pair = supporting_bundles_with(|config| config.limits.send_frame_bytes = 60);
 
     read(&mut pair, "abcdef");
 
@@ -511,24 +517,24 @@ fn a_bundle_keeps_to_the_limit_of_frames() {
 
 #[test]
 fn a_request_that_is_refused_as_too_large_leaves_the_queue_intact() {
-    let mut pair = known();
+    let mut pair = supporting_bundles();
     read(&mut pair, "a");
     let large = vec![7; 2 << 20];
     let request = SetData { path: "/w", data: large[..].into(), version: Version::Any };
 
     assert!(pair.submit_with(&request, 'w', SubmitOptions::default()).is_err());
 
-    assert_eq!(shape(&pair.asked()), ["a"]);
+    assert_eq!(shape(&pair.take_requests()), ["a"]);
 }
 
 #[test]
 fn a_bundle_behind_other_requests_keeps_to_the_limit_of_requests_in_flight() {
     for (limit, expected) in [(4, "(abc)"), (2, "a")] {
-        let mut pair = known_with(|config| config.limits.in_flight_requests = limit);
+        let mut pair = supporting_bundles_with(|config| config.limits.in_flight_requests = limit);
         write(&mut pair, 'w');
         read(&mut pair, "abcdef");
 
-        assert_eq!(shape(&pair.asked()), ["=", expected]);
+        assert_eq!(shape(&pair.take_requests()), ["=", expected]);
         assert!(!pair.session().has_output());
     }
 }

@@ -1,7 +1,7 @@
-//! Requests: in which order they are sent, how they wait, and what comes of each.
+//! Requests: their order, queueing, replies and failures.
 //!
 //! Begin with `order` and `replies`. `capabilities` is about servers that do not support every
-//! request.
+//! operation.
 
 mod backlog;
 mod bundles;

@@ -1,4 +1,6 @@
 //! What the session sends, and in which order.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use zk_proto::{
     acl::Perms,
@@ -9,7 +11,7 @@ use zk_proto::{
 use crate::session::support::*;
 
 #[test]
-fn containers_and_nodes_with_a_time_to_live_have_operations_of_their_own_in_a_multi_too() {
+fn container_and_ttl_creates_use_their_own_opcodes_also_in_a_multi() {
     // A plain create would silently make them persistent nodes.
     let table = [
         (CreateMode::Persistent, OpCode::Create2),
@@ -25,16 +27,16 @@ fn containers_and_nodes_with_a_time_to_live_have_operations_of_their_own_in_a_mu
         }
         let mut pair = Pair::connected();
         pair.submit(&create, 'c');
-        let asked = pair.ask();
-        assert_eq!(asked.op, op, "{mode}");
+        let sent = pair.take_request();
+        assert_eq!(sent.op, op, "{mode}");
         if mode.has_ttl() {
-            let request: CreateTtlRequest = asked.record();
+            let request: CreateTtlRequest = sent.record();
             assert_eq!((request.mode, request.ttl), (mode, 7_000));
         }
-        pair.answer(&asked, &[]);
+        pair.answer(&sent, &[]);
 
         pair.submit(&Multi { ops: vec![Op::Create(create)] }, 'm');
-        let multi: MultiRequest = pair.ask().record();
+        let multi: MultiRequest = pair.take_request().record();
         assert_eq!(multi.entries[0].header.op, op, "{mode} in a multi");
     }
 }
@@ -51,21 +53,23 @@ fn the_number_of_a_sequential_node_may_be_negative() {
 }
 
 #[test]
-fn while_nothing_can_be_written_replies_are_taken_and_what_is_new_waits_within_its_bounds() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.limits.backlog_requests = 10));
-    (0..10).for_each(|_| _ = pair.submit(&GetData::new("/a"), 'a'));
-    let asked = pair.asked();
+fn a_blocked_writer_still_handles_replies_and_bounds_the_send_queue() {
+    let mut pair = Pair::connected_with(config_with(|config| config.limits.backlog_requests = 10));
+    for _ in 0..10 {
+        pair.submit(&GetData::new("/a"), 'a');
+    }
+    let sent = pair.take_requests();
 
-    for asked in &asked {
-        pair.answer(asked, &data(&[0; 1000]));
+    for request in &sent {
+        pair.answer(request, &data(&[0; 1000]));
         pair.submit(&GetData::new("/b"), 'b');
-        pair.pass(Duration::from_secs(2));
+        pair.advance(Duration::from_secs(2));
     }
 
-    assert_eq!(pair.reported(), ["a: Ok"; 10]);
+    assert_eq!(pair.take_events(), ["a: Ok"; 10]);
     assert!(pair.submit_with(&GetData::new("/c"), 'c', Default::default()).is_err(), "the backlog is full");
-    let ops = pair.ops();
-    assert_eq!((ops.len(), ops[0]), (11, OpCode::Ping), "room at last, and the sign of life comes first");
+    let ops = pair.take_ops();
+    assert_eq!((ops.len(), ops[0]), (11, OpCode::Ping), "the ping is sent first");
 }
 
 #[test]
@@ -84,15 +88,15 @@ fn operations_that_own_their_paths_are_sent_like_those_that_borrow() {
         vec![Op::create("/a", b"x"), Op::set_data("/a", b"y", 3), Op::delete("/a", None), Op::check(path.clone(), 4)];
 
     let mut pair = Pair::connected();
-    let asked = [borrowed, owned, short].map(|ops| {
+    let sent = [borrowed, owned, short].map(|ops| {
         pair.submit(&Multi { ops }, 'm');
-        let asked = pair.ask();
-        pair.answer(&asked, &[]);
-        asked.record::<MultiRequest>()
+        let sent = pair.take_request();
+        pair.answer(&sent, &[]);
+        sent.record::<MultiRequest>()
     });
-    assert_eq!(asked[0], asked[1]);
-    assert_eq!(asked[0].entries[1..], asked[2].entries[1..]);
-    assert_eq!(asked[2].entries[0].header.op, OpCode::Create2);
+    assert_eq!(sent[0], sent[1]);
+    assert_eq!(sent[0].entries[1..], sent[2].entries[1..]);
+    assert_eq!(sent[2].entries[0].header.op, OpCode::Create2);
     let refused = pair.submit_with(&Multi { ops: vec![Op::create("a", b"")] }, 'm', Default::default());
     assert!(refused.is_err_and(|refused| refused.to_string().contains("\"a\"")), "the path is checked");
 }
@@ -106,8 +110,9 @@ fn payloads_that_are_not_copied_are_sent_in_their_places() {
     pair.submit(&Multi { ops: payloads.iter().map(|data| write(data.into())).collect() }, 'c');
     pair.submit(&Multi { ops: payloads.iter().map(|data| write(data.clone().into())).collect() }, 's');
 
-    let asked = pair.asked();
-    let (copied, shared): (MultiRequest, MultiRequest) = (asked[0].record(), asked[1].record());
+    let sent = pair.take_requests();
+    let copied: MultiRequest = sent[0].record();
+    let shared: MultiRequest = sent[1].record();
     assert_eq!(copied, shared);
-    assert_eq!(asked[1].body.len(), asked[0].body.len());
+    assert_eq!(sent[1].body.len(), sent[0].body.len());
 }

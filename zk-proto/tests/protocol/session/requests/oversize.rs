@@ -1,30 +1,34 @@
-//! A reply above the limit costs its own request and nothing else.
+//! A reply above `receive_frame_bytes` is discarded. Its request fails, and the connection stays
+//! open.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use zk_proto::session::RequestError;
 
 use crate::session::support::*;
 
 /// Returns a session that accepts replies of up to 100 bytes.
-fn narrow() -> Pair {
-    Pair::connected_with(settings_with(|config| config.limits.receive_frame_bytes = 100))
+fn with_small_limit() -> Pair {
+    Pair::connected_with(config_with(|config| config.limits.receive_frame_bytes = 100))
 }
 
 #[test]
 fn a_reply_above_the_limit_fails_its_request_alone() {
-    let mut pair = narrow();
+    let mut pair = with_small_limit();
     for (path, tag) in [("/a", 'a'), ("/large", 'b'), ("/c", 'c')] {
         pair.submit(&GetData::new(path), tag);
     }
-    let asked = pair.asked();
+    let sent = pair.take_requests();
 
-    pair.answer(&asked[0], &data(b"1"));
-    pair.answer(&asked[1], &data(&[7; 5000]));
-    pair.answer(&asked[2], &data(b"3"));
+    pair.answer(&sent[0], &data(b"1"));
+    pair.answer(&sent[1], &data(&[7; 5000]));
+    pair.answer(&sent[2], &data(b"3"));
 
     let reported = ["a: Ok", "b: ReplyTooLarge { bytes: 5088, limit: 100 }", "c: Ok"];
-    assert_eq!(pair.reported(), reported);
-    assert_eq!((pair.left_over(), pair.session().in_flight_len()), (0, 0));
-    assert_eq!(pair.session().last_zxid().0, pair.zxid, "its transaction was seen all the same");
+    assert_eq!(pair.take_events(), reported);
+    assert_eq!(pair.unread_bytes(), 0);
+    assert_eq!(pair.session().in_flight_len(), 0);
+    assert_eq!(pair.session().last_zxid().0, pair.zxid, "the zxid still advances");
 }
 
 #[test]
@@ -35,103 +39,105 @@ fn the_error_names_the_size_the_limit_and_the_setting() {
 
 #[test]
 fn a_reply_of_exactly_the_limit_is_taken() {
-    let mut pair = narrow();
+    let mut pair = with_small_limit();
     for len in [12, 13] {
         pair.submit(&GetData::new("/a"), 'a');
         pair.answer_next(&data(&vec![0; len]));
     }
-    assert_eq!(pair.reported(), ["a: Ok", "a: ReplyTooLarge { bytes: 101, limit: 100 }"]);
+    assert_eq!(pair.take_events(), ["a: Ok", "a: ReplyTooLarge { bytes: 101, limit: 100 }"]);
 }
 
 #[test]
-fn a_reply_that_is_thrown_away_takes_no_memory_and_its_request_fails_at_once() {
-    let mut pair = narrow();
-    let asked = pair.send_read("/large", 'l');
-    let large = reply(asked.xid, 200, ErrorCode::Ok, &data(&[7; 100_000]));
+fn a_reply_that_is_discarded_takes_no_memory_and_its_request_fails_at_once() {
+    let mut pair = with_small_limit();
+    let sent = pair.send_read("/large", 'l');
+    let large = reply(sent.xid, 200, ErrorCode::Ok, &data(&[7; 100_000]));
 
-    pair.send(&large[..19]);
-    pair.assert_quiet();
-    pair.send(&large[19..20]);
-    assert_eq!(pair.reported(), ["l: ReplyTooLarge { bytes: 100088, limit: 100 }"]);
+    // The length and the reply header take 20 bytes.
+    pair.deliver(&large[..19]);
+    pair.assert_no_events();
+    pair.deliver(&large[19..20]);
+    assert_eq!(pair.take_events(), ["l: ReplyTooLarge { bytes: 100088, limit: 100 }"]);
 
     for piece in large[20..].chunks(10_000) {
-        pair.send(piece);
-        assert_eq!(pair.left_over(), 0);
+        pair.deliver(piece);
+        assert_eq!(pair.unread_bytes(), 0);
     }
     pair.complete_read("/a", 'a');
-    assert_eq!(pair.reported(), ["a: Ok"]);
+    assert_eq!(pair.take_events(), ["a: Ok"]);
 }
 
 #[test]
-fn requests_and_heartbeats_go_on_while_a_reply_is_thrown_away() {
-    let mut pair = narrow();
-    let asked = pair.send_read("/large", 'l');
-    let large = reply(asked.xid, 200, ErrorCode::Ok, &data(&[7; 200_000]));
+fn requests_and_heartbeats_continue_while_a_reply_is_discarded() {
+    let mut pair = with_small_limit();
+    let sent = pair.send_read("/large", 'l');
+    let large = reply(sent.xid, 200, ErrorCode::Ok, &data(&[7; 200_000]));
     for piece in large.chunks(20_000) {
-        pair.send(piece);
+        pair.deliver(piece);
         // A slow network that still makes progress.
-        pair.pass(9 * SECOND);
+        pair.advance(9 * SECOND);
     }
-    assert_eq!(pair.reported(), ["l: ReplyTooLarge { bytes: 200088, limit: 100 }"]);
-    let pings = pair.ops();
+    assert_eq!(pair.take_events(), ["l: ReplyTooLarge { bytes: 200088, limit: 100 }"]);
+    let pings = pair.take_ops();
     assert!(!pings.is_empty() && pings.iter().all(|op| *op == OpCode::Ping), "{pings:?}");
     pings.iter().for_each(|_| pair.pong());
-    pair.assert_quiet();
+    pair.assert_no_events();
 }
 
 #[test]
-fn the_link_stays_after_the_last_piece_of_a_reply_that_was_thrown_away() {
-    let mut pair = narrow();
-    let asked = pair.send_read("/large", 'l');
-    let large = reply(asked.xid, 200, ErrorCode::Ok, &data(&[7; 5000]));
-    large.chunks(1000).for_each(|piece| pair.send(piece));
+fn the_link_stays_after_the_last_piece_of_a_reply_that_was_discarded() {
+    let mut pair = with_small_limit();
+    let sent = pair.send_read("/large", 'l');
+    let large = reply(sent.xid, 200, ErrorCode::Ok, &data(&[7; 5000]));
+    large.chunks(1000).for_each(|piece| pair.deliver(piece));
 
-    pair.idle(100 * SECOND);
+    pair.advance_answering_pings(100 * SECOND);
 
-    assert_eq!(pair.reported(), ["l: ReplyTooLarge { bytes: 5088, limit: 100 }"]);
+    assert_eq!(pair.take_events(), ["l: ReplyTooLarge { bytes: 5088, limit: 100 }"]);
 }
 
 #[test]
-fn a_reply_that_makes_no_progress_costs_the_link() {
+fn a_reply_that_makes_no_progress_causes_a_disconnect() {
     for len in [200_000_i32, 1 << 28] {
-        let mut pair = narrow();
-        let asked = pair.send_read("/large", 'l');
-        let mut head = reply(asked.xid, 200, ErrorCode::Ok, &[0; 4]).to_vec();
+        let mut pair = with_small_limit();
+        let sent = pair.send_read("/large", 'l');
+        let mut head = reply(sent.xid, 200, ErrorCode::Ok, &[0; 4]).to_vec();
         head[..4].copy_from_slice(&len.to_be_bytes());
-        pair.send(&head);
-        pair.reported();
+        pair.deliver(&head);
+        pair.take_events();
 
         // A byte now and then does not count as progress. Nor does the progress that suffices for a
         // short reply count for a long one.
         let mut reported = Vec::new();
         let mut rounds = 0;
         while reported.is_empty() {
-            pair.pass(9 * SECOND);
+            pair.advance(9 * SECOND);
             if pair.link().is_some() {
-                pair.send(&vec![0; if len > 1 << 20 { 16 << 10 } else { 1 }]);
+                pair.deliver(&vec![0; if len > 1 << 20 { 16 << 10 } else { 1 }]);
             }
-            reported = pair.reported();
+            reported = pair.take_events();
             rounds += 1;
         }
 
-        assert_eq!((reported[0].as_str(), rounds), ("Suspended(Silence)", 3));
+        assert_eq!(reported[0].as_str(), "Suspended(Silence)");
+        assert_eq!(rounds, 3);
     }
 }
 
 #[test]
 fn a_large_frame_that_is_not_a_reply_breaks_the_protocol() {
     let notification = event(EventType::NodeDataChanged, &format!("/{}", "x".repeat(100)), 7);
-    let ping = reply(-2, 7, ErrorCode::Ok, &[0; 100]);
+    let ping = reply(PING_XID, 7, ErrorCode::Ok, &[0; 100]);
     let other = reply(77, 7, ErrorCode::Ok, &[0; 100]);
     // No reply has the last three lengths, so the session waits for no header.
     for frame in [&notification[..], &ping, &other, b"HTTP", &[22, 3, 3, 0], &i32::MAX.to_be_bytes()] {
-        let mut pair = narrow();
+        let mut pair = with_small_limit();
         pair.submit(&GetData::new("/a"), 'a');
         pair.flush();
 
-        pair.send(frame);
+        pair.deliver(frame);
 
-        let reported = pair.reported();
+        let reported = pair.take_events();
         assert!(
             reported[0] == "a: Lost" && reported[1].starts_with("Suspended(Violation(Frame(TooLong"),
             "{reported:?}"
@@ -140,97 +146,98 @@ fn a_large_frame_that_is_not_a_reply_breaks_the_protocol() {
 }
 
 #[test]
-fn a_large_answer_to_a_request_of_the_sessions_own_breaks_the_protocol() {
-    let mut pair = narrow();
+fn an_oversized_reply_to_set_watches_is_a_protocol_violation() {
+    let mut pair = with_small_limit();
     pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data(b""));
-    pair.reported();
+    pair.take_events();
     pair.reconnect();
-    assert_eq!(pair.ops(), [OpCode::SetWatches]);
+    assert_eq!(pair.take_ops(), [OpCode::SetWatches]);
 
-    pair.send(&reply(-8, 7, ErrorCode::Ok, &[0; 100]));
+    pair.deliver(&reply(SET_WATCHES_XID, 7, ErrorCode::Ok, &[0; 100]));
 
-    assert!(pair.reported().last().is_some_and(|reported| reported.contains("TooLong")));
+    assert!(pair.take_events().last().is_some_and(|reported| reported.contains("TooLong")));
 }
 
 #[test]
 fn an_error_with_a_large_body_is_that_error() {
-    let mut pair = narrow();
-    let asked = pair.send_read("/a", 'a');
-    pair.send(&reply(asked.xid, 7, ErrorCode::NoAuth, &[0; 5000]));
-    assert_eq!((pair.reported(), pair.left_over()), (vec!["a: Server(NoAuth)".to_owned()], 0));
+    let mut pair = with_small_limit();
+    let sent = pair.send_read("/a", 'a');
+    pair.deliver(&reply(sent.xid, 7, ErrorCode::NoAuth, &[0; 5000]));
+    assert_eq!(pair.take_events(), ["a: Server(NoAuth)"]);
+    assert_eq!(pair.unread_bytes(), 0);
 }
 
 #[test]
 fn the_watch_of_a_read_with_too_large_a_reply_is_removed() {
-    let mut pair = narrow();
+    let mut pair = with_small_limit();
     pair.watch(&GetChildren2::new("/large"), 'l', "w");
     pair.answer_next(&[0; 5000]);
 
-    assert_eq!(pair.reported(), ["l: ReplyTooLarge { bytes: 5016, limit: 100 }"]);
+    assert_eq!(pair.take_events(), ["l: ReplyTooLarge { bytes: 5016, limit: 100 }"]);
     assert_eq!(pair.session().watch_count(), 0);
-    let removal = pair.ask_for(OpCode::RemoveWatches);
+    let removal = pair.expect_request(OpCode::RemoveWatches);
     let record: RemoveWatchesRequest = removal.record();
     assert_eq!((record.path.as_deref(), record.watcher_type), (Some("/large"), WatcherType::Any));
     pair.answer(&removal, &[]);
-    pair.send(&event(EventType::NodeChildrenChanged, "/large", 7));
-    pair.assert_quiet();
+    pair.deliver(&event(EventType::NodeChildrenChanged, "/large", 7));
+    pair.assert_no_events();
 }
 
 #[test]
-fn a_request_that_was_given_up_may_have_such_a_reply_too() {
-    let mut pair = narrow();
-    pair.submit_with(&GetData::new("/large"), 'l', within(SECOND)).unwrap();
-    let asked = pair.ask();
-    pair.pass(2 * SECOND);
+fn an_oversized_reply_to_a_timed_out_request_is_discarded() {
+    let mut pair = with_small_limit();
+    pair.submit_with(&GetData::new("/large"), 'l', with_timeout(SECOND)).unwrap();
+    let sent = pair.take_request();
+    pair.advance(2 * SECOND);
     pair.submit(&Exists::new("/a"), 'a');
-    let next = pair.ask();
+    let next = pair.take_request();
 
-    pair.answer(&asked, &data(&[7; 5000]));
+    pair.answer(&sent, &data(&[7; 5000]));
     pair.answer(&next, &stat());
 
-    assert_eq!(pair.reported(), ["l: TimedOut { sent: Perhaps }", "a: Ok"]);
+    assert_eq!(pair.take_events(), ["l: TimedOut { sent: Perhaps }", "a: Ok"]);
 }
 
 #[test]
-fn a_link_lost_while_a_reply_is_thrown_away_reports_its_request_once() {
-    let mut pair = narrow();
-    pair.submit_with(&GetData::new("/large"), 'l', resent()).unwrap();
+fn a_link_lost_while_a_reply_is_discarded_reports_its_request_once() {
+    let mut pair = with_small_limit();
+    pair.submit_with(&GetData::new("/large"), 'l', with_resend()).unwrap();
     pair.submit(&SetData { path: "/a", data: Default::default(), version: Version::Any }, 's');
-    let asked = pair.asked();
-    let large = reply(asked[0].xid, 200, ErrorCode::Ok, &data(&[7; 5000]));
-    pair.send(&large[..3000]);
+    let sent = pair.take_requests();
+    let large = reply(sent[0].xid, 200, ErrorCode::Ok, &data(&[7; 5000]));
+    pair.deliver(&large[..3000]);
 
     pair.reconnect();
 
     let reported =
         ["l: ReplyTooLarge { bytes: 5088, limit: 100 }", "s: Lost", "Suspended(Hangup)", "Connected resumed"];
-    assert_eq!(pair.reported(), reported);
+    assert_eq!(pair.take_events(), reported);
     pair.complete_read("/a", 'a');
-    assert_eq!(pair.reported(), ["a: Ok"]);
+    assert_eq!(pair.take_events(), ["a: Ok"]);
 }
 
 #[test]
 fn no_event_is_lost_where_there_is_room_for_one_at_a_time() {
-    let mut pair = Pair::connected_with(settings_with(|config| {
+    let mut pair = Pair::connected_with(config_with(|config| {
         config.limits.receive_frame_bytes = 100;
         config.limits.events = 1;
     }));
     pair.watch(&AddWatch { path: "/w", mode: AddWatchMode::Persistent }, 'w', "w");
     pair.answer_next(&stat()[..0]);
-    pair.reported();
+    pair.take_events();
     pair.submit(&GetData::new("/large"), 'l');
     pair.submit(&GetData::new("/a"), 'a');
-    let asked = pair.asked();
-    let large = reply(asked[0].xid, 200, ErrorCode::Ok, &data(&[7; 5000]));
-    let last = reply(asked[1].xid, 201, ErrorCode::Ok, &data(b""));
+    let sent = pair.take_requests();
+    let large = reply(sent[0].xid, 200, ErrorCode::Ok, &data(&[7; 5000]));
+    let last = reply(sent[1].xid, 201, ErrorCode::Ok, &data(b""));
     let all = [&event(EventType::NodeDataChanged, "/w", 7)[..], &large, &last].concat();
 
-    pair.send(&all);
-    let mut reported = pair.reported();
-    while pair.left_over() > 0 {
-        pair.send(&[]);
-        reported.extend(pair.reported());
+    pair.deliver(&all);
+    let mut reported = pair.take_events();
+    while pair.unread_bytes() > 0 {
+        pair.deliver(&[]);
+        reported.extend(pair.take_events());
     }
 
     assert_eq!(reported, ["w: NodeDataChanged /w", "l: ReplyTooLarge { bytes: 5088, limit: 100 }", "a: Ok"]);

@@ -1,4 +1,6 @@
 //! Matching replies to requests, and their contents.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use zk_proto::{
     request::{self, MultiRead, ReadOp},
@@ -9,61 +11,61 @@ use zk_proto::{
 use crate::session::support::*;
 
 #[test]
-fn a_reply_out_of_order_costs_the_link_and_reaches_no_caller() {
+fn a_reply_out_of_order_causes_a_disconnect_and_reaches_no_caller() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
     pair.submit(&GetData::new("/b"), 'b');
-    let asked = pair.asked();
+    let sent = pair.take_requests();
 
-    pair.answer(&asked[1], &data(b"b"));
+    pair.answer(&sent[1], &data(b"b"));
 
-    let reported = pair.reported();
+    let reported = pair.take_events();
     assert_eq!(reported, ["a: Lost", "b: Lost", "Suspended(Violation(OutOfOrder { found: 2, expected: 1 }))"]);
 }
 
 #[test]
-fn a_reply_to_no_request_costs_the_link() {
+fn a_reply_to_no_request_causes_a_disconnect() {
     for xid in [1, 0, -2, -4, -8, -3, i32::MAX, i32::MIN] {
         let mut pair = Pair::connected();
-        pair.send(&reply(xid, 1, ErrorCode::Ok, &[]));
-        assert_eq!(pair.reported(), [format!("Suspended(Violation(Unasked({xid})))")]);
+        pair.deliver(&reply(xid, 1, ErrorCode::Ok, &[]));
+        assert_eq!(pair.take_events(), [format!("Suspended(Violation(Unasked({xid})))")]);
     }
 }
 
 #[test]
-fn the_refusal_of_an_unknown_operation_overtakes_and_costs_no_read() {
+fn an_unimplemented_reply_may_overtake_and_fails_no_read() {
     let mut pair = Pair::connected();
-    pair.submit_with(&GetData::new("/a"), 'a', resent()).unwrap();
+    pair.submit_with(&GetData::new("/a"), 'a', with_resend()).unwrap();
     pair.submit(&WhoAmI, 'w');
     pair.watch(&GetData::new("/b"), 'b', "watch");
-    let asked = pair.asked();
+    let sent = pair.take_requests();
 
-    pair.refuse_unknown(&asked[1]);
-    assert_eq!(pair.reported(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
+    pair.refuse_unknown(&sent[1]);
+    assert_eq!(pair.take_events(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
     pair.connect(&Handshake::default());
 
-    for asked in pair.asked() {
-        pair.answer(&asked, &data(b""));
+    for request in pair.take_requests() {
+        pair.answer(&request, &data(b""));
     }
-    assert_eq!(pair.reported(), ["Connected resumed", "a: Ok", "b: Ok"]);
+    assert_eq!(pair.take_events(), ["Connected resumed", "a: Ok", "b: Ok"]);
 }
 
 #[test]
 fn the_refusal_of_a_write_by_a_read_only_server_overtakes() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.read_only = true));
-    pair.cut();
+    let mut pair = Pair::connected_with(config_with(|config| config.read_only = true));
+    pair.disconnect();
     pair.connect(&Handshake::read_only());
-    pair.reported();
+    pair.take_events();
     pair.submit(&GetData::new("/a"), 'a');
     pair.submit(&SetData { path: "/b", data: b""[..].into(), version: Version::Any }, 'b');
     pair.submit(&GetData::new("/c"), 'c');
-    let asked = pair.asked();
+    let sent = pair.take_requests();
 
-    pair.refuse(&asked[1], ErrorCode::NotReadOnly);
-    pair.answer(&asked[0], &data(b"1"));
-    pair.answer(&asked[2], &data(b"3"));
+    pair.refuse(&sent[1], ErrorCode::NotReadOnly);
+    pair.answer(&sent[0], &data(b"1"));
+    pair.answer(&sent[2], &data(b"3"));
 
-    assert_eq!(pair.reported(), ["b: Server(NotReadOnly)", "a: Ok", "c: Ok"]);
+    assert_eq!(pair.take_events(), ["b: Server(NotReadOnly)", "a: Ok", "c: Ok"]);
 }
 
 #[test]
@@ -74,11 +76,11 @@ fn no_other_reply_may_overtake() {
         let mut pair = Pair::connected();
         pair.submit(&GetData::new("/a"), 'a');
         pair.submit(&GetData::new("/b"), 'b');
-        let asked = pair.asked();
+        let sent = pair.take_requests();
 
-        pair.send(&reply(asked[1].xid, zxid, error, &[]));
+        pair.deliver(&reply(sent[1].xid, zxid, error, &[]));
 
-        assert_eq!(pair.reported()[..2], ["a: Lost", "b: Lost"], "{error}");
+        assert_eq!(pair.take_events()[..2], ["a: Lost", "b: Lost"], "{error}");
     }
 }
 
@@ -86,16 +88,16 @@ fn no_other_reply_may_overtake() {
 fn an_error_with_a_body_or_without_a_name_fails_its_request_alone() {
     for (error, body) in [(ErrorCode::NoAuth, &b"\xFF\xFF half a body"[..]), (ErrorCode::Unknown(-4711), b"")] {
         let mut pair = Pair::connected();
-        let asked = pair.send_read("/a", 'a');
+        let sent = pair.send_read("/a", 'a');
 
-        pair.send(&reply(asked.xid, 7, error, body));
+        pair.deliver(&reply(sent.xid, 7, error, body));
 
-        assert_eq!(pair.reported(), [format!("a: Server({error:?})")]);
+        assert_eq!(pair.take_events(), [format!("a: Server({error:?})")]);
     }
 }
 
 #[test]
-fn a_reply_needs_a_fitting_result_for_each_operation() {
+fn a_multi_reply_needs_a_matching_result_for_each_operation() {
     use OpCode::{Check, Delete, Error, GetChildren};
     let body = |results: &[OpCode]| {
         let result = |op: &OpCode| {
@@ -113,27 +115,44 @@ fn a_reply_needs_a_fitting_result_for_each_operation() {
     let reads = MultiRead {
         ops: vec![ReadOp::GetData(GetData::new("/a")), ReadOp::GetChildren(request::GetChildren::new("/b"))],
     };
-    let table: [(&[OpCode], &[OpCode], bool); 8] = [
-        (&[Check, Delete], &[OpCode::GetData, GetChildren], true),
-        (&[Error, Error], &[Error, GetChildren], true),
-        (&[], &[], false),
-        (&[Check], &[OpCode::GetData], false),
-        (&[Check, Delete, Delete], &[OpCode::GetData, GetChildren, GetChildren], false),
-        (&[Delete, Check], &[GetChildren, OpCode::GetData], false),
-        (&[Error], &[Error], false),
-        (&[Error, Error, Error], &[Error, Error, Error], false),
+    struct Case {
+        write_results: &'static [OpCode],
+        read_results: &'static [OpCode],
+        fits: bool,
+    }
+    let cases = [
+        Case { write_results: &[Check, Delete], read_results: &[OpCode::GetData, GetChildren], fits: true },
+        Case { write_results: &[Error, Error], read_results: &[Error, GetChildren], fits: true },
+        Case { write_results: &[], read_results: &[], fits: false },
+        Case { write_results: &[Check], read_results: &[OpCode::GetData], fits: false },
+        Case {
+            write_results: &[Check, Delete, Delete],
+            read_results: &[OpCode::GetData, GetChildren, GetChildren],
+            fits: false,
+        },
+        Case { write_results: &[Delete, Check], read_results: &[GetChildren, OpCode::GetData], fits: false },
+        Case { write_results: &[Error], read_results: &[Error], fits: false },
+        Case { write_results: &[Error, Error, Error], read_results: &[Error, Error, Error], fits: false },
     ];
-    for (written, read, fits) in table {
+    for Case { write_results, read_results, fits } in cases {
         let mut pair = Pair::connected();
         let expected = (!fits).then_some(DecodeErrorKind::ResultsMismatch);
 
         pair.submit(&writes, 'w');
-        pair.answer_next(&body(written));
-        assert_eq!(only_reply(&mut pair).decode::<Multi<'_>>().err().map(|error| error.kind), expected, "{written:?}");
+        pair.answer_next(&body(write_results));
+        assert_eq!(
+            only_reply(&mut pair).decode::<Multi<'_>>().err().map(|error| error.kind),
+            expected,
+            "{write_results:?}"
+        );
 
         pair.submit(&reads, 'r');
-        pair.answer_next(&body(read));
-        assert_eq!(only_reply(&mut pair).decode::<MultiRead<'_>>().err().map(|error| error.kind), expected, "{read:?}");
+        pair.answer_next(&body(read_results));
+        assert_eq!(
+            only_reply(&mut pair).decode::<MultiRead<'_>>().err().map(|error| error.kind),
+            expected,
+            "{read_results:?}"
+        );
     }
 }
 
@@ -142,18 +161,18 @@ fn a_body_that_cannot_be_read_is_an_error_of_its_caller_alone() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
     pair.submit(&GetData::new("/b"), 'b');
-    let asked = pair.asked();
+    let sent = pair.take_requests();
 
-    pair.answer(&asked[0], &data(b"whole")[..10]);
+    pair.answer(&sent[0], &data(b"whole")[..10]);
     assert!(only_reply(&mut pair).decode::<GetData<'_>>().is_err());
 
-    pair.answer(&asked[1], &data(b"fine"));
+    pair.answer(&sent[1], &data(b"fine"));
     let decoded = only_reply(&mut pair).decode::<GetData<'_>>().unwrap();
     assert_eq!(decoded.data.as_deref(), Some(&b"fine"[..]));
 }
 
 #[test]
-fn the_last_transaction_seen_comes_from_replies_alone() {
+fn only_replies_to_callers_advance_last_zxid() {
     let mut pair = Pair::connected();
     assert_eq!(pair.session().last_zxid(), Zxid(0));
     pair.watch(&GetData::new("/a"), 'a', "w");
@@ -162,10 +181,10 @@ fn the_last_transaction_seen_comes_from_replies_alone() {
     assert_eq!(seen, Zxid(pair.zxid));
 
     // Another event of the same transaction may still arrive.
-    pair.send(&event(EventType::NodeDataChanged, "/a", 0x500));
+    pair.deliver(&event(EventType::NodeDataChanged, "/a", 0x500));
     assert_eq!(pair.session().last_zxid(), seen, "a watch event");
     pair.zxid = 0x600;
-    pair.idle(Duration::from_secs(10));
+    pair.advance_answering_pings(Duration::from_secs(10));
     assert_eq!(pair.session().last_zxid(), seen, "a ping");
 
     pair.watch(&GetData::new("/a"), 'a', "w");
@@ -173,8 +192,8 @@ fn the_last_transaction_seen_comes_from_replies_alone() {
     pair.answer_next(&data(b""));
     assert_eq!(pair.session().last_zxid(), Zxid(0x701));
     pair.reconnect();
-    assert_eq!(pair.session().last_zxid(), Zxid(0x701), "a greeting");
-    let set_watches = pair.ask();
+    assert_eq!(pair.session().last_zxid(), Zxid(0x701), "a handshake");
+    let set_watches = pair.take_request();
     pair.zxid = 0x800;
     pair.answer(&set_watches, &[]);
     assert_eq!(pair.session().last_zxid(), Zxid(0x701), "the answer to one frame of watches");
@@ -182,21 +201,21 @@ fn the_last_transaction_seen_comes_from_replies_alone() {
     pair.submit(&SetData { path: "/a", data: (&[]).into(), version: 7.into() }, 's');
     pair.refuse_next(ErrorCode::BadVersion);
     assert_eq!(pair.session().last_zxid(), Zxid(0x802), "a refused write has a transaction too");
-    let asked = pair.send_read("/a", 'g');
-    pair.send(&reply(asked.xid, 5, ErrorCode::Ok, &data(b"")));
+    let sent = pair.send_read("/a", 'g');
+    pair.deliver(&reply(sent.xid, 5, ErrorCode::Ok, &data(b"")));
     assert_eq!(pair.session().last_zxid(), Zxid(0x802), "it never goes back");
 }
 
 #[test]
 fn a_header_that_cannot_be_read_leaves_the_last_transaction_alone() {
     let mut pair = Pair::connected();
-    let asked = pair.send_read("/a", 'a');
-    let whole = reply(asked.xid, 0x999, ErrorCode::Ok, &[]);
+    let sent = pair.send_read("/a", 'a');
+    let whole = reply(sent.xid, 0x999, ErrorCode::Ok, &[]);
 
-    pair.send(&frame(&whole[4..15]));
+    pair.deliver(&frame(&whole[4..15]));
 
     assert_eq!(pair.session().last_zxid(), Zxid(0));
-    assert_eq!(pair.reported()[0], "a: Lost");
+    assert_eq!(pair.take_events()[0], "a: Lost");
 }
 
 #[test]
@@ -208,16 +227,16 @@ fn xids_begin_at_one_count_up_and_are_never_one_of_the_protocols_own() {
         for _ in 0..50 {
             pair.submit(&GetData::new("/a"), 'a');
         }
-        for (index, asked) in pair.asked().into_iter().enumerate() {
-            assert_eq!(asked.xid, round * 50 + 1 + index as i32);
-            pair.answer(&asked, &[]);
+        for (index, sent) in pair.take_requests().into_iter().enumerate() {
+            assert_eq!(sent.xid, round * 50 + 1 + index as i32);
+            pair.answer(&sent, &[]);
         }
         pair.reconnect();
     }
 }
 
 #[test]
-fn a_reply_tells_its_transaction_and_its_session() {
+fn a_reply_carries_its_zxid_and_session() {
     let mut pair = Pair::connected();
     pair.submit(&SetData { path: "/a", data: (&[]).into(), version: Version::Any }, 's');
     pair.zxid = 0x41;
@@ -234,18 +253,18 @@ fn a_server_that_requires_authentication_ends_the_session() {
     pair.submit(&GetData::new("/a"), 'a');
     pair.refuse_next(error);
     assert_eq!(
-        pair.reported(),
+        pair.take_events(),
         ["a: Server(SessionClosedRequireSaslAuth)", "LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]
     );
 
     let mut pair = Pair::connected();
-    pair.pass(Duration::from_secs(10));
+    pair.advance(Duration::from_secs(10));
     pair.refuse_next(error);
-    assert_eq!(pair.reported(), ["LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]);
+    assert_eq!(pair.take_events(), ["LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]);
 }
 
 fn only_reply(pair: &mut Pair) -> Reply {
-    let mut events = pair.events();
+    let mut events = pair.take_raw_events();
     assert_eq!(events.len(), 1, "{events:?}");
     match events.remove(0) {
         Event::Reply { result: Ok(reply), .. } => reply,

@@ -1,18 +1,28 @@
-//! How much is in flight, by what the server has answered.
+//! The *window* limits the requests in flight. It starts at a minimum of 32 reads, and grows with
+//! the server's recent replies.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use crate::session::support::*;
 
 fn queue_reads(pair: &mut Pair, count: usize) {
-    (0..count).for_each(|_| _ = pair.submit(&GetData::new("/a"), 'a'));
+    for _ in 0..count {
+        pair.submit(&GetData::new("/a"), 'a');
+    }
 }
 
 /// Answers all requests after one round trip. Returns their number.
 fn round(pair: &mut Pair, round_trip: Duration, body: &[u8]) -> usize {
-    let asked = pair.asked();
-    pair.pass(round_trip);
-    asked.iter().for_each(|asked| pair.answer(asked, body));
-    pair.events();
-    asked.len()
+    let sent = pair.take_requests();
+    pair.advance(round_trip);
+    sent.iter().for_each(|request| pair.answer(request, body));
+    pair.take_raw_events();
+    sent.len()
+}
+
+/// Returns how many requests are in flight in each of the next `N` round trips.
+fn window_sizes<const N: usize>(pair: &mut Pair, round_trip: Duration) -> [usize; N] {
+    std::array::from_fn(|_| round(pair, round_trip, &[]))
 }
 
 #[test]
@@ -20,34 +30,34 @@ fn the_window_doubles_with_each_round_trip_and_shrinks_when_idle() {
     let mut pair = Pair::connected();
     queue_reads(&mut pair, 1_000);
 
-    assert_eq!([(); 6].map(|()| round(&mut pair, SECOND / 20, &[])), [32, 64, 128, 256, 512, 8]);
+    assert_eq!(window_sizes::<6>(&mut pair, SECOND / 20), [32, 64, 128, 256, 512, 8]);
 
-    pair.idle(2 * SECOND);
+    pair.advance_answering_pings(2 * SECOND);
     queue_reads(&mut pair, 100);
-    assert_eq!(pair.asked().len(), 32);
+    assert_eq!(pair.take_requests().len(), 32);
     assert!(!pair.session().has_output());
 }
 
 #[test]
 fn the_window_grows_on_a_link_that_is_slower_than_a_sixteenth_of_the_timeout() {
-    let mut pair = Pair::new(settings());
-    pair.knock();
-    pair.pass(3 * SECOND);
-    pair.send(&Handshake::default().frame());
+    let mut pair = Pair::new(default_config());
+    pair.start_handshake();
+    pair.advance(3 * SECOND);
+    pair.deliver(&Handshake::default().frame());
     queue_reads(&mut pair, 1_000);
 
-    assert_eq!([(); 5].map(|()| round(&mut pair, 3 * SECOND, &[])), [32, 64, 128, 224, 384]);
+    assert_eq!(window_sizes::<5>(&mut pair, 3 * SECOND), [32, 64, 128, 224, 384]);
 }
 
 #[test]
-fn a_new_connection_begins_at_the_floor() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.limits.min_in_flight_requests = 5));
+fn a_new_connection_begins_at_the_minimum() {
+    let mut pair = Pair::connected_with(config_with(|config| config.limits.min_in_flight_requests = 5));
     queue_reads(&mut pair, 100);
-    assert_eq!([(); 3].map(|()| round(&mut pair, MOMENT, &[])), [5, 10, 20]);
+    assert_eq!(window_sizes::<3>(&mut pair, NANOSECOND), [5, 10, 20]);
 
     pair.reconnect();
 
-    assert_eq!(pair.asked().len(), 5);
+    assert_eq!(pair.take_requests().len(), 5);
 }
 
 #[test]
@@ -58,33 +68,33 @@ fn a_small_write_weighs_a_sixteenth_of_a_read() {
         pair.submit(&SetData { path: "/a", data: Bytes::new().into(), version: Version::Any }, 'w');
     }
 
-    assert_eq!(pair.asked().len(), 2 + 30 * 16);
+    assert_eq!(pair.take_requests().len(), 2 + 30 * 16);
 }
 
 #[test]
-fn one_large_reply_does_not_lower_the_floor() {
+fn one_large_reply_does_not_lower_the_minimum() {
     let mut pair = Pair::connected();
     queue_reads(&mut pair, 1);
-    round(&mut pair, MOMENT, &vec![0; 100_000]);
+    round(&mut pair, NANOSECOND, &vec![0; 100_000]);
 
     queue_reads(&mut pair, 100);
 
-    assert_eq!(pair.asked().len(), 32 + 1);
+    assert_eq!(pair.take_requests().len(), 32 + 1);
 }
 
 #[test]
-fn large_replies_lower_the_floor_while_they_are_recent() {
+fn large_replies_lower_the_minimum_while_they_are_recent() {
     let in_flight_after = |pause| {
         let mut pair = Pair::connected();
         queue_reads(&mut pair, 32);
-        round(&mut pair, MOMENT, &vec![0; 60_000]);
-        pair.idle(pause);
+        round(&mut pair, NANOSECOND, &vec![0; 60_000]);
+        pair.advance_answering_pings(pause);
         queue_reads(&mut pair, 100);
-        pair.asked().len()
+        pair.take_requests().len()
     };
 
-    assert_eq!(in_flight_after(SECOND), 32 / 2 + 32, "half of the floor, and what was answered");
-    assert_eq!(in_flight_after(3 * SECOND), 32, "the whole floor");
+    assert_eq!(in_flight_after(SECOND), 32 / 2 + 32, "half of the minimum, and what was answered");
+    assert_eq!(in_flight_after(3 * SECOND), 32, "the whole minimum");
 }
 
 #[test]
@@ -95,50 +105,50 @@ fn large_writes_count_by_their_size() {
         pair.submit(&SetData { path: "/a", data: data.clone().into(), version: Version::Any }, 'w');
     }
 
-    assert_eq!([(); 3].map(|()| round(&mut pair, MOMENT, &[])), [6, 12, 24]);
+    assert_eq!(window_sizes::<3>(&mut pair, NANOSECOND), [6, 12, 24]);
 }
 
 #[test]
-fn a_read_that_keeps_costing_the_connection_is_sent_alone_and_then_fails() {
+fn a_read_that_keeps_causing_disconnects_is_sent_alone_and_then_fails() {
     let mut pair = Pair::connected();
     for (path, tag) in [("/before", 'b'), ("/fatal", 'f'), ("/after", 'a')] {
-        pair.submit_with(&GetData::new(path), tag, resent()).unwrap();
+        pair.submit_with(&GetData::new(path), tag, with_resend()).unwrap();
     }
     for _ in 0..2 {
-        assert_eq!(pair.asked().len(), 3);
+        assert_eq!(pair.take_requests().len(), 3);
         pair.reconnect();
     }
 
     pair.answer_next(&data(b""));
     for _ in 0..4 {
-        assert_eq!(pair.ask().path(), "/fatal");
+        assert_eq!(pair.take_request().path(), "/fatal");
         pair.reconnect();
     }
     // Connections that answer nothing do not count against the read.
     for _ in 0..10 {
-        pair.ask_for(OpCode::Sync);
+        pair.expect_request(OpCode::Sync);
         pair.reconnect();
     }
     pair.answer_next(&[]);
-    assert_eq!(pair.ask().path(), "/fatal");
+    assert_eq!(pair.take_request().path(), "/fatal");
     pair.reconnect();
     pair.answer_next(&data(b""));
 
-    let replies: Vec<_> = pair.reported().into_iter().filter(|line| line.contains(':')).collect();
+    let replies: Vec<_> = pair.take_events().into_iter().filter(|line| line.contains(':')).collect();
     assert_eq!(replies, ["b: Ok", "f: LostRepeatedly { connections: 7 }", "a: Ok"]);
 }
 
 #[test]
 fn a_read_without_a_caller_is_not_sent_again() {
     let mut pair = Pair::connected();
-    let [early, late] = ['e', 'l'].map(|tag| pair.submit_with(&GetData::new("/a"), tag, resent()).unwrap());
+    let [early, late] = ['e', 'l'].map(|tag| pair.submit_with(&GetData::new("/a"), tag, with_resend()).unwrap());
     pair.flush();
 
-    pair.app(|session| session.withdraw(early));
-    pair.cut();
-    pair.app(|session| session.withdraw(late));
+    pair.with_session(|session| session.withdraw(early));
+    pair.disconnect();
+    pair.with_session(|session| session.withdraw(late));
     pair.connect(&Handshake::default());
 
-    assert_eq!(pair.reported(), ["e: Lost", "Suspended(Hangup)", "l: Lost", "Connected resumed"]);
-    assert_eq!(pair.ops(), []);
+    assert_eq!(pair.take_events(), ["e: Lost", "Suspended(Hangup)", "l: Lost", "Connected resumed"]);
+    assert_eq!(pair.take_ops(), []);
 }

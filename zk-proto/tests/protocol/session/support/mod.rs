@@ -1,7 +1,6 @@
-//! A session and a scripted server, in virtual time, and the imports that the tests share.
+//! The [`Pair`] harness, and the imports that the session tests share.
 
 mod pair;
-mod wire;
 
 pub(crate) use std::time::Duration;
 
@@ -22,11 +21,15 @@ pub(crate) use zk_proto::{
     wire::Decoder,
 };
 
-pub(crate) use pair::{
-    Act, NumberedPair, Pair, bytes_of, ops, resent, servers, settings, settings_with, within, without_window,
+pub(crate) use crate::session_random::model::wire::{
+    AUTH_XID, EVENT_XID, Handshake, PING_XID, ReceivedRequest, SET_WATCHES_XID, WatchPaths, data, event, frame, record,
+    reply, stat,
 };
-pub(crate) use wire::{Handshake, ReceivedRequest, data, event, frame, paths_of, record, reply, stat};
+pub(crate) use pair::{
+    Action, NumberedPair, Pair, bytes_of, config_with, default_config, ops, servers, with_resend, with_timeout,
+    without_window,
+};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 pub(crate) const MS: Duration = Duration::from_millis(1);
-pub(crate) const MOMENT: Duration = Duration::from_nanos(1);
+pub(crate) const NANOSECOND: Duration = Duration::from_nanos(1);

@@ -1,4 +1,4 @@
-//! The test harness.
+//! The test harness, in which the test plays both the application and the server.
 //!
 //! It makes the same calls on two sessions with the same configuration and seed. One gets its input
 //! whole, and the other one byte for each read. All outputs must be equal. So each test also shows
@@ -17,49 +17,49 @@ use zk_proto::{
     wire::{Decoder, split_frame},
 };
 
-use super::{Handshake, MOMENT, ReceivedRequest, data, reply};
+use super::{Handshake, NANOSECOND, PING_XID, ReceivedRequest, data, reply};
 
-/// Returns a configuration for one server and a timeout of 30 s: pings are due after 10 s, and a
+/// Returns a configuration for one server and a timeout of 30 s: a ping is due after 7.5 s, and a
 /// silent server is given up after 20 s.
-pub(crate) fn settings() -> Config {
+pub(crate) fn default_config() -> Config {
     let mut config = Config::new(servers("a"));
     config.session_timeout = Duration::from_secs(30);
     config
 }
 
-pub(crate) fn settings_with(change: impl FnOnce(&mut Config)) -> Config {
-    let mut config = settings();
+pub(crate) fn config_with(change: impl FnOnce(&mut Config)) -> Config {
+    let mut config = default_config();
     change(&mut config);
     config
 }
 
 /// Returns a configuration for tests that send much before they answer.
 pub(crate) fn without_window() -> Config {
-    settings_with(|config| config.limits.min_in_flight_requests = usize::MAX)
+    config_with(|config| config.limits.min_in_flight_requests = usize::MAX)
 }
 
 /// Returns the options of a read that is sent again if its link is lost.
-pub(crate) fn resent() -> SubmitOptions {
+pub(crate) fn with_resend() -> SubmitOptions {
     SubmitOptions { resend: true, ..SubmitOptions::default() }
 }
 
 /// Returns the options of a request with a time limit.
-pub(crate) fn within(timeout: Duration) -> SubmitOptions {
+pub(crate) fn with_timeout(timeout: Duration) -> SubmitOptions {
     SubmitOptions { timeout: Some(timeout), ..SubmitOptions::default() }
 }
 
-pub(crate) fn ops(asked: &[ReceivedRequest]) -> Vec<OpCode> {
-    asked.iter().map(|asked| asked.op).collect()
+pub(crate) fn ops(requests: &[ReceivedRequest]) -> Vec<OpCode> {
+    requests.iter().map(|request| request.op).collect()
 }
 
 pub(crate) fn servers(list: &str) -> Servers {
     list.parse().expect("a list of servers")
 }
 
-/// A harness with letters as tags of requests, and words as tags of watches.
+/// The usual harness: requests are tagged with letters, and watches with words.
 pub(crate) type Pair = Harness<char, &'static str>;
 /// A step of a test.
-pub(crate) type Act = fn(&mut Pair);
+pub(crate) type Action = fn(&mut Pair);
 /// A harness for many requests and watches, which are numbered.
 pub(crate) type NumberedPair = Harness<u32, u32>;
 
@@ -102,12 +102,12 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
 
     /// Makes a connected session without pending events.
     pub(crate) fn connected() -> Self {
-        Self::connected_with(settings())
+        Self::connected_with(default_config())
     }
 
     pub(crate) fn connected_with(config: Config) -> Self {
         let mut pair = Self::after_handshake(config, &Handshake::default());
-        assert_eq!(pair.reported(), ["Connected new"]);
+        assert_eq!(pair.take_events(), ["Connected new"]);
         pair
     }
 
@@ -121,7 +121,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     // The application's side.
 
     /// Makes a call on both sessions.
-    pub(crate) fn app<R: Debug>(&mut self, call: impl Fn(&mut Session<T, W>) -> R) -> R {
+    pub(crate) fn with_session<R: Debug>(&mut self, call: impl Fn(&mut Session<T, W>) -> R) -> R {
         let left = call(&mut self.whole);
         let right = call(&mut self.bytewise);
         self.assert_same(&left, &right);
@@ -134,7 +134,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     }
 
     pub(crate) fn submit(&mut self, request: &impl Request, tag: T) -> RequestId {
-        self.submit_with(request, tag, SubmitOptions::default()).expect("the request is taken")
+        self.submit_with(request, tag, SubmitOptions::default()).expect("the request is accepted")
     }
 
     pub(crate) fn submit_with(
@@ -143,7 +143,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         tag: T,
         options: SubmitOptions,
     ) -> Result<RequestId, SubmitError<T>> {
-        self.app(|session| session.submit(request, tag.clone(), options.clone()))
+        self.with_session(|session| session.submit(request, tag.clone(), options.clone()))
     }
 
     pub(crate) fn watch(&mut self, request: &impl Watched, tag: T, watch: W) -> WatchId {
@@ -159,11 +159,11 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     ) -> (RequestId, WatchId) {
         let submit =
             |session: &mut Session<T, W>| session.submit_watched(request, tag.clone(), watch.clone(), options.clone());
-        self.app(submit).expect("the request is taken")
+        self.with_session(submit).expect("the request is accepted")
     }
 
     /// Fetches all events.
-    pub(crate) fn events(&mut self) -> Vec<Event<T, W>> {
+    pub(crate) fn take_raw_events(&mut self) -> Vec<Event<T, W>> {
         let mut events = Vec::new();
         while let Some(event) = self.event() {
             events.push(event);
@@ -173,24 +173,24 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
 
     /// Fetches one event.
     pub(crate) fn event(&mut self) -> Option<Event<T, W>> {
-        self.app(Session::poll_event)
+        self.with_session(Session::poll_event)
     }
 
-    /// Fetches all events as short lines.
-    pub(crate) fn reported(&mut self) -> Vec<String> {
-        self.events().iter().map(line).collect()
+    /// Fetches all events, each formatted by [`line`].
+    pub(crate) fn take_events(&mut self) -> Vec<String> {
+        self.take_raw_events().iter().map(line).collect()
     }
 
     /// Asserts that there are no events.
-    pub(crate) fn assert_quiet(&mut self) {
-        assert_eq!(self.reported(), [""; 0]);
+    pub(crate) fn assert_no_events(&mut self) {
+        assert_eq!(self.take_events(), [""; 0]);
     }
 
     // Time.
 
     /// Lets time pass, and handles timeouts when they are due. Nothing is written or answered in
     /// the meantime.
-    pub(crate) fn pass(&mut self, duration: Duration) {
+    pub(crate) fn advance(&mut self, duration: Duration) {
         let end = self.now + duration;
         while let Some(at) = self.whole.poll_timeout().filter(|at| *at <= end) {
             self.now = self.now.max(at);
@@ -201,24 +201,24 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     }
 
     /// Lets time pass, and asserts that there is no event before its last moment.
-    pub(crate) fn pass_quietly(&mut self, duration: Duration) {
-        self.pass(duration - MOMENT);
-        self.assert_quiet();
-        self.pass(MOMENT);
+    pub(crate) fn advance_quietly(&mut self, duration: Duration) {
+        self.advance(duration - NANOSECOND);
+        self.assert_no_events();
+        self.advance(NANOSECOND);
     }
 
-    /// Lets time pass without telling the session.
-    pub(crate) fn pause(&mut self, duration: Duration) {
+    /// Advances the clock without calling the session, as if the process were paused.
+    pub(crate) fn advance_clock_only(&mut self, duration: Duration) {
         self.now = self.now + duration;
     }
 
     /// Lets time pass and answers every ping. Returns the other requests.
-    pub(crate) fn idle(&mut self, duration: Duration) -> Vec<ReceivedRequest> {
+    pub(crate) fn advance_answering_pings(&mut self, duration: Duration) -> Vec<ReceivedRequest> {
         let end = self.now + duration;
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         loop {
-            for request in self.asked() {
-                if request.op == OpCode::Ping { self.pong() } else { asked.push(request) }
+            for request in self.take_requests() {
+                if request.op == OpCode::Ping { self.pong() } else { requests.push(request) }
             }
             let Some(at) = self.whole.poll_timeout().filter(|at| *at <= end) else { break };
             self.now = self.now.max(at);
@@ -226,13 +226,13 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         }
         self.now = end;
         self.tick();
-        asked
+        requests
     }
 
-    /// Passes in the time, as every turn of a loop does.
+    /// Passes in the time, as every iteration of an event loop does.
     pub(crate) fn tick(&mut self) {
         let now = self.now;
-        self.app(|session| session.handle_timeout(now));
+        self.with_session(|session| session.handle_timeout(now));
         if let Some(next) = self.whole.poll_timeout() {
             assert!(next > now, "due at {next:?} although it is {now:?}");
         }
@@ -258,7 +258,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
             match self.link() {
                 Some((_, server)) => return server,
                 None => {
-                    let due = self.whole.poll_timeout().expect("a session without a link wants one some day");
+                    let due = self.whole.poll_timeout().expect("a reconnect is scheduled");
                     self.now = self.now.max(due);
                     self.tick();
                 }
@@ -273,27 +273,27 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
 
     pub(crate) fn open_link(&mut self, link: LinkId) {
         let now = self.now;
-        self.app(|session| session.handle_connected(link, now));
+        self.with_session(|session| session.handle_connected(link, now));
         self.tick();
     }
 
     /// Ends the wanted link, or lets it fail to open.
-    pub(crate) fn cut(&mut self) {
-        self.cut_link(self.link_id());
+    pub(crate) fn disconnect(&mut self) {
+        self.disconnect_link(self.link_id());
     }
 
-    pub(crate) fn cut_link(&mut self, link: LinkId) {
+    pub(crate) fn disconnect_link(&mut self, link: LinkId) {
         let now = self.now;
-        self.app(|session| session.handle_disconnected(link, now));
+        self.with_session(|session| session.handle_disconnected(link, now));
         self.tick();
     }
 
     /// Delivers bytes on the wanted link.
-    pub(crate) fn send(&mut self, bytes: &[u8]) {
-        self.send_on(self.link_id(), bytes);
+    pub(crate) fn deliver(&mut self, bytes: &[u8]) {
+        self.deliver_on(self.link_id(), bytes);
     }
 
-    pub(crate) fn send_on(&mut self, link: LinkId, bytes: &[u8]) {
+    pub(crate) fn deliver_on(&mut self, link: LinkId, bytes: &[u8]) {
         let now = self.now;
         let wire = self.links.entry(link).or_default();
         wire.inputs[0].extend_from_slice(bytes);
@@ -304,12 +304,12 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
             wire.inputs[1].extend_from_slice(byte);
             self.bytewise.handle_input(link, &mut wire.inputs[1], now);
         }
-        self.app(|_| ());
+        self.with_session(|_| ());
         self.tick();
     }
 
     /// Returns how many received bytes the session has not taken.
-    pub(crate) fn left_over(&self) -> usize {
+    pub(crate) fn unread_bytes(&self) -> usize {
         self.links.get(&self.link_id()).map_or(0, |wire| wire.inputs[0].len())
     }
 
@@ -323,7 +323,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     /// Takes one transmit. Returns its size.
     pub(crate) fn flush_once(&mut self, link: LinkId) -> Option<usize> {
         let now = self.now;
-        let written = self.app(|session| session.poll_transmit(link, now).map(bytes_of))?;
+        let written = self.with_session(|session| session.poll_transmit(link, now).map(bytes_of))?;
         self.links.entry(link).or_default().sent.extend_from_slice(&written);
         Some(written.len())
     }
@@ -337,109 +337,110 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     }
 
     /// Takes all output. Returns the requests in it.
-    pub(crate) fn asked(&mut self) -> Vec<ReceivedRequest> {
+    pub(crate) fn take_requests(&mut self) -> Vec<ReceivedRequest> {
         std::iter::from_fn(|| self.next_frame().map(ReceivedRequest::read)).collect()
     }
 
     /// Takes all output. Returns the only request in it.
-    pub(crate) fn ask(&mut self) -> ReceivedRequest {
-        let mut asked = self.asked();
-        assert_eq!(asked.len(), 1, "requests: {asked:?}");
-        asked.remove(0)
+    pub(crate) fn take_request(&mut self) -> ReceivedRequest {
+        let mut requests = self.take_requests();
+        assert_eq!(requests.len(), 1, "requests: {requests:?}");
+        requests.remove(0)
     }
 
     /// Returns the only request, and asserts its operation.
     #[track_caller]
-    pub(crate) fn ask_for(&mut self, op: OpCode) -> ReceivedRequest {
-        let asked = self.ask();
-        assert_eq!(asked.op, op);
-        asked
+    pub(crate) fn expect_request(&mut self, op: OpCode) -> ReceivedRequest {
+        let request = self.take_request();
+        assert_eq!(request.op, op);
+        request
     }
 
     /// Submits a read, and returns it as the server receives it.
     pub(crate) fn send_read(&mut self, path: &str, tag: T) -> ReceivedRequest {
         self.submit(&GetData::new(path), tag);
-        self.ask()
+        self.take_request()
     }
 
     /// Submits a read, and answers it with an empty node.
     pub(crate) fn complete_read(&mut self, path: &str, tag: T) {
-        let asked = self.send_read(path, tag);
-        self.answer(&asked, &data(b""));
+        let request = self.send_read(path, tag);
+        self.answer(&request, &data(b""));
     }
 
     /// Returns the operations of the requests.
-    pub(crate) fn ops(&mut self) -> Vec<OpCode> {
-        ops(&self.asked())
+    pub(crate) fn take_ops(&mut self) -> Vec<OpCode> {
+        ops(&self.take_requests())
     }
 
     /// Answers a request successfully.
-    pub(crate) fn answer(&mut self, asked: &ReceivedRequest, body: &[u8]) {
+    pub(crate) fn answer(&mut self, request: &ReceivedRequest, body: &[u8]) {
         self.zxid += 1;
-        self.send(&reply(asked.xid, self.zxid, ErrorCode::Ok, body));
+        self.deliver(&reply(request.xid, self.zxid, ErrorCode::Ok, body));
     }
 
     /// Answers a request with an error.
-    pub(crate) fn refuse(&mut self, asked: &ReceivedRequest, error: ErrorCode) {
+    pub(crate) fn refuse(&mut self, request: &ReceivedRequest, error: ErrorCode) {
         self.zxid += 1;
-        self.send(&reply(asked.xid, self.zxid, error, &[]));
+        self.deliver(&reply(request.xid, self.zxid, error, &[]));
     }
 
     /// Answers an operation that the server does not know, as ZooKeeper does before it closes the
     /// connection.
-    pub(crate) fn refuse_unknown(&mut self, asked: &ReceivedRequest) {
-        self.send(&reply(asked.xid, -1, ErrorCode::Unimplemented, &[]));
+    pub(crate) fn refuse_unknown(&mut self, request: &ReceivedRequest) {
+        self.deliver(&reply(request.xid, -1, ErrorCode::Unimplemented, &[]));
     }
 
     /// Answers the only request.
     pub(crate) fn answer_next(&mut self, body: &[u8]) {
-        let asked = self.ask();
-        self.answer(&asked, body);
+        let request = self.take_request();
+        self.answer(&request, body);
     }
 
     /// Answers the only request with an error.
     pub(crate) fn refuse_next(&mut self, error: ErrorCode) {
-        let asked = self.ask();
-        self.refuse(&asked, error);
+        let request = self.take_request();
+        self.refuse(&request, error);
     }
 
     pub(crate) fn refuse_next_as_unknown(&mut self) {
-        let asked = self.ask();
-        self.refuse_unknown(&asked);
+        let request = self.take_request();
+        self.refuse_unknown(&request);
     }
 
     pub(crate) fn pong(&mut self) {
-        self.send(&reply(-2, self.zxid, ErrorCode::Ok, &[]));
+        self.deliver(&reply(PING_XID, self.zxid, ErrorCode::Ok, &[]));
     }
 
     /// Waits for a link and opens it. Returns the session's connect request.
-    pub(crate) fn knock(&mut self) -> ConnectRequest {
+    pub(crate) fn start_handshake(&mut self) -> ConnectRequest {
         self.dial();
         self.open();
-        let frame = self.next_frame().expect("a session speaks first");
+        let frame = self.next_frame().expect("the session sends a connect request");
         let mut input = Decoder::new(frame);
-        let request = input.get().expect("the first frame is a greeting");
-        assert_eq!((input.remaining(), self.next_frame()), (0, None), "nothing follows the greeting");
+        let request = input.get().expect("the first frame is a handshake");
+        assert_eq!(input.remaining(), 0, "trailing bytes");
+        assert_eq!(self.next_frame(), None, "a second frame before the response");
         request
     }
 
     /// Waits for a link, opens it, and answers the connect request.
     pub(crate) fn connect(&mut self, handshake: &Handshake) -> ConnectRequest {
-        let request = self.knock();
-        self.send(&handshake.frame());
+        let request = self.start_handshake();
+        self.deliver(&handshake.frame());
         request
     }
 
     /// Ends the link and opens another one for the same session. Returns the session's connect
     /// request.
     pub(crate) fn reconnect(&mut self) -> ConnectRequest {
-        self.cut();
+        self.disconnect();
         self.connect(&Handshake::default())
     }
 
     /// Ends the link, and refuses the session on the next one.
     pub(crate) fn expire(&mut self) {
-        self.cut();
+        self.disconnect();
         self.connect(&Handshake::refused());
     }
 

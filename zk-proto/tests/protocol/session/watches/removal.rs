@@ -1,45 +1,48 @@
-//! Giving up watches: the last watcher to leave removes the server's watch, and races do no harm.
+//! `Session::unwatch`: removing the last watch on a path also removes it on the server, even when
+//! that races with events, other watches and reconnects.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
-use super::{assert_removes, confirmed, give_up, persistent, recursive};
+use super::{assert_removes, persistent, recursive, set_watch, unwatch};
 use crate::session::support::*;
 
 #[test]
 fn the_last_watcher_to_leave_removes_the_servers_watch() {
     let mut pair = Pair::connected();
-    let first = confirmed(&mut pair, &GetData::new("/a"), "first");
-    let second = confirmed(&mut pair, &GetData::new("/a"), "second");
+    let first = set_watch(&mut pair, &GetData::new("/a"), "first");
+    let second = set_watch(&mut pair, &GetData::new("/a"), "second");
 
-    assert_eq!(give_up(&mut pair, first), Some("first"));
-    assert_eq!(pair.ops(), []);
-    assert_eq!(give_up(&mut pair, second), Some("second"));
+    assert_eq!(unwatch(&mut pair, first), Some("first"));
+    assert_eq!(pair.take_ops(), []);
+    assert_eq!(unwatch(&mut pair, second), Some("second"));
 
-    assert_removes(&pair.ask(), "/a", WatcherType::Any);
-    assert_eq!(give_up(&mut pair, second), None, "it is gone");
+    assert_removes(&pair.take_request(), "/a", WatcherType::Any);
+    assert_eq!(unwatch(&mut pair, second), None, "it is gone");
 }
 
 #[test]
-fn a_busy_server_gets_one_throttled_removal_for_each_pause_and_then_all_the_others() {
+fn throttled_removals_are_retried_one_at_a_time_with_back_off() {
     let mut pair = Pair::connected();
-    let watches = ["/a", "/b", "/c"].map(|path| confirmed(&mut pair, &GetData::new(path), "w"));
+    let watches = ["/a", "/b", "/c"].map(|path| set_watch(&mut pair, &GetData::new(path), "w"));
     for watch in watches {
-        give_up(&mut pair, watch);
+        unwatch(&mut pair, watch);
         pair.refuse_next(ErrorCode::ThrottledOp);
     }
 
     for _ in 0..3 {
-        assert_eq!(pair.ops(), []);
-        pair.pass(Duration::from_millis(200));
+        assert_eq!(pair.take_ops(), []);
+        pair.advance(Duration::from_millis(200));
         pair.refuse_next(ErrorCode::ThrottledOp);
     }
-    pair.pass(Duration::from_millis(200));
+    pair.advance(Duration::from_millis(200));
     for path in ["/a", "/b", "/c"] {
-        let removal = pair.ask();
+        let removal = pair.take_request();
         assert_removes(&removal, path, WatcherType::Any);
         pair.answer(&removal, &[]);
     }
 
-    pair.pass(Duration::from_secs(1));
-    assert_eq!(pair.ops(), []);
+    pair.advance(Duration::from_secs(1));
+    assert_eq!(pair.take_ops(), []);
 }
 
 #[test]
@@ -47,21 +50,21 @@ fn a_throttled_removal_spares_a_new_watcher_of_its_path() {
     // Only servers that send transactions in events can remove one of a path's modes.
     for zxid in [-1, 7] {
         let mut pair = Pair::connected();
-        let old = confirmed(&mut pair, &recursive("/a"), "old");
-        give_up(&mut pair, old);
-        let removal = pair.ask();
+        let old = set_watch(&mut pair, &recursive("/a"), "old");
+        unwatch(&mut pair, old);
+        let removal = pair.take_request();
         pair.refuse(&removal, ErrorCode::ThrottledOp);
-        pair.send(&event(EventType::NodeDataChanged, "/a/b", zxid));
-        confirmed(&mut pair, &GetData::new("/a"), "new");
+        pair.deliver(&event(EventType::NodeDataChanged, "/a/b", zxid));
+        set_watch(&mut pair, &GetData::new("/a"), "new");
 
-        pair.pass(Duration::from_millis(200));
-        let early = pair.asked();
-        pair.send(&event(EventType::NodeDataChanged, "/a", zxid));
+        pair.advance(Duration::from_millis(200));
+        let early = pair.take_requests();
+        pair.deliver(&event(EventType::NodeDataChanged, "/a", zxid));
 
-        assert_eq!(pair.reported(), ["new: NodeDataChanged /a"]);
+        assert_eq!(pair.take_events(), ["new: NodeDataChanged /a"]);
         match &early[..] {
             [removal] if zxid > 0 => assert_removes(removal, "/a", WatcherType::PersistentRecursive),
-            [] if zxid < 0 => assert_removes(&pair.ask(), "/a", WatcherType::Any),
+            [] if zxid < 0 => assert_removes(&pair.take_request(), "/a", WatcherType::Any),
             _ => panic!("{} removals", early.len()),
         }
     }
@@ -70,89 +73,90 @@ fn a_throttled_removal_spares_a_new_watcher_of_its_path() {
 #[test]
 fn an_event_that_is_already_queued_is_still_delivered() {
     let mut pair = Pair::connected();
-    let watch = confirmed(&mut pair, &GetData::new("/a"), "w");
-    pair.send(&event(EventType::NodeDataChanged, "/a", 7));
+    let watch = set_watch(&mut pair, &GetData::new("/a"), "w");
+    pair.deliver(&event(EventType::NodeDataChanged, "/a", 7));
 
-    assert_eq!(give_up(&mut pair, watch), None, "fired and over");
-    assert_eq!(pair.reported(), ["w: NodeDataChanged /a"]);
-    assert_eq!(pair.ops(), [], "the server has no watch any more");
+    assert_eq!(unwatch(&mut pair, watch), None, "fired and over");
+    assert_eq!(pair.take_events(), ["w: NodeDataChanged /a"]);
+    assert_eq!(pair.take_ops(), [], "the server has no watch any more");
 }
 
 #[test]
-fn a_watch_given_up_while_its_request_fails_leaves_nothing_to_take_off() {
+fn a_watch_given_up_while_its_request_fails_leaves_nothing_to_remove() {
     let mut pair = Pair::connected();
     let watch = pair.watch(&GetData::new("/a"), 'a', "w");
-    let asked = pair.ask();
-    give_up(&mut pair, watch);
+    let sent = pair.take_request();
+    unwatch(&mut pair, watch);
 
-    pair.refuse(&asked, ErrorCode::NoNode);
+    pair.refuse(&sent, ErrorCode::NoNode);
 
-    assert_eq!(pair.reported(), ["a: Server(NoNode)"]);
-    assert_eq!(pair.ops(), []);
+    assert_eq!(pair.take_events(), ["a: Server(NoNode)"]);
+    assert_eq!(pair.take_ops(), []);
     assert_eq!(pair.session().watch_count(), 0);
 }
 
 #[test]
-fn a_watch_that_was_set_again_after_a_reconnect_is_taken_off_like_any_other() {
+fn a_watch_that_was_set_again_after_a_reconnect_is_removed_like_any_other() {
     let mut pair = Pair::connected();
-    let watch = confirmed(&mut pair, &GetData::new("/a"), "w");
+    let watch = set_watch(&mut pair, &GetData::new("/a"), "w");
     pair.reconnect();
-    pair.reported();
+    pair.take_events();
     pair.answer_next(&[]);
 
-    give_up(&mut pair, watch);
+    unwatch(&mut pair, watch);
 
-    assert_removes(&pair.ask(), "/a", WatcherType::Any);
+    assert_removes(&pair.take_request(), "/a", WatcherType::Any);
 }
 
 #[test]
-fn a_removal_that_a_lost_link_overtakes_is_not_made_up_for() {
+fn a_removal_is_not_resent_after_a_reconnect() {
     let mut pair = Pair::connected();
-    let in_flight = confirmed(&mut pair, &GetData::new("/a"), "w");
-    let waiting = confirmed(&mut pair, &GetData::new("/b"), "w");
-    give_up(&mut pair, in_flight);
+    let in_flight = set_watch(&mut pair, &GetData::new("/a"), "w");
+    let waiting = set_watch(&mut pair, &GetData::new("/b"), "w");
+    unwatch(&mut pair, in_flight);
     pair.flush();
-    give_up(&mut pair, waiting);
+    unwatch(&mut pair, waiting);
 
     pair.reconnect();
 
-    assert_eq!(pair.ops(), [], "the new link's server has no watch");
-    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Connected resumed"]);
+    assert_eq!(pair.take_ops(), [], "the new link's server has no watch");
+    assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Connected resumed"]);
 }
 
 #[test]
-fn a_watch_that_is_being_set_keeps_the_servers_watch_from_being_taken_off() {
+fn a_watch_that_is_being_set_keeps_the_servers_watch_from_being_removed() {
     let mut pair = Pair::connected();
-    let old = confirmed(&mut pair, &GetData::new("/a"), "old");
+    let old = set_watch(&mut pair, &GetData::new("/a"), "old");
     pair.watch(&GetData::new("/a"), 'n', "new");
-    let asked = pair.ask();
+    let sent = pair.take_request();
 
-    give_up(&mut pair, old);
-    assert_eq!(pair.ops(), []);
+    unwatch(&mut pair, old);
+    assert_eq!(pair.take_ops(), []);
 
-    pair.refuse(&asked, ErrorCode::NoAuth);
-    assert_removes(&pair.ask(), "/a", WatcherType::Any);
+    pair.refuse(&sent, ErrorCode::NoAuth);
+    assert_removes(&pair.take_request(), "/a", WatcherType::Any);
 }
 
 #[test]
-fn a_removal_names_the_list_where_others_are_to_stay() {
-    // On 3.9, which the session recognises by transaction ids in events, removals name a list.
+fn a_removal_names_its_watcher_type_if_other_watches_remain() {
+    // On 3.9, which the session recognises by transaction ids in events, removals name a watcher
+    // type.
     type Set = fn(&mut Pair) -> WatchId;
     let watches: [(Set, WatcherType); 4] = [
-        (|pair| confirmed(pair, &GetChildren::new("/a"), "w"), WatcherType::Children),
-        (|pair| confirmed(pair, &Exists::new("/a"), "w"), WatcherType::Data),
-        (|pair| confirmed(pair, &persistent("/a"), "w"), WatcherType::Persistent),
-        (|pair| confirmed(pair, &recursive("/a"), "w"), WatcherType::PersistentRecursive),
+        (|pair| set_watch(pair, &GetChildren::new("/a"), "w"), WatcherType::Children),
+        (|pair| set_watch(pair, &Exists::new("/a"), "w"), WatcherType::Data),
+        (|pair| set_watch(pair, &persistent("/a"), "w"), WatcherType::Persistent),
+        (|pair| set_watch(pair, &recursive("/a"), "w"), WatcherType::PersistentRecursive),
     ];
     // One-shot watches keep persistent ones on the server, which carry them.
-    for (watches, left) in [(&watches[..], 0), (&watches[..], 1), (&watches[2..], 0), (&watches[2..], 1)] {
+    for (watches, removed) in [(&watches[..], 0), (&watches[..], 1), (&watches[2..], 0), (&watches[2..], 1)] {
         let mut pair = Pair::connected();
-        pair.send(&event(EventType::NodeCreated, "/elsewhere", 7));
+        pair.deliver(&event(EventType::NodeCreated, "/elsewhere", 7));
         let ids: Vec<_> = watches.iter().map(|(set, _)| set(&mut pair)).collect();
 
-        give_up(&mut pair, ids[left]);
+        unwatch(&mut pair, ids[removed]);
 
-        assert_removes(&pair.ask(), "/a", watches[left].1);
+        assert_removes(&pair.take_request(), "/a", watches[removed].1);
     }
 }
 
@@ -163,19 +167,19 @@ fn one_shot_watches_of_two_kinds_are_removed_one_by_one() {
     for is_new in [true, false] {
         let mut pair = Pair::connected();
         if is_new {
-            pair.send(&event(EventType::NodeCreated, "/elsewhere", 7));
+            pair.deliver(&event(EventType::NodeCreated, "/elsewhere", 7));
         }
-        confirmed(&mut pair, &GetChildren::new("/a"), "list");
-        let node = confirmed(&mut pair, &Exists::new("/a"), "node");
+        set_watch(&mut pair, &GetChildren::new("/a"), "list");
+        let node = set_watch(&mut pair, &Exists::new("/a"), "node");
 
-        give_up(&mut pair, node);
-        let removal = pair.ask();
+        unwatch(&mut pair, node);
+        let removal = pair.take_request();
         assert_removes(&removal, "/a", WatcherType::Data);
         pair.answer(&removal, &[]);
 
-        pair.send(&event(EventType::NodeChildrenChanged, "/a", if is_new { 8 } else { -1 }));
-        assert_eq!(pair.reported(), ["list: NodeChildrenChanged /a"]);
-        assert_eq!(pair.ops(), [], "nothing is left to take off");
+        pair.deliver(&event(EventType::NodeChildrenChanged, "/a", if is_new { 8 } else { -1 }));
+        assert_eq!(pair.take_events(), ["list: NodeChildrenChanged /a"]);
+        assert_eq!(pair.take_ops(), [], "nothing is left to remove");
     }
 }
 
@@ -183,35 +187,35 @@ fn one_shot_watches_of_two_kinds_are_removed_one_by_one() {
 fn a_refused_removal_is_ignored() {
     for error in [ErrorCode::NoWatcher, ErrorCode::MarshallingError, ErrorCode::NoAuth] {
         let mut pair = Pair::connected();
-        let watch = confirmed(&mut pair, &GetData::new("/a"), "w");
-        give_up(&mut pair, watch);
+        let watch = set_watch(&mut pair, &GetData::new("/a"), "w");
+        unwatch(&mut pair, watch);
         pair.refuse_next(error);
-        pair.assert_quiet();
+        pair.assert_no_events();
     }
 }
 
 #[test]
 fn the_id_of_a_watch_of_an_expired_session_names_no_watch_of_the_next() {
     let mut pair = Pair::connected();
-    let old = confirmed(&mut pair, &GetData::new("/a"), "old");
+    let old = set_watch(&mut pair, &GetData::new("/a"), "old");
     pair.expire();
-    assert!(pair.app(|session| session.renew()));
+    assert!(pair.with_session(|session| session.renew()));
     pair.connect(&Handshake { session: 0x5E56, ..Handshake::default() });
-    pair.reported();
-    confirmed(&mut pair, &GetData::new("/b"), "new");
+    pair.take_events();
+    set_watch(&mut pair, &GetData::new("/b"), "new");
 
-    assert_eq!(give_up(&mut pair, old), None);
+    assert_eq!(unwatch(&mut pair, old), None);
     assert_eq!(pair.session().watch_count(), 1);
 }
 
 #[test]
 fn the_deletion_of_a_node_leaves_no_watch_to_remove() {
     let mut pair = Pair::connected();
-    confirmed(&mut pair, &GetData::new("/a"), "data");
-    confirmed(&mut pair, &GetChildren::new("/a"), "list");
+    set_watch(&mut pair, &GetData::new("/a"), "data");
+    set_watch(&mut pair, &GetChildren::new("/a"), "list");
 
-    pair.send(&event(EventType::NodeDeleted, "/a", 7));
+    pair.deliver(&event(EventType::NodeDeleted, "/a", 7));
 
-    assert_eq!(pair.reported(), ["data: NodeDeleted /a", "list: NodeDeleted /a"]);
-    assert_eq!(pair.ops(), []);
+    assert_eq!(pair.take_events(), ["data: NodeDeleted /a", "list: NodeDeleted /a"]);
+    assert_eq!(pair.take_ops(), []);
 }

@@ -1,5 +1,7 @@
 //! ClickHouse Keeper, which publishes its features in a node. It does not answer an unknown
 //! operation, but closes the connection.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use crate::session::support::*;
 
@@ -9,44 +11,44 @@ fn keeper() -> Handshake {
 
 /// Returns a session on a server that publishes these feature flags.
 fn connected(flags: &[u8]) -> Pair {
-    let mut pair = Pair::new(settings());
+    let mut pair = Pair::new(default_config());
     pair.connect(&keeper());
     pair.answer_next(&data(flags));
-    assert_eq!(pair.reported(), ["Connected new"]);
+    assert_eq!(pair.take_events(), ["Connected new"]);
     pair
 }
 
 #[test]
 fn keeper_is_asked_for_its_features_before_any_request() {
-    let mut pair = Pair::new(settings());
+    let mut pair = Pair::new(default_config());
     pair.submit(&Create2::new("/a", b""), 'a');
 
     pair.connect(&keeper());
 
-    let asked = pair.ask_for(OpCode::GetData);
+    let sent = pair.expect_request(OpCode::GetData);
     assert_eq!(
-        asked.record::<GetDataRequest>(),
+        sent.record::<GetDataRequest>(),
         GetDataRequest { path: Some("/keeper/feature_flags".into()), watch: false }
     );
     pair.submit(&GetData::new("/b"), 'b');
     assert!(!pair.session().has_output());
-    assert_eq!(pair.ops(), []);
-    pair.refuse(&asked, ErrorCode::NoNode);
-    assert_eq!(pair.ops(), [OpCode::Create, OpCode::GetData]);
-    assert_eq!(pair.reported(), ["Connected new"]);
+    assert_eq!(pair.take_ops(), []);
+    pair.refuse(&sent, ErrorCode::NoNode);
+    assert_eq!(pair.take_ops(), [OpCode::Create, OpCode::GetData]);
+    assert_eq!(pair.take_events(), ["Connected new"]);
 }
 
 #[test]
-fn keeper_is_pinged_while_it_does_not_answer_that_question() {
-    let mut pair = Pair::new(settings());
+fn keeper_is_pinged_while_the_feature_read_is_pending() {
+    let mut pair = Pair::new(default_config());
     pair.connect(&keeper());
-    pair.ask();
+    pair.take_request();
 
-    pair.pass(Duration::from_secs(10));
-    assert_eq!(pair.ops(), [OpCode::Ping]);
-    pair.pass(Duration::from_secs(10));
+    pair.advance(Duration::from_secs(10));
+    assert_eq!(pair.take_ops(), [OpCode::Ping]);
+    pair.advance(Duration::from_secs(10));
 
-    assert_eq!(pair.reported(), ["Connected new", "Suspended(Silence)"]);
+    assert_eq!(pair.take_events(), ["Connected new", "Suspended(Silence)"]);
 }
 
 #[test]
@@ -58,14 +60,14 @@ fn keeper_gets_only_operations_that_it_supports() {
         (&[1], &[OpCode::Create, OpCode::AddWatch]),
         (&[1, 0x80], &[OpCode::Create2, OpCode::AddWatch]),
     ];
-    for (known, ops) in cases {
-        let mut pair = connected(known);
+    for (flags, ops) in cases {
+        let mut pair = connected(flags);
 
         pair.submit(&Create2::new("/a", b""), 'a');
         pair.watch(&watched, 'p', "p");
         pair.submit(&WhoAmI, 'w');
 
-        assert_eq!(pair.ops(), ops, "{known:?}");
+        assert_eq!(pair.take_ops(), ops, "{flags:?}");
     }
 }
 
@@ -76,8 +78,8 @@ fn recursive_watches_are_refused_on_keeper_if_events_lack_the_changed_node() {
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::PersistentRecursive }, 'r', "r");
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "p");
 
-    assert_eq!(pair.ask().record::<AddWatchRequest>().mode, AddWatchMode::Persistent);
-    assert_eq!(pair.reported(), ["r: Server(Unimplemented)"]);
+    assert_eq!(pair.take_request().record::<AddWatchRequest>().mode, AddWatchMode::Persistent);
+    assert_eq!(pair.take_events(), ["r: Server(Unimplemented)"]);
 }
 
 #[test]
@@ -88,12 +90,12 @@ fn on_keeper_reads_do_not_keep_the_session_alive() {
 
     let mut pings = 0;
     for _ in 0..30 {
-        pair.pass(Duration::from_secs(1));
+        pair.advance(Duration::from_secs(1));
         pair.submit(&GetData::new("/a"), 'r');
-        for asked in pair.asked() {
-            match asked.op {
+        for request in pair.take_requests() {
+            match request.op {
                 OpCode::Ping => pings += 1,
-                _ => pair.answer(&asked, &data(b"")),
+                _ => pair.answer(&request, &data(b"")),
             }
         }
         assert_eq!(valid_until(&pair), accepted);
@@ -103,38 +105,38 @@ fn on_keeper_reads_do_not_keep_the_session_alive() {
     pair.submit(&SetData { path: "/a", data: b""[..].into(), version: Version::Any }, 's');
     pair.answer_next(&record(&Stat::default()));
     assert_eq!(valid_until(&pair), accepted + Duration::from_secs(30));
-    pair.pass(Duration::from_secs(1));
+    pair.advance(Duration::from_secs(1));
     pair.pong();
-    assert_eq!(valid_until(&pair), accepted + Duration::from_secs(30), "an answer to a ping of before");
+    assert_eq!(valid_until(&pair), accepted + Duration::from_secs(30), "that ping was sent earlier");
 }
 
 #[test]
 fn watches_are_removed_on_a_keeper_that_supports_it_and_on_no_other() {
-    for (known, ops) in [(&[0][..], &[][..]), (&[1], &[OpCode::RemoveWatches])] {
-        let mut pair = connected(known);
+    for (flags, ops) in [(&[0][..], &[][..]), (&[1], &[OpCode::RemoveWatches])] {
+        let mut pair = connected(flags);
         let watch = pair.watch(&GetData::new("/a"), 'a', "w");
         pair.answer_next(&data(b""));
 
-        pair.app(|session| session.unwatch(watch));
+        pair.with_session(|session| session.unwatch(watch));
 
-        assert_eq!(pair.ops(), ops);
+        assert_eq!(pair.take_ops(), ops);
     }
 }
 
 #[test]
 fn keeper_may_answer_pings_before_older_requests_and_the_close_not_at_all() {
     let mut pair = connected(&[]);
-    let asked = pair.send_read("/a", 'a');
-    pair.pass(Duration::from_secs(10));
-    assert_eq!(pair.ops(), [OpCode::Ping]);
+    let sent = pair.send_read("/a", 'a');
+    pair.advance(Duration::from_secs(10));
+    assert_eq!(pair.take_ops(), [OpCode::Ping]);
 
     pair.pong();
-    pair.answer(&asked, &data(b""));
-    assert_eq!(pair.reported(), ["a: Ok"]);
+    pair.answer(&sent, &data(b""));
+    assert_eq!(pair.take_events(), ["a: Ok"]);
 
-    pair.app(Session::close);
+    pair.with_session(Session::close);
     pair.tick();
-    assert_eq!(pair.ops(), [OpCode::CloseSession]);
-    pair.cut();
-    assert_eq!(pair.reported(), ["Suspended(Hangup)", "Ended(Closed)"]);
+    assert_eq!(pair.take_ops(), [OpCode::CloseSession]);
+    pair.disconnect();
+    assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Ended(Closed)"]);
 }

@@ -2,8 +2,10 @@
 //!
 //! A server may close the connection instead of answering the first request of a kind, so no write
 //! is in flight beside such a request.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
-use super::{created, on_an_old_server, path, set};
+use super::{create_reply, create2_reply, on_an_old_server, set_data};
 use crate::session::support::*;
 
 #[test]
@@ -13,18 +15,18 @@ fn no_request_is_lost_beside_the_first_create_on_an_old_server() {
     pair.submit(&Create2::new("/a", b""), 'a');
     pair.read("/a", 'r');
     pair.submit(&Create2::new("/c", b""), 'c');
-    pair.submit(&set("/a"), 's');
+    pair.submit(&set_data("/a"), 's');
     pair.read("/a", 'l');
-    let asked = pair.asked();
-    let ops: Vec<_> = asked.iter().map(|asked| asked.op).collect();
+    let sent = pair.take_requests();
+    let ops: Vec<_> = sent.iter().map(|request| request.op).collect();
     assert_eq!(ops, [OpCode::GetData, OpCode::Create2, OpCode::GetData, OpCode::Create2], "the write waits");
 
-    pair.refuse_unknown(&asked[1]);
-    assert_eq!(pair.reported(), ["Suspended(Left)"]);
+    pair.refuse_unknown(&sent[1]);
+    assert_eq!(pair.take_events(), ["Suspended(Left)"]);
     pair.connect(&Handshake::default());
 
-    let again = pair.asked();
-    let seen: Vec<_> = again.iter().map(|asked| (asked.op, asked.path())).collect();
+    let again = pair.take_requests();
+    let seen: Vec<_> = again.iter().map(|request| (request.op, request.path())).collect();
     let expected = [
         (OpCode::GetData, "/before"),
         (OpCode::Create, "/a"),
@@ -37,68 +39,68 @@ fn no_request_is_lost_beside_the_first_create_on_an_old_server() {
 }
 
 #[test]
-fn writes_wait_for_the_first_create_and_it_for_them_until_the_server_has_answered_one() {
+fn the_first_create2_is_never_in_flight_with_another_write() {
     let mut pair = Pair::connected();
-    pair.submit(&set("/1"), '1');
+    pair.submit(&set_data("/1"), '1');
     pair.submit(&Create2::new("/a", b""), 'a');
-    pair.submit(&set("/2"), '2');
+    pair.submit(&set_data("/2"), '2');
     pair.read("/3", '3');
 
     pair.answer_next(&record(&Stat::default()));
-    let asked = pair.ask_for(OpCode::Create2);
-    pair.answer(&asked, &created("/a"));
-    assert_eq!(pair.ops(), [OpCode::SetData, OpCode::GetData]);
+    let sent = pair.expect_request(OpCode::Create2);
+    pair.answer(&sent, &create2_reply("/a"));
+    assert_eq!(pair.take_ops(), [OpCode::SetData, OpCode::GetData]);
 
     // From now on, no request waits. The session remembers the server when it comes back.
     for _ in 0..2 {
-        pair.submit(&set("/1"), 'x');
+        pair.submit(&set_data("/1"), 'x');
         pair.submit(&Create2::new("/b", b""), 'x');
-        pair.submit(&set("/2"), 'x');
-        assert_eq!(pair.ops().iter().filter(|op| **op != OpCode::GetData).count(), 3);
+        pair.submit(&set_data("/2"), 'x');
+        assert_eq!(pair.take_ops().iter().filter(|op| **op != OpCode::GetData).count(), 3);
         pair.reconnect();
     }
 }
 
 #[test]
-fn a_server_that_supports_something_may_lack_what_is_newer() {
+fn support_for_one_operation_does_not_imply_newer_ones() {
     let mut pair = Pair::connected();
     pair.submit(&Create2::new("/a", b""), 'a');
-    pair.answer_next(&created("/a"));
-    pair.reported();
+    pair.answer_next(&create2_reply("/a"));
+    pair.take_events();
 
-    pair.submit(&set("/a"), 's');
+    pair.submit(&set_data("/a"), 's');
     pair.submit(&WhoAmI, 'w');
     pair.answer_next(&record(&Stat::default()));
     pair.read("/a", 'r');
-    let asked = pair.asked();
-    assert_eq!(asked[0].op, OpCode::WhoAmI);
-    pair.refuse_unknown(&asked[0]);
+    let sent = pair.take_requests();
+    assert_eq!(sent[0].op, OpCode::WhoAmI);
+    pair.refuse_unknown(&sent[0]);
 
-    assert_eq!(pair.reported(), ["s: Ok", "w: Server(Unimplemented)", "Suspended(Left)"]);
+    assert_eq!(pair.take_events(), ["s: Ok", "w: Server(Unimplemented)", "Suspended(Left)"]);
     pair.connect(&Handshake::default());
     pair.submit(&Create2::new("/b", b""), 'b');
-    pair.submit(&set("/b"), 's');
-    assert_eq!(pair.ops(), [OpCode::GetData, OpCode::Create2, OpCode::SetData]);
+    pair.submit(&set_data("/b"), 's');
+    assert_eq!(pair.take_ops(), [OpCode::GetData, OpCode::Create2, OpCode::SetData]);
 }
 
 #[test]
-fn a_first_create_waits_for_an_operation_that_is_newer_and_the_other_way_round() {
+fn first_uses_of_operations_from_different_releases_do_not_overlap() {
     let create = Create2::new("/b", b"");
     let mut pair = Pair::connected();
     pair.submit(&WhoAmI, 'w');
     pair.submit(&create, 'b');
-    let asked = pair.ask();
-    assert_eq!(pair.ops(), [], "a server that lacks the one may have the other, and would lose its reply");
-    pair.refuse_unknown(&asked);
-    assert_eq!(pair.reported(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
+    let sent = pair.take_request();
+    assert_eq!(pair.take_ops(), [], "a refused whoAmI would lose the create's reply");
+    pair.refuse_unknown(&sent);
+    assert_eq!(pair.take_events(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
     pair.connect(&Handshake::default());
-    assert_eq!(pair.ops(), [OpCode::Create2]);
+    assert_eq!(pair.take_ops(), [OpCode::Create2]);
 
     let mut pair = Pair::connected();
     pair.submit(&create, '1');
     pair.submit(&create, '2');
     pair.submit(&WhoAmI, 'w');
-    assert_eq!(pair.ops(), [OpCode::Create2, OpCode::Create2], "a server has both or neither");
+    assert_eq!(pair.take_ops(), [OpCode::Create2, OpCode::Create2], "a server has both or neither");
 }
 
 #[test]
@@ -106,16 +108,16 @@ fn no_request_is_lost_beside_the_removal_of_a_watch_on_an_old_server() {
     let mut pair = Pair::connected();
     let watch = pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data(b""));
-    pair.reported();
+    pair.take_events();
 
-    pair.app(|session| session.unwatch(watch));
-    pair.submit(&set("/a"), 's');
-    let asked = pair.ask_for(OpCode::RemoveWatches);
-    pair.refuse_unknown(&asked);
+    pair.with_session(|session| session.unwatch(watch));
+    pair.submit(&set_data("/a"), 's');
+    let sent = pair.expect_request(OpCode::RemoveWatches);
+    pair.refuse_unknown(&sent);
     pair.connect(&Handshake::default());
 
-    assert_eq!(pair.ops(), [OpCode::SetData]);
-    assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed"]);
+    assert_eq!(pair.take_ops(), [OpCode::SetData]);
+    assert_eq!(pair.take_events(), ["Suspended(Left)", "Connected resumed"]);
 }
 
 #[test]
@@ -123,36 +125,36 @@ fn a_persistent_watch_that_is_set_again_on_an_old_server_costs_no_write() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "w");
     pair.answer_next(&record(&ErrorCode::Ok));
-    pair.cut();
+    pair.disconnect();
     pair.dial();
     // The server comes back with another release.
     pair.reconnect();
-    pair.reported();
+    pair.take_events();
 
-    pair.submit(&set("/a"), 's');
-    let asked = pair.ask_for(OpCode::SetWatches2);
-    pair.refuse_unknown(&asked);
-    assert_eq!(pair.reported(), ["w: Unsupported /a", "Suspended(Left)"]);
+    pair.submit(&set_data("/a"), 's');
+    let sent = pair.expect_request(OpCode::SetWatches2);
+    pair.refuse_unknown(&sent);
+    assert_eq!(pair.take_events(), ["w: Unsupported /a", "Suspended(Left)"]);
 
     pair.connect(&Handshake::default());
-    assert_eq!(pair.ops(), [OpCode::SetData]);
+    assert_eq!(pair.take_ops(), [OpCode::SetData]);
 }
 
 #[test]
 fn a_write_also_waits_for_a_first_use_that_is_sent_again() {
     let mut pair = Pair::connected();
-    pair.submit_with(&WhoAmI, 'w', resent()).unwrap();
-    assert_eq!(pair.ops(), [OpCode::WhoAmI]);
+    pair.submit_with(&WhoAmI, 'w', with_resend()).unwrap();
+    assert_eq!(pair.take_ops(), [OpCode::WhoAmI]);
 
     pair.reconnect();
-    pair.submit(&set("/a"), 's');
+    pair.submit(&set_data("/a"), 's');
 
-    assert_eq!(pair.ops(), [OpCode::WhoAmI]);
+    assert_eq!(pair.take_ops(), [OpCode::WhoAmI]);
 }
 
 #[test]
 fn an_operation_that_the_server_lacks_is_refused_without_sending_it() {
-    let mut pair = on_an_old_server(settings());
+    let mut pair = on_an_old_server(default_config());
 
     pair.submit(&GetData::new("/a"), 'a');
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "w");
@@ -160,45 +162,46 @@ fn an_operation_that_the_server_lacks_is_refused_without_sending_it() {
     pair.submit(&Create2::new("/c", b"").mode(CreateMode::Container), 'c');
     pair.submit(&GetData::new("/b"), 'b');
 
-    assert_eq!(pair.ops(), [OpCode::GetData, OpCode::GetData]);
+    assert_eq!(pair.take_ops(), [OpCode::GetData, OpCode::GetData]);
     let refused = ["p", "w", "c"].map(|tag| format!("{tag}: Server(Unimplemented)"));
-    assert_eq!(pair.reported(), refused);
-    assert_eq!((pair.session().watch_count(), pair.session().backlog_len()), (0, 0));
+    assert_eq!(pair.take_events(), refused);
+    assert_eq!(pair.session().watch_count(), 0);
+    assert_eq!(pair.session().backlog_len(), 0);
     assert_eq!(pair.session().metrics().queued_bytes, 0);
 }
 
 #[test]
-fn what_one_server_does_not_support_is_still_asked_of_the_others() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.servers = servers("a,b")));
+fn capabilities_are_tracked_per_server() {
+    let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b")));
     let old = pair.session().server().cloned().unwrap();
     pair.submit(&Create2::new("/a", b""), 'a');
     pair.refuse_next_as_unknown();
 
-    assert_eq!(pair.dial().host, old.host, "it can do it otherwise");
+    assert_eq!(pair.dial().host, old.host, "the same server gets a plain create");
     pair.connect(&Handshake::default());
-    pair.answer_next(&path("/a"));
+    pair.answer_next(&create_reply("/a"));
 
-    pair.cut();
+    pair.disconnect();
     assert_ne!(pair.dial().host, old.host);
     pair.connect(&Handshake::default());
     pair.submit(&Create2::new("/b", b""), 'b');
-    assert_eq!(pair.ops(), [OpCode::Create2]);
+    assert_eq!(pair.take_ops(), [OpCode::Create2]);
 
-    pair.cut();
+    pair.disconnect();
     assert_eq!(pair.dial().host, old.host);
     pair.connect(&Handshake::default());
     pair.submit(&Create2::new("/c", b""), 'c');
-    assert_eq!(pair.ops(), [OpCode::Create], "the old one is still known");
+    assert_eq!(pair.take_ops(), [OpCode::Create], "the old one is still known");
 }
 
 #[test]
 fn a_server_that_was_down_may_be_a_newer_one() {
-    let mut pair = on_an_old_server(settings());
-    pair.cut();
+    let mut pair = on_an_old_server(default_config());
+    pair.disconnect();
     pair.dial();
 
     pair.reconnect();
 
     pair.submit(&Create2::new("/a", b""), 'a');
-    assert_eq!(pair.ops(), [OpCode::Create2]);
+    assert_eq!(pair.take_ops(), [OpCode::Create2]);
 }

@@ -1,9 +1,9 @@
 //! Servers that do not support every operation: old releases of ZooKeeper, and ClickHouse Keeper.
 //!
-//! ZooKeeper answers an operation that it does not know at once, and closes the connection. The
-//! session learns from that, and does without the operation. Begin with `creates`, which shows the
-//! whole course. `learning` checks that no other request is lost by it, and what the
-//! session remembers. `multis` and `watches` have cases of their own, as has `keeper`.
+//! ZooKeeper answers an unknown operation immediately, and closes the connection. The session
+//! remembers that, and avoids the operation. Begin with `creates`, which shows the whole sequence.
+//! `learning` checks what the session remembers, and that no other request fails. `multis`,
+//! `watches` and `keeper` cover special cases.
 
 mod creates;
 mod keeper;
@@ -14,23 +14,23 @@ mod watches;
 use crate::session::support::*;
 
 /// Returns the body of a reply to a plain create.
-fn path(path: &str) -> Bytes {
+fn create_reply(path: &str) -> Bytes {
     record(&CreateResponse { path: Some(path.into()) })
 }
 
 /// Returns the body of a reply to a create that asked for a `Stat`.
-fn created(path: &str) -> Bytes {
+fn create2_reply(path: &str) -> Bytes {
     record(&Create2Response { path: Some(path.into()), stat: Stat::default() })
 }
 
-fn set(path: &str) -> SetData<'_> {
+fn set_data(path: &str) -> SetData<'_> {
     SetData { path, data: b"2"[..].into(), version: Version::Any }
 }
 
 impl Pair {
     /// Submits a read as clients do: it is sent again if the link is lost.
     fn read(&mut self, path: &str, tag: char) {
-        self.submit_with(&GetData::new(path), tag, resent()).unwrap();
+        self.submit_with(&GetData::new(path), tag, with_resend()).unwrap();
     }
 }
 
@@ -40,7 +40,7 @@ fn on_an_old_server(config: Config) -> Pair {
     pair.submit(&Create2::new("/first", b""), 'f');
     pair.refuse_next_as_unknown();
     pair.connect(&Handshake::default());
-    pair.answer_next(&path("/first"));
-    assert_eq!(pair.reported(), ["Suspended(Left)", "Connected resumed", "f: Ok"]);
+    pair.answer_next(&create_reply("/first"));
+    assert_eq!(pair.take_events(), ["Suspended(Left)", "Connected resumed", "f: Ok"]);
     pair
 }

@@ -1,44 +1,46 @@
 //! Multis with operations that an old server cannot decode.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
-use super::{on_an_old_server, set};
+use super::{on_an_old_server, set_data};
 use crate::session::support::*;
 
 #[test]
 fn plain_creates_replace_create2_in_a_multi_too() {
     let ops = vec![Op::Create(Create2::new("/a", b"1")), Op::Check { path: "/b", version: Version::Any }];
-    let mut pair = on_an_old_server(settings());
+    let mut pair = on_an_old_server(default_config());
 
     pair.submit(&Multi { ops }, 'm');
 
-    let asked = pair.ask();
-    let codes: Vec<_> = asked.record::<MultiRequest>().entries.iter().map(|entry| entry.header.op).collect();
-    assert_eq!((asked.op, codes), (OpCode::Multi, vec![OpCode::Create, OpCode::Check]));
+    let sent = pair.take_request();
+    let codes: Vec<_> = sent.record::<MultiRequest>().entries.iter().map(|entry| entry.header.op).collect();
+    assert_eq!((sent.op, codes), (OpCode::Multi, vec![OpCode::Create, OpCode::Check]));
 
     let ops = vec![Op::Create(Create2::new("/c", b"").mode(CreateMode::Container))];
     pair.submit(&Multi { ops }, 'c');
-    assert_eq!(pair.ops(), []);
-    assert_eq!(pair.reported(), ["c: Server(Unimplemented)"]);
+    assert_eq!(pair.take_ops(), []);
+    assert_eq!(pair.take_events(), ["c: Server(Unimplemented)"]);
 }
 
 #[test]
-fn a_multi_that_an_old_server_cannot_read_goes_again_ahead_of_everything_behind_it() {
+fn a_multi_that_an_old_server_cannot_decode_is_resent_before_later_requests() {
     let mut pair = Pair::connected();
-    pair.submit(&set("/before"), 's');
+    pair.submit(&set_data("/before"), 's');
     pair.submit(&Multi { ops: vec![Op::Create(Create2::new("/a", b"1"))] }, 'm');
     pair.read("/a", 'r');
-    let asked = pair.asked();
-    assert_eq!(ops(&asked), [OpCode::SetData, OpCode::Multi]);
-    pair.answer(&asked[0], &record(&Stat::default()));
+    let sent = pair.take_requests();
+    assert_eq!(ops(&sent), [OpCode::SetData, OpCode::Multi]);
+    pair.answer(&sent[0], &record(&Stat::default()));
 
-    pair.refuse(&asked[1], ErrorCode::MarshallingError);
+    pair.refuse(&sent[1], ErrorCode::MarshallingError);
 
-    let again = pair.asked();
+    let again = pair.take_requests();
     assert_eq!(again[0].record::<MultiRequest>().entries[0].header.op, OpCode::Create);
     assert_eq!(again[1].path(), "/a");
     pair.refuse(&again[0], ErrorCode::MarshallingError);
-    assert_eq!(pair.reported(), ["s: Ok", "m: Server(MarshallingError)"], "then it was for another reason");
+    assert_eq!(pair.take_events(), ["s: Ok", "m: Server(MarshallingError)"], "a second refusal is final");
     pair.submit(&Create2::new("/b", b""), 'c');
-    assert_eq!(pair.ops(), [OpCode::Create], "in any case it is known now");
+    assert_eq!(pair.take_ops(), [OpCode::Create], "create2 stays unsupported");
 }
 
 #[test]
@@ -50,11 +52,11 @@ fn a_multi_with_a_ttl_that_an_old_server_cannot_read_is_refused() {
 
     pair.refuse_next(ErrorCode::MarshallingError);
 
-    assert_eq!(pair.ops(), []);
-    assert_eq!(pair.reported(), ["m: Server(Unimplemented)"]);
+    assert_eq!(pair.take_ops(), []);
+    assert_eq!(pair.take_events(), ["m: Server(Unimplemented)"]);
     pair.submit(&create, 'c');
-    assert_eq!(pair.ops(), []);
-    assert_eq!(pair.reported(), ["c: Server(Unimplemented)"]);
+    assert_eq!(pair.take_ops(), []);
+    assert_eq!(pair.take_events(), ["c: Server(Unimplemented)"]);
 }
 
 #[test]
@@ -66,8 +68,8 @@ fn an_unreadable_multi_of_old_operations_fails_and_says_nothing_about_the_server
 
         pair.refuse_next(ErrorCode::MarshallingError);
 
-        assert_eq!(pair.reported(), ["m: Server(MarshallingError)"]);
+        assert_eq!(pair.take_events(), ["m: Server(MarshallingError)"]);
         pair.submit(&Create2::new("/b", b""), 'c');
-        assert_eq!(pair.ops(), [OpCode::Create2]);
+        assert_eq!(pair.take_ops(), [OpCode::Create2]);
     }
 }

@@ -1,22 +1,24 @@
 //! Persistent watches, and removing watches, on servers that support neither.
+//!
+//! Through a [`Pair`], each test plays both the application and the server of a session.
 
 use super::on_an_old_server;
 use crate::session::support::*;
 
 #[test]
-fn a_watch_is_not_removed_if_that_would_cost_the_link() {
-    let mut pair = on_an_old_server(settings());
+fn remove_watches_is_not_sent_to_a_server_without_it() {
+    let mut pair = on_an_old_server(default_config());
     let watch = pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data(b""));
 
-    pair.app(|session| session.unwatch(watch));
+    pair.with_session(|session| session.unwatch(watch));
 
-    assert_eq!(pair.ops(), []);
+    assert_eq!(pair.take_ops(), []);
 }
 
 #[test]
-fn persistent_watches_end_without_being_asked_for_where_the_server_is_known_to_lack_them() {
-    let mut pair = Pair::connected_with(settings_with(|config| config.servers = servers("a,b")));
+fn one_shot_watches_are_replayed_with_set_watches_after_unsupported_operations() {
+    let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b")));
     // One of the two servers is old.
     pair.submit(&WhoAmI, 'w');
     pair.refuse_next_as_unknown();
@@ -25,45 +27,45 @@ fn persistent_watches_end_without_being_asked_for_where_the_server_is_known_to_l
     pair.refuse_next_as_unknown();
     pair.reconnect();
     pair.reconnect();
-    pair.reported();
+    pair.take_events();
     pair.watch(&GetData::new("/once"), 'a', "once");
     pair.answer_next(&data(b""));
-    pair.reported();
+    pair.take_events();
 
     // A server that lacks whoAmI may support the rest.
     pair.reconnect();
 
-    assert_eq!(pair.ops(), [OpCode::SetWatches]);
+    assert_eq!(pair.take_ops(), [OpCode::SetWatches]);
 }
 
 #[test]
-fn a_server_that_cannot_read_the_request_for_a_persistent_watch_has_none() {
+fn a_marshalling_error_marks_add_watch_as_unsupported() {
     let persistent = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
     let mut pair = Pair::connected();
     pair.watch(&persistent, 'p', "p");
-    let asked = pair.ask();
-    pair.refuse(&asked, ErrorCode::MarshallingError);
-    assert_eq!(pair.reported(), ["p: Server(Unimplemented)"]);
+    let sent = pair.take_request();
+    pair.refuse(&sent, ErrorCode::MarshallingError);
+    assert_eq!(pair.take_events(), ["p: Server(Unimplemented)"]);
 
     pair.watch(&persistent, 'q', "q");
     pair.submit(&WhoAmI, 'w');
-    assert_eq!(pair.ops(), [OpCode::WhoAmI], "it is not asked again, and knows everything else");
-    assert_eq!(pair.reported(), ["q: Server(Unimplemented)"]);
+    assert_eq!(pair.take_ops(), [OpCode::WhoAmI], "only addWatch is unsupported");
+    assert_eq!(pair.take_events(), ["q: Server(Unimplemented)"]);
 }
 
 #[test]
-fn a_persistent_watch_ends_where_it_cannot_be_set_again_and_the_others_live() {
+fn a_refused_replay_ends_only_the_persistent_watches() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/a", mode: AddWatchMode::Persistent }, 'p', "p");
     pair.answer_next(&[]);
     pair.watch(&GetData::new("/a"), 'd', "d");
     pair.answer_next(&data(b""));
     pair.reconnect();
-    pair.reported();
+    pair.take_events();
 
-    let asked = pair.ask_for(OpCode::SetWatches2);
-    pair.refuse(&asked, ErrorCode::MarshallingError);
+    let sent = pair.expect_request(OpCode::SetWatches2);
+    pair.refuse(&sent, ErrorCode::MarshallingError);
 
-    pair.send(&event(EventType::NodeDataChanged, "/a", -1));
-    assert_eq!(pair.reported(), ["p: Unsupported /a", "d: NodeDataChanged /a"]);
+    pair.deliver(&event(EventType::NodeDataChanged, "/a", -1));
+    assert_eq!(pair.take_events(), ["p: Unsupported /a", "d: NodeDataChanged /a"]);
 }

@@ -1,4 +1,4 @@
-//! A world: a session, an ensemble, links that break, and a caller that makes random calls.
+//! One randomized run: a session, a model ensemble, unreliable connections, and random calls.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,7 @@ use zk_proto::{
 
 use super::{
     ensemble::{Connection, Ensemble, HIDDEN},
-    ledger::{Ledger, Open},
+    ledger::{Ledger, PendingRequest},
     rng::Rng,
     sasl::{self, Exchange},
 };
@@ -25,17 +25,17 @@ use super::{
 pub(crate) const PATHS: [&str; 8] = ["/a", "/b", "/a/x", "/a/y", "/a/x/deep", "/b/z", "/", "/app"];
 const STEPS: usize = 500;
 
-/// A healed world is at rest when there was nothing to do but heartbeats for so long.
-const CALM: Duration = Duration::from_secs(4);
+/// A run has settled when the session has only sent pings for this long.
+const SETTLE_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServerBehaviour {
     Honest,
-    /// Bytes of servers are changed on the way, or invented.
+    /// The servers' output is corrupted, or mixed with garbage.
     Hostile,
 }
 
-pub(crate) struct World {
+pub(crate) struct RandomRun {
     pub(crate) rng: Rng,
     behaviour: ServerBehaviour,
     pub(crate) session: Session<u32, u32>,
@@ -58,13 +58,13 @@ struct Link {
     input: BytesMut,
 }
 
-impl World {
+impl RandomRun {
     pub(crate) fn new(mut rng: Rng, behaviour: ServerBehaviour) -> Self {
         let config = config(&mut rng);
         let session = Session::new(config, rng.seed());
         let ensemble = Ensemble::new(rng.once_in(2));
         let ledger = Ledger::new(behaviour == ServerBehaviour::Honest);
-        // Most of the time of a world goes into writing it down, and a fuzzer does not read it.
+        // The transcript takes most of a run's time, and a fuzzer does not need it.
         let transcript = (!rng.is_fuzzed).then(String::new);
         let links = BTreeMap::new();
         let now = Instant::ORIGIN;
@@ -72,17 +72,16 @@ impl World {
         Self { rng, behaviour, session, ensemble, links, ledger, now, next_tag, transcript }
     }
 
-    /// Runs the world, repairs it, ends the session, and returns everything that the session has
-    /// returned.
+    /// Takes random steps, lets the session settle, and closes it. Returns the transcript.
     pub(crate) fn run(mut self) -> String {
         for _ in 0..STEPS {
             if self.rng.is_fuzzed && self.rng.left() == 0 {
                 break;
             }
             self.step();
-            self.look();
+            self.check_state();
         }
-        self.heal();
+        self.settle();
         self.finish();
         self.transcript.unwrap_or_default()
     }
@@ -95,27 +94,27 @@ impl World {
 
     fn step(&mut self) {
         match self.rng.below(100) {
-            0..18 => self.ask(),
-            18..21 => self.take_back(),
-            21..25 => self.give_up(),
-            25..33 => self.fetch(),
+            0..18 => self.submit_random(),
+            18..21 => self.withdraw_random(),
+            21..25 => self.unwatch_random(),
+            25..33 => self.poll_some_events(),
             33..40 => self.write(),
             40..44 => self.serve(),
             44..52 => self.read(),
             52..55 => self.connect(),
-            55..80 => self.turn(),
-            80..86 => self.wait(),
-            86..94 => self.change_something(),
+            55..80 => self.run_once(),
+            80..86 => self.advance_randomly(),
+            86..94 => self.write_as_other_client(),
             94..95 => self.break_link(),
-            95..97 => self.stray(),
-            _ => self.rarely(),
+            95..97 => self.make_stale_call(),
+            _ => self.take_rare_step(),
         }
     }
 
     /// Fetches some events, or all.
-    fn fetch(&mut self) {
+    fn poll_some_events(&mut self) {
         for _ in 0..self.rng.choose(&[1, 3, usize::MAX]) {
-            let Some(event) = self.session.poll_event() else { return self.ledger.drained() };
+            let Some(event) = self.session.poll_event() else { return self.ledger.on_drained() };
             self.on_event(event);
         }
     }
@@ -130,7 +129,7 @@ impl World {
 
     /// Writes some of the session's output.
     fn write(&mut self) {
-        for link in self.wanted() {
+        for link in self.wanted_links() {
             for _ in 0..self.rng.choose(&[1, 10]) {
                 let Some(mut written) = self.session.poll_transmit(link, self.now) else { break };
                 let bytes = written.copy_to_bytes(written.remaining());
@@ -142,21 +141,21 @@ impl World {
 
     /// Lets the server handle some frames.
     fn serve(&mut self) {
-        for link in self.wanted() {
+        for link in self.wanted_links() {
             let link = self.links.entry(link).or_default();
             for _ in 0..self.rng.choose(&[1, 3, 100]) {
                 let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("good lengths") else { break };
-                self.ensemble.take(&mut link.connection, frame);
+                self.ensemble.handle_frame(&mut link.connection, frame);
             }
         }
     }
 
     /// Lets some bytes arrive.
     fn read(&mut self) {
-        for id in self.wanted() {
+        for id in self.wanted_links() {
             let link = self.links.entry(id).or_default();
-            let most = self.rng.choose(&[1, 20, 100, 10_000]).min(link.connection.outgoing.len());
-            let mut piece = link.connection.outgoing.split_to(most);
+            let max_bytes = self.rng.choose(&[1, 20, 100, 10_000]).min(link.connection.outgoing.len());
+            let mut piece = link.connection.outgoing.split_to(max_bytes);
             if self.behaviour == ServerBehaviour::Hostile && !piece.is_empty() && self.rng.once_in(8) {
                 let at = self.rng.below(piece.len());
                 piece[at] ^= 1 << self.rng.below(8);
@@ -173,7 +172,7 @@ impl World {
     }
 
     fn connect(&mut self) {
-        for id in self.wanted() {
+        for id in self.wanted_links() {
             let link = self.links.entry(id).or_default();
             if !link.is_open {
                 link.is_open = !self.rng.once_in(5);
@@ -186,7 +185,7 @@ impl World {
         }
     }
 
-    fn wait(&mut self) {
+    fn advance_randomly(&mut self) {
         let wait = match self.rng.below(6) {
             0 => 0,
             1..4 => self.rng.below(100),
@@ -204,13 +203,13 @@ impl World {
     }
 
     /// Lets another client change something.
-    fn change_something(&mut self) {
+    fn write_as_other_client(&mut self) {
         let [path, other] = [(); 2].map(|()| {
             let root = self.rng.choose(&["", "/app"]);
             format!("{root}{}", self.rng.choose(&PATHS[..6]))
         });
         let mut other_client = Connection::default();
-        let link = self.wanted().first().copied();
+        let link = self.wanted_links().first().copied();
         let connection =
             link.and_then(|link| self.links.get_mut(&link)).map_or(&mut other_client, |link| &mut link.connection);
         let _ = match self.rng.below(6) {
@@ -226,31 +225,34 @@ impl World {
                 let hidden = format!("{path}/{HIDDEN}");
                 let changed = self.ensemble.create(connection, &hidden, b"secret");
                 let changed = changed.or_else(|_| self.ensemble.delete(connection, &hidden));
-                self.ledger.hidden.insert(self.ensemble.zxid());
+                self.ledger.hidden_zxids.insert(self.ensemble.zxid());
                 changed
             }
         };
     }
 
     fn break_link(&mut self) {
-        for id in self.wanted() {
+        for id in self.wanted_links() {
             self.session.handle_disconnected(id, self.now);
         }
     }
 
     /// Makes calls at the wrong time, or for the wrong link.
-    fn stray(&mut self) {
+    fn make_stale_call(&mut self) {
         let known: Vec<_> = self.links.keys().copied().collect();
         if known.is_empty() {
             return;
         }
         let id = self.rng.choose(&known);
-        let is_old = !self.wanted().contains(&id);
+        let is_old = !self.wanted_links().contains(&id);
         let earlier = Instant::from_nanos(self.now.as_nanos() / 2);
-        let over = self.ledger.over.clone();
+        let ended_watches = self.ledger.ended_watches.clone();
         match self.rng.below(6) {
             0 => self.session.handle_timeout(earlier),
-            5 if !over.is_empty() => assert!(self.session.unwatch(self.rng.choose(&over)).is_none(), "an old name"),
+            5 if !ended_watches.is_empty() => assert!(
+                self.session.unwatch(self.rng.choose(&ended_watches)).is_none(),
+                "removed a watch that had ended"
+            ),
             1 if is_old => self.session.handle_connected(id, earlier),
             2 if is_old => self.session.handle_disconnected(id, earlier),
             3 if is_old => assert!(self.session.poll_transmit(id, earlier).is_none(), "bytes for an old link"),
@@ -264,53 +266,55 @@ impl World {
         }
     }
 
-    fn rarely(&mut self) {
+    fn take_rare_step(&mut self) {
         match self.rng.below(100) {
             0..3 => self.session.close(),
             3..12 => self.session.set_servers(servers(self.rng.choose(&["a", "a,b", "b,c,d", "a,b,c,d,e"]))),
             12..20 => {
-                let tag = self.tag();
+                let tag = self.new_tag();
                 if self.session.add_auth(AuthInfo::digest("bob", "secret"), tag).is_ok() {
-                    self.ledger.took(tag, Open::default());
+                    self.ledger.on_submit(tag, PendingRequest::default());
                 }
             }
             20..30 => self.ensemble.expire(),
             40..55 => {
-                self.ensemble.is_cut_off ^= self.session.config().read_only;
+                self.ensemble.is_partitioned ^= self.session.config().read_only;
                 self.break_link();
             }
             30..40 => self.submit(&WhoAmI, None),
             55..65 => self.move_session(),
             _ if matches!(self.session.wants(), Wants::Nothing(End::Expired)) => {
-                self.fetch_all();
+                self.drain_events();
                 assert!(self.session.renew(), "an expired session is renewed");
             }
             _ => {}
         }
     }
 
-    /// Goes on with the session in another process.
+    /// Detaches the session and resumes it, as another process would.
     fn move_session(&mut self) {
         let mut config = self.session.config().clone();
         config.credentials = self.session.detach();
-        self.fetch_all();
+        self.drain_events();
         self.session = Session::new(config, self.rng.seed());
-        self.ledger.moved();
+        self.ledger.on_session_moved();
         // The other process numbers its links from the beginning.
         self.links.clear();
     }
 
-    fn fetch_all(&mut self) {
+    fn drain_events(&mut self) {
         while let Some(event) = self.session.poll_event() {
             self.on_event(event);
         }
-        self.ledger.drained();
+        self.ledger.on_drained();
     }
 
     /// Records the session's visible state, and checks that it is within bounds.
-    fn look(&mut self) {
-        let numbers = (self.session.backlog_len(), self.session.in_flight_len(), self.session.watch_count());
+    fn check_state(&mut self) {
+        let in_flight = self.session.in_flight_len();
+        let watches = self.session.watch_count();
         if self.transcript.is_some() {
+            let numbers = (self.session.backlog_len(), in_flight, watches);
             let wants = self.session.wants();
             let probe = self.session.wants_probe();
             let deadline = self.session.poll_timeout();
@@ -318,13 +322,13 @@ impl World {
             self.note(format_args!("{wants:?} {probe:?} {deadline:?} {numbers:?} {valid_until:?}"));
         }
         let limits = &self.session.config().limits;
-        assert!(numbers.1 <= limits.in_flight_requests + 100, "{} in flight", numbers.1);
-        assert!(numbers.2 <= limits.watches);
+        assert!(in_flight <= limits.in_flight_requests + 100, "{in_flight} in flight");
+        assert!(watches <= limits.watches);
     }
 
-    /// Takes one turn of a correct loop, with servers that work.
-    fn turn(&mut self) {
-        for id in self.wanted() {
+    /// Runs one iteration of a correct event loop, without faults.
+    fn run_once(&mut self) {
+        for id in self.wanted_links() {
             let link = self.links.entry(id).or_default();
             if !link.is_open {
                 link.is_open = true;
@@ -332,10 +336,10 @@ impl World {
             }
         }
         self.write();
-        for id in self.wanted() {
+        for id in self.wanted_links() {
             let link = self.links.entry(id).or_default();
             while let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("good lengths") {
-                self.ensemble.take(&mut link.connection, frame);
+                self.ensemble.handle_frame(&mut link.connection, frame);
             }
             let outgoing = link.connection.outgoing.split();
             link.input.extend_from_slice(&outgoing);
@@ -350,88 +354,93 @@ impl World {
         self.tick();
     }
 
-    /// Answers the question whether another server is writable.
+    /// Answers the session's `isro` probe for a writable server.
     fn probe(&mut self) {
         let Some((probe, _)) = self.session.wants_probe() else { return };
         self.session.handle_connected(probe, self.now);
         if self.session.poll_transmit(probe, self.now).is_some() {
-            self.ensemble.is_cut_off &= self.rng.once_in(2);
-            let answer = if self.ensemble.is_cut_off { "ro" } else { "rw" };
+            self.ensemble.is_partitioned &= self.rng.once_in(2);
+            let answer = if self.ensemble.is_partitioned { "ro" } else { "rw" };
             self.session.handle_input(probe, &mut BytesMut::from(answer), self.now);
         }
     }
 
-    /// Lets everything work until there is nothing left to do, or for long enough.
-    fn heal(&mut self) {
+    /// Runs without faults until the session is idle, up to a limit.
+    fn settle(&mut self) {
         if self.behaviour == ServerBehaviour::Hostile {
             self.break_link();
         }
         // On which connection, and since when.
-        let mut calm = None;
+        let mut idle_since = None;
         for _ in 0..2_000 {
-            self.fetch_all();
+            self.drain_events();
             if let Wants::Nothing(_) = self.session.wants() {
                 return;
             }
-            let link = self.wanted().first().copied();
-            calm = calm.filter(|(known, _)| link == Some(*known) && self.is_calm());
-            match (calm, link) {
-                (Some((_, since)), _) if self.now.saturating_since(since) >= CALM => return,
-                (None, Some(link)) if self.is_calm() => calm = Some((link, self.now)),
+            let link = self.wanted_links().first().copied();
+            idle_since = idle_since.filter(|(known, _)| link == Some(*known) && self.is_idle());
+            match (idle_since, link) {
+                (Some((_, since)), _) if self.now.saturating_since(since) >= SETTLE_TIME => return,
+                (None, Some(link)) if self.is_idle() => idle_since = Some((link, self.now)),
                 _ => {}
             }
-            if let Some(due) = self.session.poll_timeout().filter(|_| calm.is_some()) {
+            if let Some(due) = self.session.poll_timeout().filter(|_| idle_since.is_some()) {
                 // Nothing happens before that.
                 self.now = due;
                 self.tick();
             }
-            self.turn();
+            self.run_once();
         }
     }
 
     /// Returns whether a writable server serves the session, and no request is open.
-    fn is_calm(&self) -> bool {
+    fn is_idle(&self) -> bool {
         matches!(self.session.state(), State::Connected { read_only: false, .. })
-            && self.ledger.open.is_empty()
+            && self.ledger.pending.is_empty()
             && self.session.backlog_len() + self.session.in_flight_len() == 0
             && !self.session.has_output()
     }
 
-    /// Checks that everything that is left is as it should be.
+    /// Closes the session, and checks that no request, watch or timer remains.
     fn finish(&mut self) {
         if !matches!(self.session.wants(), Wants::Nothing(_)) {
             if self.behaviour == ServerBehaviour::Honest {
-                assert!(self.ledger.open.is_empty(), "unanswered: {:?}", self.ledger.open);
+                assert!(self.ledger.pending.is_empty(), "unanswered: {:?}", self.ledger.pending);
                 self.compare_watches();
             }
             self.session.close();
             for _ in 0..200 {
-                self.turn();
-                self.fetch_all();
+                self.run_once();
+                self.drain_events();
                 if let Wants::Nothing(_) = self.session.wants() {
                     break;
                 }
             }
         }
-        self.fetch_all();
-        assert!(self.ledger.ended && self.ledger.open.is_empty(), "closed, and yet {:?}", self.ledger.open);
-        assert_eq!((self.session.watch_count(), self.session.poll_timeout()), (0, None));
+        self.drain_events();
+        assert!(self.ledger.ended && self.ledger.pending.is_empty(), "pending after close: {:?}", self.ledger.pending);
+        assert_eq!(self.session.watch_count(), 0);
+        assert_eq!(self.session.poll_timeout(), None);
     }
 
     /// Checks that the server has every watch that the session needs, and no other.
     fn compare_watches(&self) {
-        let link = self.wanted();
-        let connection = &self.links[link.first().expect("a healed session has a link")].connection;
-        assert_eq!(self.ledger.watched(), connection.watched(), "those of the client, those of the server");
+        let link = self.wanted_links();
+        let connection = &self.links[link.first().expect("a settled session has a link")].connection;
+        assert_eq!(self.ledger.watched(), connection.watched(), "watched paths differ");
         for watch in self.ledger.watches.values() {
             assert!(connection.has_watch(&watch.path, watch.kind), "the server has forgotten {watch:?}");
         }
         assert_eq!(self.session.watch_count(), self.ledger.watches.len());
-        assert!(self.ledger.late.is_empty(), "never told of hidden children: {:?}", self.ledger.late);
+        assert!(
+            self.ledger.overdue_watches.is_empty(),
+            "no event for hidden children: {:?}",
+            self.ledger.overdue_watches
+        );
     }
 
-    /// Returns the links that the session wants, its own first.
-    fn wanted(&self) -> Vec<LinkId> {
+    /// Returns the link that the session wants, if any.
+    fn wanted_links(&self) -> Vec<LinkId> {
         match self.session.wants() {
             Wants::Link { id, .. } => vec![id],
             Wants::Offline | Wants::Nothing(_) => Vec::new(),

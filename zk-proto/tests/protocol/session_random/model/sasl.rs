@@ -1,4 +1,4 @@
-//! A SASL mechanism of a few tokens, some of which the application has to make.
+//! A fake SASL mechanism that sends fixed tokens, or defers its token to the application.
 
 use zk_proto::{
     Server,
@@ -14,7 +14,7 @@ pub(crate) enum Exchange {
     Deferred,
 }
 
-/// The token that the application sends when a mechanism leaves it the answer.
+/// Returns the application's response to a deferred challenge.
 pub(crate) fn answer() -> Step {
     Step::SendLast("late".into())
 }

@@ -1,4 +1,4 @@
-//! The server's side of the protocol.
+//! Decodes requests and encodes replies, for tests that play the server.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use zk_proto::{
@@ -9,6 +9,12 @@ use zk_proto::{
     },
     wire::{Decoder, Encoder, Jute, Text},
 };
+
+// The protocol's reserved xids.
+pub(crate) const EVENT_XID: i32 = -1;
+pub(crate) const PING_XID: i32 = -2;
+pub(crate) const AUTH_XID: i32 = -4;
+pub(crate) const SET_WATCHES_XID: i32 = -8;
 
 /// A request as the server decodes it.
 #[derive(Clone, Debug)]
@@ -26,11 +32,21 @@ impl ReceivedRequest {
         Self { xid, op, body: frame.slice(frame.len() - input.remaining()..) }
     }
 
+    /// Returns the paths of a setWatches or setWatches2 request.
+    pub(crate) fn watch_paths(&self) -> WatchPaths {
+        decode_set_watches(self).1
+    }
+
+    /// Returns the zxid since which a setWatches or setWatches2 request wants missed events.
+    pub(crate) fn relative_zxid(&self) -> Zxid {
+        decode_set_watches(self).0
+    }
+
     /// Decodes the record.
     pub(crate) fn record<R: Jute>(&self) -> R {
         let mut input = Decoder::new(self.body.clone());
         let record = input.get().expect("the record fits the operation");
-        assert_eq!(input.remaining(), 0, "bytes behind the record of {}", self.op);
+        assert_eq!(input.remaining(), 0, "trailing bytes after the record of {}", self.op);
         record
     }
 
@@ -108,7 +124,7 @@ pub(crate) fn reply(xid: i32, zxid: i64, err: ErrorCode, body: &[u8]) -> Bytes {
 /// Returns a complete watch event. The transaction id is −1 before 3.9.
 pub(crate) fn event(kind: EventType, path: &str, zxid: i64) -> Bytes {
     let event = WatcherEvent { event_type: kind, state: KeeperState::SyncConnected, path: Some(Text::from(path)) };
-    reply(-1, zxid, ErrorCode::Ok, &record(&event))
+    reply(EVENT_XID, zxid, ErrorCode::Ok, &record(&event))
 }
 
 /// Returns the body of a reply to getData.
@@ -121,29 +137,49 @@ pub(crate) fn stat() -> Bytes {
     record(&Stat::default())
 }
 
-/// Returns the lists of a setWatches or setWatches2, in the protocol's order. Those that setWatches
-/// does not have are empty.
-pub(crate) fn paths_of(asked: &ReceivedRequest) -> (Zxid, [Vec<String>; 5]) {
+/// The paths in a setWatches or setWatches2 request. Only the latter has the last two lists.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct WatchPaths {
+    pub(crate) data: Vec<String>,
+    pub(crate) exist: Vec<String>,
+    pub(crate) child: Vec<String>,
+    pub(crate) persistent: Vec<String>,
+    pub(crate) recursive: Vec<String>,
+}
+
+impl WatchPaths {
+    /// Returns the lists in the protocol's order.
+    pub(crate) fn into_lists(self) -> [Vec<String>; 5] {
+        [self.data, self.exist, self.child, self.persistent, self.recursive]
+    }
+
+    pub(crate) fn all(self) -> Vec<String> {
+        self.into_lists().concat()
+    }
+}
+
+/// Decodes a setWatches or setWatches2 request into its relative zxid and its paths.
+fn decode_set_watches(request: &ReceivedRequest) -> (Zxid, WatchPaths) {
     let texts = |list: Option<Vec<Option<Text>>>| {
         list.expect("a list is not null")
             .into_iter()
             .map(|path| path.expect("a path is not null").to_string())
             .collect()
     };
-    match asked.op {
+    match request.op {
         OpCode::SetWatches => {
-            let record: SetWatches = asked.record();
+            let record: SetWatches = request.record();
             let lists = [record.data_watches, record.exist_watches, record.child_watches];
             let [data, exist, child] = lists.map(texts);
-            (record.relative_zxid, [data, exist, child, Vec::new(), Vec::new()])
+            (record.relative_zxid, WatchPaths { data, exist, child, ..WatchPaths::default() })
         }
         OpCode::SetWatches2 => {
-            let record: SetWatches2 = asked.record();
+            let record: SetWatches2 = request.record();
             let lists = [record.data_watches, record.exist_watches, record.child_watches];
             let [data, exist, child] = lists.map(texts);
-            let [stay, recursive] = [record.persistent_watches, record.persistent_recursive_watches].map(texts);
-            (record.relative_zxid, [data, exist, child, stay, recursive])
+            let [persistent, recursive] = [record.persistent_watches, record.persistent_recursive_watches].map(texts);
+            (record.relative_zxid, WatchPaths { data, exist, child, persistent, recursive })
         }
-        other => panic!("{other} where watches were to be set again"),
+        other => panic!("expected setWatches, got {other}"),
     }
 }

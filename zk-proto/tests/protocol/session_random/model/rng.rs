@@ -5,7 +5,7 @@ use zk_proto::split_mix;
 /// A source of random numbers: first the given bytes, then SplitMix64.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng {
-    /// Whether a fuzzer gave the bytes, and so decides when a world has had enough.
+    /// Whether the bytes are a fuzzer's input. If so, a run ends when they are used up.
     pub(crate) is_fuzzed: bool,
     input: Vec<u8>,
     /// How many of the bytes were used.

@@ -1,4 +1,5 @@
-//! A caller that makes random requests, and gives some of them up.
+//! The application's side of a [`RandomRun`]: submits random requests, withdraws some, and removes
+//! watches.
 
 use std::time::Duration;
 
@@ -12,12 +13,12 @@ use zk_proto::{
 };
 
 use super::{
-    ledger::{Open, Read},
-    world::{PATHS, World},
+    ledger::{PendingRequest, Read},
+    run::{PATHS, RandomRun},
 };
 
-impl World {
-    pub(crate) fn ask(&mut self) {
+impl RandomRun {
+    pub(crate) fn submit_random(&mut self) {
         let path = self.rng.choose(&PATHS);
         match self.rng.below(14) {
             0 => self.submit(&Create2::new(path, b"new"), None),
@@ -30,15 +31,16 @@ impl World {
             9 => self.submit_watched(&GetChildren2::new(path), Some(Read::Children)),
             10 => self.submit_watched(&AddWatch { path, mode: AddWatchMode::Persistent }, None),
             11 => self.submit_watched(&AddWatch { path, mode: AddWatchMode::PersistentRecursive }, None),
-            _ => self.ask_anything(),
+            _ => self.submit_arbitrary(),
         }
     }
 
-    /// Makes a request of any type, with paths, data, ACLs and TTLs that are left to chance.
-    fn ask_anything(&mut self) {
-        let chance: Vec<u8> = (0..self.rng.below(100)).map(|_| self.rng.below(256) as u8).collect();
-        let Ok(request) = AnyRequest::arbitrary(&mut Unstructured::new(&chance)) else { return };
-        // The session does not know what these change, and must not.
+    /// Submits a request of any type, with random paths, data, ACLs and TTLs.
+    fn submit_arbitrary(&mut self) {
+        let random_bytes: Vec<u8> = (0..self.rng.below(100)).map(|_| self.rng.below(256) as u8).collect();
+        let Ok(request) = AnyRequest::arbitrary(&mut Unstructured::new(&random_bytes)) else { return };
+        // Skip raw watch operations: they change the server's watches without the session's
+        // knowledge.
         let is_about_watches = matches!(request.op(), OpCode::AddWatch | OpCode::CheckWatches | OpCode::RemoveWatches);
         if !is_about_watches {
             self.submit(&request, None);
@@ -52,24 +54,26 @@ impl World {
         SubmitOptions { root, timeout, pin, resend: is_read && self.rng.once_in(3) }
     }
 
+    /// Submits a request. If `read` gives its kind and path, the ledger checks the state in the
+    /// reply.
     pub(crate) fn submit<R: Request>(&mut self, request: &R, read: Option<(Read, &str)>) {
-        let tag = self.tag();
+        let tag = self.new_tag();
         let options = self.options(read.is_some());
         let read = read.map(|(read, path)| (read, self.server_path(&options, path)));
-        let promise = if options.resend { self.rng.choose(&[0, 1000, 1000, usize::MAX]) } else { usize::MAX };
-        if let Ok(id) = self.session.submit_small(request, promise, tag, options) {
-            self.ledger.took(tag, Open { id: Some(id), read, watch: None });
+        let max_node_bytes = if options.resend { self.rng.choose(&[0, 1000, 1000, usize::MAX]) } else { usize::MAX };
+        if let Ok(id) = self.session.submit_small(request, max_node_bytes, tag, options) {
+            self.ledger.on_submit(tag, PendingRequest { id: Some(id), read, watch: None });
         }
     }
 
     fn submit_watched<R: Watched>(&mut self, request: &R, read: Option<Read>) {
-        let tag = self.tag();
+        let tag = self.new_tag();
         let options = self.options(read.is_some());
         let path = self.server_path(&options, request.path());
         if let Ok((id, watch)) = self.session.submit_watched(request, tag, tag, options) {
-            self.ledger.set(tag, watch, path.clone(), request.kind());
+            self.ledger.on_watch(tag, watch, path.clone(), request.kind());
             let read = read.map(|read| (read, path));
-            self.ledger.took(tag, Open { id: Some(id), read, watch: Some(tag) });
+            self.ledger.on_submit(tag, PendingRequest { id: Some(id), read, watch: Some(tag) });
         }
     }
 
@@ -77,33 +81,34 @@ impl World {
         options.root.as_ref().unwrap_or(&self.session.config().root).to_server(path).into_owned()
     }
 
-    pub(crate) fn tag(&mut self) -> u32 {
+    pub(crate) fn new_tag(&mut self) -> u32 {
         self.next_tag += 1;
         self.next_tag
     }
 
-    pub(crate) fn take_back(&mut self) {
-        let open: Vec<_> = self.ledger.open.iter().filter_map(|(tag, open)| Some((*tag, open.id?))).collect();
-        if !open.is_empty() {
-            let (tag, id) = self.rng.choose(&open);
-            if let Some(taken) = self.session.withdraw(id) {
-                assert_eq!(taken, tag);
-                self.ledger.withdrew(tag);
+    pub(crate) fn withdraw_random(&mut self) {
+        let pending: Vec<_> =
+            self.ledger.pending.iter().filter_map(|(tag, pending)| Some((*tag, pending.id?))).collect();
+        if !pending.is_empty() {
+            let (tag, id) = self.rng.choose(&pending);
+            if let Some(withdrawn) = self.session.withdraw(id) {
+                assert_eq!(withdrawn, tag);
+                self.ledger.on_withdraw(tag);
             } else {
-                self.ledger.unwanted.insert(tag);
+                self.ledger.withdrawn_too_late.insert(tag);
             }
         }
     }
 
-    pub(crate) fn give_up(&mut self) {
-        let watches: Vec<_> = self.ledger.watches.iter().map(|(name, watch)| (*name, watch.id)).collect();
+    pub(crate) fn unwatch_random(&mut self) {
+        let watches: Vec<_> = self.ledger.watches.iter().map(|(tag, watch)| (*tag, watch.id)).collect();
         if !watches.is_empty() {
-            let (name, id) = self.rng.choose(&watches);
+            let (tag, id) = self.rng.choose(&watches);
             // `None` if the watch has fired or ended with its request, and the event is still in
             // the queue.
             if let Some(handle) = self.session.unwatch(id) {
-                assert_eq!(handle, name);
-                self.ledger.gave_up(name);
+                assert_eq!(handle, tag);
+                self.ledger.on_unwatch(tag);
             }
         }
     }

@@ -17,11 +17,12 @@ use zk_proto::{
     wire::{Decoder, Secret, Text},
 };
 
-use super::wire::{Handshake, ReceivedRequest, event, paths_of, record, reply};
+use super::wire::{AUTH_XID, Handshake, PING_XID, ReceivedRequest, event, record, reply};
 
-/// Only another client, which has created it, may read a node with this name.
+/// The name of nodes that another client creates, and that the session may not read.
 pub(crate) const HIDDEN: &str = "hidden";
 
+// Watch modes, as bit flags.
 const ONCE: u8 = 1;
 const PERSISTENT: u8 = 2;
 const RECURSIVE: u8 = 4;
@@ -36,9 +37,9 @@ pub(crate) struct Ensemble {
     next_session: i64,
     /// A server before 3.9: it keeps one mode for each path, the last one set, and its events have
     /// no transaction id.
-    pub(crate) old: bool,
+    pub(crate) is_before_3_9: bool,
     /// Whether the server that the client reaches is cut off from the quorum.
-    pub(crate) is_cut_off: bool,
+    pub(crate) is_partitioned: bool,
 }
 
 #[derive(Clone, Default)]
@@ -89,15 +90,22 @@ impl Connection {
         self.closed
     }
 
-    fn say(&mut self, frame: &Bytes) {
+    fn send(&mut self, frame: &Bytes) {
         self.outgoing.extend_from_slice(frame);
     }
 }
 
 impl Ensemble {
-    pub(crate) fn new(old: bool) -> Self {
+    pub(crate) fn new(is_before_3_9: bool) -> Self {
         let nodes = [("/".to_owned(), Node::default()), ("/app".to_owned(), Node::default())];
-        Self { nodes: nodes.into(), zxid: 1000, sessions: BTreeSet::new(), next_session: 0x100, old, is_cut_off: false }
+        Self {
+            nodes: nodes.into(),
+            zxid: 1000,
+            sessions: BTreeSet::new(),
+            next_session: 0x100,
+            is_before_3_9,
+            is_partitioned: false,
+        }
     }
 
     /// Returns the last transaction.
@@ -115,73 +123,73 @@ impl Ensemble {
         self.sessions.clear();
     }
 
-    /// Takes a frame of the client.
-    pub(crate) fn take(&mut self, connection: &mut Connection, frame: Bytes) {
+    /// Handles one frame from the client.
+    pub(crate) fn handle_frame(&mut self, connection: &mut Connection, frame: Bytes) {
         if connection.closed {
             return;
         }
         if connection.session.is_none() {
-            let request: ConnectRequest = Decoder::new(frame).get().expect("a client greets first");
+            let request: ConnectRequest = Decoder::new(frame).get().expect("the first frame is a connect request");
             return self.accept_session(connection, &request);
         }
-        let asked = ReceivedRequest::read(frame);
-        let (err, body) = self.answer(connection, &asked);
-        let (xid, zxid) = match (asked.op, err) {
-            (OpCode::Auth, _) => (-4, 0),
-            (OpCode::Ping, _) => (-2, self.zxid),
-            (_, ErrorCode::Unimplemented) => (asked.xid, -1),
-            _ => (asked.xid, self.zxid),
+        let received = ReceivedRequest::read(frame);
+        let (err, body) = self.answer(connection, &received);
+        let (xid, zxid) = match (received.op, err) {
+            (OpCode::Auth, _) => (AUTH_XID, 0),
+            (OpCode::Ping, _) => (PING_XID, self.zxid),
+            (_, ErrorCode::Unimplemented) => (received.xid, -1),
+            _ => (received.xid, self.zxid),
         };
-        connection.say(&reply(xid, zxid, err, &body));
-        connection.closed = matches!(asked.op, OpCode::CloseSession) || err == ErrorCode::Unimplemented;
+        connection.send(&reply(xid, zxid, err, &body));
+        connection.closed = matches!(received.op, OpCode::CloseSession) || err == ErrorCode::Unimplemented;
     }
 
     fn accept_session(&mut self, connection: &mut Connection, request: &ConnectRequest) {
         if request.last_zxid_seen.0 > self.zxid {
-            // Only garbage can have made the client do this.
+            // Only a corrupted reply can have given the client such a zxid.
             connection.closed = true;
             return;
         }
         let known = self.sessions.contains(&request.session_id.0);
-        connection.is_read_only = self.is_cut_off;
-        if self.is_cut_off && request.read_only != Some(true) {
+        connection.is_read_only = self.is_partitioned;
+        if self.is_partitioned && request.read_only != Some(true) {
             connection.closed = true;
             return;
         }
         if request.session_id != SessionId(0) && !known {
             connection.closed = true;
-            return connection.say(&Handshake::refused().frame());
+            return connection.send(&Handshake::refused().frame());
         }
         let session = if known { request.session_id.0 } else { self.next_session };
         self.next_session += 1;
         // Other servers do not know a session that starts on a server that is cut off.
-        if !self.is_cut_off {
+        if !self.is_partitioned {
             self.sessions.insert(session);
         }
         connection.session = Some(session);
-        let read_only = Some(self.is_cut_off);
-        connection.say(&Handshake { session, timeout_ms: 9_000, read_only, ..Handshake::default() }.frame());
+        let read_only = Some(self.is_partitioned);
+        connection.send(&Handshake { session, timeout_ms: 9_000, read_only, ..Handshake::default() }.frame());
     }
 
-    fn answer(&mut self, connection: &mut Connection, asked: &ReceivedRequest) -> (ErrorCode, Bytes) {
-        let outcome = match asked.op {
+    fn answer(&mut self, connection: &mut Connection, received: &ReceivedRequest) -> (ErrorCode, Bytes) {
+        let outcome = match received.op {
             OpCode::Create2 | OpCode::Delete | OpCode::SetData if connection.is_read_only => {
                 Err(ErrorCode::NotReadOnly)
             }
             OpCode::Create2 => {
-                let request: CreateRequest = asked.record();
-                self.create(connection, &named(request.path), &request.data.unwrap_or_default())
+                let request: CreateRequest = received.record();
+                self.create(connection, &required_path(request.path), &request.data.unwrap_or_default())
             }
-            OpCode::Delete => self.delete(connection, &named(asked.record::<DeleteRequest>().path)),
+            OpCode::Delete => self.delete(connection, &required_path(received.record::<DeleteRequest>().path)),
             OpCode::SetData => {
-                let request: SetDataRequest = asked.record();
-                self.set_data(connection, &named(request.path), &request.data.unwrap_or_default())
+                let request: SetDataRequest = received.record();
+                self.set_data(connection, &required_path(request.path), &request.data.unwrap_or_default())
             }
-            OpCode::GetData | OpCode::Exists | OpCode::GetChildren2 => self.read(connection, asked),
-            OpCode::MultiRead => Ok(self.read_many(asked)),
-            OpCode::AddWatch => Ok(self.add_watch(connection, &asked.record())),
-            OpCode::RemoveWatches => self.remove_watches(connection, &asked.record()),
-            OpCode::SetWatches | OpCode::SetWatches2 => Ok(self.set_watches(connection, asked)),
+            OpCode::GetData | OpCode::Exists | OpCode::GetChildren2 => self.read(connection, received),
+            OpCode::MultiRead => Ok(self.read_many(received)),
+            OpCode::AddWatch => Ok(self.add_watch(connection, &received.record())),
+            OpCode::RemoveWatches => self.remove_watches(connection, &received.record()),
+            OpCode::SetWatches | OpCode::SetWatches2 => Ok(self.set_watches(connection, received)),
             OpCode::CloseSession => {
                 self.sessions.remove(&connection.session.unwrap_or_default());
                 Ok(Bytes::new())
@@ -203,7 +211,7 @@ impl Ensemble {
         if self.nodes.contains_key(path) {
             return Err(ErrorCode::NodeExists);
         }
-        self.change_list(parent)?;
+        self.touch_child_list(parent)?;
         let node =
             Node { data: data.to_vec(), czxid: self.zxid, mzxid: self.zxid, pzxid: self.zxid, ..Node::default() };
         let stat = stat_of(&node);
@@ -213,7 +221,7 @@ impl Ensemble {
         Ok(record(&Create2Response { path: Some(path.into()), stat }))
     }
 
-    fn change_list(&mut self, parent: &str) -> Result<(), ErrorCode> {
+    fn touch_child_list(&mut self, parent: &str) -> Result<(), ErrorCode> {
         let parent = self.nodes.get_mut(parent).ok_or(ErrorCode::NoNode)?;
         parent.pzxid = self.zxid;
         parent.cversion += 1;
@@ -227,7 +235,7 @@ impl Ensemble {
             return Err(ErrorCode::NotEmpty);
         }
         self.nodes.remove(path).ok_or(ErrorCode::NoNode)?;
-        self.change_list(parent)?;
+        self.touch_child_list(parent)?;
         self.fire(connection, EventType::NodeDeleted, path);
         self.fire(connection, EventType::NodeChildrenChanged, parent);
         Ok(Bytes::new())
@@ -245,16 +253,16 @@ impl Ensemble {
     }
 
     /// Handles getData, exists and getChildren2, which have the same record.
-    fn read(&mut self, connection: &mut Connection, asked: &ReceivedRequest) -> Answer {
-        let ExistsRequest { path, watch } = asked.record();
-        let path = named(path);
+    fn read(&mut self, connection: &mut Connection, received: &ReceivedRequest) -> Answer {
+        let ExistsRequest { path, watch } = received.record();
+        let path = required_path(path);
         let node = self.nodes.get(&path).cloned();
-        if watch && (node.is_some() || asked.op == OpCode::Exists) {
-            let list = if asked.op == OpCode::GetChildren2 { &mut connection.child } else { &mut connection.data };
-            set(list, &path, ONCE, self.old);
+        if watch && (node.is_some() || received.op == OpCode::Exists) {
+            let list = if received.op == OpCode::GetChildren2 { &mut connection.child } else { &mut connection.data };
+            add_mode(list, &path, ONCE, self.is_before_3_9);
         }
         let node = node.ok_or(ErrorCode::NoNode)?;
-        Ok(match asked.op {
+        Ok(match received.op {
             OpCode::GetData => record(&GetDataResponse { data: Some(node.data.clone().into()), stat: stat_of(&node) }),
             OpCode::Exists => record(&stat_of(&node)),
             _ => {
@@ -266,14 +274,14 @@ impl Ensemble {
     }
 
     /// Reads the data of many nodes. A missing one does not affect the others.
-    fn read_many(&self, asked: &ReceivedRequest) -> Bytes {
+    fn read_many(&self, received: &ReceivedRequest) -> Bytes {
         let read = |entry: MultiEntry<MultiOp>| {
             let path = match entry.body {
                 MultiOp::GetData(GetDataRequest { path, .. })
                 | MultiOp::GetChildren(GetChildrenRequest { path, .. }) => path,
                 other => panic!("{other:?} in a multiRead"),
             };
-            let (op, err, body) = match self.nodes.get(&named(path)) {
+            let (op, err, body) = match self.nodes.get(&required_path(path)) {
                 Some(node) => {
                     let data = GetDataResponse { data: Some(node.data.clone().into()), stat: stat_of(node) };
                     (OpCode::GetData, ErrorCode::Ok, MultiResult::GetData(data))
@@ -284,44 +292,47 @@ impl Ensemble {
             };
             MultiEntry { header: MultiHeader { op, done: false, err }, body }
         };
-        let entries = asked.record::<MultiRequest>().entries.into_iter().map(read).collect();
+        let entries = received.record::<MultiRequest>().entries.into_iter().map(read).collect();
         record(&MultiResponse { entries, end: MultiHeader::END })
     }
 
     fn add_watch(&self, connection: &mut Connection, request: &AddWatchRequest) -> Bytes {
-        let path = named(request.path.clone());
+        let path = required_path(request.path.clone());
         let (mode, child) = match request.mode {
-            AddWatchMode::PersistentRecursive => (RECURSIVE, self.old),
+            AddWatchMode::PersistentRecursive => (RECURSIVE, self.is_before_3_9),
             _ => (PERSISTENT, true),
         };
-        set(&mut connection.data, &path, mode, self.old);
+        add_mode(&mut connection.data, &path, mode, self.is_before_3_9);
         if child {
-            set(&mut connection.child, &path, mode, self.old);
+            add_mode(&mut connection.child, &path, mode, self.is_before_3_9);
         }
         record(&ErrorCode::Ok)
     }
 
     fn remove_watches(&self, connection: &mut Connection, request: &RemoveWatchesRequest) -> Answer {
-        let path = named(request.path.clone());
+        let path = required_path(request.path.clone());
         let all = ONCE | PERSISTENT | RECURSIVE;
-        let typed = if self.old { all } else { ONCE };
+        let typed = if self.is_before_3_9 { all } else { ONCE };
         let (data, child) = match request.watcher_type {
             WatcherType::Any => (all, all),
             WatcherType::Data => (typed, 0),
             WatcherType::Children => (0, typed),
-            WatcherType::Persistent if !self.old => (PERSISTENT, PERSISTENT),
-            WatcherType::PersistentRecursive if !self.old => (RECURSIVE, RECURSIVE),
+            WatcherType::Persistent if !self.is_before_3_9 => (PERSISTENT, PERSISTENT),
+            WatcherType::PersistentRecursive if !self.is_before_3_9 => (RECURSIVE, RECURSIVE),
             _ => return Err(ErrorCode::MarshallingError),
         };
-        let removed = unset(&mut connection.data, &path, data) | unset(&mut connection.child, &path, child);
+        let removed =
+            remove_modes(&mut connection.data, &path, data) | remove_modes(&mut connection.child, &path, child);
         if removed { Ok(Bytes::new()) } else { Err(ErrorCode::NoWatcher) }
     }
 
-    fn set_watches(&self, connection: &mut Connection, asked: &ReceivedRequest) -> Bytes {
-        let (Zxid(relative), lists) = paths_of(asked);
+    fn set_watches(&self, connection: &mut Connection, received: &ReceivedRequest) -> Bytes {
+        let Zxid(relative) = received.relative_zxid();
+        let lists = received.watch_paths().into_lists();
         for (list, paths) in lists.iter().enumerate() {
             for path in paths {
                 let node = self.nodes.get(path);
+                // The lists are, by index: data, exist, child, persistent, recursive.
                 let missed = match (list, node) {
                     (0 | 2, None) => Some(EventType::NodeDeleted),
                     (0, Some(node)) if node.mzxid > relative => Some(EventType::NodeDataChanged),
@@ -330,9 +341,9 @@ impl Ensemble {
                     _ => None,
                 };
                 match (missed, list) {
-                    (Some(kind), _) => connection.say(&event(kind, path, -1)),
-                    (None, 0 | 1) => set(&mut connection.data, path, ONCE, self.old),
-                    (None, 2) => set(&mut connection.child, path, ONCE, self.old),
+                    (Some(kind), _) => connection.send(&event(kind, path, -1)),
+                    (None, 0 | 1) => add_mode(&mut connection.data, path, ONCE, self.is_before_3_9),
+                    (None, 2) => add_mode(&mut connection.child, path, ONCE, self.is_before_3_9),
                     (None, list) => {
                         let mode = [AddWatchMode::Persistent, AddWatchMode::PersistentRecursive][list - 3];
                         self.add_watch(connection, &AddWatchRequest { path: Some(path.as_str().into()), mode });
@@ -348,30 +359,30 @@ impl Ensemble {
         let mut data = false;
         let mut child = false;
         if kind == EventType::NodeChildrenChanged {
-            child = fire(&mut connection.child, path, PERSISTENT);
+            child = trigger(&mut connection.child, path, PERSISTENT);
         } else {
-            data = fire(&mut connection.data, path, PERSISTENT | RECURSIVE);
+            data = trigger(&mut connection.data, path, PERSISTENT | RECURSIVE);
             let above = path::ancestors(path).skip(1);
             data |= above.filter_map(|path| connection.data.get(path)).any(|modes| modes & RECURSIVE != 0);
         }
         if kind == EventType::NodeDeleted {
             // A persistent watch that got the event by one list does not get it again by the other.
-            child = fire(&mut connection.child, path, PERSISTENT) && !data;
+            child = trigger(&mut connection.child, path, PERSISTENT) && !data;
         }
-        let zxid = if self.old { -1 } else { self.zxid };
+        let zxid = if self.is_before_3_9 { -1 } else { self.zxid };
         let is_hidden = path::name(path) == HIDDEN && kind != EventType::NodeChildrenChanged;
         if (data || child) && !is_hidden {
-            connection.say(&event(kind, path, zxid));
+            connection.send(&event(kind, path, zxid));
         }
     }
 }
 
-fn set(list: &mut BTreeMap<String, u8>, path: &str, mode: u8, old: bool) {
+fn add_mode(list: &mut BTreeMap<String, u8>, path: &str, mode: u8, is_before_3_9: bool) {
     let modes = list.entry(path.to_owned()).or_default();
-    *modes = if old { mode } else { *modes | mode };
+    *modes = if is_before_3_9 { mode } else { *modes | mode };
 }
 
-fn unset(list: &mut BTreeMap<String, u8>, path: &str, modes: u8) -> bool {
+fn remove_modes(list: &mut BTreeMap<String, u8>, path: &str, modes: u8) -> bool {
     let Some(present) = list.get_mut(path) else { return false };
     let removed = *present & modes != 0;
     *present &= !modes;
@@ -379,11 +390,11 @@ fn unset(list: &mut BTreeMap<String, u8>, path: &str, modes: u8) -> bool {
     removed
 }
 
-/// Uses up a one-shot watch. Returns whether there was one, or one of the modes in `stay`.
-fn fire(list: &mut BTreeMap<String, u8>, path: &str, stay: u8) -> bool {
-    let heard = list.get(path).is_some_and(|modes| modes & (ONCE | stay) != 0);
-    unset(list, path, ONCE);
-    heard
+/// Uses up a one-shot watch. Returns whether there was one, or one of the `persistent_modes`.
+fn trigger(list: &mut BTreeMap<String, u8>, path: &str, persistent_modes: u8) -> bool {
+    let is_watched = list.get(path).is_some_and(|modes| modes & (ONCE | persistent_modes) != 0);
+    remove_modes(list, path, ONCE);
+    is_watched
 }
 
 fn stat_of(node: &Node) -> Stat {
@@ -397,6 +408,6 @@ fn stat_of(node: &Node) -> Stat {
     }
 }
 
-fn named(path: Option<Text>) -> String {
+fn required_path(path: Option<Text>) -> String {
     path.expect("a path is not null").to_string()
 }

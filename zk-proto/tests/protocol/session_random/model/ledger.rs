@@ -1,0 +1,279 @@
+//! The test oracle: records a caller's requests and watches, and checks each of the session's
+//! events against them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use zk_proto::{
+    code::ErrorCode,
+    path,
+    request::{Exists, GetChildren2, GetData, WatchKind},
+    session::{
+        DisconnectReason, Event, Reply, RequestError, RequestId, State, WatchId, WatchedEvent, WatchedEventKind,
+    },
+};
+
+/// The end of the reply to an unknown operation: zxid -1, and the code of `Unimplemented`.
+const UNIMPLEMENTED_REPLY_TAIL: &[u8] = b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xfa";
+
+/// A request that was accepted and has not ended.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PendingRequest {
+    /// `None` for credentials, because their replies may overtake others.
+    pub(crate) id: Option<RequestId>,
+    /// What it reads, and the path as the server names it.
+    pub(crate) read: Option<(Read, String)>,
+    pub(crate) watch: Option<u32>,
+}
+
+/// A read that returns a node's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Read {
+    Data,
+    Exists,
+    Children,
+}
+
+/// A node's `mzxid` and `pzxid`: the last changes of its data and of its child list.
+type NodeZxids = (i64, i64);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Watch {
+    pub(crate) id: WatchId,
+    pub(crate) path: String,
+    pub(crate) kind: WatchKind,
+    /// Whether its request has succeeded.
+    is_set: bool,
+    /// The state of nodes that the watch's owner knows; `None` for a node that does not exist. Any
+    /// other state must be reported by an event.
+    known: BTreeMap<String, Option<NodeZxids>>,
+}
+
+impl Watch {
+    fn covers(&self, path: &str) -> bool {
+        let above =
+            self.kind == WatchKind::PersistentRecursive && path::ancestors(path).any(|above| above == self.path);
+        self.is_set && (above || self.path == path)
+    }
+
+    /// Returns the part of a node's state that this watch reports.
+    fn view(&self, zxids: Option<NodeZxids>) -> (Option<i64>, Option<i64>) {
+        let (data, children) = zxids.unzip();
+        match self.kind {
+            WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => (data, None),
+            WatchKind::Child => (None, children),
+            WatchKind::Persistent => (data, children),
+        }
+    }
+}
+
+/// The caller's view of the session. Requests and watches are keyed by their tags.
+#[derive(Default)]
+pub(crate) struct Ledger {
+    /// Whether the servers are honest.
+    honest: bool,
+    pub(crate) pending: BTreeMap<u32, PendingRequest>,
+    pub(crate) watches: BTreeMap<u32, Watch>,
+    /// Removed watches whose events may still be queued, until the event queue is next drained.
+    recently_removed: BTreeSet<u32>,
+    /// Removed watches that must get no more events.
+    removed: BTreeSet<u32>,
+    /// Persistent watches that must get a resync before any other event.
+    awaiting_resync: BTreeSet<u32>,
+    last_answered: Option<RequestId>,
+    pub(crate) ended: bool,
+    /// Whether a request was lost since the state last changed.
+    has_lost: bool,
+    /// Whether a hostile server has replied `Unimplemented`. If an earlier such reply was
+    /// corrupted, the session has sent further requests, which are lost.
+    saw_hostile_refusal: bool,
+    /// Transactions that only created or deleted a child that the session may not read.
+    pub(crate) hidden_zxids: BTreeSet<i64>,
+    /// Watches that must get the event of such a transaction although a reply has shown it first.
+    /// Before 3.9, a recursive watch that is being set replaces one on the list of children for a
+    /// moment.
+    pub(crate) overdue_watches: BTreeSet<u32>,
+    /// Ids of watches that have fired, were removed, or ended with their session.
+    pub(crate) ended_watches: Vec<WatchId>,
+    /// Requests that were withdrawn too late. They may be lost without a disconnect.
+    pub(crate) withdrawn_too_late: BTreeSet<u32>,
+}
+
+impl Ledger {
+    pub(crate) fn new(honest: bool) -> Self {
+        Self { honest, ..Self::default() }
+    }
+
+    pub(crate) fn on_submit(&mut self, tag: u32, pending: PendingRequest) {
+        assert!(self.pending.insert(tag, pending).is_none(), "tags are unique");
+    }
+
+    pub(crate) fn on_watch(&mut self, watch: u32, id: WatchId, path: String, kind: WatchKind) {
+        self.watches.insert(watch, Watch { id, path, kind, is_set: false, known: BTreeMap::new() });
+    }
+
+    /// Notes that a request was withdrawn, and its watch with it.
+    pub(crate) fn on_withdraw(&mut self, tag: u32) {
+        let pending = self.pending.remove(&tag).expect("a withdrawn request was pending");
+        pending.watch.map(|watch| self.watches.remove(&watch));
+    }
+
+    pub(crate) fn on_unwatch(&mut self, watch: u32) {
+        self.ended_watches.extend(self.watches.remove(&watch).map(|watch| watch.id));
+        self.awaiting_resync.remove(&watch);
+        self.overdue_watches.remove(&watch);
+        self.recently_removed.insert(watch);
+    }
+
+    /// Notes that the session's event queue is empty.
+    pub(crate) fn on_drained(&mut self) {
+        self.removed.append(&mut self.recently_removed);
+        assert!(self.awaiting_resync.is_empty() || !self.honest, "no resync for {:?}", self.awaiting_resync);
+    }
+
+    /// Notes that another process continues the session, and numbers its requests and watches from
+    /// the start.
+    pub(crate) fn on_session_moved(&mut self) {
+        assert!(self.ended, "a detached session has ended here");
+        self.ended = false;
+        self.ended_watches.clear();
+    }
+
+    /// Notes the bytes that the session gets. The refusal of a withdrawn request causes no event.
+    pub(crate) fn on_input(&mut self, input: &[u8]) {
+        self.saw_hostile_refusal |= !self.honest
+            && input.windows(UNIMPLEMENTED_REPLY_TAIL.len()).any(|bytes| bytes == UNIMPLEMENTED_REPLY_TAIL);
+    }
+
+    pub(crate) fn on_event(&mut self, event: Event<u32, u32>) {
+        match event {
+            Event::Reply { tag, result } => {
+                assert!(!self.ended, "a reply after the end");
+                let pending =
+                    self.pending.remove(&tag).unwrap_or_else(|| panic!("{tag} got a reply but was not pending"));
+                let had_lost = self.has_lost;
+                self.on_reply(&pending, result);
+                if self.withdrawn_too_late.remove(&tag) {
+                    self.has_lost = had_lost;
+                }
+            }
+            Event::Watch { watch, event } => self.on_watch_event(watch, &event),
+            Event::State(State::Connected { .. }) => {
+                self.has_lost = false;
+                let is_persistent = |watch: &Watch| watch.is_set && watch.kind.is_persistent();
+                self.awaiting_resync =
+                    self.watches.iter().filter(|(_, watch)| is_persistent(watch)).map(|(tag, _)| *tag).collect();
+                // They do not get the events that they missed.
+                self.watches.values_mut().filter(|watch| is_persistent(watch)).for_each(|watch| watch.known.clear());
+            }
+            Event::State(State::Suspended { cause, .. }) => {
+                assert!(
+                    cause != DisconnectReason::Left || !self.has_lost || self.saw_hostile_refusal,
+                    "left with requests in flight"
+                );
+                self.awaiting_resync.clear();
+                self.has_lost = false;
+            }
+            Event::State(State::Ended(_)) => {
+                assert!(self.pending.is_empty(), "open at the end: {:?}", self.pending);
+                let Self { honest, saw_hostile_refusal, removed, recently_removed, mut ended_watches, watches, .. } =
+                    std::mem::take(self);
+                ended_watches.extend(watches.values().map(|watch| watch.id));
+                *self = Self {
+                    honest,
+                    saw_hostile_refusal,
+                    removed,
+                    recently_removed,
+                    ended_watches,
+                    ended: true,
+                    ..Self::default()
+                };
+            }
+            Event::State(State::Connecting) => self.ended = false,
+            Event::State(_) | Event::LinkFailed { .. } | Event::Challenge { .. } => {}
+            other => panic!("unexpected variant: {other:?}"),
+        }
+    }
+
+    fn on_reply(&mut self, pending: &PendingRequest, result: Result<Reply, RequestError>) {
+        let answered = matches!(result, Ok(_) | Err(RequestError::Server(_)));
+        let overtakes = matches!(result, Err(RequestError::Server(ErrorCode::Unimplemented))) || pending.id.is_none();
+        if answered && !overtakes {
+            assert!(self.last_answered < pending.id || !self.honest, "{pending:?} was answered out of order");
+            self.last_answered = pending.id;
+        }
+        self.has_lost |= matches!(result, Err(RequestError::Lost));
+        let missing = matches!(result, Err(RequestError::Server(ErrorCode::NoNode)));
+        let is_set = match pending.read {
+            Some((Read::Exists, _)) => missing || result.is_ok(),
+            _ => result.is_ok(),
+        };
+        let shown = pending.read.as_ref().filter(|_| self.honest && (missing || result.is_ok()));
+        let shown = shown.map(|(read, path)| (path.clone(), result.ok().map(|reply| node_zxids(*read, reply))));
+        if let Some((path, zxids)) = &shown {
+            self.assert_nothing_was_missed(path, *zxids);
+        }
+        let Some(tag) = pending.watch else { return };
+        if !is_set {
+            self.watches.remove(&tag);
+        } else if let Some(watch) = self.watches.get_mut(&tag) {
+            watch.is_set = true;
+            watch.known.extend(shown);
+        }
+    }
+
+    /// Asserts that every change that a reply shows was reported to the node's watchers.
+    fn assert_nothing_was_missed(&mut self, path: &str, zxids: Option<NodeZxids>) {
+        for (tag, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.covers(path)) {
+            let Some(known) = watch.known.get(path).copied() else {
+                watch.known.insert(path.to_owned(), zxids);
+                continue;
+            };
+            let known = watch.view(known);
+            let shown = watch.view(zxids);
+            let only_children_differ = known.0 == shown.0 && known.1 != shown.1;
+            if only_children_differ && shown.1.is_some_and(|zxid| self.hidden_zxids.contains(&zxid)) {
+                self.overdue_watches.insert(*tag);
+            } else {
+                assert_eq!(known, shown, "{watch:?} missed a change of {path}");
+            }
+        }
+    }
+
+    fn on_watch_event(&mut self, tag: u32, event: &WatchedEvent) {
+        let kind = event.kind;
+        assert!(!self.removed.contains(&tag), "{tag} fired after its removal");
+        if self.recently_removed.contains(&tag) {
+            return;
+        }
+        let Some(watch) = self.watches.get_mut(&tag) else { panic!("{tag} is not an active watch") };
+        assert!(watch.is_set, "{tag} fired before its reply");
+        self.overdue_watches.remove(&tag);
+        let needs_resync = self.awaiting_resync.remove(&tag);
+        // A watch that ends because the server cannot set it needs no resync.
+        if self.honest || kind != WatchedEventKind::Unsupported {
+            assert_eq!(needs_resync, kind == WatchedEventKind::Resync, "{tag} got {kind:?}");
+        }
+        if !watch.kind.is_persistent() || kind == WatchedEventKind::Unsupported {
+            self.ended_watches.extend(self.watches.remove(&tag).map(|watch| watch.id));
+        } else {
+            // The chroot of the event does not matter here.
+            watch.known.retain(|path, _| !path.ends_with(event.path.trim_end_matches('/')));
+        }
+    }
+
+    /// Returns the paths with watches that are set.
+    pub(crate) fn watched(&self) -> BTreeSet<&str> {
+        self.watches.values().filter(|watch| watch.is_set).map(|watch| watch.path.as_str()).collect()
+    }
+}
+
+/// Returns the state that a read shows.
+fn node_zxids(read: Read, reply: Reply) -> NodeZxids {
+    let stat = match read {
+        Read::Data => reply.decode::<GetData<'_>>().map(|node| node.stat),
+        Read::Exists => reply.decode::<Exists<'_>>(),
+        Read::Children => reply.decode::<GetChildren2<'_>>().map(|(_, stat)| stat),
+    };
+    let stat = stat.expect("an honest server");
+    (stat.mzxid.0, stat.pzxid.0)
+}
