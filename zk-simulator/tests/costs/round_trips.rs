@@ -34,8 +34,15 @@ pub(crate) fn write() -> Fallible {
 /// Describes each row that differs from the stored ones.
 pub(crate) fn differences() -> Fallible<Vec<String>> {
     let stored = fs::read_to_string(STORED)?;
-    let changed = measure()?.into_iter().filter(|row| !stored.lines().any(|line| line == row));
-    Ok(changed.map(|row| format!("round-trips.txt lacks this row: {row}")).collect())
+    let measured = measure()?.join("\n");
+    let mut differences = Vec::new();
+    for row in measured.lines().filter(|row| !stored.lines().any(|line| line == *row)) {
+        differences.push(format!("round trips: measured, but not stored: {row}"));
+    }
+    for row in stored.lines().filter(|row| !measured.lines().any(|line| line == *row)) {
+        differences.push(format!("round trips: stored, but not measured: {row}"));
+    }
+    Ok(differences)
 }
 
 fn measure() -> Fallible<Vec<String>> {
