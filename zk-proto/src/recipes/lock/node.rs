@@ -31,8 +31,9 @@ pub(super) struct GuardedNode {
     pub(super) path: String,
     /// The transaction that created the node.
     created: Zxid,
-    /// Set if the path is not unique, so that the session could own another node there later. It
-    /// marks the holder's writes: one that arrives late must not hit that later node.
+    /// Set if the path is not unique, so that the session could own another node there later. The
+    /// tracker tells whether a stalled server may still deliver one of the holder's writes. The
+    /// node is kept during that time, so that such a write cannot hit a later node at this path.
     shared_name: Option<LateWriteTracker>,
 }
 
@@ -53,8 +54,8 @@ impl GuardedNode {
             session: own.session(),
             path: own.path().to_string(),
             created: own.created(),
-            // No `with_remedy`: the program sends these writes itself, during the guard's whole
-            // life.
+            // No `with_remedy`: that helper tracks a single call, but this tracker covers all
+            // writes that the program sends during the guard's life.
             shared_name: own.has_reusable_name().then(|| LateWriteTracker::begin(own.client())),
         }
     }
@@ -81,6 +82,8 @@ impl GuardedNode {
             Err(error) => return Err(error),
         };
         // Fall back to listing the session's ephemeral nodes, which needs no permission or watch.
+        // `str::is_empty` tests the rest of a name after the prefix, so only this exact name
+        // matches.
         match search_for(client, self.session, self.parent(), path::name(&self.path), &str::is_empty).await? {
             None => Ok(NodeState::Removed),
             Some(_) if self.shared_name.is_none() => Ok(NodeState::Unwatched),
@@ -104,6 +107,7 @@ impl GuardedNode {
             return Ok(NodeState::Removed);
         }
         let (names, _) = list?;
+        // `ahead` counts the contenders that block this node. `None` means that it is not listed.
         let Some((mut ahead, same_number)) = admission.rivals(path::name(&self.path), &names) else {
             return Ok(NodeState::Removed);
         };
@@ -131,7 +135,7 @@ impl Removable for GuardedNode {
     /// Deletes the node, unless the node at its path is another one by now.
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         let is_own = match self.shared_name {
-            Some(write) => wait_until_deletable(client, session, &self.path, self.created, write).await?,
+            Some(tracker) => wait_until_deletable(client, session, &self.path, self.created, tracker).await?,
             None => exists_behind_sync(client, session, &self.path).await?.is_some_and(|stat| self.matches(&stat)),
         };
         if !is_own {

@@ -29,7 +29,8 @@ struct WaitingAcquires(Arc<Wakers>);
 /// races this future against the acquire; it never completes.
 pub(crate) async fn warn_of_own_blocker<T>(client: &Client, parent: &str) -> T {
     if cfg!(feature = "tracing") {
-        // If the client ends, the acquire returns that error. The box keeps the acquire small.
+        // If the client ends, the acquire returns that error. Boxing keeps the acquire's future
+        // small.
         _ = Box::pin(warn_when_blocked(client, parent)).await;
     }
     pending().await
@@ -40,6 +41,8 @@ pub(super) fn wake_waiting_acquires(client: &Client) {
     client.shared_value::<WaitingAcquires>().0.wake_by_ref();
 }
 
+/// Logs the warning if a guard that has been in doubt still keeps its node one session timeout
+/// after the client is connected again.
 async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
     loop {
         let guard = wait_for_doubted_guard(client, parent).await;

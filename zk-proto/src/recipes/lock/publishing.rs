@@ -105,8 +105,8 @@ impl StatusPublisher {
             // Wake the holder only if it sees a change.
             was_in_doubt
         });
-        // A getter may have shown a doubt that this task never published, and the program may have
-        // stopped its work because of that.
+        // `LockGuard::status` may have returned `InDoubt` although this task never published it,
+        // and the program may have stopped its work because of that.
         if was_in_doubt {
             self.mark_ever_in_doubt();
         }
@@ -123,7 +123,8 @@ impl StatusPublisher {
         }
     }
 
-    /// Handles the news that the node cannot be confirmed at present.
+    /// Publishes that the node cannot be confirmed at present. The status normally becomes
+    /// `InDoubt`.
     pub(super) fn handle_unconfirmed(&mut self, valid_until: Instant) {
         if self.is_leader() && !self.may_leader_be_in_doubt() {
             // Treat this like a lapse, so that the guard is presumed lost until a read succeeds.

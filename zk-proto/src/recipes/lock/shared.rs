@@ -26,8 +26,9 @@ pub(super) struct SharedState {
     pub(super) session: SessionId,
     /// The number of the connection on which a server last confirmed the node.
     pub(super) connection: Option<u64>,
-    /// When the session was last confirmed before the guard became held. Lapses of the session from
-    /// before this time do not concern the guard.
+    /// When the session was last confirmed before the guard became held. The session *lapses* when
+    /// no server has answered for so long that it may have expired. The guard ignores lapses from
+    /// before this time.
     pub(super) lapse_baseline: Instant,
     /// Whether another client has asked the holder to release the lock.
     pub(super) is_revoked: bool,
@@ -43,7 +44,8 @@ pub(super) struct SharedState {
     pub(super) work: WorkState,
 }
 
-/// What a guard knows about the work of `run`, in order to [warn](super::late_work) about it.
+/// What a guard knows about the futures passed to `LockGuard::run`. It is used to
+/// [warn](super::late_work) about work that continues after the lock is lost.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WorkState {
     /// How many calls of `run` are in progress.

@@ -29,8 +29,8 @@ use crate::{
 use view::Published;
 pub use view::{MapEntry, SharedMapView};
 
-/// A map from keys to values, such as a directory of settings. Any number of clients follow the
-/// map, and change its entries one by one.
+/// A map from keys to values, such as a directory of settings. Any number of clients watch the map,
+/// and change its entries one by one.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -59,40 +59,33 @@ pub use view::{MapEntry, SharedMapView};
 /// # What it guarantees
 ///
 /// Each entry gives the guarantees of a [`SharedValue`](super::SharedValue): a view shows a value
-/// that the server has had, and the current one when nothing changes any more and the client has a
-/// connection. Clients set and see entries one by one, so they may see writes to two entries out of
-/// order. [Publish](super::Releases) settings that belong together as one release instead.
+/// that the server has had, and catches up with the latest value while the client is connected.
+/// Clients set and see entries one by one, so they may see writes to two entries out of order.
+/// [Publish](super::ConfigReleases) settings that belong together as one release instead.
 ///
-/// Effects of faults and other events:
+/// A client's own write appears in its view only when the server reports the change, like any other
+/// client's write. The outcome [`Applied`](Outcome::Applied) contains the node's new [`Stat`] if
+/// that is known, but not the value.
 ///
-/// * **connection lost, or session expired**
-///   * a view shows: the last values, [stale](SharedMapView::is_stale), until the client has read
-///     all of them again
-///   * a write: as for an [`Update`]
-/// * **a node is deleted, or its data emptied**
-///   * a view shows: no entry
-///   * a write: creates it again
-/// * **the codec cannot read a node's data**
-///   * a view shows: the last value of the entry that it could read, and the
-///     [reason](SharedMapView::rejected); the other entries are not affected
-///   * a write: overwrites the data, if its condition allows that
-/// * **the client may not read a node**
-///   * a view shows: the last known state of the entry, or nothing, and the
-///     [error](SharedMapView::errors)
-///   * a write: depends on the node's ACL
-/// * **the path of the map is missing, or deleted**
-///   * a view shows: nothing
-///   * a write: creates it again
-/// * **the server [refuses](crate::recipes#when-the-server-refuses)**: a write fails; the client
-///   retries reads
-/// * **the last clone of the handle is dropped**: the client stops following the nodes
-/// * **the future is dropped**
-///   * a write: may or may not be applied
-/// * **the program [blocks](crate::recipes#blocking) the driver**: the view does not change
-///   meanwhile
+/// # Failures and cancellation
 ///
-/// A client sees its own writes when the server reports them, as all others do. The outcome of a
-/// write contains what was written.
+/// * **The connection is lost, or the session expires.** The view keeps the last values, and is
+///   [stale](SharedMapView::is_stale) until the client has read all of them again. A write behaves
+///   like an [`Update`].
+/// * **A node is deleted, or its data is emptied.** The entry disappears from the view. A write
+///   creates it again.
+/// * **The codec cannot decode a node's data.** The view keeps the entry's last decoded value, and
+///   shows the [reason](SharedMapView::rejected). Other entries are not affected. A write
+///   overwrites the data, if its condition allows that.
+/// * **An ACL forbids reading a node.** The view keeps the entry's last known state, if any, and
+///   shows the [error](SharedMapView::errors). Whether a write succeeds depends on the ACL.
+/// * **The map's path is missing or deleted.** The view is empty. A write creates the path.
+/// * **The server [refuses](crate::recipes#when-the-server-refuses) a request.** A write fails. The
+///   client retries reads.
+/// * **The last clone of the map is dropped.** The client stops watching the nodes.
+/// * **The future of a write is dropped.** The write may or may not be applied.
+/// * **The program [blocks](crate::recipes#blocking) the driver.** The view is not updated
+///   meanwhile.
 ///
 /// # On the server
 ///
@@ -101,7 +94,7 @@ pub use view::{MapEntry, SharedMapView};
 /// an entry. So setting a value that the codec encodes as zero bytes removes the entry. Missing
 /// parents are created as persistent nodes, which stay when the entries below them are removed.
 ///
-/// Each value has up to 1 MB, as any node.
+/// Like the data of any node, a value is limited to 1 MB.
 ///
 /// # What it costs
 ///
@@ -117,6 +110,7 @@ pub struct SharedMap<C: ValueCodec> {
     has_unique_writes: bool,
     codec: Arc<C>,
     handle: Arc<Subscription<Published<C::Value>>>,
+    /// Lets `ready` ask the cache to retry a read that the server has denied.
     demand: Arc<Demand>,
 }
 
@@ -136,7 +130,7 @@ impl<C: ValueCodec> Clone for SharedMap<C> {
 }
 
 impl<C: ValueCodec> SharedMap<C> {
-    /// Begins to follow all nodes below `root`, in the background.
+    /// Starts to read and watch all nodes below `root`, in the background.
     ///
     /// # Errors
     ///
@@ -197,7 +191,7 @@ impl<C: ValueCodec> SharedMap<C> {
     ///
     /// # Errors
     ///
-    /// When the client has ended, and while it cannot make the first read of the root, as with
+    /// Fails if the client has ended, or if the first read of the root fails, for example with
     /// [`NoAuth`](crate::code::ErrorCode::NoAuth). You can call this method again to
     /// [retry](crate::recipes#when-the-server-refuses). After the first read, a refusal makes the
     /// view stale.
@@ -280,39 +274,42 @@ impl<C: ValueCodec> SharedMap<C> {
     ///
     /// As [`set_if_missing`](Self::set_if_missing).
     pub async fn remove(&self, key: &str) -> Result<Outcome<Option<Stat>>, Error> {
-        let update = self.update(key)?;
-        let or_none = |change: Change| {
+        let update = self.prepare_update(key)?;
+        let if_entry_exists = |change: Change| {
             move |found: Option<&Found>| match found.filter(|found| is_entry(found)) {
                 Some(_) => change.clone(),
                 None => Change::None,
             }
         };
-        match update.run_boxed(&or_none(Change::Delete)).await {
-            // The node has entries below it.
+        match update.run_boxed(&if_entry_exists(Change::Delete)).await {
+            // A node with children cannot be deleted. Emptying its data also removes the entry.
             Err(error) if error.code() == Some(ErrorCode::NotEmpty) => {
-                update.run_boxed(&or_none(Change::set(""))).await
+                update.run_boxed(&if_entry_exists(Change::set(""))).await
             }
             removed => removed,
         }
     }
 
+    /// Writes `value` if `should_write` accepts the current entry, which is `None` if there is
+    /// none.
     async fn write_if(
         &self,
         key: &str,
         value: &C::Value,
         effect: Effect,
-        is_wanted: impl Fn(Option<&Found>) -> bool + Sync,
+        should_write: impl Fn(Option<&Found>) -> bool + Sync,
     ) -> Result<Outcome<Option<Stat>>, Error> {
         let data = self.codec.try_write(value)?;
         let change = |found: Option<&Found>| {
             let found = found.filter(|found| is_entry(found));
-            if is_wanted(found) { Change::Set(data.clone()) } else { Change::None }
+            if should_write(found) { Change::Set(data.clone()) } else { Change::None }
         };
-        self.update(key)?.effect(effect).run_boxed(&change).await
+        self.prepare_update(key)?.effect(effect).run_boxed(&change).await
     }
 
-    fn update(&self, key: &str) -> Result<Update, Error> {
-        // The nodes above may become entries.
+    fn prepare_update(&self, key: &str) -> Result<Update, Error> {
+        // Ancestors may become entries later, so they must not be containers, which the server
+        // deletes.
         let update = Update::new(&self.client, &child(&self.root, key))?.retry(self.retry).with_persistent_ancestors();
         let update = if self.has_unique_writes { update.unique_writes() } else { update };
         Ok(match &self.acl {

@@ -22,7 +22,7 @@ use crate::{
 #[derive(Debug)]
 pub struct SharedMapView<T>(Arc<MapState<T>>);
 
-/// Entries by their keys. A copy shares all that has not changed since.
+/// Entries by their keys. Clones share the memory of unchanged entries.
 type Entries<T> = PersistentMap<Arc<MapEntry<T>>>;
 
 #[derive(Debug)]
@@ -53,7 +53,7 @@ impl<T> SharedMapView<T> {
         Self(Arc::new(MapState { entries: Entries::default(), changes: 0, errors: BTreeMap::new(), is_stale: true }))
     }
 
-    /// Returns the last view, for when no newer one can follow.
+    /// Returns a copy that is marked as stale. It is the final view after the client has ended.
     pub(super) fn to_stale(&self) -> Self {
         let MapState { entries, changes, errors, .. } = &*self.0;
         let entries = entries.clone();
@@ -64,7 +64,9 @@ impl<T> SharedMapView<T> {
     /// Returns the view after a change of the cache, and whether it differs from this one. Decodes
     /// only nodes that have changed.
     ///
-    /// `changed` contains the paths that may have changed since this view, if they are known.
+    /// `changed` contains the paths that may have changed since this view. If it is `None`, the
+    /// entries are rebuilt from all nodes of the cache's `view`. `on_rejected` is called with the
+    /// path of each node that the codec cannot decode.
     pub(super) fn next<C: ValueCodec<Value = T>>(
         &self,
         root: &str,
@@ -76,16 +78,20 @@ impl<T> SharedMapView<T> {
         let known = &self.0.entries;
         let mut entries = if changed.is_some() { known.clone() } else { Entries::default() };
         let mut is_changed = false;
+        // Brings the entry for `path` up to date. `node` is `None` if the node was deleted.
         let mut update_entry = |path: &str, node: Option<&Arc<CachedNode>>| {
             let Some(key) = key(root, path) else { return };
             let known = known.get_key_value(key);
+            // A node without data is not an entry.
             let Some(node) = node.filter(|node| !node.data.is_empty()) else {
                 is_changed |= known.is_some() && entries.remove(key);
                 return;
             };
             let revision = Revision::of(&node.stat);
             let (key, entry) = match known {
+                // The node is unchanged: reuse the decoded entry.
                 Some((key, known)) if known.revision == revision => (key.clone(), known.clone()),
+                // The node is new or was written: decode it, with the last value as a fallback.
                 known => {
                     is_changed = true;
                     let last = known.and_then(|(_, known)| known.value.clone());
@@ -100,6 +106,7 @@ impl<T> SharedMapView<T> {
             Some(paths) => paths.iter().for_each(|path| update_entry(path, view.get(path))),
             None => view.iter().for_each(|(path, node)| update_entry(path, Some(node))),
         }
+        // A rebuild does not visit deleted nodes, so only the number of entries reveals them.
         is_changed |= entries.len() != known.len();
         let changes = self.0.changes + u64::from(is_changed);
         let next =
@@ -147,9 +154,7 @@ impl<T> SharedMapView<T> {
     pub fn is_stale(&self) -> bool {
         self.0.is_stale
     }
-}
 
-impl<T> SharedMapView<T> {
     pub(super) fn is_same_as(&self, other: &Self) -> bool {
         let one = &*self.0;
         let other = &*other.0;
@@ -158,7 +163,8 @@ impl<T> SharedMapView<T> {
 }
 
 impl<T> MapEntry<T> {
-    /// Returns the entry after its data was set.
+    /// Builds an entry from `read`, the result of decoding new data. Keeps the `last` value if
+    /// decoding has failed.
     fn next(last: Option<Arc<T>>, revision: Revision, read: Result<T, CodecError>) -> Self {
         match read {
             Ok(value) => Self { value: Some(Arc::new(value)), revision, rejected: None },
@@ -217,8 +223,9 @@ impl<T> Status for Published<T> {
     }
 }
 
-/// Decodes changed nodes until all handles were dropped or the client has ended. The task owns the
-/// cache, which keeps the session open, so it has to end when the last handle is dropped.
+/// The map's background task. Decodes changed nodes and publishes new views until all handles were
+/// dropped or the client has ended. The task owns the cache, which keeps the session open, so it
+/// has to end when the last handle is dropped.
 pub(super) async fn follow<C: ValueCodec>(
     client: Background,
     cache: TreeCache,
@@ -228,7 +235,7 @@ pub(super) async fn follow<C: ValueCodec>(
     let mut view = cache.snapshot();
     let mut before: Option<Arc<CacheView>> = None;
     loop {
-        // The codec runs outside the lock.
+        // Clone the view, so that the codec runs without holding the mutex of `published`.
         let known = published.with(|published| published.observed.clone());
         let changed = before.and_then(|before| cache.changes(&before, &view));
         let on_rejected = |path: &str| Report::ValueRejected.emit(&client, path);

@@ -32,7 +32,8 @@ use crate::{
     },
 };
 
-/// The result of an addition. `None` if nothing was written, and the caller must make its own
+/// The result of an addition. `None` means that it was not written as part of a batch, for example
+/// because its settings differ from the queue's. `AtomicNumber::add` then falls back to a separate
 /// update.
 type Verdict = Option<Result<Outcome<Counted>, NumberError>>;
 
@@ -42,7 +43,7 @@ struct AdditionQueues(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// By the path on the server. A queue is here as long as its writer runs.
+    /// Keyed by the number's path on the server. A queue is here as long as its writer runs.
     queues: BTreeMap<Arc<str>, AdditionQueue>,
     /// The id of the next addition, in any queue.
     next_id: u64,
@@ -50,7 +51,7 @@ struct State {
 
 /// The additions to one number that have no verdict yet.
 struct AdditionQueue {
-    /// The handle with the settings that all of them share.
+    /// The handle with the settings that all queued additions share.
     number: AtomicNumber,
     /// By id, which is the order of arrival.
     additions: BTreeMap<u64, Addition>,
@@ -62,10 +63,13 @@ struct AdditionQueue {
 
 struct Addition {
     delta: i64,
+    /// Passes the verdict to the caller. The outer `Option` is `None` while the addition is
+    /// pending.
     verdict: Publisher<Option<Verdict>>,
 }
 
 impl Status for Option<Verdict> {
+    /// Reports an unknown outcome if the addition is dropped without a verdict.
     fn end(&mut self) {
         self.get_or_insert(Some(Ok(Outcome::Unknown)));
     }
@@ -81,7 +85,7 @@ impl AdditionQueues {
 /// caller must make its own update.
 pub(super) async fn add(number: &AtomicNumber, delta: i64) -> Verdict {
     let (publisher, verdict) = promise(None);
-    let place = Place::take(number, Addition { delta, verdict: publisher })?;
+    let place = Place::join(number, Addition { delta, verdict: publisher })?;
     let mut verdict = pin!(verdict.find(Clone::clone));
     let Some(limit) = number.update.time_limit() else { return verdict.await };
     let error = match number.update.client().timeout(limit, verdict.as_mut()).await {
@@ -98,7 +102,9 @@ pub(super) async fn add(number: &AtomicNumber, delta: i64) -> Verdict {
 
 /// What is known of an addition that leaves its queue.
 enum Withdrawal {
+    /// It is not part of any write that could still be applied.
     NotApplied,
+    /// It is part of a write whose outcome is not known yet.
     InDoubt,
     /// The writer has taken it out, and is about to publish its verdict.
     TooLate,
@@ -114,7 +120,7 @@ struct Place {
 impl Place {
     /// Joins the number's queue, and starts a writer if the queue is new. `None` if the additions
     /// in it have other settings.
-    fn take(number: &AtomicNumber, addition: Addition) -> Option<Self> {
+    fn join(number: &AtomicNumber, addition: Addition) -> Option<Self> {
         let client = number.update.client();
         let queues = client.shared_value::<AdditionQueues>();
         let path: Arc<str> = client.root().to_server(number.path()).into();
@@ -171,19 +177,22 @@ struct Batch {
     /// The result of each addition, if the latest attempt is applied.
     counts: BTreeMap<u64, Result<Counted, NumberError>>,
     /// False until the first attempt.
-    has_sum: bool,
+    has_attempted: bool,
 }
 
 impl Batch {
-    /// Returns the change that applies the batch to the node that was found.
+    /// Prepares an attempt: records each addition's result, and marks the additions as in doubt.
+    /// Returns the write that adds them to `found`, the node's current state.
     fn sum(&mut self, state: &mut State, path: &str, found: Option<&Found>) -> Change {
         let Some(queue) = state.queues.get_mut(path) else { return Change::None };
         let AtomicNumber { update, layout } = &queue.number;
-        if !self.has_sum || !update.counts_attempts() {
+        // Extend the batch to all queued additions, except in a retry with limited attempts.
+        if !self.has_attempted || !update.counts_attempts() {
             self.end = state.next_id;
         }
-        self.has_sum = true;
+        self.has_attempted = true;
         self.counts.clear();
+        // `number` is the running total, and `change` writes it. A failed addition alters neither.
         let mut number = layout.read_node(found);
         let mut change = Change::None;
         for (&id, addition) in queue.additions.range(..self.end) {
@@ -202,7 +211,7 @@ impl Batch {
     /// Returns what the result of the update means for one addition.
     fn verdict<T>(&self, id: u64, result: &Result<Outcome<T>, Error>) -> Verdict {
         Some(match result {
-            // The update is declined if each addition fails.
+            // `Declined` means that every addition has failed. `counts` then contains their errors.
             Ok(Outcome::Applied(_) | Outcome::NotApplied(Reason::Declined)) => {
                 self.counts.get(&id)?.clone().map(Outcome::Applied)
             }
@@ -218,7 +227,8 @@ struct Writer {
     queues: Arc<AdditionQueues>,
     path: Arc<str>,
     batch: Batch,
-    /// Whether it has removed its queue. A queue at its path is another writer's then.
+    /// Whether this writer has removed its queue. Any later queue at `path` belongs to another
+    /// writer.
     is_done: bool,
 }
 
@@ -228,6 +238,7 @@ impl Writer {
         while self.begin_batch() {
             let Self { queues, path, batch, .. } = &mut self;
             let sum = |found: Option<&Found>| batch.sum(&mut queues.lock(), path, found);
+            // Called when an attempt has certainly not been applied, so no addition is in doubt.
             let not_applied = || {
                 if let Some(queue) = queues.lock().queues.get_mut(path) {
                     queue.in_doubt_until = 0;
@@ -279,7 +290,8 @@ impl Drop for Writer {
 }
 
 impl Addition {
-    /// Wakes the caller. Not under the mutex of the queues, because a waker may add again.
+    /// Stores the verdict, and wakes the caller by dropping the publisher. Do not hold the mutex of
+    /// the queues meanwhile, because a waker may start another addition.
     fn conclude(self, verdict: Verdict) {
         self.verdict.with(|slot| *slot = Some(verdict));
     }

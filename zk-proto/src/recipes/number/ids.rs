@@ -37,12 +37,14 @@ pub struct IdAllocator {
     block: NonZeroU32,
     /// The rest of the last block. The next one must not begin before its end.
     left: Range<i64>,
+    /// Whether the stored number was below the end of the last block when it was last seen.
     went_back: bool,
 }
 
 impl IdAllocator {
     /// Creates an allocator that takes `block` numbers at a time. Sends nothing yet.
     pub fn new(number: AtomicNumber, block: NonZeroU32) -> Self {
+        // The empty range ends at `i64::MIN`, so the first block may begin anywhere.
         Self { number, block, left: i64::MIN..i64::MIN, went_back: false }
     }
 
@@ -62,13 +64,14 @@ impl IdAllocator {
             if let Some(id) = self.left.next() {
                 return Ok(id);
             }
-            // Read first: additions of failed calls would raise the number and hide the fault.
+            // After `WentBack`, read before adding. Otherwise each failing call would add a block,
+            // until the number is high enough to hide that it had decreased.
             if self.went_back {
-                self.check(self.number.get().await?)?;
+                self.detect_decrease(self.number.get().await?)?;
             }
             match self.number.add(i64::from(self.block.get())).await? {
                 Outcome::Applied(counted) => {
-                    self.check(counted.before)?;
+                    self.detect_decrease(counted.before)?;
                     self.left = counted.before..counted.after;
                 }
                 Outcome::NotApplied(_) => return Err(NumberError::GaveUp),
@@ -78,7 +81,9 @@ impl IdAllocator {
         }
     }
 
-    fn check(&mut self, found: i64) -> Result<(), NumberError> {
+    /// Records whether `found`, the stored number, is below the end of the last block, and fails if
+    /// so.
+    fn detect_decrease(&mut self, found: i64) -> Result<(), NumberError> {
         let expected = self.left.end;
         self.went_back = found < expected;
         if self.went_back { Err(NumberError::WentBack { expected, found }) } else { Ok(()) }

@@ -13,8 +13,8 @@ pub enum NumberLayout {
     /// Four bytes, big-endian, as Curator's `DistributedAtomicInteger` and `SharedCount`, and
     /// kazoo's `Counter` with `support_curator`: −2³¹ to 2³¹ − 1. Ignores further bytes.
     CuratorInt,
-    /// Decimal digits, as kazoo's `Counter` with an integer as its default. Does not read its
-    /// floating-point numbers.
+    /// Decimal digits, as kazoo's `Counter` with an integer as its default. Floating-point counters
+    /// are not supported.
     Decimal,
 }
 
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn data_that_is_not_a_number_is_refused() {
+    fn malformed_data_and_numbers_out_of_range_are_refused() {
         let table: [(NumberLayout, &[u8]); 9] = [
             (CuratorLong, b"1234567"),
             (CuratorLong, b"\0"),

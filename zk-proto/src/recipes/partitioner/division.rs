@@ -1,13 +1,13 @@
-//! Computes which member should have which partition. All members compute the same from the same
-//! lists.
+//! Computes which member should have which partition. The result depends only on the lists of
+//! partitions and members, so all members agree on it.
 //!
 //! Each pair of a member and a partition has a score, a hash of their names. The algorithm goes
 //! through the pairs in the order of the scores. A member gets a partition if that has no owner yet
 //! and the member's share is not full. So a member that joins or leaves changes little for the
 //! others.
 //!
-//! Members of different versions work together, so this must never change, except for a new layout
-//! on the server.
+//! Members may run different versions of this crate. So the algorithm and the hash must never
+//! change, unless the node layout on the server changes too.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(super) fn divide<P: AsRef<str>, M: AsRef<str>>(partitions: &[P], members: &[
     pairs.sort_unstable();
 
     let least = partitions.len() / members.len().max(1);
-    // This many members get one partition more.
+    // Every member gets `least` partitions, and `surplus` members get one more.
     let mut surplus = partitions.len() % members.len().max(1);
     let mut loads = vec![0; members.len()];
     let mut owners = vec![None; partitions.len()];
@@ -50,7 +50,7 @@ fn score(member: &str, partition: &str) -> u64 {
 }
 
 /// FNV-1a of all words, each followed by a byte that does not occur in UTF-8. The final mixing is
-/// that of `MurmurHash3`, for words that differ only in the last byte.
+/// that of `MurmurHash3`. It spreads the hashes of words that differ only in the last byte.
 fn hash<'a>(words: impl Iterator<Item = &'a str>) -> u64 {
     let bytes = words.flat_map(|word| word.bytes().chain([0xff]));
     let hash = bytes
@@ -72,8 +72,8 @@ mod tests {
         (0..members).map(|member| owners.iter().filter(|owner| **owner == member).count()).collect()
     }
 
-    /// Returns how many partitions change their owner when the last member joins or leaves, and how
-    /// many have to.
+    /// Returns how many partitions change their owner when the last member joins or leaves, and the
+    /// unavoidable minimum, which is the size of that member's share.
     fn moved(partitions: &[Arc<str>], members: &[Arc<str>]) -> (usize, usize) {
         let with = divide(partitions, members);
         let without = divide(partitions, &members[..members.len() - 1]);
@@ -110,17 +110,19 @@ mod tests {
 
     #[test]
     fn a_member_that_joins_or_leaves_moves_few_partitions() {
-        let mut all = 0;
-        let mut least = 0;
+        let mut total_moved = 0;
+        let mut total_needed = 0;
         for count in [8, 16, 32, 64, 100, 256] {
             for members in 2..12 {
                 let (moved, needed) = moved(&names("partition", count), &names("member", members));
+                // The bound for a single case is loose: about three times the minimum.
                 assert!(moved >= needed && moved <= 3 * needed + 3, "{count} among {members}: {moved} for {needed}");
-                all += moved;
-                least += needed;
+                total_moved += moved;
+                total_needed += needed;
             }
         }
-        assert!(4 * all < 5 * least, "{all} are moved, and {least} would do");
+        // Over all cases, the moves exceed the minimum by less than 25 %.
+        assert!(4 * total_moved < 5 * total_needed, "{total_moved} are moved, and {total_needed} would do");
     }
 
     #[test]

@@ -60,12 +60,13 @@ impl Partition {
     /// safe.
     ///
     /// The shares may change again before the release, and assign the partition back to this
-    /// member. The member must still release the partition, and then acquires it again. Even a lost
-    /// partition keeps its node until it is released, if the session has survived.
+    /// member. The member must still release the partition, and then acquires it again. If the
+    /// partition is lost but the session has survived, its lock node stays until the release.
     pub async fn ended(&self) -> PartitionEnd {
         first! {
             loss = self.acquired.guard.lost_keeping_node() => PartitionEnd::Lost(loss),
             reason = self.status.unwanted(&self.name) => match reason {
+                // The member is still active, but the partition is no longer in its share.
                 None => PartitionEnd::Reassigned,
                 Some(EndReason::Left | EndReason::ClientEnded) => PartitionEnd::Left,
             },
@@ -84,6 +85,7 @@ impl Partition {
         let released = match guard.status() {
             LockStatus::Held | LockStatus::InDoubt { .. } => first! {
                 released = client.limit_call(guard.release()) => released,
+                // The session may have expired, so the partition counts as lost.
                 _ = client.sleep_until_lapse() => Ok(()),
             },
             LockStatus::Lost(_) => {
@@ -91,6 +93,7 @@ impl Partition {
                 Ok(())
             }
         };
+        // Dropping the signal lets the partition's background task acquire the lock again.
         drop((return_signal, client));
         released
     }

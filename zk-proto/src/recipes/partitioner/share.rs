@@ -47,6 +47,7 @@ impl Share {
         let status = &self.status.0;
         match status.take().await {
             Ok((name, acquired)) => Ok(Partition::new(self.client.clone(), name, acquired, status.clone())),
+            // Leaving consumes the share, so only the end of the client can get here.
             Err(EndReason::Left | EndReason::ClientEnded) => Err(client_ended_error(&self.client)),
         }
     }
@@ -65,7 +66,7 @@ impl Share {
         self.status.0.changed(known).await.map_err(|_| client_ended_error(&self.client))
     }
 
-    /// Returns the membership in the group of members.
+    /// Returns this member's registration in the partitioner's group.
     pub fn membership(&self) -> &Membership {
         &self.membership
     }

@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// Partitions with their names.
+/// The partitions that are offered and not yet taken, with their names.
 type Ready = VecDeque<(Arc<str>, Acquired)>;
 
 /// The state of one member. Cheap to clone.
@@ -25,14 +25,14 @@ type Ready = VecDeque<(Arc<str>, Acquired)>;
 pub(super) struct SharedStatus {
     published: Observable<Published>,
     /// Partitions that were acquired, and that [`Share::next`](super::Share::next) has not returned
-    /// yet, oldest first: one that is given back and acquired again overtakes no other.
+    /// yet, oldest first. A partition that is released and acquired again goes to the back.
     ready: Arc<Mutex<Ready>>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Published {
     state: ShareState,
-    /// How many partitions were acquired so far.
+    /// How many partitions were acquired so far. `take` waits for this count to change.
     acquired: u64,
     end: Option<EndReason>,
 }
@@ -48,7 +48,7 @@ pub(super) enum EndReason {
 /// A partition that was acquired.
 #[derive(Debug)]
 pub(super) struct Acquired {
-    // In this order: the lock is released before the task learns that it was.
+    // Fields drop in order, so the lock's release begins before `return_signal` wakes the task.
     pub(super) guard: LockGuard,
     /// Tells the partition's task, when dropped, that the caller no longer has the partition.
     pub(super) return_signal: Publisher<()>,
@@ -77,7 +77,8 @@ impl SharedStatus {
         });
     }
 
-    /// Waits until the state differs from `known`. `Err` when it is final.
+    /// Waits until the state differs from `known`. Fails if the member has ended without such a
+    /// change.
     pub(super) async fn changed(&self, known: &ShareState) -> Result<ShareState, EndReason> {
         let outcome = |published: &Published| match published.end {
             _ if published.state != *known => Some(Ok(published.state.clone())),
@@ -123,6 +124,7 @@ impl SharedStatus {
             let mut ready = self.ready();
             ready.iter().position(|(name, _)| **name == *partition).and_then(|index| ready.remove(index))
         };
+        // Dropping the guard releases the partition. The mutex is unlocked by now.
         drop(withdrawn);
     }
 
@@ -135,6 +137,7 @@ impl SharedStatus {
                 // Dropping the lost guard makes the partition's task acquire it again, if the
                 // member should still have it.
                 (Some((_, lost)), _) if matches!(lost.guard.status(), LockStatus::Lost(_)) => continue,
+                // The partition was reassigned since it was offered. Dropping it releases its lock.
                 (Some((name, _)), _) if !before.wants(&name) => continue,
                 (Some(taken), _) => return Ok(taken),
                 (None, Some(end)) => return Err(end),
@@ -145,8 +148,8 @@ impl SharedStatus {
         }
     }
 
-    /// Publishes an error of the server.
-    pub(super) fn refuse(&self, error: Error) {
+    /// Publishes that the server has refused a request with `error`.
+    pub(super) fn publish_refusal(&self, error: Error) {
         self.set(|state| state.refusal = Some(error));
     }
 
@@ -187,8 +190,8 @@ impl Published {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareState {
-    /// The names of the partitions that the member should have, sorted. It has those that
-    /// [`Share::next`](super::Share::next) has returned.
+    /// The names of the partitions that the member should have, sorted. The member may work on a
+    /// partition only after [`Share::next`](super::Share::next) has returned it.
     pub due: Arc<[Arc<str>]>,
     /// The ids of the members that divide the set, sorted.
     pub members: Arc<[Arc<str>]>,

@@ -1,6 +1,6 @@
 //! The background tasks of a [`Partitioner`](super::Partitioner)'s member.
 //!
-//! One task follows the member list, and computes this member's *share*: the partitions that it
+//! One task watches the member list, and computes this member's *share*: the partitions that it
 //! should have. Each partition has a further task, which acquires the partition's lock.
 
 use core::time::Duration;
@@ -26,21 +26,24 @@ use crate::{
     },
 };
 
-/// What the task needs to follow the members and compute this member's share.
+/// What the task needs to watch the member list and compute this member's share.
 pub(super) struct ShareUpdater {
     /// The parent of the members' nodes.
     pub(super) group: String,
     pub(super) id: String,
-    /// The data of the members that divide the same set.
+    /// A hash of the partitions' names, which each member stores in its node. Members with another
+    /// fingerprint, the *dissenters*, divide another set and are left out of this division.
     pub(super) fingerprint: String,
     pub(super) partitions: Arc<[Arc<str>]>,
+    /// How long the member list must be unchanged before the share is recomputed.
     pub(super) settle: Duration,
+    /// Reports the state of this member's own node.
     pub(super) membership: Observer,
     pub(super) status: SharedStatus,
 }
 
-/// Follows the members and computes this member's share, until the member leaves or the client
-/// ends.
+/// Watches the member list and computes this member's share, until the member leaves or the client
+/// ends. `_publisher` is dropped with the task, which marks the status as ended.
 pub(super) async fn update_share(client: Background, updater: ShareUpdater, _publisher: Publisher<Published>) {
     let Ok(cache) = ChildrenCache::new(&client, &updater.group) else { return };
     first! {
@@ -56,7 +59,8 @@ impl ShareUpdater {
             let view = match cache.settled(self.settle).await {
                 Ok(view) => view,
                 Err(Error::Ended { .. }) => return,
-                // The server refuses the list, and the view has that error.
+                // The server refuses to list the members. The snapshot contains that error, which
+                // is published below.
                 Err(_) => cache.snapshot(),
             };
             let membership = self.membership.state();
@@ -64,7 +68,8 @@ impl ShareUpdater {
                 self.compute(&view, &membership, state);
                 state.refusal = view.errors().next().map(|(_, error)| error.clone());
             });
-            // The cache reports its errors again in the next call of `settled`.
+            // Wait for a change of the member list or of this member's node. If the server still
+            // refuses then, the next `settled` reports that again.
             first! {
                 changed = cache.changed(&view) => if changed.is_err() {
                     return;
@@ -83,12 +88,14 @@ impl ShareUpdater {
         let place = state.members.iter().position(|id| **id == *self.id);
         match (membership, place) {
             (KeptState::Present(_), Some(place)) => state.due = self.due(&state.members, place),
-            // The member is about to join again. It keeps its share until it has joined or cannot.
+            // The member's node is being created, or is not listed yet. Keep the old share until
+            // the join succeeds or fails.
             (KeptState::Present(_) | KeptState::Pending, _) => {}
             (KeptState::Blocked { .. } | KeptState::Failed(_) | KeptState::Ended, _) => state.due = Arc::new([]),
         }
     }
 
+    /// Returns the partitions that `members[place]` should have.
     fn due(&self, members: &[Arc<str>], place: usize) -> Arc<[Arc<str>]> {
         let owners = divide(&self.partitions, members);
         let own = self.partitions.iter().zip(owners).filter(|(_, owner)| *owner == place);
@@ -116,7 +123,7 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
             Ok(guard) => guard,
             Err(Error::Ended { .. }) => return,
             Err(error) => {
-                status.refuse(error);
+                status.publish_refusal(error);
                 if backoff.wait(client).await.is_err() {
                     return;
                 }
@@ -124,6 +131,7 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
             }
         };
         backoff.reset();
+        // `returned` ends when the signal is dropped, which happens when the partition is released.
         let (return_signal, returned) = promise(());
         status.offer(partition.clone(), Acquired { guard, return_signal });
         // A lost lock does not end this wait: the caller may still be working on the partition.

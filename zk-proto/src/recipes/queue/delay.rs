@@ -40,7 +40,7 @@ use crate::client::{Client, Error};
 /// consumer's wall clock. A waiting consumer wakes up when an item with an earlier due time is put.
 /// It also reads its clock at least once a minute, because the clock may have been adjusted.
 ///
-/// Due times are stored as milliseconds since 1970. An item with an earlier time is due at once.
+/// Due times are stored as milliseconds since 1970. An item with a time before 1970 is due at once.
 ///
 /// # Compatibility
 ///

@@ -28,7 +28,7 @@ use crate::{
 const SHORT_LIST: usize = 20;
 
 /// How long a producer reuses its count of foreign children while the queue changes.
-const RECOUNT: Duration = Duration::from_secs(60);
+const RECOUNT_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Store {
     /// Waits until there is room. Returns false when the queue is full and the caller does not want
@@ -48,6 +48,7 @@ impl Store {
             Err(Error::TimedOut { .. }) => return Err(TIMED_OUT_UNAPPLIED),
             has_room => return has_room,
         }
+        // The queue is full, and the caller wants to wait.
         loop {
             let watcher = if counts_by_stat { self.watch_children().await? } else { None };
             let has_room = match watcher {
@@ -88,6 +89,7 @@ impl Store {
                     while let Some(Ok(_)) = now_or_never(watcher.changed()) {}
                     self.stat().await?
                 },
+                // Servers can withhold events, so the `Stat` is also polled periodically.
                 checked = next_answered_check(&self.client, &self.path) => checked?,
             };
         }
@@ -107,14 +109,16 @@ impl Store {
         Ok(num_children(self.stat().await?) < limit)
     }
 
-    /// Returns whether a queue with this `Stat` has fewer entries than `limit`.
+    /// Returns whether a queue with this `Stat` has fewer entries than `limit`. Lists the queue if
+    /// that depends on the foreign children and their cached count is out of date.
     async fn shows_room(&self, stat: Option<Stat>, limit: usize) -> Result<bool, Error> {
         let children = num_children(stat);
         let Some(Stat { pzxid, .. }) = stat.filter(|_| children >= limit) else { return Ok(true) };
         let remembered = || self.foreign_count.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.client.driver_time();
+        // Reuse the cached count if no child has changed since (same `pzxid`), or if it is recent.
         let known =
-            remembered().filter(|known| known.pzxid == pzxid || now.saturating_since(known.counted_at) < RECOUNT);
+            remembered().filter(|known| known.pzxid == pzxid || now.saturating_since(known.counted_at) < RECOUNT_INTERVAL);
         if let Some(known) = known {
             return Ok(children.saturating_sub(known.children) < limit);
         }

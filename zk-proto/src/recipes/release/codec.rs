@@ -20,14 +20,14 @@ pub trait ReleaseCodec: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// When the settings are invalid, or do not fit together.
+    /// When the settings are invalid, or inconsistent with each other.
     fn read(&self, settings: &Settings) -> Result<Self::Value, CodecError>;
 
     /// Encodes a value.
     fn write(&self, value: &Self::Value) -> Settings;
 
-    /// Encodes a value that may not be encodable, as with some types of JSON. Recipes call this
-    /// method.
+    /// Like `write`, but may fail. Publishing calls this method, so override it if some values
+    /// cannot be encoded, such as a map with keys that JSON does not allow.
     ///
     /// # Errors
     ///

@@ -9,7 +9,9 @@
 //! * The writer's transactions fail if the draft was flagged, and are bound to the marker's
 //!   session.
 //!
-//! [`layout`](super::layout) describes the nodes, including the *pointer* and the *manifest*.
+//! The last transaction stores the *manifest* (the number of settings and their checksum) in the
+//! release's node, and sets the *pointer*, the node that names the current release.
+//! [`layout`](super::layout) describes the nodes.
 
 use bytes::Bytes;
 
@@ -38,16 +40,23 @@ use crate::{
     request::{Delete, Op, SetData, Version},
 };
 
+/// The version of a draft's node as it was created. Flagging it for deletion increments the
+/// version.
+const UNFLAGGED_VERSION: Version = Version::Exactly(0);
+
+/// A release that this client is writing. Dropping it deletes the marker.
 pub(super) struct Draft<'a> {
     store: &'a Store,
     pub(super) name: String,
+    /// The path of the release's node.
     release: String,
     /// The node that shows that a client is writing the release.
     marker: OwnNode,
 }
 
-/// A release that the server has refused to complete. Left alone, it could fill a quota, so that no
-/// publish succeeds and prunes it.
+/// A cleanup job that deletes the draft at this path, after the server has refused to complete it.
+/// The draft cannot wait for the prune that follows the next successful publish: it may fill a
+/// quota, and then no publish succeeds.
 struct RefusedDraft(String);
 
 impl Removable for RefusedDraft {
@@ -64,7 +73,8 @@ impl Removable for RefusedDraft {
 }
 
 impl<'a> Draft<'a> {
-    /// Writes all of a release except its manifest. The inner error is how the attempt has failed.
+    /// Writes all of a release except its manifest. Returns `Ok(Err(_))` for a failure that the
+    /// caller's retry loop handles: a timeout, a conflict or an expired session.
     pub(super) async fn begin(
         store: &'a Store,
         retries: &RetryLoop<'_>,
@@ -84,21 +94,22 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Completes the release and sets the pointer, if that is still in the state `before`. Returns
-    /// the draft after a conflict.
+    /// Completes the release and sets the pointer, if that is still in the state `before`. After a
+    /// conflict, also returns the draft, so that the caller can retry without writing it again.
     pub(super) async fn publish(
         self,
         retries: &RetryLoop<'_>,
         before: PriorState,
-        published: Bytes,
+        manifest: Bytes,
     ) -> Result<(WriteAttempt, Option<Self>), Error> {
-        let set = SetData { path: &self.release, data: published.into(), version: Version::Exactly(0) };
+        let set = SetData { path: &self.release, data: manifest.into(), version: UNFLAGGED_VERSION };
         let ops = [Op::SetData(set), Op::Delete(Delete { path: self.marker.path(), version: Version::Any })];
         let switch = Switch { before, name: &self.name, proof: Proof::Published, session: Some(self.marker.session()) };
         let switched = self.store.switch(retries, &switch, &ops).await;
         let attempt = switched.inspect_err(|error| self.discard_if_refused(error))?;
         match attempt {
             WriteAttempt::Conflict => return Ok((attempt, Some(self))),
+            // The transaction has deleted the marker, so its guard has nothing left to do.
             WriteAttempt::Applied(()) => self.marker.forget(),
             _ => {}
         }
@@ -111,6 +122,7 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Handles an error of `write`. Returns `Ok` if the caller's retry loop can deal with it.
     async fn failed(&self, retries: &RetryLoop<'_>, error: Error) -> Result<WriteAttempt, Error> {
         self.discard_if_refused(&error);
         match (&error, ErrorClass::of(&error)) {
@@ -124,6 +136,8 @@ impl<'a> Draft<'a> {
         }
     }
 
+    /// Creates the marker and the release's node, and then writes each batch of settings in one
+    /// transaction.
     async fn write(&self, batches: &[Vec<Part<'_>>]) -> Result<(), Error> {
         let store = self.store;
         let begin = || {
@@ -137,7 +151,7 @@ impl<'a> Draft<'a> {
         with_parents(ensure, || self.run_once(begin(), &self.release)).await?;
         for batch in batches {
             let Some((first, _)) = batch.first() else { continue };
-            let check = Op::Check { path: &self.release, version: Version::Exactly(0) };
+            let check = Op::Check { path: &self.release, version: UNFLAGGED_VERSION };
             let ops = core::iter::once(check).chain(batch.iter().map(|part| store.setting(part))).collect();
             self.run_once(ops, first).await?;
         }
@@ -155,6 +169,7 @@ impl<'a> Draft<'a> {
         };
         let find = || async { Ok(exists_now(client, session, proof).await?.map(|_| ())) };
         write_once(client, write, find).await?;
+        // Charge this one transaction to the budget that limits the average size of transactions.
         WriteBudget::new(client).settle(&ops, 1);
         Ok(())
     }

@@ -34,12 +34,13 @@ pub(super) struct Follower<C: ReleaseCodec> {
     pub(super) publisher: Publisher<Published<NamedRelease<C::Value>>>,
 }
 
-/// The result of following the pointer.
-enum Followed {
+/// The result of reading the release that the pointer names.
+enum ReadOutcome {
     Release(Arc<str>, Settings),
-    /// The pointer is invalid, or a node is too large to read. The task starts no back-off.
+    /// The pointer is invalid, or a node is too large to read. The task schedules no retry.
     Broken(CodecError),
-    /// Nodes of the release are missing or wrong. A copy of the tree may still be writing them.
+    /// Nodes of the release are missing or wrong. The task retries, because a tool that copies the
+    /// tree may still be writing them.
     Damaged(CodecError),
     /// The server refuses to show the release, perhaps only for now.
     Refused(ErrorCode),
@@ -47,6 +48,21 @@ enum Followed {
     MovedOn,
 }
 
+/// How the subscribers' view changes after a look at the pointer.
+enum ViewChange<T> {
+    /// Show this release.
+    Show(NamedRelease<T>),
+    /// Keep the last release, and report why the current one is unusable.
+    Reject(CodecError),
+    /// There is no pointer, so show no release.
+    Clear,
+    /// Nothing was read, so keep the release.
+    Keep,
+    /// The pointer has changed during the read. Its new release will be published in a moment.
+    Superseded,
+}
+
+/// The delays before a release is read again, after `Refused` and after `Damaged`.
 struct Backoffs {
     refused: Backoff,
     damaged: Backoff,
@@ -61,18 +77,19 @@ impl<C: ReleaseCodec> Follower<C> {
     pub(super) async fn run(self) {
         first! {
             () = self.publisher.unwanted() => {},
-            () = self.follow() => {},
+            () = self.watch_pointer() => {},
         }
     }
 
-    async fn follow(&self) {
+    async fn watch_pointer(&self) {
         let mut view = self.cache.current();
         let mut backoffs = Backoffs::FIRST;
         loop {
-            let Ok((newest, retry)) = self.publish_pointed(&view, &mut backoffs).await else { return };
+            let Ok((newest, retry)) = self.read_and_publish(&view, &mut backoffs).await else { return };
             if retry.is_none() {
                 backoffs = Backoffs::FIRST;
             }
+            // The pointer's state has changed during the read, so handle the new state at once.
             if newest.revision() != view.revision() || newest.is_stale != view.is_stale {
                 view = newest;
                 continue;
@@ -82,6 +99,7 @@ impl<C: ReleaseCodec> Follower<C> {
                 first! {
                     newer = changed => newer,
                     waited = retry => waited.map(|()| newest.clone()),
+                    // A caller of `ready` asks for a retry, or the client has new credentials.
                     () = self.cache.demand().next_attempt(&self.client) => Ok(newest.clone()),
                 }
             } else {
@@ -92,105 +110,116 @@ impl<C: ReleaseCodec> Follower<C> {
         }
     }
 
-    /// Publishes the release that a pointer names. Returns the newest pointer, and when to read
-    /// again: no watch reports that a release has become readable.
-    async fn publish_pointed(
+    /// Reads and publishes the release named by `view`, a snapshot of the pointer.
+    ///
+    /// Returns the newest snapshot of the pointer, and a timer if the read must be retried. The
+    /// timer is needed because no watch reports that a release has become readable.
+    async fn read_and_publish(
         &self,
         view: &NodeView,
         backoffs: &mut Backoffs,
     ) -> Result<(NodeView, Option<Sleep>), Error> {
         let known = self.publisher.view();
+        // An unchanged pointer needs no read. A rejected release is read again, but not while the
+        // snapshot is stale.
         let is_known = known.revision == view.revision() && (known.rejected.is_none() || view.is_stale);
         let Some(pointer) = view.data().filter(|_| !is_known) else {
             self.publish(view, view, None);
             return Ok((view.clone(), None));
         };
-        let mut following = pin!(self.read(view, pointer));
+        let mut reading = pin!(self.read(view, pointer));
         let mut newest = view.clone();
         loop {
             // If the pointer keeps changing, still finish each read that was started, so that
             // subscribers see a release.
             first! {
-                            followed = &mut following => {
-                                let retry = match followed {
-                                    Ok(Followed::Refused(_)) => Some(backoffs.refused.wait(&self.client)),
-                                    Ok(Followed::Damaged(_)) => Some(backoffs.damaged.wait(&self.client)),
-                                    _ => None,
-                                };
-                                self.publish(view, &newest, Some(followed?));
-            if retry.is_some() { self.cache.demand().note_failure(); }
-                                return Ok((newest, retry));
-                            },
-                            newer = self.cache.changed(&newest) => {
-                                newest = newer?;
-                                self.publisher.update(|published| {
-                                    let was_stale = std::mem::replace(&mut published.observed.is_stale, newest.is_stale);
-                                    was_stale != newest.is_stale
-                                });
-                            },
-                        }
+                outcome = &mut reading => {
+                    let retry = match outcome {
+                        Ok(ReadOutcome::Refused(_)) => Some(backoffs.refused.wait(&self.client)),
+                        Ok(ReadOutcome::Damaged(_)) => Some(backoffs.damaged.wait(&self.client)),
+                        _ => None,
+                    };
+                    self.publish(view, &newest, Some(outcome?));
+                    if retry.is_some() {
+                        // Wake the callers of `ready` that wait for the result of this read.
+                        self.cache.demand().note_failure();
+                    }
+                    return Ok((newest, retry));
+                },
+                newer = self.cache.changed(&newest) => {
+                    newest = newer?;
+                    self.publisher.update(|published| {
+                        let was_stale = std::mem::replace(&mut published.observed.is_stale, newest.is_stale);
+                        was_stale != newest.is_stale
+                    });
+                },
+            }
         }
     }
 
     /// Reads the release that a pointer names.
-    async fn read(&self, view: &NodeView, pointer: &[u8]) -> Result<Followed, Error> {
+    async fn read(&self, view: &NodeView, pointer: &[u8]) -> Result<ReadOutcome, Error> {
         let name = match layout::pointed(pointer) {
             Ok(name) => name,
-            Err(why) => return Ok(Followed::Broken(why)),
+            Err(why) => return Ok(ReadOutcome::Broken(why)),
         };
         match retry_in_any_session(&self.client, || self.read_once(view, name)).await {
-            Err(Error::Server(code)) => Ok(Followed::Refused(code)),
-            Err(error @ Error::ReplyTooLarge { .. }) => Ok(Followed::Broken(CodecError::new(error))),
-            followed => followed,
+            Err(Error::Server(code)) => Ok(ReadOutcome::Refused(code)),
+            Err(error @ Error::ReplyTooLarge { .. }) => Ok(ReadOutcome::Broken(CodecError::new(error))),
+            outcome => outcome,
         }
     }
 
-    async fn read_once(&self, view: &NodeView, name: &str) -> Result<Followed, Error> {
+    async fn read_once(&self, view: &NodeView, name: &str) -> Result<ReadOutcome, Error> {
         let why = match read::read(&self.client, &self.paths.release(name)).await? {
-            Ok(settings) => return Ok(Followed::Release(name.into(), settings)),
+            Ok(settings) => return Ok(ReadOutcome::Release(name.into(), settings)),
             Err(why) => why,
         };
         // The pointer may have changed since, and the release may have been deleted.
         match self.client.exists(&self.paths.current).resend().await {
-            Ok(Some(stat)) if Some(Revision::of(&stat)) == view.revision() => Ok(Followed::Damaged(why)),
-            Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => Ok(Followed::MovedOn),
+            Ok(Some(stat)) if Some(Revision::of(&stat)) == view.revision() => Ok(ReadOutcome::Damaged(why)),
+            Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => Ok(ReadOutcome::MovedOn),
             Err(error) => Err(error),
         }
     }
 
-    /// Publishes what was found at a pointer. `followed` is `None` if it is known already.
-    fn publish(&self, view: &NodeView, newest: &NodeView, followed: Option<Followed>) {
-        let is_forbidden = matches!(followed, Some(Followed::Refused(ErrorCode::NoAuth)));
-        let is_read = followed.is_some() || view.revision().is_none();
-        // Decode outside the lock. `Some(None)` means that the pointer has moved on.
-        let read = followed.map(|followed| match followed {
-            Followed::Release(name, settings) => {
-                Some(self.codec.read(&settings).map(|value| NamedRelease { name, value: Arc::new(value) }))
-            }
-            Followed::Broken(why) | Followed::Damaged(why) => Some(Err(why)),
-            Followed::Refused(code) => Some(Err(CodecError::new(code))),
-            Followed::MovedOn => None,
-        });
+    /// Updates the subscribers' view. `view` and `newest` are the pointer's snapshots from before
+    /// and after the read. `outcome` is `None` if no read was needed: the pointer is missing or
+    /// unchanged.
+    fn publish(&self, view: &NodeView, newest: &NodeView, outcome: Option<ReadOutcome>) {
+        let is_forbidden = matches!(outcome, Some(ReadOutcome::Refused(ErrorCode::NoAuth)));
+        let is_read = outcome.is_some() || view.revision().is_none();
+        // Decode before `update`, so that the codec does not run under the publisher's mutex.
+        let change = match outcome {
+            Some(ReadOutcome::Release(name, settings)) => match self.codec.read(&settings) {
+                Ok(value) => ViewChange::Show(NamedRelease { name, value: Arc::new(value) }),
+                Err(why) => ViewChange::Reject(why),
+            },
+            Some(ReadOutcome::Broken(why) | ReadOutcome::Damaged(why)) => ViewChange::Reject(why),
+            Some(ReadOutcome::Refused(code)) => ViewChange::Reject(CodecError::new(code)),
+            Some(ReadOutcome::MovedOn) => ViewChange::Superseded,
+            None if view.revision().is_none() => ViewChange::Clear,
+            None => ViewChange::Keep,
+        };
         // A damaged release is retried, so report it only once for each state of the pointer.
-        if matches!(read, Some(Some(Err(_)))) && self.publisher.view().revision != view.revision() {
+        if matches!(change, ViewChange::Reject(_)) && self.publisher.view().revision != view.revision() {
             Report::ValueRejected.emit(&self.client, &self.paths.current);
         }
         self.publisher.update(|published| {
             let observed = &mut published.observed;
             observed.is_stale = newest.is_stale || is_forbidden;
-            match read {
-                // The next pointer will be published in a moment.
-                Some(None) => return true,
-                Some(Some(Ok(release))) => {
+            match change {
+                ViewChange::Superseded => return true,
+                ViewChange::Show(release) => {
                     observed.value = Some(Arc::new(release));
                     observed.rejected = None;
                 }
-                Some(Some(Err(why))) => observed.rejected = Some(why),
-                None if view.revision().is_none() => {
+                ViewChange::Reject(why) => observed.rejected = Some(why),
+                ViewChange::Clear => {
                     observed.value = None;
                     observed.rejected = None;
                 }
-                None => {}
+                ViewChange::Keep => {}
             }
             observed.revision = view.revision();
             published.is_initialized |= view.is_initialized() && is_read && !is_forbidden;

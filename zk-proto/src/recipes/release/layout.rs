@@ -1,4 +1,5 @@
-//! The nodes in which [`ConfigReleases`](super::ConfigReleases) stores its releases.
+//! The nodes in which [`ConfigReleases`](super::ConfigReleases) stores its releases. Paths are on
+//! the left, and their data on the right:
 //!
 //! ```text
 //! <path>/current                                   0000000007-<32 hex> <32 hex>
@@ -51,7 +52,7 @@ impl Paths {
     }
 }
 
-/// Returns a name for the release after `names`.
+/// Returns a name for a new release, numbered one above the highest of the existing `names`.
 pub(super) fn next_name(names: &[String], guid: Guid) -> String {
     let last = names.iter().filter_map(|name| number(name)).max().unwrap_or_default();
     format!("{:010}-{}", last.saturating_add(1), guid.plain())
@@ -125,9 +126,9 @@ impl ReleaseState {
     }
 }
 
-/// Computes the checksum of settings: FNV-1a of 64 bits over the keys, in the order of their bytes,
-/// and their data, each preceded by its length as a big-endian number of eight bytes. It detects
-/// missing and damaged settings, but does not protect against forgery.
+/// Computes the checksum of settings: a 64-bit FNV-1a hash of each key and its data, in key order.
+/// Both are preceded by their length, as a big-endian `u64`. It detects missing and damaged
+/// settings, but does not protect against forgery.
 fn checksum(settings: &Settings) -> u64 {
     let mut sum = 0xCBF2_9CE4_8422_2325_u64;
     let mut add = |bytes: &[u8]| {
@@ -188,12 +189,13 @@ pub(super) fn key(name: &str) -> Option<String> {
 pub(super) type Part<'a> = (String, &'a Bytes);
 
 /// Divides the settings of a release into batches, each of which one transaction writes.
-/// A batch has at most so many `nodes`, whose `size`s add up to at most `limit`.
+/// A batch has at most `max_nodes` nodes, whose `size`s add up to at most `max_bytes`. A setting
+/// that exceeds these limits by itself gets its own batch.
 pub(super) fn batches<'a>(
     release: &str,
     settings: &'a Settings,
-    nodes: usize,
-    limit: usize,
+    max_nodes: usize,
+    max_bytes: usize,
     size: impl Fn(&Part<'_>) -> usize,
 ) -> Vec<Vec<Part<'a>>> {
     let mut batches = Vec::new();
@@ -202,7 +204,7 @@ pub(super) fn batches<'a>(
     for (key, data) in settings {
         let part = (child(release, &node_name(key)), data);
         let cost = size(&part);
-        if !batch.is_empty() && (batch.len() >= nodes || bytes + cost > limit) {
+        if !batch.is_empty() && (batch.len() >= max_nodes || bytes + cost > max_bytes) {
             batches.push(std::mem::take(&mut batch));
             bytes = 0;
         }
@@ -296,6 +298,8 @@ mod tests {
         let settings = |sizes: &[usize]| -> Settings {
             sizes.iter().enumerate().map(|(index, size)| (format!("{index:03}"), vec![0; *size].into())).collect()
         };
+        // The number of settings in each batch, with a limit of 1,000 bytes that includes the
+        // paths.
         let lengths = |sizes: &[usize], nodes| -> Vec<usize> {
             batches("/r", &settings(sizes), nodes, 1_000, |(path, data)| path.len() + data.len())
                 .iter()

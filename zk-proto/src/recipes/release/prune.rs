@@ -2,9 +2,12 @@
 //! (incomplete releases). [`layout`] describes the nodes, including the *pointer* to the current
 //! release.
 //!
-//! A release is first marked, in a transaction that fails if the pointer or the release was set
-//! since they were read. From then on, the release cannot become current, and its nodes can be
-//! deleted one by one.
+//! A release is first marked by setting its state to `Leaving`, in a transaction that fails if the
+//! pointer or the release was set since they were read. From then on, the release cannot become
+//! current, and its nodes can be deleted one by one.
+//!
+//! A draft's *marker* is a different thing: an ephemeral node that shows that its writer is alive.
+//! A draft without a marker is abandoned.
 
 use super::{
     layout::{self, ReleaseState},
@@ -34,11 +37,13 @@ const RETRIES: usize = 5;
 const CREATE_MARKER: usize = 2;
 
 impl Store {
-    /// Prunes after a publish. The next publish deletes what the server still refuses in the end.
+    /// Prunes after a publish. If the server refuses all retries, the old releases stay until the
+    /// next publish prunes again.
     pub(super) async fn prune_in_background(&self) {
         let mut backoff = Backoff::TREE;
         for retries_left in (0..=RETRIES).rev() {
-            if !self.prune().await.is_err_and(|error| is_refusal(&error)) || retries_left == 0 {
+            let was_refused = self.prune().await.is_err_and(|error| is_refusal(&error));
+            if !was_refused || retries_left == 0 {
                 return;
             }
             first! {
@@ -57,7 +62,7 @@ impl Store {
         let retries = RetryLoop::begin(&self.client, self.retry).await?;
         let mut deleted = 0;
         loop {
-            // Repeating this does no harm.
+            // Pruning is idempotent, so it simply starts over after a connection loss.
             match retries.in_time(self.prune_once(&mut deleted)).await {
                 Ok(Some(())) => return Ok(deleted),
                 Ok(None) => return Err(Error::TimedOut { sent: Sent::Perhaps }),
@@ -71,16 +76,17 @@ impl Store {
         // Read the pointer after the releases. A change between the two reads is seen here, and a
         // later one has increased the pointer's version.
         let Some(current) = Found::read(&self.client, &self.paths.current).await? else { return Ok(()) };
-        let pointed = layout::pointed(&current.data).unwrap_or_default();
-        let mut kept = 0;
+        let current_name = layout::pointed(&current.data).unwrap_or_default();
+        let mut published_seen = 0;
+        // Newest first, so that the newest `self.keep` published releases stay.
         for StoredRelease { name, found, .. } in releases.iter().rev() {
             let must_delete = match ReleaseState::read(&found.data) {
                 Some(ReleaseState::Published(_)) => {
-                    kept += 1;
-                    name != pointed && kept > self.keep && self.mark_for_deletion(name, found, &current).await?
+                    published_seen += 1;
+                    name != current_name && published_seen > self.keep && self.mark_for_deletion(name, found, &current).await?
                 }
-                Some(ReleaseState::Writing) => name != pointed && self.mark_for_deletion(name, found, &current).await?,
-                Some(ReleaseState::Leaving) => name != pointed,
+                Some(ReleaseState::Writing) => name != current_name && self.mark_for_deletion(name, found, &current).await?,
+                Some(ReleaseState::Leaving) => name != current_name,
                 // The node was not written by this recipe.
                 None => false,
             };
@@ -123,14 +129,17 @@ impl Store {
                         Err(error) => error,
                     }
                 }
+                // The pointer or the release has changed, or the draft's writer is alive.
                 ErrorCode::BadVersion | ErrorCode::NoNode | ErrorCode::NodeExists => return Ok(false),
                 code => Error::Server(code),
             };
             if failure.index != CREATE_MARKER || error.code() != Some(ErrorCode::QuotaExceeded) {
                 return Err(error);
             }
-            // The draft may be what fills the quota. Its marker was created with it and never comes
-            // back, so a read is proof enough. Retry without the marker's create and delete.
+            // A quota forbids creating the marker, perhaps because this very draft fills it. A
+            // writer creates its marker only once, together with the draft, so a read can also
+            // prove that the writer is gone. In that case, retry without the marker's create and
+            // delete.
             if behind_sync(self.client.sync(&marker), self.client.exists(&marker)).await?.is_some() {
                 return Ok(false);
             }

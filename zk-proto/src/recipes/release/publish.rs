@@ -37,11 +37,14 @@ impl Store {
         // because writing a large release again after each lost race would fill the server's heap.
         let mut last_draft: Option<(Draft<'_>, PriorState)> = None;
         loop {
+            // `Applied` means that the pointer is as expected. Other outcomes contain no value, so
+            // `map` only converts their type.
             let before = match self.check_pointer(&retries, expected).await? {
                 Outcome::Applied(before) => before,
                 other => return Ok(other.map(|_| String::new())),
             };
-            // If the pointer is as it was, the conflict was about the draft.
+            // Reuse the draft only if the pointer has changed. Otherwise the draft itself has
+            // caused the conflict, for example because it was pruned, and a new one is needed.
             let draft = last_draft.take().filter(|(_, tried)| before != Some(*tried)).map(|(draft, _)| draft);
             let name = match &draft {
                 Some(draft) => draft.name.clone(),
@@ -52,8 +55,10 @@ impl Store {
             };
             let batches = self.batches(&name, settings);
             let attempt = match (before, &batches[..]) {
+                // The pointer's parent was deleted just now. The next attempt creates it again.
                 (None, _) => WriteAttempt::Conflict,
                 (Some(before), [] | [_]) => self.publish_at_once(&retries, before, &name, &manifest, &batches).await?,
+                // Several batches: write them as a draft, and then set the pointer.
                 (Some(before), _) => {
                     let draft = match draft {
                         Some(draft) => Ok(draft),
@@ -80,8 +85,9 @@ impl Store {
         Ok(guid.map(|guid| layout::next_name(&names, guid)))
     }
 
-    /// Divides the settings of the release `name` into transactions. They take half of the budget,
-    /// which leaves room for the pointer and the manifest.
+    /// Divides the settings of the release `name` into transactions. Each batch uses at most half
+    /// of a transaction's size limit, which leaves room for the pointer and the manifest (the
+    /// number of settings and their checksum).
     fn batches<'a>(&self, name: &str, settings: &'a Settings) -> Vec<Vec<Part<'a>>> {
         let budget = WriteBudget::new(&self.client);
         let size = |part: &Part<'_>| budget.size(&self.setting(part));
@@ -105,6 +111,8 @@ impl Store {
         let switch = Switch { before, name, proof: Proof::Published, session: None };
         let attempt = self.switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {
+            // Charge this one transaction to the budget that limits the average size of
+            // transactions.
             WriteBudget::new(&self.client).settle(&ops, 1);
         }
         Ok(attempt)

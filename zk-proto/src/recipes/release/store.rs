@@ -90,7 +90,9 @@ pub(super) struct StoredRelease {
 
 /// How to set the pointer.
 pub(super) struct Switch<'a> {
+    /// The state that the pointer must still have.
     pub(super) before: PriorState,
+    /// The release that becomes current.
     pub(super) name: &'a str,
     pub(super) proof: Proof,
     /// The session to which the transaction is bound, if any.
@@ -117,14 +119,16 @@ impl Store {
             let found =
                 found.filter(|found| matches!(ReleaseState::read(&found.data), Some(ReleaseState::Published(_))));
             let Some(Found { data, stat }) = found else { return Ok(Outcome::NotApplied(Reason::Declined)) };
-            let Some(whole) = retries.retry_step(|| read(&self.client, &path)).await? else { return Ok(timed_out()) };
-            if whole.is_err() {
+            // Read all settings, so that a damaged release does not become current.
+            let Some(settings) = retries.retry_step(|| read(&self.client, &path)).await? else { return Ok(timed_out()) };
+            if settings.is_err() {
                 return Ok(Outcome::NotApplied(Reason::Declined));
             }
             // Set the release's node again, so that a client that is about to delete it as an old
             // one notices the change.
             let op = Op::SetData(SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) });
             let attempt = match before {
+                // The pointer's parent was deleted just now. The next attempt creates it again.
                 None => WriteAttempt::Conflict,
                 Some(before) => {
                     let switch = Switch { before, name, proof: Proof::Set(stat.version), session: None };
@@ -138,7 +142,8 @@ impl Store {
     }
 
     /// Checks that the pointer is in the expected state. If so, returns `Applied` with that state,
-    /// or with `None` if the pointer's parent is missing.
+    /// or with `None` if the pointer's parent is missing. `Applied` means only that the check has
+    /// passed. Any other outcome is the final result of the caller's operation.
     pub(super) async fn check_pointer(
         &self,
         retries: &RetryLoop<'_>,
@@ -146,11 +151,11 @@ impl Store {
     ) -> Result<Outcome<Option<PriorState>>, Error> {
         let client = &self.client;
         let current = &*self.paths.current;
-        for is_fresh in [false, true] {
+        for syncs_first in [false, true] {
             // The server may lag behind the leader. Before the caller is told that the pointer has
             // changed, sync and read again.
             let read = || async {
-                if is_fresh { Found::read_latest(client, current).await } else { Found::read(client, current).await }
+                if syncs_first { Found::read_latest(client, current).await } else { Found::read(client, current).await }
             };
             let Some(found) = retries.retry_step(read).await? else { return Ok(timed_out()) };
             if !expected.is_met_by(found.as_ref()) {
@@ -160,6 +165,8 @@ impl Store {
                 let before = PriorState::Present { created: found.stat.czxid, version: found.stat.version };
                 return Ok(Outcome::Applied(Some(before)));
             }
+            // There is no pointer yet. Record its parent's `Stat`: after a lost reply, that shows
+            // whether a child was created since.
             let parent = || async {
                 ensure_container(&self.client, &self.paths.releases, self.acl.as_deref()).await?;
                 self.client.exists(&self.paths.root).resend().await
@@ -170,10 +177,12 @@ impl Store {
         Ok(Outcome::NotApplied(Reason::Declined))
     }
 
+    /// Returns an operation that creates a node with the configured ACL.
     pub(super) fn create<'a>(&'a self, path: &'a str, data: Bytes, mode: CreateMode) -> Op<'a> {
         Op::Create(Create2 { mode, acl: self.acl.as_deref(), ..Create2::new(path, data) })
     }
 
+    /// Returns an operation that creates the node of one setting.
     pub(super) fn setting<'a>(&'a self, (path, data): &'a Part<'_>) -> Op<'a> {
         self.create(path, Bytes::clone(data), CreateMode::Persistent)
     }
@@ -199,6 +208,7 @@ impl Store {
         };
         loop {
             match conditional::write(&self.client, ResendEffect::Permanent, send, check).await? {
+                // Retry here, unless the transaction is bound to a session that has ended.
                 WriteAttempt::Retry if switch.session.is_none() || switch.session == self.client.session() => {}
                 attempt => return Ok(attempt),
             }
@@ -222,7 +232,8 @@ impl Store {
             }
         };
         let mut multi = ops.iter().cloned().fold(self.client.multi().op(set), |multi, op| multi.op(op));
-        // A resend fails at the draft's marker, unless the draft's session lives on.
+        // A resend need not be bound to the session. Its `ops` delete an ephemeral node of that
+        // session (see `draft`), so it fails anyway if the session has ended.
         if let Some(session) = switch.session.filter(|_| transmission == Transmission::First) {
             multi = multi.in_session(session);
         }
@@ -238,7 +249,8 @@ impl Store {
         }
         match &error {
             Error::TimedOut { .. } => Ok(WriteAttempt::TimedOut),
-            // A parent may have vanished, as every empty container does.
+            // Another client has written first, or the server has deleted a parent that was an
+            // empty container.
             Error::Multi(failure)
                 if matches!(failure.error, ErrorCode::BadVersion | ErrorCode::NodeExists | ErrorCode::NoNode) =>
             {
@@ -270,6 +282,7 @@ impl Store {
                 (Proof::Published | Proof::Set(_), _) => {}
             }
         }
+        // The release's node proves nothing, so decide by the pointer, whose data is unique.
         let parent = match switch.before {
             PriorState::Absent(_) => self.client.exists(&self.paths.root).resend().await?,
             PriorState::Present { .. } => None,

@@ -197,7 +197,7 @@ impl RwLock {
     /// Acquires the lock for writing if no other contender holds it or waits for it. Returns `None`
     /// otherwise. The call still waits for a connection.
     ///
-    /// Concurrent tries affect each other as in [`Lock::try_acquire`](super::Lock::try_acquire).
+    /// Concurrent calls affect each other as in [`Lock::try_acquire`](super::Lock::try_acquire).
     ///
     /// # Errors
     ///
@@ -236,14 +236,14 @@ impl RwLock {
     }
 
     fn readers(&self) -> ContenderQueue {
-        self.with(self.layout.readers())
+        self.queue_with_names(self.layout.readers())
     }
 
     fn writers(&self) -> ContenderQueue {
-        self.with(self.layout.writers())
+        self.queue_with_names(self.layout.writers())
     }
 
-    fn with(&self, names: Names) -> ContenderQueue {
+    fn queue_with_names(&self, names: Names) -> ContenderQueue {
         ContenderQueue { names, ..self.contenders.clone() }
     }
 }

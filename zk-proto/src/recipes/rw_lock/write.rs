@@ -50,9 +50,11 @@ impl WriteGuard {
         client.limit_call(self.downgrade_unlimited()).await
     }
 
+    /// Like `downgrade`, but without the client's request timeout.
     async fn downgrade_unlimited(self) -> Result<LockGuard, Error> {
         let Self { guard, readers } = self;
         let number = guard.number();
+        // `write` and `read` own the two nodes, and delete them if this call fails or is dropped.
         let write = guard.into_own();
         let prefix = (readers.names.prefix)(tagged_name(&readers.client, write.session(), &readers.path));
         let name = number.map(|number| format!("{prefix}{}", number.for_successor()));
@@ -71,6 +73,7 @@ impl WriteGuard {
             // If the reply was lost, the next attempt reveals whether this attempt was applied.
             recover_in_session(&readers.client, error).await?;
         }
+        // The transaction has deleted the writer's node.
         write.forget();
         Ok(LockGuard::new(read, readers.names))
     }

@@ -37,7 +37,8 @@ pub enum SemaphoreLayout {
 
 impl SemaphoreLayout {
     /// Returns the rule that decides whether a lease granted under `max` is still valid, for
-    /// example after a restore.
+    /// example after the servers were restored from a backup: fewer than `max` lease nodes may be
+    /// ahead of it.
     ///
     /// Only Curator's layout needs a rule. There, a waiter creates its lease nodes in advance, so a
     /// backup can contain more than `max` of them.

@@ -61,6 +61,8 @@ impl Maximum {
                 Err(Error::Server(ErrorCode::NoNode)) => {}
                 Err(error) => return Err(error.into()),
             }
+            // Only `exists` can watch a missing node. If the node was created meanwhile, read
+            // again.
             let (stat, watcher) = client.exists(path).watch().in_session(session).resend().await?;
             if stat.is_none() {
                 return Ok((0, Some(CheckedWatcher::of_data(client, path, None, watcher))));
@@ -83,6 +85,7 @@ mod tests {
 
     #[test]
     fn a_count_has_four_bytes_and_a_negative_one_means_zero() {
+        // `Err` contains the data length that the error must report.
         for (data, expected) in [
             (&[0, 0, 0, 7][..], Ok(7)),
             (&[0x7F, 0xFF, 0xFF, 0xFF], Ok(i32::MAX.unsigned_abs())),

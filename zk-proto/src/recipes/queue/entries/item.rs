@@ -83,7 +83,8 @@ impl Item {
         &self.raw
     }
 
-    /// Notes that the same data was written again, which increments the version.
+    /// Returns the item with its version incremented. Call it after rewriting the node with the
+    /// same data, which is how a work queue counts claims.
     pub(crate) fn set_again(mut self) -> Self {
         self.version = self.version.wrapping_add(1);
         self
@@ -222,7 +223,7 @@ mod tests {
         assert_eq!((empty.parts().len(), empty.data().len()), (0, 0));
     }
 
-    /// As Curator 5.4 writes `hello`.
+    /// The item `hello`, as Curator 5.4 encodes it.
     const HELLO: &[u8] = b"\x00\x01\x00\x01\x01\x00\x00\x00\x05hello\x02";
 
     #[test]

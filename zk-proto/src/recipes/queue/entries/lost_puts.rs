@@ -57,7 +57,8 @@ impl Store {
     /// Returns the request that another put has made since the last disconnect, or starts one.
     fn list_since_last_disconnect(&self) -> SharedList {
         let session = self.client.session();
-        // No `with_remedy`: nothing is written here. The handle is only compared.
+        // No `with_remedy`: that helper creates a tracker for a write, and nothing is written here.
+        // The tracker serves only to detect a disconnect.
         let disconnect_mark = LateWriteTracker::begin(&self.client);
         Registry::<SharedList>::at(&self.client, &self.path)
             .find(|list| list.session == session && list.disconnect_mark == disconnect_mark)

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::{code::CreateMode, recipes::contention::Number};
 
 /// The default priority of kazoo's queues.
-const KAZOO_DEFAULT: i64 = 100;
+const KAZOO_DEFAULT_PRIORITY: i64 = 100;
 
 /// The length of a UUID with dashes.
 const GUID_LENGTH: usize = 36;
@@ -68,7 +68,7 @@ impl NameFormat {
             Self::Native => format!("e-{guid}-"),
             Self::NativePriority => format!("e-{}-{guid}-", format_priority(rank(0))),
             Self::Simple => "qn-".to_string(),
-            Self::Kazoo => format!("entry-{:03}-", rank(KAZOO_DEFAULT).clamp(0, 999)),
+            Self::Kazoo => format!("entry-{:03}-", rank(KAZOO_DEFAULT_PRIORITY).clamp(0, 999)),
             Self::Curator => "queue-".to_string(),
             Self::CuratorPriority => format!("queue-{}", format_priority(rank(0))),
             Self::Delay => format!("queue-|{:08X}|", rank(0).max(0)),
@@ -181,7 +181,7 @@ pub(crate) fn escape_id(id: &str) -> Cow<'_, str> {
 }
 
 /// Writes a priority so that it sorts as text: a digit for the sign, and the number in two's
-/// complement.
+/// complement. For example, −1 is `0FFFFFFFF`, and 5 is `100000005`.
 fn format_priority(priority: i64) -> String {
     let priority = i32::try_from(priority).unwrap_or(if priority < 0 { i32::MIN } else { i32::MAX });
     format!("{}{priority:08X}", u8::from(priority >= 0))
@@ -197,6 +197,7 @@ fn parse_priority(text: &str) -> Option<i64> {
 }
 
 fn parse_hex(text: &str) -> Option<i64> {
+    // `from_str_radix` alone would also accept a sign.
     let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
     i64::from_str_radix(text, 16).ok().filter(|_| is_hex)
 }
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_without_a_label_gets_the_default_one() {
+    fn labels_are_defaulted_clamped_or_escaped_to_suit_the_format() {
         struct Case<'a> {
             name_format: NameFormat,
             label: Label<'a>,
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn lower_priorities_and_earlier_times_come_first_then_lower_numbers() {
+    fn lower_priorities_and_earlier_times_come_first() {
         let named = |name_format: NameFormat, rank, number| name_format.prefix(Label::Rank(rank), GUID) + number;
         for name_format in [NameFormat::NativePriority, NameFormat::CuratorPriority] {
             let ranks = [i64::from(i32::MIN), -1, 0, 5, i64::from(i32::MAX)];
@@ -330,7 +331,8 @@ mod tests {
             let order: Vec<_> = name_format.in_order(reversed).iter().map(|entry| entry.name).collect();
             assert_eq!(order, expected);
         }
-        // These have different lengths, and are compared as numbers.
+        // These times have eight and nine digits, so sorting them as text would give the wrong
+        // order.
         let early = named(NameFormat::Delay, 0xFFFF_FFFF, "0000000009");
         let late = named(NameFormat::Delay, 1 << 32, "0000000001");
         let order = NameFormat::Delay.in_order([late.as_str(), "config", early.as_str()].into_iter());
@@ -341,7 +343,8 @@ mod tests {
     fn a_counter_past_its_end_sorts_after_earlier_numbers() {
         let names = ["qn--2147483648", "qn-2147483647", "qn-2147483646"];
         let order: Vec<_> = NameFormat::Simple.in_order(names.into_iter()).iter().map(|entry| entry.name).collect();
-        // The other two have the same number, so their order is lost.
+        // `i32::MAX` and the wrapped, negative number both mean that the counter is exhausted. They
+        // compare as equal, and so keep the order of the input.
         assert_eq!(order, ["qn-2147483646", "qn--2147483648", "qn-2147483647"]);
     }
 }

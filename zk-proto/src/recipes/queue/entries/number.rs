@@ -1,9 +1,10 @@
 //! Skips sequence numbers that are in use.
 //!
-//! An entry that is put back keeps its old name, such as `qn-0000000007`. If the queue's node was
-//! deleted and created again meanwhile, its sequence counter has restarted at zero. When the
-//! counter reaches 7, every put would fail with `NodeExists` until a consumer takes the old entry.
-//! So the client advances the counter past that number.
+//! A cancelled take recreates the queue entry that it has deleted. That entry keeps its old name,
+//! such as `qn-0000000007`. If the queue's node was deleted and created again meanwhile, its
+//! sequence counter has restarted at zero. When the counter reaches 7, every put would fail with
+//! `NodeExists` until a consumer takes the old entry. So the client advances the counter past that
+//! number.
 
 use crate::{
     client::Call,
@@ -27,8 +28,8 @@ pub(crate) fn skip_numbers<'a, T>(
 pub(crate) fn is_counter_exhausted(parent: &Stat, more: usize) -> bool {
     // The `cversion` that clients see also counts deletions, and wraps. It is creates plus deletes,
     // and `num_children` is creates minus deletes, so their sum is twice the counter.
-    let changes = parent.cversion.wrapping_add(parent.num_children);
-    let next = u32::from_be_bytes(changes.to_be_bytes()) / 2;
+    let twice_counter = parent.cversion.wrapping_add(parent.num_children);
+    let next = u32::from_be_bytes(twice_counter.to_be_bytes()) / 2;
     let left = i32::MAX.unsigned_abs().saturating_sub(next);
     usize::try_from(left).is_ok_and(|left| left <= more)
 }
@@ -38,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_skipped_until_the_counter_is_at_its_end() {
+    fn the_counter_is_exhausted_when_it_would_reach_i32_max() {
         struct Case {
             created: i32,
             children: i32,

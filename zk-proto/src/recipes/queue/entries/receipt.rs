@@ -4,6 +4,10 @@
 //! applied: any consumer may have taken a missing entry. So such a transaction also creates a
 //! receipt, a node with a unique name. The receipt is ephemeral, so the server deletes it even if
 //! the client dies.
+//!
+//! A [`Receipt`] value is a guard that deletes this node in the background. If a take is cancelled
+//! after it has deleted an *entry* (the node of an item), the guard also recreates the entry. This
+//! is called *putting it back*.
 
 use std::sync::Arc;
 
@@ -30,7 +34,7 @@ use crate::{
     request::{Create2, Op},
 };
 
-/// How many numbers that are in use the client skips before it gives up putting an entry back.
+/// How many occupied sequence numbers `put_back` skips before it gives up.
 const MAX_SKIPPED_NUMBERS: usize = 16;
 
 /// What happens when a receipt is dropped.
@@ -65,6 +69,7 @@ pub(crate) struct Receipt {
     client: Client,
     session: SessionId,
     path: String,
+    /// Tells whether a stalled server may still deliver the transaction after its reply was lost.
     write: LateWriteTracker,
     pub(crate) on_drop: OnDrop,
 }
@@ -72,8 +77,9 @@ pub(crate) struct Receipt {
 impl Receipt {
     /// Prepares a receipt. Sends nothing.
     pub(crate) fn new(client: &Client, session: SessionId, parent: &str, guid: &str, on_drop: OnDrop) -> Self {
-        // No `with_remedy`: the receipt's `Drop` needs the handle, also if the caller's future is
-        // dropped while the transaction is in flight.
+        // No `with_remedy`: that helper provides the tracker only after the reply. The receipt's
+        // `Drop` needs it even if the caller's future is dropped while the transaction is in
+        // flight.
         let write = LateWriteTracker::begin(client);
         Self { client: client.clone(), session, path: child(parent, guid), write, on_drop }
     }
@@ -91,7 +97,9 @@ impl Receipt {
         create_removable(&self.client, Op::Create(Create2::new(&self.path, b"").mode(CreateMode::Ephemeral)))
     }
 
-    /// Returns whether a lost transaction with this receipt was applied. May resend it: see
+    /// Returns whether a lost transaction with this receipt was applied. If the receipt is missing
+    /// but the transaction may still arrive, calls `resend`, so that the late copy fails.
+    /// `fix_failure` gets the error of a failed resend, and returns whether to resend again. See
     /// [`LateWriteTracker::resend_with_receipt`].
     ///
     /// # Errors
@@ -129,8 +137,9 @@ impl Drop for Receipt {
     }
 }
 
-/// A receipt that is deleted together with putting its entry back. When the session has ended, the
-/// client cannot find out whether the entry was deleted.
+/// A cleanup job that recreates `entry` and deletes `receipt` in one transaction. It needs the
+/// receipt's session: once that has ended, the client cannot find out whether the entry was
+/// deleted.
 #[derive(Clone)]
 struct PutBack {
     receipt: String,
@@ -154,7 +163,8 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &En
     let mut skipped = 0;
     let queue = path::parent(&entry.path).unwrap_or("/");
     let temporary_child = format!("{}-placeholder", entry.path);
-    // A digest that the server has masked cannot be copied, so this consumer gets its permissions.
+    // Servers mask the digests in an ACL for clients without `ADMIN`, so those cannot be copied.
+    // Grant their permissions to this consumer instead, through the `auth` scheme.
     let usable = |acl_entry: &Acl| if is_hidden(acl_entry) { Acl::creator(acl_entry.perms) } else { acl_entry.clone() };
     let is_creator = |acl_entry: &Acl| has_scheme(acl_entry, "auth");
     let mut acl: Option<Vec<_>> = entry.acl.as_ref().map(|acl| acl.iter().map(usable).collect());
@@ -171,13 +181,16 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &En
             Err(error) if error.code() == Some(ErrorCode::NoNode) => {
                 ensure_path_as(client, queue, entry.parent_acl.as_deref(), entry.parent_mode).await?;
             }
-            // The consumer has no identity, and reads by its address.
+            // The `auth` scheme is invalid for a consumer that has not authenticated, such as one
+            // admitted by its IP address. Retry without those ACL entries.
             Err(error) if error.code() == Some(ErrorCode::InvalidAcl) && acl.iter().flatten().any(is_creator) => {
                 acl.iter_mut().for_each(|acl| acl.retain(|acl_entry| !is_creator(acl_entry)));
             }
+            // The old name is taken, so let the server choose a new sequence number.
             Err(error) if error.code() == Some(ErrorCode::NodeExists) && !mode.is_sequential() => {
                 mode = CreateMode::PersistentSequential;
             }
+            // That number is taken too. Skip it by creating and deleting `temporary_child`.
             Err(error) if error.code() == Some(ErrorCode::NodeExists) && skipped < MAX_SKIPPED_NUMBERS => skipped += 1,
             outcome => return outcome.map(|_| ()),
         }

@@ -85,6 +85,8 @@ pub(super) fn millis(time: SystemTime) -> i64 {
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
+/// Returns the time from `now` to `due`, which is in milliseconds since 1970. Zero if it has
+/// passed.
 fn until(due: i64, now: SystemTime) -> Duration {
     Duration::from_millis(u64::try_from(due.saturating_sub(millis(now))).unwrap_or(0))
 }
@@ -97,7 +99,8 @@ enum Search {
     /// There is no entry, or none is due before `until_due` has passed.
     Nothing {
         until_due: Option<Duration>,
-        /// How many entries had been added to the kept list by then.
+        /// The kept list's count of added entries. The take waits for it to change. Without a kept
+        /// list, it is 0 and unused.
         arrivals: u64,
     },
     TimedOut,
@@ -113,11 +116,13 @@ impl Store {
         Box::pin(self.take_or_wait(options, wait_limit))
     }
 
+    /// The body of `take`. Each `wait_limit.wait_for` returns `None` when the caller's time is up.
     async fn take_or_wait(&self, options: &TakeOptions, mut wait_limit: WaitLimit) -> Result<Option<Taken>, Error> {
         let consumer_lock = match &options.consumer_lock {
             Some(lock) => match wait_limit.wait_for(lock.acquire()).await? {
-                // Continue without the lock, which only spares other consumers a wake-up. A queue
-                // at its quota shrinks only if consumers take from it, and waiting needs no write.
+                // Continue without the lock, which only spares other consumers a wake-up. Failing
+                // would keep consumers from draining a queue that is at its quota, and from waiting
+                // for an item on a read-only server.
                 Some(Err(Error::Server(ErrorCode::QuotaExceeded | ErrorCode::NotReadOnly))) => None,
                 Some(guard) => Some(guard?),
                 None => return Ok(None),
@@ -126,6 +131,7 @@ impl Store {
         };
         let taken = loop {
             let Some(keeps_list) = wait_limit.wait_for(self.start_or_reuse_kept_list()).await? else { return Ok(None) };
+            // A long queue: take from the kept list, or wait until it changes.
             if keeps_list? {
                 match self.take_from_kept_list(options, &mut wait_limit).await? {
                     Search::Taken(taken) => break taken,
@@ -144,6 +150,7 @@ impl Store {
                 }
                 continue;
             }
+            // A short queue: list it, and take from that list or wait for its watch.
             let list = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
             let Some(listed) = wait_limit.wait_for(list).await? else { return Ok(None) };
             let (session, WatchedChildren { names, mut watcher }) = listed?;
@@ -225,10 +232,10 @@ impl Store {
 
     /// Takes an entry from the kept list: the client's cached list of a long queue.
     async fn take_from_kept_list(&self, options: &TakeOptions, wait_limit: &mut WaitLimit) -> Result<Search, Error> {
-        // The kept list may lack an entry that was put just before this take. It is up to date
-        // after the take's first reply, so the first choice is checked again then. With `among`,
-        // the order is approximate, and no check is needed.
-        let mut is_up_to_date = options.among > 1;
+        // The event for an entry that was put just before this take may not have arrived yet. It
+        // arrives before the reply to the take's first read, so the first choice is checked again
+        // after that read. With `among`, the order is approximate, and no check is needed.
+        let mut is_first_choice = true;
         loop {
             let chosen = match self.choose_from_kept_list(options.among, |entry| options.until_due(entry)) {
                 Choice::Entry(chosen) => chosen,
@@ -237,9 +244,9 @@ impl Store {
                 }
                 Choice::NoList => return Ok(Search::Stale),
             };
-            let was_up_to_date = is_up_to_date;
-            is_up_to_date = true;
-            let is_overtaken = || !was_up_to_date && chosen.is_overtaken();
+            let must_recheck = is_first_choice && options.among <= 1;
+            is_first_choice = false;
+            let is_overtaken = || must_recheck && chosen.is_overtaken();
             match self.take_entry(chosen.session(), chosen.name(), wait_limit, is_overtaken).await {
                 Ok(TakeOutcome::Ours(item)) => {
                     chosen.mark_gone();

@@ -9,8 +9,8 @@
 //! at once. The other workers get their turn only if those winners are busy, gone or hung.
 //!
 //! For example, a worker needs 4 ms to list the queue and send a claim, and another worker wins.
-//! The loser's maximum delay becomes 96 ms. After a second such loss it is 288 ms, and after a
-//! third it reaches the limit of 500 ms.
+//! The loser's maximum delay becomes 24 × 4 = 96 ms (see `LOST_RACE_FACTOR`). After a second such
+//! loss it is 2 × 96 + 96 = 288 ms, and after a third it reaches the limit of 500 ms.
 
 use core::time::Duration;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -20,8 +20,8 @@ use crate::{
     recipes::queue::entries::random::random_below,
 };
 
-/// A lost race adds this many times the duration of the attempt to the maximum delay. That spreads
-/// 100 losers so that about four of them try at the same time.
+/// A lost race adds this many times the duration of the attempt to the maximum delay. If 100 losers
+/// spread their attempts over 24 such durations, about four of them overlap.
 const LOST_RACE_FACTOR: u32 = 24;
 
 /// The limit of the maximum delay, and so the longest time that the back-off can delay an item.

@@ -4,6 +4,12 @@
 //! All workers use the same name, so only one of them can create the node. The claim's data is a
 //! unique token, by which a worker recognizes its own claim after a lost reply. The node's session
 //! is not enough for that, because several workers may share a client.
+//!
+//! If the queue limits deliveries (`divert_after`), claims are *counted*: each one rewrites the
+//! entry's data unchanged, so the entry's version is the number of its claims.
+//!
+//! [`ClaimTarget::claim`] is the usual path. `adopt` completes a claim that a batch of transactions
+//! has created, and `count` counts a claim after it was won.
 
 use crate::{
     SessionId, Zxid,
@@ -48,10 +54,12 @@ enum Created {
     /// The transaction with this zxid has created the claim. Also holds the item, if it was read
     /// afterwards.
     Done(Zxid, Option<Item>),
+    /// The entry cannot be claimed, for this reason. Never `Claimed::Ours`.
     Refused(Claimed),
 }
 
 impl Created {
+    /// For a claim that a search has found by its token, for example after a lost reply.
     fn found(created: Zxid) -> Self {
         Self::Done(created, None)
     }
@@ -78,7 +86,9 @@ pub(super) struct ClaimTarget<'a> {
     pub(super) counted: Option<Item>,
     /// Whether the claim will probably fail, so that the entry is read only after it has succeeded.
     pub(super) is_contested: bool,
+    /// The path of the entry.
     entry: String,
+    /// The path of the claim.
     claim: String,
 }
 
@@ -138,6 +148,7 @@ impl<'a> ClaimTarget<'a> {
         match own.create(create, find).await? {
             Created::Done(created, item) => self.complete(own, created, item).await,
             Created::Refused(claimed) => {
+                // No claim was created, so the guard has nothing to delete.
                 own.forget();
                 Ok(claimed)
             }
@@ -180,6 +191,7 @@ impl<'a> ClaimTarget<'a> {
             let claim = retry_in_session(client, || client.exists(&self.claim).in_session(session)).await?;
             Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == own.created()))
         };
+        // The item with its new version, or `None` if the claim or the entry is gone.
         let counted = match join(retry_in_session(client, set), has_lasted()).await {
             (Ok(_), has_lasted) => has_lasted?.then(|| item.set_again()),
             // An earlier attempt of this write may have been applied, and its reply lost.
@@ -196,18 +208,25 @@ impl<'a> ClaimTarget<'a> {
         }
     }
 
-    /// Creates the claim. Returns `None` when it is unknown which transaction has created it.
+    /// Creates the claim. Returns `None` if that has succeeded but no reply has shown the claim's
+    /// zxid. The caller then searches for the claim.
     async fn create(&self) -> Result<Option<Created>, Error> {
         let (written, read_back) = join(self.transaction().into_future(), self.read()).await;
         let results = match written {
             Ok(results) => results,
-            Err(error) => return why_unclaimable(&error).map(|claimed| Some(Created::Refused(claimed))).ok_or(error),
+            Err(error) => {
+                let Some(reason) = why_unclaimable(&error) else { return Err(error) };
+                return Ok(Some(Created::Refused(reason)));
+            }
         };
         Ok(zxid_of(&results).or(read_back.created).map(|created| Created::Done(created, read_back.item)))
     }
 
-    /// Reads the claim and the entry, unless claims are counted. The server executes the requests
-    /// of a session in order, so these show a claim that was sent before them and has succeeded.
+    /// Reads the claim's zxid, and the entry unless it is contested. The server executes the
+    /// requests of a session in order, so these reads see a claim that was sent just before them.
+    ///
+    /// A counted claim needs neither read: the entry was read before, and its write returns the
+    /// zxid.
     async fn read(&self) -> ReadBack {
         if self.counted.is_some() {
             return ReadBack::default();

@@ -3,7 +3,7 @@
 //! [`claim`](super::claim) has the requests that create a claim. This module applies the queue's
 //! [`divert_after`](WorkQueue::divert_after) setting to them. With `divert_after(3)`, for example,
 //! each claim increments the entry's version, and the worker that makes the fourth claim moves the
-//! item to the dead letters instead of delivering it.
+//! item to a separate queue, the *dead letters*, instead of delivering it.
 
 use super::{
     Delivery, WorkQueue,
@@ -61,8 +61,8 @@ impl WorkQueue {
                 Some(Delivery::new(self.store.clone(), *item, guard, self.counts_claims(), offers))
             }
             Claimed::Gone => {
-                // The event may never come: servers withhold it if the client may not read the
-                // node.
+                // Do not wait for the `NodeDeleted` event to update the kept list: servers withhold
+                // it if the client may not read the node.
                 self.store.backlog.remove_entry(name);
                 None
             }

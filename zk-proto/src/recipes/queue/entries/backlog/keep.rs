@@ -93,7 +93,8 @@ impl Store {
         Ok(is_kept)
     }
 
-    /// Returns whether a list of this length is above half the threshold (step 4).
+    /// Returns whether a list of this length is above half the threshold (step 4 in the module
+    /// docs).
     fn is_worth_keeping(&self, entries: usize) -> bool {
         entries > self.keep_list_above / 2
     }
@@ -182,7 +183,7 @@ impl Store {
         let listed_cversion = list.reported_cversion;
 
         let mut state = self.backlog.lock();
-        // The generation keeps an entry chosen from an earlier list from returning to this one.
+        // A dropped `Chosen` reinserts its entry, but only into the list of its own generation.
         state.last_generation += 1;
         list.generation = state.last_generation;
         // A concurrent take may have installed a list meanwhile.

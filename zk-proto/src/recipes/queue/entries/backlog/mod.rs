@@ -6,8 +6,8 @@
 //! reply, the kept list is therefore as current as a child list that was requested at the same
 //! time.
 //!
-//! A short queue is listed for each take, which is cheap and needs no watch events. So is any queue
-//! on a server before 3.6, which has no recursive watches.
+//! A short queue is listed for each take, which is cheap and needs no watch events. Servers before
+//! 3.6 have no recursive watches, so there every take lists the queue.
 //!
 //! This module holds the list and applies events to it. [`keep`] starts and drops it.
 
@@ -44,8 +44,8 @@ pub(crate) const DEFAULT_KEEP_LIST_ABOVE: usize = 100;
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     state: Mutex<State>,
-    /// The tasks that wait for a new entry. A watcher has only one waker, so this one wakes them
-    /// all.
+    /// The tasks that wait for a new entry. A `Watcher` stores only one waker, so it is given this
+    /// set, which wakes all of the tasks.
     waiters: Arc<Wakers>,
 }
 
@@ -73,7 +73,8 @@ struct KeptList {
     watcher: Watcher,
     path: Arc<str>,
     name_format: NameFormat,
-    /// Entries are sorted by the distance of their sequence numbers from this one.
+    /// Sequence numbers can wrap, so entries are sorted by their distance from this number, which
+    /// is that of an arbitrary entry.
     reference_number: Option<Number>,
     entries: BTreeSet<EntryKey>,
     /// The same entries by their ids, if the names contain ids.
@@ -105,6 +106,7 @@ pub(crate) enum Choice {
     /// No entry is due yet.
     NotDue {
         until_due: Duration,
+        /// The list's count of added entries. Pass it to `Backlog::changed` to wait for another.
         arrivals: u64,
     },
     Entry(Chosen),
@@ -118,6 +120,7 @@ pub(crate) struct Chosen {
     backlog: Arc<Backlog>,
     generation: u64,
     session: SessionId,
+    /// `None` only after `mark_gone`, so that `drop` has nothing to reinsert.
     key: Option<EntryKey>,
 }
 
@@ -130,7 +133,8 @@ impl Chosen {
         self.key.as_ref().map_or("", |key| &key.name)
     }
 
-    /// Returns whether another entry now comes before this one.
+    /// Returns whether another entry now comes before this one. Also returns true if the kept list
+    /// is empty, or was dropped or replaced, so that the caller chooses again.
     pub(crate) fn is_overtaken(&self) -> bool {
         let is_overtaken =
             |list: &mut KeptList| list.generation != self.generation || list.entries.first() < self.key.as_ref();
@@ -187,6 +191,7 @@ impl KeptList {
 
     /// Returns the names of the entries with an id, in the order in which they are taken.
     fn with_id(&self, id: &str) -> Vec<Arc<str>> {
+        // The smallest possible key, so that the range begins at the first entry with this id.
         let first = EntryKey { rank: i64::MIN, distance: i32::MIN, name: "".into() };
         let from_first = self.by_id.range((id.into(), first)..);
         from_first.take_while(|(found, _)| **found == *id).map(|(_, key)| key.name.clone()).collect()
@@ -196,6 +201,7 @@ impl KeptList {
     fn apply(&mut self, event: &WatchedEvent) -> bool {
         let is_the_queue = *event.path == *self.path;
         match event.kind {
+            // Events may have been missed, for example during a disconnect.
             WatchedEventKind::Resync => false,
             // The sequence numbers restart at zero, so names may repeat.
             WatchedEventKind::NodeDeleted if is_the_queue => false,
@@ -244,11 +250,17 @@ impl Backlog {
             let list = state.list.as_mut()?;
             let waker = Waker::from(self.waiters.clone());
             let mut cx = Context::from_waker(&waker);
+            // Drain the watcher. The list is outdated if an event invalidates it or the watch ends.
             let mut is_unsupported = false;
             let is_current = loop {
                 match Pin::new(&mut list.watcher).poll_next(&mut cx) {
                     Poll::Pending => break true,
-                    Poll::Ready(Some(Ok(event))) if list.apply(&event) => {}
+                    Poll::Ready(Some(Ok(event))) => {
+                        let is_complete = list.apply(&event);
+                        if !is_complete {
+                            break false;
+                        }
+                    }
                     Poll::Ready(Some(Err(WatchEnd::Unsupported))) => {
                         is_unsupported = true;
                         break false;
@@ -319,6 +331,7 @@ impl Backlog {
     fn drop_list_if_outdated(&self, now: Option<Stat>) {
         let Some(was_used) = self.lock().list.as_ref().map(|list| list.is_used) else { return };
         let is_complete = self.with_list(|list| {
+            // `with_list` has marked the list as used, but this check must not keep it alive.
             list.is_used = was_used;
             now.is_some_and(|now| now.cversion.wrapping_sub(list.reported_cversion) <= 0)
         });

@@ -1,6 +1,7 @@
 //! Finds out what the transaction that finishes an item has done, after its reply was lost.
 //!
-//! The transaction deletes both the item and the claim, so reading the two usually tells:
+//! The transaction deletes both the item and the worker's *claim*, the ephemeral node that reserves
+//! the item. So reading the two usually tells:
 //!
 //! | claim | item | conclusion |
 //! |---|---|---|
@@ -60,7 +61,8 @@ impl ClaimedItem<'_> {
         if !has_lost_reply || matches!(result, Ok(Settled::Done | Settled::Gone)) {
             return result;
         }
-        // If the item still exists, no copy was applied. If the claim is lost too, none can be.
+        // If the item still exists, no copy of the transaction was applied. If the claim is lost
+        // too, a late copy will fail its check of the claim.
         let is_claim_lost = matches!(result, Ok(Settled::ClaimLost));
         let is_ruled_out = || async move { is_claim_lost && self.store.entry_exists(self.item).await == Ok(true) };
         // Unless a server has stalled, this returns true at once, without calling `is_ruled_out`.
