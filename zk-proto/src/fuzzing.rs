@@ -70,9 +70,11 @@ enum Kind {
     CheckWatches(Path, WatcherType),
     RemoveWatches(Path, WatcherType),
     GetConfig,
+    /// The joining, leaving and new members, and the expected version of the configuration.
     Reconfig([Option<String>; 3], Option<i64>),
     WhoAmI,
     Multi(Vec<MultiKind>),
+    /// Each path with whether to read its data (true) or its children (false).
     MultiRead(Vec<(Path, bool)>),
 }
 
@@ -97,8 +99,10 @@ struct Node {
 
 #[derive(Clone, Copy, Debug, Arbitrary)]
 enum Ttl {
-    /// Only for modes with a TTL.
+    /// A TTL that matches the create mode: none if the mode has none, and otherwise this many
+    /// milliseconds plus one, because zero is invalid.
     Fitting(u32),
+    /// Any TTL or none, even if that is invalid for the mode.
     Any(Option<Duration>),
 }
 
@@ -116,13 +120,14 @@ struct Path(String);
 impl<'a> Arbitrary<'a> for Path {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         const NAMES: &[&str] = &["a", "b", "app", "lock-0000000007", "zookeeper", "config", "путь", "", ".", "\0"];
+        const VALID_NAME_COUNT: usize = 7;
         if u.ratio(1, 8)? {
             return String::arbitrary(u).map(Self);
         }
         let mut path = String::new();
         for _ in 0..u.int_in_range(0..=3)? {
             // The invalid names are at the end, and are chosen less often.
-            let names = if u.ratio(1, 16)? { NAMES } else { &NAMES[..7] };
+            let names = if u.ratio(1, 16)? { NAMES } else { &NAMES[..VALID_NAME_COUNT] };
             path.push('/');
             path.push_str(u.choose(names)?);
         }
@@ -164,7 +169,8 @@ impl MultiKind {
     }
 }
 
-/// A separate trait, so that its methods do not conflict with those of [`Request`].
+/// A separate module keeps the trait out of scope, so that its methods do not conflict with those
+/// of [`Request`].
 mod erased {
     use crate::{
         code::OpCode,
@@ -200,7 +206,7 @@ mod erased {
 }
 
 impl AnyRequest {
-    /// Calls a function with the request in its usual type.
+    /// Builds the borrowed request, such as a `GetData`, and passes it to `call`.
     fn with<T>(&self, call: impl FnOnce(&dyn erased::ErasedRequest) -> T) -> T {
         match &self.0 {
             Kind::Create(node) => call(&Create(node.create())),
@@ -268,7 +274,8 @@ impl Request for AnyRequest {
 }
 
 /// The messages of a client and a server on one connection: a handshake, then requests, each with
-/// its reply. Each half is valid by itself, but the replies do not fit any tree of nodes.
+/// its reply. Every message is well-formed, but the contents of the replies are random: a read does
+/// not return what an earlier write has stored.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Conversation {
@@ -350,6 +357,7 @@ impl Conversation {
         for exchange in &self.exchanges {
             for event in &exchange.events {
                 let notification = |body: &mut Encoder<'_>| {
+                    // The xid -1 marks a watch event.
                     body.put(&ReplyHeader { xid: -1, zxid: Zxid(-1), err: ErrorCode::Ok });
                     body.put(event);
                 };
@@ -379,6 +387,7 @@ mod tests {
 
     /// Returns conversations from inputs that look random.
     fn conversations() -> impl Iterator<Item = Conversation> {
+        // A linear congruential generator, with Knuth's MMIX constants.
         let mut state = 7_u64;
         let mut noise = move || {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -422,6 +431,7 @@ mod tests {
             }
             assert!(client.is_empty() && server.is_empty());
         }
+        // The conversations must cover every operation that a caller can request.
         let unseen: Vec<_> = OpCode::NAMED.iter().filter(|op| !seen.contains(op)).collect();
         // Sessions create these themselves, or no client sends them.
         let internal = [

@@ -1,8 +1,9 @@
 //! Lets `zk_testing::tokio::Cluster` skip the periodic work of an idle client. Not part of the API.
 //!
 //! A day has 26,000 heartbeats, and up to 52,000 *rechecks*, in which a recipe reads a watched
-//! node's `Stat` in case an ACL has hidden an event. They take seconds in a debug build. A server
-//! in the same process knows when they can change nothing.
+//! node's `Stat` in case an ACL has hidden an event. Simulating them all takes seconds in a debug
+//! build. The cluster's server runs in the same process, so it knows when they would have no
+//! effect.
 
 use core::fmt;
 use std::sync::{Arc, Weak};
@@ -10,7 +11,7 @@ use std::sync::{Arc, Weak};
 use super::state::{ClientState, shared::Shared};
 use crate::Instant;
 
-/// The periodic work of one client.
+/// Controls the heartbeats and rechecks of one client.
 #[derive(Debug)]
 pub struct Idling(pub(super) Weak<Shared>);
 
@@ -18,6 +19,7 @@ pub struct Idling(pub(super) Weak<Shared>);
 pub(crate) struct Skipping {
     /// The driver's clock. Without it, the client's time would stand still for callers.
     clock: Arc<dyn Fn() -> Instant + Send + Sync>,
+    /// The number of heartbeats skipped so far.
     count: u64,
 }
 
@@ -42,21 +44,27 @@ impl Idling {
         }
     }
 
-    /// Returns whether a recipe has sent a check of this node, and forgets that check.
+    /// Returns whether a recipe has sent a recheck of this node, and removes it from the record.
     pub fn take_check(&self, path: &str) -> bool {
         let Some(shared) = self.0.upgrade() else { return false };
         let mut inner = shared.lock();
         let Some(checks) = &mut inner.checks else { return false };
-        checks.iter().position(|checked| checked == path).map(|index| checks.swap_remove(index)).is_some()
+        let Some(index) = checks.iter().position(|checked| checked == path) else { return false };
+        checks.swap_remove(index);
+        true
     }
 
-    /// Returns whether this request in flight is the periodic `sync` of a holder.
+    /// Returns whether this request in flight is the periodic `sync` of a client that holds a
+    /// guard, such as a lock.
     pub fn is_holders_sync(&self, xid: i32) -> bool {
         self.0.upgrade().is_some_and(|shared| shared.lock().session.is_holders_sync(xid))
     }
 
-    /// Begins to skip heartbeats if the client is idle, and returns its next other deadline, which
-    /// may be none. Call [`resume_heartbeats`](Self::resume_heartbeats) before the driver runs.
+    /// Begins to skip heartbeats. Call [`resume_heartbeats`](Self::resume_heartbeats) before the
+    /// driver runs.
+    ///
+    /// Returns `None`, and skips nothing, if the client is busy or gone. Otherwise the inner option
+    /// is the client's next deadline apart from heartbeats, if it has one.
     pub fn skip_heartbeats(&self, clock: &Arc<dyn Fn() -> Instant + Send + Sync>) -> Option<Option<Instant>> {
         let shared = self.0.upgrade()?;
         let mut inner = shared.lock();
@@ -68,13 +76,13 @@ impl Idling {
     }
 
     /// Ends the skipping. Returns how many heartbeats were skipped, and when the last one or the
-    /// last request was sent.
+    /// last request was sent. Returns `None` if the client was not skipping, or is gone.
     pub fn resume_heartbeats(&self, now: Instant) -> Option<(u64, Instant)> {
         let shared = self.0.upgrade()?;
         let mut inner = shared.lock();
         let before = inner.skipping.take()?.count;
-        let (count, last) = inner.session.skip_heartbeats(now);
-        Some((before + count, last))
+        let (count, last_sent) = inner.session.skip_heartbeats(now);
+        Some((before + count, last_sent))
     }
 }
 
@@ -82,9 +90,9 @@ impl ClientState {
     /// Accounts for the heartbeats that were skipped until now, if any are.
     pub(super) fn note_skipped_heartbeats(&mut self) {
         let Some(skipping) = &mut self.skipping else { return };
-        let (count, last) = self.session.skip_heartbeats((skipping.clock)());
+        let (count, last_sent) = self.session.skip_heartbeats((skipping.clock)());
         skipping.count += count;
-        self.advance_time(last);
+        self.advance_time(last_sent);
     }
 }
 

@@ -7,7 +7,8 @@
 //!
 //! * Most have a *tagged* name, which ends with a keyed hash of the parent's path. Such a node is
 //!   in use while its [`Ownership`] exists.
-//! * For the others, the ledger records a [`Place`] and a range of creation zxids.
+//! * For the others, the ledger records a [`Place`] and a range of creation zxids. A caller marks
+//!   such a node as in use with a `NodeReservation`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,13 +30,14 @@ const MAX_PLACES: usize = 1024;
 /// semaphore. With more, it lists all ephemeral nodes of the session.
 const MAX_PARENTS: usize = 2;
 
-/// Where recipes have released nodes.
+/// Where recipes have released nodes, and so where the search for orphans must look.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Released {
     #[default]
     Nowhere,
     /// Only nodes with tagged names, below these parents.
     Below(Vec<String>),
+    /// Below too many parents, or without tagged names.
     Anywhere,
 }
 
@@ -85,7 +87,8 @@ impl fmt::Debug for NodeLedger {
 impl NodeLedger {
     /// Records a place, or widens its range of zxids to include `created`.
     pub(crate) fn add_place(&mut self, place: Place, created: RangeInclusive<Zxid>) {
-        // Other places are noted while their nodes have owners.
+        // A `Place::Node` is recorded when its node is released. The other kinds are recorded while
+        // their nodes are in use, and dropping the owner updates `released`.
         if matches!(place, Place::Node(_)) {
             self.released = Released::Anywhere;
         }
@@ -93,7 +96,9 @@ impl NodeLedger {
         *known = *created.start().min(known.start())..=*created.end().max(known.end());
         if self.places.len() > MAX_PLACES {
             let oldest = self.places.iter().min_by_key(|(_, created)| created.end()).map(|(place, _)| place.clone());
-            oldest.and_then(|place| self.places.remove(&place));
+            if let Some(place) = oldest {
+                self.places.remove(&place);
+            }
         }
     }
 
@@ -104,7 +109,8 @@ impl NodeLedger {
         self.is_unsupported = false;
     }
 
-    /// Returns the task for a new connection, if there is one.
+    /// Returns the task that searches for orphans after a reconnect. Returns `None` if there can be
+    /// no orphans, or the servers cannot list them.
     pub(super) fn task(&self, shared: Weak<Shared>) -> Option<BoxedTask> {
         let may_have_orphans = !matches!(self.released, Released::Nowhere);
         let start = self.after_reconnect.filter(|_| may_have_orphans && !self.is_unsupported)?;
@@ -147,12 +153,12 @@ impl Client {
     }
 }
 
-/// A caller's claim to a node, where the names of nodes do not tell the callers of one client
-/// apart. It ends when it is dropped, and does not keep the session open.
+/// A caller's exclusive claim to a node whose name does not show which of the client's callers owns
+/// it. The claim ends when it is dropped, and does not keep the session open.
 #[derive(Debug)]
 pub(crate) struct NodeReservation {
     shared: Arc<Shared>,
-    /// Servers that were emptied use their zxids again, in other sessions.
+    /// `created` alone is not unique: servers that have lost their data reuse zxids.
     session: SessionId,
     created: Zxid,
 }

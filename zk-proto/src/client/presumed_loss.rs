@@ -1,13 +1,15 @@
 //! Lets the background task of a guard wait for a *lapse*, and describe it.
 //!
-//! The session lapses when no server has confirmed it for so long that it may have expired.
-//! [`validity`](super::validity) explains the terms, and all steps from a lapse to the holder of a
-//! lock. This file is step 4. It uses the time of the driver's last run, and needs no clock.
+//! A *guard* is the value by which a program holds a lock or leadership. A *confirmation* is a
+//! reply that proves that the session was alive. The session lapses when the latest confirmation
+//! *runs out*: it is so old that the session may have expired. [`validity`](super::validity)
+//! explains the terms, and all steps from a lapse to the holder of a lock. This file is step 4. It
+//! uses the time of the driver's last run, and needs no clock.
 //!
 //! A guard's getter may have recorded the lapse long before the task handles it. The client may
 //! even have reconnected since. So the functions that describe the lapse prefer that record, and
-//! use the session's present state only if there is none. Their `baseline` is the confirmation with
-//! which the guard began.
+//! use the session's present state only if there is none. Their `baseline` is the time of the
+//! confirmation with which the guard began.
 
 use super::{Client, Sleep, state::timers::When};
 use crate::{Instant, session::Lapse};

@@ -26,8 +26,8 @@ struct Rate {
 
 impl Client {
     /// Returns the pause before a recipe's next check, or `None` if checks are turned off. It is
-    /// random, so that clients which one event has woken do not check together. A test cluster
-    /// holds it back until its server can withhold an event.
+    /// random, so that clients which one event has woken do not check together. In a test cluster,
+    /// the pause does not start while the server is unable to withhold events.
     pub(crate) fn recheck_pause(&self) -> Option<Sleep> {
         let half = self.recheck_rate()?.pause / 2;
         let mut random = [0];
@@ -44,7 +44,7 @@ impl Client {
 
     /// Returns the wait until a recipe may check a node, or `None` if checks are turned off.
     /// Recipes get their turns in order, even if an earlier one is not polled. All caches share one
-    /// place in that order, so that they delay a holder or waiter by one turn at most.
+    /// place in that order, so that they delay a lock's holder or waiter by one turn at most.
     pub(crate) fn recheck_turn(&self, is_cache: bool) -> Option<Sleep> {
         let turn = self.recheck_rate()?.turn;
         Some(Sleep::new(&self.session_ref.shared, if is_cache { When::InSharedTurn(turn) } else { When::InTurn(turn) }))
@@ -61,7 +61,8 @@ impl Client {
     fn recheck_rate(&self) -> Option<Rate> {
         let state = self.session_ref.shared.lock();
         Some(match state.session.config().recheck_interval? {
-            // A pause and a turn fit between two heartbeats, so the checks take their place.
+            // The default. A turn (1/6 of the session timeout) and a pause (up to 1/12) add up to
+            // at most the heartbeat interval (1/4), so the checks replace the heartbeats.
             Config::RECHECK_BY_HEARTBEATS => {
                 let turn = match state.session.state() {
                     State::Connected { timeout, .. } => *timeout / 6,

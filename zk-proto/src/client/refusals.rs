@@ -29,9 +29,10 @@ impl Client {
         self.session_ref.shared.lock().refusals.credentials
     }
 
-    /// Waits until that count differs from `known`. Waits for ever if the client has ended.
+    /// Waits until `auth_count` differs from `known`. Waits for ever if the client has ended.
     pub(crate) async fn credentials_added(&self, known: u32) {
-        // New credentials wake the readers of states.
+        // `add_auth` wakes all `States` streams. Polling one until it is pending registers the
+        // waker; the states themselves do not matter here.
         let mut states = self.states();
         poll_fn(|cx| {
             while let Poll::Ready(Some(_)) = pin!(states.next()).poll(cx) {}
@@ -41,6 +42,7 @@ impl Client {
     }
 
     /// Runs `change` on the back-off that all throttled requests share, under the client's lock.
+    /// The pair is the start and the length of the last back-off.
     pub(crate) fn with_overload<T>(&self, change: impl FnOnce(&mut Option<(Instant, Duration)>) -> T) -> T {
         change(&mut self.session_ref.shared.lock().refusals.overload)
     }
@@ -57,8 +59,8 @@ pub(crate) struct UndeletedNode {
 }
 
 impl UndeletedNode {
-    /// Reports the first refusal.
-    #[cfg_attr(not(feature = "tracing"), expect(unused_variables, reason = "only events name them"))]
+    /// Counts the node, and logs the server's first refusal to delete it.
+    #[cfg_attr(not(feature = "tracing"), expect(unused_variables, reason = "only logs use path and error"))]
     pub(crate) fn new(client: &Client, path: &str, error: &Error) -> Self {
         let shared = client.session_ref.shared.clone();
         shared.with(|state, _| state.refusals.undeleted_nodes += 1);

@@ -16,17 +16,18 @@ impl Client {
     /// Returns the value of this type that all handles of the client share. It is created when no
     /// caller has one.
     pub(crate) fn shared_value<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
-        // Dropping a value may call the client, so all are dropped outside its lock.
-        let (value, _others) = self.session_ref.shared.with(|state, _| {
+        // Dropping a value may call the client. So the closure returns all references that it has
+        // upgraded, and they are dropped after the lock is released.
+        let (value, _upgraded) = self.session_ref.shared.with(|state, _| {
             let values = &mut state.shared_values.0;
             values.retain(|value| value.strong_count() > 0);
-            let all: Vec<_> = values.iter().filter_map(Weak::upgrade).collect();
-            let value = all.iter().find_map(|value| value.clone().downcast().ok()).unwrap_or_else(|| {
+            let upgraded: Vec<_> = values.iter().filter_map(Weak::upgrade).collect();
+            let value = upgraded.iter().find_map(|value| value.clone().downcast().ok()).unwrap_or_else(|| {
                 let new = Arc::<T>::default();
                 values.push(Arc::<T>::downgrade(&new));
                 new
             });
-            (value, all)
+            (value, upgraded)
         });
         value
     }

@@ -31,6 +31,8 @@ impl Sleep {
         let timer = shared.with(|inner, wakes| {
             inner.wake_driver(wakes);
             let timer = inner.timers.start(when);
+            // Held locks and other guards wait on `When::Lapse` timers, so starting or cancelling a
+            // timer can change whether the client has guards.
             inner.tell_session_about_guards();
             timer
         });
@@ -48,11 +50,13 @@ impl Future for Sleep {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         self.shared.poll(cx, |inner, _| {
-            let over = inner.final_end();
-            match (inner.timers.waker_slot(self.timer), over) {
+            let final_end = inner.final_end();
+            match (inner.timers.waker_slot(self.timer), final_end) {
+                // The timer has fired.
                 (None, _) => Ok(Ok(())),
                 (Some(_), Some(end)) => Ok(Err(Error::Ended { end, sent: Sent::No })),
-                (Some(place), None) => Err(place),
+                // Still running: `Shared::poll` stores the waker, and returns `Pending`.
+                (Some(waker_slot), None) => Err(waker_slot),
             }
         })
     }
@@ -85,7 +89,8 @@ pub(super) async fn limited<F: Future>(sleep: Sleep, future: F) -> Result<F::Out
         match Pin::new(&mut sleep).poll(cx) {
             Poll::Pending => Poll::Pending,
             Poll::Ready(Ok(())) => Poll::Ready(Err(Error::TimedOut { sent: Sent::Perhaps })),
-            // The session may have ended since the future was polled. The future may know why.
+            // The session may have ended since the future was polled. Poll it again, because its
+            // own error may say why.
             Poll::Ready(Err(ended)) => match future.as_mut().poll(cx) {
                 Poll::Ready(output) => Poll::Ready(Ok(output)),
                 Poll::Pending => Poll::Ready(Err(ended)),

@@ -75,12 +75,14 @@ impl Watcher {
         self.session_ref.shared.lock().watchers.lift_limit(self.key);
     }
 
+    /// Calls `try_take` under the client's lock. It returns `Ok` with the value, or `Err` with the
+    /// slot for the waker if the value is not ready.
     fn poll_watchers<T>(
         &self,
         cx: &Context<'_>,
-        look: impl Fn(&mut Watchers, Key) -> Result<T, &mut Option<Waker>>,
+        try_take: impl Fn(&mut Watchers, Key) -> Result<T, &mut Option<Waker>>,
     ) -> Poll<T> {
-        self.session_ref.shared.poll(cx, |inner, _| look(&mut inner.watchers, self.key))
+        self.session_ref.shared.poll(cx, |inner, _| try_take(&mut inner.watchers, self.key))
     }
 }
 

@@ -38,7 +38,7 @@ impl HashKey {
     }
 }
 
-/// The internal state.
+/// SipHash's state, `v0` to `v3`. SipHash-1-3 runs one round per word, and three to finish.
 struct Sip([u64; 4]);
 
 impl Sip {
@@ -82,6 +82,7 @@ mod tests {
     fn hashes_match_the_standard_library() {
         let bytes: [u8; 100] = core::array::from_fn(|index| (index * 37) as u8);
         for length in 0..=bytes.len() {
+            // `DefaultHasher::new` is SipHash-1-3 with a key of zero.
             let mut std_hasher = DefaultHasher::new();
             std_hasher.write(&bytes[..length]);
             assert_eq!(HashKey::new([0, 0]).hash(&bytes[..length]), std_hasher.finish(), "of {length} bytes");
@@ -92,6 +93,7 @@ mod tests {
     fn every_bit_of_the_key_counts() {
         let keys = (0..64).flat_map(|bit| [[1 << bit, 0], [0, 1 << bit]]).chain([[0, 0]]);
         let hashes: BTreeSet<u64> = keys.map(|words| HashKey::new(words).hash(b"/a")).collect();
+        // The 128 keys with one bit set, and the zero key, all give different hashes.
         assert_eq!(hashes.len(), 129);
     }
 }

@@ -22,7 +22,7 @@ const NONE: u32 = u32::MAX;
 
 const EMPTY: Slot = Slot { hash: 0, id: NONE };
 
-/// Smaller tables do not shrink.
+/// The size of the first allocation. A table of at most this size does not shrink.
 const MIN_SLOTS: usize = 64;
 
 impl Table {
@@ -73,6 +73,7 @@ impl Table {
         }
         self.slots[hole] = EMPTY;
         self.len -= 1;
+        // Shrink a table that is less than 1/8 full. It is then still less than half full.
         if self.slots.len() > MIN_SLOTS && self.len < self.slots.len() / 8 {
             self.resize(self.slots.len() / 4);
         }
@@ -125,8 +126,11 @@ mod tests {
             let mut model = BTreeMap::new();
             for step in 0..2_000 {
                 let id = rng.below(200) as u32;
-                // These wrap around the end of the table, with the same hash for several ids.
+                // Three ids share each hash. Subtracting 20 moves some to the table's last slots,
+                // so that probing wraps around. The factor varies the gaps between hashes.
                 let hash = (id / 3).wrapping_sub(20).wrapping_mul(1 + u32::from(seed) % 3);
+                // Remove the id if it is present. Otherwise add it, with a probability that falls
+                // from 1 to 1/2 during the run.
                 if model.remove(&id).is_some() {
                     table.remove(hash, id);
                 } else if rng.below(4000) > step {

@@ -1,9 +1,10 @@
 //! The delays between dials.
 //!
 //! When a server dies, all of its clients look for another one at once; when the whole ensemble
-//! dies, all clients keep dialling until it is back. So there are three rules. A steady connection
-//! is replaced at once. Within a round over all servers, dials follow each other after short random
-//! delays. Between rounds there is a pause, which doubles each time and differs for each client.
+//! dies, all clients keep dialling until it is back. So there are three rules. After the loss of a
+//! connection that was working, the client dials at once. Within a round over all servers, dials
+//! follow each other after short random delays. Between rounds there is a pause, which doubles each
+//! time and differs for each client.
 
 use core::time::Duration;
 
@@ -11,19 +12,23 @@ use crate::rng::Rng;
 
 /// How quickly servers are dialled again.
 ///
-/// If a connection has answered a request and lasted for a second, the first dial after its loss
-/// follows at once, unless the server has violated the protocol. Until every server was tried, and
-/// within any later round, dials follow each other after a random part of `initial`. Each later
-/// round begins with a pause: `initial` before the second round, then twice as long before each
-/// further one, up to `max`. The actual pause is a random time between half of that and all of it.
+/// A *round* is one dial to each server.
+///
+/// * The first dial after a disconnect is immediate, if the connection had answered a request and
+///   lasted for a second, and the server has not violated the protocol.
+/// * Within a round, the delay between dials is random, up to `initial`.
+/// * Between rounds there is a *pause*. Its upper bound starts at `initial`, and doubles with each
+///   round up to `max`. The actual pause is between half of that bound and all of it.
+///
 /// If `initial` is zero, there are no pauses.
 ///
-/// Pauses are shortened so that they do not let a session expire. A server may keep the session for
-/// up to one and a half session timeouts after the connection was lost. During that time, the pause
-/// before a server is dialled again is at most half of the time that is left, and at the end at
-/// most a twentieth of the session timeout. After that, it is at most half of the session timeout,
-/// because a restarted ensemble keeps old sessions for one timeout. Before the first session, only
-/// these settings count.
+/// Once there is a session, the client shortens pauses so that they do not let it expire:
+///
+/// * A server may keep the session for one and a half session timeouts after a disconnect. In that
+///   period, the pause before a server is redialled is at most half of the remaining time. Near the
+///   period's end, the limit is a twentieth of the session timeout.
+/// * Later pauses are at most half of the session timeout, because a restarted ensemble keeps old
+///   sessions for one timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff {
     /// The pause after the first round, and the longest delay within a round. Default 100 ms.
@@ -39,11 +44,13 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// Returns how long to wait before the next dial. `failures` counts the dials since a link last
-    /// worked.
+    /// Returns how long to wait before the next dial. `failures` counts the dials since a
+    /// connection last worked.
     pub(crate) fn delay(&self, failures: u32, servers: usize, rng: &mut Rng) -> Duration {
         let servers = u32::try_from(servers).unwrap_or(u32::MAX).max(1);
-        match (failures / servers, failures % servers) {
+        let failed_rounds = failures / servers;
+        let failures_in_round = failures % servers;
+        match (failed_rounds, failures_in_round) {
             (0, 0) => Duration::ZERO,
             (rounds, 0) => {
                 let longest = self.pause(rounds);
@@ -53,14 +60,14 @@ impl Backoff {
         }
     }
 
-    /// Returns the longest pause after this many rounds, at least one.
+    /// Returns the longest pause after `rounds` failed rounds. `rounds` must be at least 1.
     fn pause(&self, rounds: u32) -> Duration {
-        let doublings = 1_u32.checked_shl(rounds - 1).unwrap_or(u32::MAX);
-        self.initial.saturating_mul(doublings).min(self.max)
+        let factor = 1_u32.checked_shl(rounds - 1).unwrap_or(u32::MAX);
+        self.initial.saturating_mul(factor).min(self.max)
     }
 }
 
-/// Returns a random duration between the two.
+/// Returns a random duration from `least` up to `limit`.
 pub(crate) fn between(least: Duration, limit: Duration, rng: &mut Rng) -> Duration {
     let span = u64::try_from((limit - least).as_nanos()).unwrap_or(u64::MAX);
     least + Duration::from_nanos(rng.below(span))
@@ -87,6 +94,7 @@ mod tests {
             Case { failures: 5, servers: 1, min_ms: 800, max_ms: 1_600 },
             Case { failures: 6, servers: 1, min_ms: 1_000, max_ms: 2_000 },
             Case { failures: 8, servers: 1, min_ms: 1_000, max_ms: 2_000 },
+            // From here on, the factor no longer fits into a `u32`.
             Case { failures: 33, servers: 1, min_ms: 1_000, max_ms: 2_000 },
             Case { failures: 34, servers: 1, min_ms: 1_000, max_ms: 2_000 },
             Case { failures: u32::MAX, servers: 1, min_ms: 1_000, max_ms: 2_000 },

@@ -5,12 +5,13 @@
 //! result over all clients. This is the rule of ZooKeeper's own clients (ZOOKEEPER-1355). *Kept*
 //! servers are in both lists, and *added* ones only in the new list:
 //!
-//! | | its server is in the new list | it is not |
+//! | from n to m servers | the client's server is kept | the client's server is removed |
 //! |---|---|---|
-//! | the list grows from n to m | moves to an added one by chance 1 − n/m | moves to an added one |
+//! | the list grows | moves to an added one with probability 1 − n/m | moves to an added one |
 //! | the list does not grow | stays | moves to a kept one with the odds below, or to an added one |
 //!
-//! With k kept servers these odds are k(n − m) / m(n − k).
+//! *Odds* are probabilities, from 0 to 1. With k kept servers, the odds of moving to a kept one are
+//! k(n − m) / (m(n − k)). That raises each kept server's share of the clients from 1/n to 1/m.
 
 use alloc::vec::{self, Vec};
 
@@ -44,8 +45,7 @@ impl Lists {
             (Some(index), true) if rng.unit() < n / m => Decision::Stay(index),
             (Some(_), true) | (None, true) => Decision::Move { odds_of_added: 1.0 },
             (Some(index), false) => Decision::Stay(index),
-            // The client's own server was dropped, so fewer servers are kept than there were, and n
-            // − k is not 0.
+            // The client's own server was removed, so `k < n`, and the divisor is not 0.
             (None, false) => Decision::Move { odds_of_added: 1.0 - k * (n - m) / (m * (n - k)) },
         }
     }
@@ -113,6 +113,7 @@ mod tests {
 
         let moved = clients.replace(hosts(0..9));
 
+        // Three of the nine servers are new, so about a third of the clients must move.
         let share = moved as f64 / Clients::SIZE as f64;
         assert!((0.31..0.36).contains(&share), "{share}");
         clients.assert_balanced("after growth");
@@ -214,6 +215,7 @@ mod tests {
             }
             let share = 1.0 / self.list.len() as f64;
             let expected = Self::SIZE as f64 * share;
+            // The load is binomial, with the variance `expected * (1 - share)`. 16 is 4 squared.
             let tolerance_squared = 16.0 * expected * (1.0 - share);
             for (server, clients) in &load {
                 let deviation = *clients as f64 - expected;

@@ -25,7 +25,7 @@ pub(crate) use rotation::Rotation;
 
 /// A server to dial.
 ///
-/// Two servers are equal only if their `attempt` is equal too; compare
+/// Two servers are equal only if their `attempt` is equal too. To compare only name and port, use
 /// [`same_place`](Self::same_place).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -43,7 +43,8 @@ pub struct Server {
     /// A random number of the client, which spreads clients over the addresses of a name. Ignored
     /// by equality.
     spread: u32,
-    /// Whether this dial is for a new session, which any ensemble would grant. Ignored by equality.
+    /// Whether this dial is for a new session rather than a resumed one. Any ensemble would grant a
+    /// new session, even the wrong one. Ignored by equality.
     pub(crate) starts_session: bool,
 }
 
@@ -97,13 +98,13 @@ impl Server {
     }
 
     /// Returns the index of the address to try first, among the addresses of the server's name.
-    /// Returns 0 if there is none.
+    /// `addresses` is their number; if it is 0, so is the result.
     ///
     /// Clients with different seeds begin with different addresses, so that they spread evenly over
     /// all of them. Each attempt begins with the next address.
     pub fn first_address(&self, addresses: usize) -> usize {
         let offset = u64::from(self.spread) + u64::from(self.attempt);
-        u64::try_from(addresses).ok().and_then(|count| offset.checked_rem(count)).map_or(0, |index| index as usize)
+        offset.checked_rem(addresses as u64).unwrap_or(0) as usize
     }
 
     /// Returns whether both have the same name and port. Ignores the case of ASCII letters, the
@@ -292,8 +293,8 @@ mod tests {
 
     #[test]
     fn a_list_keeps_its_order_and_drops_duplicates() {
-        let again = Server { attempt: 3, ..Server::new("A", 1) };
-        let servers = Servers::new([Server::new("b", 1), again, Server::new("a", 1), Server::new("b", 2)]).unwrap();
+        let dialled_before = Server { attempt: 3, ..Server::new("A", 1) };
+        let servers = Servers::new([Server::new("b", 1), dialled_before, Server::new("a", 1), Server::new("b", 2)]).unwrap();
 
         assert_eq!(servers.len(), 3);
         assert_eq!(servers.to_string(), "b:1,A:1,b:2");
@@ -307,6 +308,7 @@ mod tests {
         assert_eq!(many(1024).unwrap().len(), 1024);
         assert_eq!(many(1025).unwrap_err().reason(), &ConnectStringErrorReason::TooManyServers { limit: 1024 });
         assert_eq!(many(0).unwrap_err().reason(), &ConnectStringErrorReason::NoServer);
+        // Duplicates count towards the limit, so an endless iterator fails instead of hanging.
         assert!(Servers::new(core::iter::repeat(Server::new("same", 1))).is_err());
     }
 

@@ -13,6 +13,9 @@
 //!
 //! The program may set a [`Preference`], for example for the servers in its own zone. These
 //! *preferred* servers come first in the order. The others are *fallback* servers.
+//!
+//! The rotation also picks the servers to probe, and records which servers were *silent* (did not
+//! answer a dial) and how many addresses each name has.
 
 use alloc::{boxed::Box, vec::Vec};
 use core::net::IpAddr;
@@ -216,7 +219,7 @@ impl Rotation {
                 None => added.push(index),
             }
         }
-        // Try new servers soon, but not with all clients at the same moment.
+        // Added servers reset the count, but to 1 if it was higher: 0 would mean "connected".
         self.attempts = if added.is_empty() { old.attempts } else { old.attempts.min(1) };
 
         let Some(old_index) = old_index else { return false };
@@ -236,6 +239,7 @@ impl Rotation {
                         self.current = Some(index);
                         self.next_override = old.next_override.and_then(|index| self.find(&old.servers[index].server));
                     }
+                    // The client was only about to dial this server, so it must still do that.
                     None => self.next_override = Some(index),
                 }
                 false
@@ -309,6 +313,7 @@ mod tests {
     #[test]
     fn an_override_is_dialled_next_at_the_address_that_was_probed() {
         let (mut rotation, mut rng) = connected(5, 8);
+        // Probes cycle through the four other servers, so the seventh is a second attempt.
         let probed = (0..7).map(|_| rotation.next_writable_probe().unwrap()).last().unwrap();
         assert_eq!(probed.attempt, 1);
 
@@ -406,6 +411,7 @@ mod tests {
 
         rotation.replace(&hosts(0..2), &mut rng);
         assert_eq!(rotation.attempts(), 20);
+        // Each of the two servers got half of the 20 dials.
         assert_eq!(rotation.next(&mut rng).attempt, 10);
 
         rotation.replace(&hosts(0..3), &mut rng);

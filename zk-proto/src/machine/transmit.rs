@@ -11,6 +11,7 @@ use bytes::{Buf, Bytes};
 /// `Debug` does not show them, because passwords are among them.
 #[derive(Clone, Default)]
 pub struct Transmit {
+    /// The current chunk, which is empty only if `rest` is too. A single chunk needs no allocation.
     first: Bytes,
     rest: VecDeque<Bytes>,
     /// Whether there were no further bytes when this was created, so that calling `poll_transmit`

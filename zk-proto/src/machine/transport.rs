@@ -1,4 +1,6 @@
 //! One stream of a [`Pump`](super::Pump), with its partial reads and writes.
+//!
+//! A *turn* is one call of `Pump::turn`.
 
 use core::{mem, time::Duration};
 use std::{
@@ -19,12 +21,14 @@ const MAX_READS_PER_TURN: usize = 8;
 /// A timer that is this late shows that the loop was paused. A turn then reads as much as a socket
 /// can hold, so that no request times out whose reply has arrived.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The maximum number of reads in a turn after such a pause: enough for 8 MiB.
 const READS_AFTER_PAUSE: usize = (8 << 20) / READ_BYTES;
 
 /// Smaller chunks are copied into one write of up to this size.
 const GATHERED_BYTES: usize = 64 * 1024;
 
-/// Enough for that size: a payload has its own chunk from 4 KiB on, behind one with its header.
+/// Enough chunks to fill `GATHERED_BYTES`. Only payloads of 4 KiB or more get their own chunk, so
+/// that takes at most 16 payloads, each preceded by a chunk with its header.
 const MAX_CHUNKS_PER_WRITE: usize = 32;
 
 /// The stream and the buffers of one link.
@@ -33,7 +37,8 @@ pub(super) struct Transport<S> {
     pub(super) link: LinkId,
     pub(super) stream: S,
     is_open: bool,
-    /// Whether the machine stopped taking input. Some may be left, here or in its TLS layer.
+    /// Whether the machine stopped taking input. Unprocessed bytes may be left in `input`, or in
+    /// the machine's TLS layer.
     is_stalled: bool,
     input: BytesMut,
     /// The bytes that the stream has not accepted and flushed yet.
@@ -52,7 +57,8 @@ impl<S> Transport<S> {
 }
 
 impl<S: Read + Write> Transport<S> {
-    /// Passes received bytes to the machine.
+    /// Reports a newly connected stream to the machine, and passes it the received bytes. Sets
+    /// `has_work` if the machine got input, even if a later read fails.
     pub(super) fn receive<M: Machine + ?Sized>(
         &mut self,
         machine: &mut M,
@@ -70,7 +76,7 @@ impl<S: Read + Write> Transport<S> {
                 Err(error) => return Err(error),
             }
         }
-        // Frames that were left while the machine wanted none.
+        // First pass in the frames that were left over when the machine stopped taking input.
         if machine.wants_input() && (self.is_stalled || !self.input.is_empty()) {
             let before = self.input.len();
             machine.handle_input(self.link, &mut self.input, now);
@@ -78,7 +84,9 @@ impl<S: Read + Write> Transport<S> {
             self.is_stalled = false;
         }
         let mut buffer = [0; READ_BYTES];
-        // Short reads are new input, not the backlog of a pause. They must not prolong the turn.
+        // After a pause, read past the usual limit to empty the socket. Reads that do not fill
+        // `buffer` are new input rather than that backlog, so the usual limit still applies to
+        // them.
         let mut short_reads = 0;
         for reads in 0..READS_AFTER_PAUSE {
             let was_paused = || machine.poll_timeout().is_some_and(|due| due + PAUSE <= now);
@@ -108,8 +116,9 @@ impl<S: Read + Write> Transport<S> {
 
     /// Passes the bytes of one read to the machine.
     fn pass_on<M: Machine + ?Sized>(&mut self, machine: &mut M, bytes: &[u8], now: Instant) {
-        // The machine has reserved room for a large frame, so that frame's end goes first. Growing
-        // the buffer would double it, and a small value behind the frame would keep it all alive.
+        // If `input` holds part of a large frame, the machine has reserved room for the rest. Fill
+        // that room first, and let the machine take the frame. Appending everything at once could
+        // double the buffer, and a small reply that slices it would then keep all of it alive.
         let room = if self.input.len() >= READ_BYTES { self.input.capacity() - self.input.len() } else { 0 };
         let (fitting, rest) = bytes.split_at(room.min(bytes.len()));
         for part in [fitting, rest].into_iter().filter(|part| !part.is_empty()) {
@@ -118,7 +127,7 @@ impl<S: Read + Write> Transport<S> {
         }
     }
 
-    /// Writes and flushes the rest of the last bytes, until the stream would block.
+    /// Writes and flushes `output`, until the stream would block.
     pub(super) fn send(&mut self, links: &mut Links) -> io::Result<()> {
         while let Some(bytes) = &mut self.output {
             match write_and_flush(&mut self.stream, bytes) {
@@ -135,7 +144,7 @@ impl<S: Read + Write> Transport<S> {
     }
 }
 
-/// After an error, `bytes` has what is left to write.
+/// Writes all bytes, and flushes the stream. After an error, `bytes` has what is left to write.
 fn write_and_flush(stream: &mut impl Write, bytes: &mut Transmit) -> io::Result<()> {
     while bytes.has_remaining() {
         // A socket's `write_vectored` can raise `SIGPIPE`; its `write` does not.

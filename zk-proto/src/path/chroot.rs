@@ -23,7 +23,7 @@ use super::{CONFIG_NODE, PathError, validate};
 /// # Ok::<(), zk_proto::path::PathError>(())
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-// Each request and each watch has one, so it is no larger than a pointer.
+// Each request and each watch stores a chroot. `Arc<Box<str>>` takes one word, `Arc<str>` two.
 pub struct Chroot(Option<Arc<Box<str>>>);
 
 impl Chroot {
@@ -76,7 +76,7 @@ impl Chroot {
         join_parts((self.as_str(), path))
     }
 
-    /// Translates the path of a create of either kind.
+    /// Translates the path of a create, sequential or not, to the server's view.
     pub(crate) fn to_created<'a>(&'a self, path: &'a str, is_sequential: bool) -> Cow<'a, str> {
         if is_sequential { self.to_server_sequential(path) } else { self.to_server(path) }
     }
@@ -94,11 +94,13 @@ impl Chroot {
     /// Translates a path from the server's view to the client's. Returns `None` if it lies outside
     /// the chroot.
     ///
-    /// [`CONFIG_NODE`] usually lies outside. Events of that node have the same path for the client.
+    /// [`CONFIG_NODE`] gets no special treatment here, so it usually gives `None`. Watch events for
+    /// that node keep its path untranslated.
     pub fn to_client<'a>(&self, server_path: &'a str) -> Option<&'a str> {
         match (self.as_str(), server_path.strip_prefix(self.as_str())?) {
             ("", path) => Some(path),
             (_, "") => Some("/"),
+            // The prefix must end at a slash: `/apple` is not below `/app`.
             (_, path) => path.starts_with('/').then_some(path),
         }
     }

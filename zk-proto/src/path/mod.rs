@@ -41,7 +41,8 @@ pub fn name(path: &str) -> &str {
 /// Joins the path of a node and a path below it: `/` and `a` give `/a`, `/a` and `b/c` give
 /// `/a/b/c`.
 ///
-/// There is always one slash between them, whether either of them, both or none has one.
+/// The result has exactly one slash between the parts, even if `parent` ends or `name` begins with
+/// one.
 ///
 /// ```
 /// # use zk_proto::path;
@@ -62,8 +63,9 @@ pub fn join(parent: &str, name: &str) -> String {
 /// there is none.
 ///
 /// The server counts all children that were ever created below the parent, not only sequential
-/// ones. After 2³¹ children, the number is not reliable: the counter stays at its end, or continues
-/// with negative numbers. The sign looks like a hyphen before the number.
+/// ones. After 2³¹ children, the number is not reliable: the counter stays at its maximum, or
+/// continues with negative numbers. This function cannot tell a minus sign from a hyphen in the
+/// name.
 ///
 /// ```
 /// # use zk_proto::path;

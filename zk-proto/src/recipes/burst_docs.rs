@@ -2,7 +2,9 @@
 //!
 //! These are the methods that the burst table (`zk-simulator/tests/bursts`) lists as not linear.
 
-/// Expands to a section that states how many calls of a method may run at once.
+/// Expands to a section that states how many calls of a method may run at once. The argument
+/// selects the reason for the limit, as in `#[doc = burst_docs!(holds_node)]`. The last rule adds
+/// the heading and advice that all sections share.
 macro_rules! burst_docs {
     (contends) => {
         burst_docs!(

@@ -1,7 +1,8 @@
 //! Names for the futures that look up and dial servers.
 //!
-//! The driver stores these futures, and is `Send` only if they are. So they cannot be trait
-//! objects, and their types, which come from async functions, have no names of their own.
+//! The driver stores these futures, and must be `Send` exactly when they are, which rules out trait
+//! objects. Their concrete types come from async functions and cannot be named, so the trait
+//! `Dialer` provides them as associated types.
 
 use core::{future::Future, net::SocketAddr};
 use std::io;
@@ -17,6 +18,7 @@ pub(super) trait Dialer {
     type Dial: Future<Output = Result<Dialled<Self::Stream>, DialError>> + Unpin;
 
     fn look_up(&self, server: Server) -> Self::LookUp;
+    /// Looks up the servers in the DNS SRV records of `service`.
     fn look_up_service(&self, service: Server) -> Self::LookUpService;
     fn dial(&self, server: Server, addresses: Vec<SocketAddr>) -> Self::Dial;
 }

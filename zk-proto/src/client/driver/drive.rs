@@ -1,4 +1,7 @@
 //! The loop that drives a client: it reads, lets callers run, writes, and handles timeouts.
+//!
+//! There are up to two connections: the *link*, which serves the session, and a short-lived
+//! *probe*, on which the machine checks another server.
 
 use core::{
     future::Future,
@@ -23,7 +26,8 @@ use crate::{
 /// How many turns (iterations of the loop) one poll takes before it yields to other tasks.
 const MAX_TURNS_PER_POLL: usize = 16;
 
-/// The clocks are not compared if more time than this has passed between reading them.
+/// The maximum time between reading the monotonic clock and the wall clock. After a longer gap, the
+/// two readings are not comparable.
 const MAX_CLOCK_READ_GAP: Duration = Duration::from_millis(100);
 
 /// Drives a machine on a runtime's sockets and timers until its session has ended for good. Returns
@@ -34,7 +38,7 @@ const MAX_CLOCK_READ_GAP: Duration = Duration::from_millis(100);
 /// while it is driven. Dropping the future closes the connection and leaves the session to expire.
 #[expect(
     clippy::manual_async_fn,
-    reason = "an async function would have its arguments twice, and there can be a thousand"
+    reason = "the future of an async fn stores its arguments twice, and a process may run a thousand drivers"
 )]
 pub fn drive<M: Machine, I: Io>(mut machine: M, io: I) -> impl Future<Output = End> {
     async move {
@@ -49,10 +53,11 @@ pub fn drive<M: Machine, I: Io>(mut machine: M, io: I) -> impl Future<Output = E
     }
 }
 
-/// Lets the machine compare the clocks, where the runtime has both.
+/// Passes the wall clock's time to the machine, if the runtime has one. The machine compares it
+/// with the monotonic time `now` to detect that the system was suspended.
 fn pass_wall_clock(machine: &mut impl Machine, io: &impl Io, now: Instant) {
     let Some(wall) = io.wall_clock() else { return };
-    // If the process was stopped since `now` was read, the clocks seem to be apart.
+    // If the process was stopped since `now` was read, the wall clock would seem to have jumped.
     if io.now().saturating_since(now) < MAX_CLOCK_READ_GAP {
         machine.handle_wall_clock(wall, now);
     }
@@ -75,6 +80,7 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
         let this = &mut *self;
         for _ in 0..MAX_TURNS_PER_POLL {
             let now = this.io.now();
+            // Read. Any step sets `is_busy` if the loop must take another turn without waiting.
             let (mut is_busy, lookup_deadline) = this.connections.poll_lookups(this.machine, cx, now);
             for connection in this.connections.link.iter_mut().chain(this.connections.probe.as_deref_mut()) {
                 is_busy |= connection.receive(this.machine, this.io, &mut this.connections.silent, cx, now);
@@ -87,6 +93,7 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
+            // Close the connections that the machine no longer wants, start new ones, and write.
             match this.connections.follow_wants(this.machine, now, |machine| pass_wall_clock(machine, this.io, now)) {
                 Ok(has_changed) => is_busy |= has_changed,
                 Err(end) => return Poll::Ready(end),
@@ -94,6 +101,7 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
             for connection in this.connections.link.iter_mut().chain(this.connections.probe.as_deref_mut()) {
                 is_busy |= connection.send(this.machine, this.io, cx, now);
             }
+            // Run the machine's timers if one is due.
             let deadline = this.machine.poll_timeout();
             if deadline.is_some_and(|deadline| deadline <= now) {
                 pass_wall_clock(this.machine, this.io, now);
@@ -105,8 +113,8 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
             }
             // A request that another thread submitted after `poll_timeout` makes this turn busy.
             is_busy |= this.machine.poll_work(cx, now).is_ready();
-            let refresh = this.connections.refresh_due();
-            if !is_busy && this.poll_timer(earliest([deadline, lookup_deadline, refresh]), cx).is_pending() {
+            let srv_refresh = this.connections.refresh_due();
+            if !is_busy && this.poll_timer(earliest([deadline, lookup_deadline, srv_refresh]), cx).is_pending() {
                 return Poll::Pending;
             }
         }
@@ -115,7 +123,7 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
     }
 }
 
-/// The futures that must not move are boxed.
+/// No field is ever pinned: the futures that must not move are boxed.
 impl<M, I: Io, D: Dialer> Unpin for Driving<'_, M, I, D> {}
 
 impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Driving<'_, M, I, D> {

@@ -18,7 +18,7 @@ use crate::{
     system,
 };
 
-/// The driver without the layers between it and the transport.
+/// The part of a `Driver` inside its TLS layer. `Driver` documents the methods that it forwards.
 ///
 /// Each call distributes the session's events to callers and watchers, and wakes them.
 pub(crate) struct DriverCore {
@@ -53,17 +53,20 @@ impl DriverCore {
         result
     }
 
+    /// Polls background tasks without holding the lock.
     #[inline(never)]
     fn run_tasks(&mut self, batch: TaskBatch) {
         let finished = self.tasks.run(batch, &self.shared);
         self.with(|inner, _| {
             inner.task_queue.finish(finished);
+            // A closing client waits for its last task, so it may be able to close now.
             inner.drain();
         });
     }
 
-    /// Drops the background tasks of a client that has ended, which tells the handles of recipes. A
-    /// loop may keep a driver that wants nothing more, and never poll it again.
+    /// Drops the background tasks of a client that has ended. That is how the handles of recipes
+    /// learn of the end. This cannot be left to a later poll, because a loop may keep a finished
+    /// driver and never poll it again.
     #[cold]
     fn drop_tasks(&mut self) {
         let unstarted = self.shared.lock().task_queue.clear();
@@ -71,16 +74,18 @@ impl DriverCore {
         self.tasks = Tasks::default();
     }
 
+    /// Stores the time of the runtime's clock of type `T` that corresponds to `Instant::ORIGIN`.
     pub(crate) fn set_origin<T: Copy + Send + Sync + 'static>(&self, origin: T) {
         let origins = &mut self.shared.lock().origins;
         origins.retain(|known| !known.is::<T>());
         origins.push(Box::new(origin));
     }
 
-    /// Only guards read the clock.
+    /// Sets the clock with which the guards of recipes, such as held locks, check that they are
+    /// still valid. Nothing else reads it.
     #[cfg_attr(not(feature = "recipes"), expect(unused_variables, reason = "there are no guards"))]
     pub(crate) fn set_clock(&self, clock: Option<Box<dyn Fn() -> Instant + Send + Sync>>) {
-        // Dropped after the lock is released.
+        // The former clock is dropped after the lock is released.
         #[cfg(feature = "recipes")]
         let _former = core::mem::replace(&mut self.shared.lock().lapses.clock, clock);
     }
@@ -100,8 +105,8 @@ impl DriverCore {
         crate::client::Idling(Arc::downgrade(&self.shared))
     }
 
-    fn with_state<T>(&self, question: impl FnOnce(&ClientState) -> T) -> T {
-        question(&self.shared.lock())
+    fn with_state<T>(&self, read: impl FnOnce(&ClientState) -> T) -> T {
+        read(&self.shared.lock())
     }
 }
 
@@ -215,10 +220,11 @@ impl Machine for DriverCore {
         self.with(|inner, wakes| {
             inner.advance_time(now);
             let mut transmit = inner.session.poll_transmit(link, now);
-            // The session refuses an operation that the server does not support when its turn
-            // comes.
+            // Transmitting can produce events: a request that the server does not support fails
+            // when it reaches the front of the send queue.
             inner.distribute_events(wakes);
             if let Some(transmit) = &mut transmit {
+                // The send queue may have room for a waiting caller now.
                 inner.wait_queue.wake_first(wakes);
                 transmit.is_last = !inner.session.has_output();
             }
@@ -258,7 +264,7 @@ impl Drop for DriverCore {
             inner.detach_session(wakes);
         });
         self.drop_tasks();
-        // It may keep the resources of a runtime alive.
+        // The clock may keep the resources of a runtime alive.
         self.set_clock(None);
     }
 }

@@ -16,9 +16,12 @@ const IPPROTO_TCP: u8 = 6;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
 const INET_DIAG_INFO: u16 = 2;
+/// All bits set, the wildcard for TCP states and for the socket's cookie.
 const ANY: u32 = u32::MAX;
 
+/// The size of `nlmsghdr`, and the offset of its field `nlmsg_type`.
 const HEADER_BYTES: usize = 16;
+const MESSAGE_TYPE_OFFSET: usize = 4;
 /// The size of `inet_diag_req_v2`.
 const REQUEST_BYTES: usize = 56;
 /// The size of `inet_diag_msg`, and the offsets of two of its fields.
@@ -32,7 +35,7 @@ const LAST_ACK_OFFSET: usize = 56;
 /// [`Io::delivery`](crate::client::Io::delivery).
 ///
 /// `netlink` is a datagram socket of the family `AF_NETLINK` (16) and the protocol
-/// `NETLINK_SOCK_DIAG` (4). The kernel answers at once, so it need not wait.
+/// `NETLINK_SOCK_DIAG` (4). The kernel answers at once, so the socket may be non-blocking.
 ///
 /// # Errors
 ///
@@ -58,6 +61,7 @@ fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
     out.extend(NLM_F_REQUEST.to_ne_bytes());
     // The number of the request and the sender's id, which nothing needs here.
     out.extend([0; 8]);
+    // `inet_diag_req_v2` begins here: family, protocol, a bit mask of wanted attributes, padding.
     out.extend([family, IPPROTO_TCP, 1 << (INET_DIAG_INFO - 1), 0]);
     // Match the socket in any TCP state.
     out.extend(ANY.to_ne_bytes());
@@ -79,16 +83,17 @@ fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
 
 /// Decodes an `nlmsghdr`, an `inet_diag_msg`, and the `tcp_info` among the attributes that follow.
 fn parse(answer: &[u8]) -> Option<Delivery> {
-    if u16_at(answer, 4)? != SOCK_DIAG_BY_FAMILY {
+    if u16_at(answer, MESSAGE_TYPE_OFFSET)? != SOCK_DIAG_BY_FAMILY {
         return None;
     }
     let (reply, mut attributes) = answer.get(HEADER_BYTES..)?.split_at_checked(REPLY_BYTES)?;
+    // Each attribute has a header of four bytes: its total length and its type, both `u16`.
     let last_acknowledged = loop {
         let length = usize::from(u16_at(attributes, 0)?);
         if u16_at(attributes, 2)? == INET_DIAG_INFO {
             break u32_at(attributes.get(4..length)?, LAST_ACK_OFFSET)?;
         }
-        // An attribute has a header of four bytes, and the next one begins at a multiple of four.
+        // The next attribute begins at a multiple of four.
         attributes = attributes.get(length.max(4).next_multiple_of(4)..)?;
     };
     Some(Delivery {
@@ -135,7 +140,8 @@ mod tests {
             while ask(&stream).unwrap().unacknowledged > 0 {}
             assert!(ask(&stream).unwrap().last_acknowledged < Duration::from_secs(60));
 
-            // The other end's system answers, but has no room for more.
+            // Fill the peer's receive buffer. Bytes then stay unacknowledged, although the peer is
+            // reachable.
             stream.set_nonblocking(true).unwrap();
             while stream.write(&[0; 65_536]).is_ok() {}
             let delivery = ask(&stream).unwrap();
@@ -152,8 +158,9 @@ mod tests {
             socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, Some(netlink::SOCK_DIAG));
 
         assert!(ask_inet_diag(File::from(socket.unwrap()), address, address).is_err());
+        // The right message type, but two empty attributes instead of a `tcp_info`.
         let mut answer = [0; HEADER_BYTES + REPLY_BYTES + 8];
-        answer[4..6].copy_from_slice(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
+        answer[MESSAGE_TYPE_OFFSET..][..2].copy_from_slice(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
         for length in 0..=answer.len() {
             assert_eq!(parse(&answer[..length]), None, "{length} bytes");
         }

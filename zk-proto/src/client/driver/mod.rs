@@ -51,9 +51,9 @@ type Layers = Secured<DriverCore>;
 #[cfg(not(feature = "tls"))]
 type Layers = DriverCore;
 
-/// The half of a client that a loop drives: a [`Machine`] of bytes and time. Returned by
-/// [`Builder::build`](super::Builder::build). Pass it to [`drive`](super::drive) or run it in your
-/// own loop.
+/// The half of a client that a loop drives: a [`Machine`], whose inputs are bytes and time.
+/// Returned by [`Builder::build`](super::Builder::build). Pass it to [`drive`](super::drive) or run
+/// it in your own loop.
 ///
 /// Each call distributes the session's events to callers and watchers, and wakes them. Your own
 /// loop must also call [`poll_work`](Machine::poll_work) before it waits. That polls the background
@@ -74,14 +74,15 @@ impl Driver {
         Self(DriverCore::new(shared))
     }
 
-    /// Tells the client the time of another clock at which the driver's clock was at
-    /// [`Instant::ORIGIN`], for [`Client::to_clock`](super::Client::to_clock). The adapters do so
-    /// for the drivers that they start. Replaces an earlier origin of the same type.
+    /// Relates the driver's clock to another clock, for
+    /// [`Client::to_clock`](super::Client::to_clock). `origin` is the other clock's time at
+    /// [`Instant::ORIGIN`]. The adapters call this for the drivers that they start. Replaces an
+    /// earlier origin of the same type.
     pub fn set_origin<T: Copy + Send + Sync + 'static>(&mut self, origin: T) {
         self.core().set_origin(origin);
     }
 
-    /// Lends the client the driver's clock, so that guards and candidates end at their
+    /// Lends the client the driver's clock, so that lock guards and leaderships end at their
     /// `valid_until` even while the driver does not run, as in a blocked runtime. Without it, they
     /// learn the time only from the driver. The adapters call this for the drivers that they start.
     ///
@@ -110,6 +111,7 @@ impl Driver {
         self.core().failure_reporter()
     }
 
+    /// Returns the hooks with which a test cluster skips the periodic work of an idle client.
     #[cfg(feature = "test-hooks")]
     #[doc(hidden)]
     pub fn idling(&self) -> super::Idling {

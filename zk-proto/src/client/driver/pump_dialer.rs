@@ -2,6 +2,9 @@
 //! [`drive`](super::drive()).
 //!
 //! Not part of the API: the `Dialer` of `zk-blocking` adds threads and sockets to this.
+//!
+//! A *link* is one connection to one server, and a *probe* is a second, short-lived link. A *turn*
+//! is one iteration of the loop. Addresses that did not answer are remembered as *silent*.
 
 use core::{
     net::SocketAddr,
@@ -26,8 +29,8 @@ use crate::{
     session::earliest,
 };
 
-/// How much longer than its link an attempt to connect may take. The machine must give up first,
-/// because only then the address is remembered as silent.
+/// How far the timeout of `Network::connect` exceeds the machine's deadline for the link. The
+/// machine must give up first, because only then is the address remembered as silent.
 const CONNECT_MARGIN: Duration = Duration::from_secs(1);
 
 const NOT_ENCRYPTED: &str = "TLS: the server requires TLS, but the loop does not encrypt: drive a `Driver` or a \
@@ -48,7 +51,8 @@ pub trait Network: Clone + Send + Sync + 'static {
         core::future::ready(Err(no_service_lookup(&service.host)))
     }
 
-    /// Opens a connection. The `timeout` is for an attempt that goes on when its future is dropped.
+    /// Opens a connection. Dropping the future normally cancels the attempt. An implementation that
+    /// cannot cancel it must give up after `timeout`.
     fn connect(
         self,
         address: SocketAddr,
@@ -58,7 +62,7 @@ pub trait Network: Clone + Send + Sync + 'static {
 
 /// Looks up and dials the servers that the machine of a pump wants.
 pub struct PumpDialer<N: Network> {
-    connections: Connections<OnNetwork<N>>,
+    connections: Connections<NetworkDialer<N>>,
     /// Whether the loop adds TLS to the streams.
     pub has_own_tls: bool,
 }
@@ -66,7 +70,7 @@ pub struct PumpDialer<N: Network> {
 impl<N: Network> PumpDialer<N> {
     /// Begins without known addresses.
     pub fn new(network: N) -> Self {
-        Self { connections: Connections::new(OnNetwork { network, clock: Clock::default() }), has_own_tls: false }
+        Self { connections: Connections::new(NetworkDialer { network, clock: Clock::default() }), has_own_tls: false }
     }
 
     /// As [`Pump::turn`], but opens the streams, and passes each through `prepare`.
@@ -79,18 +83,21 @@ impl<N: Network> PumpDialer<N> {
     ) -> Next {
         let next = pump.turn_reporting_input(machine, now, |link| self.handle_input(link));
         self.connections.dialer.clock.begin_turn(now, &next);
-        // A pump that has work may not have closed the old stream yet, which must come first.
+        // Start the links that the machine wants; `Ok(false)` means that there is none to open.
+        // Skip this while the pump has work, because it must close the old stream first.
         let mut is_busy =
             matches!(next, Next::Work) || self.connections.follow_wants(machine, now, |_| {}) != Ok(false);
         is_busy |= self.refuse_plain_text(machine, now);
-        let (has_found, lookup_deadline) =
+        let (has_lookup_work, lookup_deadline) =
             self.connections.poll_lookups(machine, &mut Context::from_waker(pump.waker()), now);
-        is_busy |= has_found;
+        is_busy |= has_lookup_work;
         is_busy |= self.poll_dials(pump, machine, now, prepare);
         match next {
             Next::Wait { timeout, read, write } if !is_busy => {
+                // Shorten the pump's wait to the dialer's own deadlines.
                 let next_address = self.connections.dialer.clock.times().deadline;
                 let due = earliest([lookup_deadline, next_address, self.connections.refresh_due()]);
+                // Without a waker, the loop must poll to notice that a lookup or dial has ended.
                 let polling = pump.links().polling_interval().filter(|_| self.is_opening());
                 let timeout = [timeout, due.map(|due| due.saturating_since(now)), polling].into_iter().flatten().min();
                 Next::Wait { timeout, read, write }
@@ -103,7 +110,7 @@ impl<N: Network> PumpDialer<N> {
         }
     }
 
-    /// Notes that the server of a link has sent something.
+    /// Notes that the server of a link has sent something, so its address is no longer silent.
     fn handle_input(&mut self, answered: LinkId) {
         let Connections { link, probe, silent, .. } = &mut self.connections;
         for connection in link.iter().chain(probe.as_deref()).filter(|connection| connection.link == answered) {
@@ -139,7 +146,8 @@ impl<N: Network> PumpDialer<N> {
         let Connections { link, probe, silent, .. } = &mut self.connections;
         let mut has_ended = false;
         for connection in link.iter_mut().chain(probe.as_deref_mut()) {
-            // The pump learns of one link in a turn, and would close the stream of another.
+            // The pump registers only one new link per turn, and closes a stream whose link it does
+            // not know yet. So this dial has to wait for a later turn.
             if !pump.links().contains(connection.link) {
                 continue;
             }
@@ -168,7 +176,8 @@ struct Clock(Arc<Mutex<Times>>);
 #[derive(Default)]
 struct Times {
     now: Instant,
-    /// When a dial begins with its next address.
+    /// The earliest timer that a dial has polled in this turn. When it expires, that dial also
+    /// tries its server's next address.
     deadline: Option<Instant>,
     /// When the machine will have given up all links that are being opened.
     links_deadline: Instant,
@@ -193,6 +202,7 @@ impl Clock {
         times.links_deadline.saturating_since(times.now) + CONNECT_MARGIN
     }
 
+    /// Needs no waker: `PumpDialer::turn` limits the loop's wait to the recorded deadline.
     fn poll_timer(&self, deadline: Instant) -> Poll<()> {
         let mut times = self.times();
         if deadline <= times.now {
@@ -203,13 +213,14 @@ impl Clock {
     }
 }
 
+/// Adapts a `Network` to the `Dialer` that `Connections` needs.
 #[derive(Clone)]
-struct OnNetwork<N> {
+struct NetworkDialer<N> {
     network: N,
     clock: Clock,
 }
 
-impl<N: Network> Dialer for OnNetwork<N> {
+impl<N: Network> Dialer for NetworkDialer<N> {
     type Stream = (Server, N::Stream);
     type LookUp = Boxed<io::Result<Vec<SocketAddr>>>;
     type LookUpService = Boxed<io::Result<Servers>>;

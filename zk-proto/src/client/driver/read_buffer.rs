@@ -6,12 +6,13 @@ use bytes::BytesMut;
 /// sessions cost next to nothing, and much under load, where each read is a system call.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReadBufferSizer {
+    /// The target for the buffer's spare capacity before a read.
     room: usize,
     /// How many reads in a row have left most of the room unused.
     small_reads: u32,
     /// Whether to release memory that is larger than needed.
     should_shrink: bool,
-    /// Whether only replies to heartbeats have arrived since the last deadline.
+    /// Whether only replies to heartbeats have arrived since the last `shrink_if_quiet`.
     is_quiet: bool,
 }
 
@@ -22,6 +23,7 @@ impl Default for ReadBufferSizer {
 }
 
 impl ReadBufferSizer {
+    /// The smallest target of a connection that is not idle.
     const MIN_ROOM: usize = 1024;
     const MAX_ROOM: usize = 256 * 1024;
     const GROWTH_FACTOR: usize = 4;
@@ -33,18 +35,17 @@ impl ReadBufferSizer {
     /// Makes room at the end of `input`. Returns how much there is.
     #[inline]
     pub(super) fn make_room(&mut self, input: &mut BytesMut) -> usize {
-        // Not at once: the machine may have made room for another large frame.
+        // Shrink only an empty buffer: the machine may have reserved room for a partly read frame.
         if self.should_shrink && input.is_empty() {
             self.should_shrink = false;
             if input.capacity() > Self::GROWTH_FACTOR * self.room {
                 *input = BytesMut::new();
             }
         }
-        let room = input.capacity() - input.len();
-        // Making room moves the bytes that are already there. The machine has reserved room for the
-        // rest of a large frame, which should stay where it is; moving a small beginning is worth
-        // it.
-        if room == 0 || (room < self.room / 2 && input.len() < self.room / 2) {
+        let spare = input.capacity() - input.len();
+        // `reserve` may copy the buffered bytes, which is worthwhile only if they are few. If they
+        // are many, they begin a large frame, and the machine has reserved room for its rest.
+        if spare == 0 || (spare < self.room / 2 && input.len() < self.room / 2) {
             input.reserve(self.room);
         }
         input.capacity() - input.len()
@@ -54,6 +55,7 @@ impl ReadBufferSizer {
     /// that fills the buffer grows it, and a series of small reads shrinks it.
     #[inline]
     pub(super) fn note(&mut self, count: usize, room: usize) {
+        // Half of `IDLE_ROOM` is enough for one heartbeat reply.
         self.is_quiet &= count < Self::IDLE_ROOM / 2;
         if count >= room && self.room == Self::IDLE_ROOM {
             self.room = Self::MIN_ROOM;
@@ -65,6 +67,7 @@ impl ReadBufferSizer {
         } else {
             self.small_reads += 1;
             if self.small_reads >= Self::SMALL_READS_TO_SHRINK {
+                // Stop at `MIN_ROOM`, but do not raise a target that is already at `IDLE_ROOM`.
                 self.room = (self.room / Self::GROWTH_FACTOR).max(Self::MIN_ROOM.min(self.room));
                 self.small_reads = 0;
                 self.should_shrink = true;
@@ -97,6 +100,9 @@ impl ReadBufferSizer {
 mod tests {
     use super::*;
 
+    const HEARTBEAT_REPLY_BYTES: usize = 20;
+    const CONNECT_RESPONSE_BYTES: usize = 41;
+
     /// Reads this many bytes in as few reads as the sizer allows, consumes them, and returns the
     /// number of reads.
     fn read(sizer: &mut ReadBufferSizer, input: &mut BytesMut, mut bytes: usize) -> usize {
@@ -121,7 +127,7 @@ mod tests {
         assert_eq!(sizer.room, ReadBufferSizer::MAX_ROOM);
 
         for _ in 0..100 {
-            read(&mut sizer, &mut input, 20);
+            read(&mut sizer, &mut input, HEARTBEAT_REPLY_BYTES);
         }
 
         assert_eq!(sizer.room, ReadBufferSizer::MIN_ROOM);
@@ -136,15 +142,16 @@ mod tests {
     fn a_connection_with_only_heartbeats_keeps_next_to_no_buffer() {
         let mut sizer = ReadBufferSizer::default();
         let mut input = BytesMut::new();
-        read(&mut sizer, &mut input, 41);
+        read(&mut sizer, &mut input, CONNECT_RESPONSE_BYTES);
         for _ in 0..2 {
             sizer.shrink_if_quiet(&mut input);
-            read(&mut sizer, &mut input, 20);
+            read(&mut sizer, &mut input, HEARTBEAT_REPLY_BYTES);
         }
         assert!(input.capacity() <= ReadBufferSizer::IDLE_ROOM, "{} kept", input.capacity());
         sizer.wait(&mut input);
         assert_eq!(input.capacity(), 0);
 
+        // A reply above `IDLE_ROOM` takes two reads. That grows the buffer, so the next takes one.
         assert_eq!(read(&mut sizer, &mut input, 192), 2);
         assert_eq!(read(&mut sizer, &mut input, 192), 1);
     }
@@ -166,7 +173,7 @@ mod tests {
         let mut sizer = ReadBufferSizer::default();
         let mut input = BytesMut::new();
         read(&mut sizer, &mut input, 5000);
-        // A network slower than this process brings fewer bytes than that at a time.
+        // The machine has reserved room for a large frame, which a slow network delivers in pieces.
         input = BytesMut::with_capacity(2_000_000);
         for _ in 0..100 {
             sizer.make_room(&mut input);
@@ -175,7 +182,7 @@ mod tests {
         }
 
         for _ in 0..100 {
-            read(&mut sizer, &mut input, 20);
+            read(&mut sizer, &mut input, HEARTBEAT_REPLY_BYTES);
         }
 
         assert!(

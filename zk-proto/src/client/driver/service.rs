@@ -43,7 +43,7 @@ impl<F: Future<Output = io::Result<Servers>> + Unpin> Service<F> {
         Self { service: service.clone(), lookup: None, due: Instant::ORIGIN }
     }
 
-    /// Begins a lookup, unless one is in progress.
+    /// Begins a lookup, unless one for the same service is in progress.
     pub(super) fn look_up(&mut self, service: &Server, look_up: impl FnOnce() -> F) {
         if !self.service.same_place(service) {
             *self = Self::new(service);
@@ -53,6 +53,7 @@ impl<F: Future<Output = io::Result<Servers>> + Unpin> Service<F> {
 
     /// Makes a lookup due if the records are too old for a dial. The dial does not wait for it.
     pub(super) fn handle_dial(&mut self, now: Instant) {
+        // `due` is `REFRESH` after the last lookup, so this tests for an age of `REFRESH_FOR_DIAL`.
         if self.due <= now + (REFRESH - REFRESH_FOR_DIAL) {
             self.due = now;
         }

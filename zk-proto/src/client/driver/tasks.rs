@@ -1,4 +1,4 @@
-//! The background tasks themselves, which the driver polls.
+//! A small executor, with which the driver polls the client's background tasks.
 
 #[cfg(not(all(test, zk_shuttle)))]
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,8 @@ use crate::client::state::{
     task_queue::{BoxedTask, TaskBatch},
 };
 
-/// The driver's side: the futures of the tasks. `None` until there is one.
+/// The futures of the tasks, which the driver keeps outside the client's lock. `None` until the
+/// first task starts.
 #[derive(Default)]
 pub(crate) struct Tasks(Option<Box<Slots<Task>>>);
 
@@ -59,14 +60,21 @@ impl Tasks {
     /// lock.
     pub(crate) fn run(&mut self, batch: TaskBatch, shared: &Arc<Shared>) -> usize {
         let tasks = self.0.get_or_insert_default();
-        let begun = batch.incoming.into_iter().map(|future| {
+        let mut due = Vec::with_capacity(batch.incoming.len() + batch.due.len());
+        for future in batch.incoming {
             let key = tasks.next_key();
             let task_waker =
                 Arc::new(TaskWaker { key, is_queued: AtomicBool::new(true), shared: Arc::downgrade(shared) });
-            tasks.insert(Task { future, waker: Waker::from(task_waker.clone()), task_waker })
-        });
-        let due: Vec<Key> = begun.collect::<Vec<_>>().into_iter().chain(batch.due).collect();
-        due.into_iter().filter(|key| tasks.poll(*key)).count()
+            due.push(tasks.insert(Task { future, waker: Waker::from(task_waker.clone()), task_waker }));
+        }
+        due.extend(batch.due);
+        let mut finished = 0;
+        for key in due {
+            if tasks.poll(key) {
+                finished += 1;
+            }
+        }
+        finished
     }
 }
 

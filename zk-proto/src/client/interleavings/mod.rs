@@ -55,7 +55,7 @@ fn in_many_schedules(scenario: impl Fn() + Clone + Send + Sync + 'static) {
 }
 
 /// Runs callers against a server until the client and everything made from it is dropped. Returns
-/// how many requests the server has answered.
+/// how many requests the server has answered. On that server, a node's data is its path.
 fn run(builder: Builder, options: ServerOptions, callers: impl FnOnce(Client)) -> usize {
     let net = Arc::new(Net::default());
     let (client, driver) = builder.build([7; 32]);
@@ -100,7 +100,8 @@ fn poll<F: Future>(mut future: Pin<&mut F>) -> Option<F::Output> {
     }
 }
 
-/// Runs callers in threads of their own, each with its own clone of the client and its own path.
+/// Runs callers in threads of their own, each with its own clone of the client and its own path:
+/// `/0`, `/1` and so on.
 fn in_threads(client: Client, callers: usize, caller: fn(&Client, &str)) {
     let threads: Vec<_> = (0..callers)
         .map(|number| {
@@ -114,14 +115,20 @@ fn in_threads(client: Client, callers: usize, caller: fn(&Client, &str)) {
 
 /// A signal that one thread waits for and another one gives.
 #[derive(Default)]
-struct Signal(Mutex<(bool, Option<Waker>)>);
+struct Signal(Mutex<SignalState>);
+
+#[derive(Default)]
+struct SignalState {
+    is_given: bool,
+    waker: Option<Waker>,
+}
 
 impl Signal {
     fn give(&self) {
         let waker = {
             let mut signal = self.0.lock().unwrap();
-            signal.0 = true;
-            signal.1.take()
+            signal.is_given = true;
+            signal.waker.take()
         };
         waker.into_iter().for_each(Waker::wake);
     }
@@ -129,10 +136,10 @@ impl Signal {
     async fn wait(&self) {
         poll_fn(|cx| {
             let mut signal = self.0.lock().unwrap();
-            if signal.0 {
+            if signal.is_given {
                 return Poll::Ready(());
             }
-            signal.1 = Some(cx.waker().clone());
+            signal.waker = Some(cx.waker().clone());
             Poll::Pending
         })
         .await;
@@ -158,6 +165,7 @@ fn a_caller_that_gives_up_does_not_block_the_others() {
     in_many_schedules(|| {
         run(builder(), ServerOptions::default(), |client| {
             in_threads(client, 3, |client, path| {
+                // Abandon a request in three ways: stop polling it, drop it, and detach it.
                 let mut given_up = pin!(client.get_data("/nobody").watch().into_future());
                 _ = poll(given_up.as_mut());
                 drop(client.get_data("/nobody").send());
@@ -238,19 +246,20 @@ fn no_caller_waits_for_ever_after_a_lost_connection() {
 fn background_tasks_finish_before_the_session_closes() {
     in_many_schedules(|| {
         let done = Arc::new(AtomicUsize::new(0));
-        let doing = done.clone();
+        let task_done = done.clone();
         run(builder(), ServerOptions::default(), move |client| {
             let start = Arc::new(Signal::default());
             for path in ["/a", "/b"] {
-                let doing = doing.clone();
+                let task_done = task_done.clone();
                 let start = start.clone();
                 client.spawn(move |client| async move {
+                    // One task is woken by another thread, which can race with the driver's poll.
                     if path == "/b" {
                         start.wait().await;
                     }
                     // A panic in here would only end this background task.
                     let is_right = client.get_data(path).await.is_ok_and(|(data, _)| data == path);
-                    doing.fetch_add(usize::from(is_right), Ordering::Relaxed);
+                    task_done.fetch_add(usize::from(is_right), Ordering::Relaxed);
                 });
             }
             let giving = thread::spawn(move || start.give());

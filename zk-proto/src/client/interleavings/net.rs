@@ -23,7 +23,8 @@ pub(super) struct Net {
 
 #[derive(Default)]
 struct State {
-    accepted: VecDeque<Arc<Connection>>,
+    /// Connections that the driver has opened, and the server has not accepted yet.
+    incoming: VecDeque<Arc<Connection>>,
     is_over: bool,
 }
 
@@ -38,6 +39,7 @@ pub(super) struct Connection {
 struct Directions {
     to_server: BytesMut,
     to_client: BytesMut,
+    /// The driver's waker, while it waits for bytes in `to_client`.
     reader: Option<Waker>,
     is_closed: bool,
 }
@@ -47,7 +49,7 @@ impl Net {
     pub(super) fn accept(&self) -> Option<Arc<Connection>> {
         let mut state = self.state.lock().unwrap();
         loop {
-            if let Some(connection) = state.accepted.pop_front() {
+            if let Some(connection) = state.incoming.pop_front() {
                 return Some(connection);
             }
             if state.is_over {
@@ -106,7 +108,7 @@ impl Connection {
     }
 }
 
-/// The driver's end.
+/// The driver's end of a connection.
 pub(super) struct Stream(Arc<Connection>);
 
 impl Drop for Stream {
@@ -133,7 +135,7 @@ impl Io for FrozenClockIo {
 
     async fn connect(&self, _: SocketAddr) -> io::Result<Stream> {
         let connection = Arc::new(Connection::default());
-        self.0.state.lock().unwrap().accepted.push_back(connection.clone());
+        self.0.state.lock().unwrap().incoming.push_back(connection.clone());
         self.0.changed.notify_all();
         Ok(Stream(connection))
     }
@@ -143,6 +145,7 @@ impl Io for FrozenClockIo {
         let count = state.to_client.len().min(input.capacity() - input.len());
         if count == 0 && !state.is_closed {
             let former = mem::replace(&mut state.reader, Some(cx.waker().clone()));
+            // Dropping a waker can run other code, so release the lock first.
             drop(state);
             drop(former);
             return Poll::Pending;
@@ -152,8 +155,8 @@ impl Io for FrozenClockIo {
     }
 
     fn poll_write(&self, stream: &mut Stream, _: &mut Context<'_>, chunks: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        // As over TCP, a write to a closed connection seems to succeed: what arrived before the end
-        // is read first.
+        // As over TCP, a write to a closed connection seems to succeed. The driver learns of the
+        // close from `poll_read`, after it has read the remaining bytes.
         let mut state = stream.0.state.lock().unwrap();
         chunks.iter().for_each(|chunk| state.to_server.extend_from_slice(chunk));
         drop(state);

@@ -13,6 +13,8 @@ use crate::{
     wire::{Decoder, Encoder, Jute, Secret},
 };
 
+const WATCH_EVENT_XID: i32 = -1;
+
 /// What the server does besides answering.
 #[derive(Clone, Copy, Default)]
 pub(super) struct ServerOptions {
@@ -39,6 +41,7 @@ struct Server {
 }
 
 impl Server {
+    /// Accepts the handshake, and then answers requests until the connection ends.
     fn serve(&mut self, connection: &Connection) {
         let Some(_connect_request) = connection.frame() else { return };
         connection.send(&encode(&[&ConnectResponse {
@@ -48,6 +51,7 @@ impl Server {
             passwd: Secret(Some(Bytes::from_static(&[7; 16]))),
             read_only: Some(false),
         }]));
+        // The paths with a one-shot watch, once for each watch.
         let mut watched = Vec::new();
         while let Some(frame) = connection.frame() {
             let mut request = Decoder::new(frame.freeze());
@@ -69,6 +73,7 @@ impl Server {
                 }
                 OpCode::MultiRead => {
                     let MultiRequest { entries, .. } = request.get().unwrap();
+                    // Each read counts as a request. One of them was counted above.
                     self.answered += entries.len() - 1;
                     let read = |entry: MultiEntry<MultiOp>| {
                         let MultiOp::GetData(GetDataRequest { path, .. }) = entry.body else { panic!("{entry:?}") };
@@ -85,31 +90,31 @@ impl Server {
                         let path = path.clone();
                         let event_type = EventType::NodeDataChanged;
                         let event = WatcherEvent { event_type, state: KeeperState::SyncConnected, path };
-                        let header = ReplyHeader { xid: -1, zxid: Zxid(self.zxid), err: ErrorCode::Ok };
+                        let header = ReplyHeader { xid: WATCH_EVENT_XID, zxid: Zxid(self.zxid), err: ErrorCode::Ok };
                         connection.send(&encode(&[&header, &event]));
                     }
                     watched.retain(|watched| *watched != path);
                     self.reply(connection, &header, &SetDataResponse { stat: Stat::default() });
                 }
                 OpCode::CloseSession => {
-                    connection.send(&encode(&[&self.header(&header)]));
+                    connection.send(&encode(&[&self.reply_header(&header)]));
                     return;
                 }
-                _ => connection.send(&encode(&[&self.header(&header)])),
+                _ => connection.send(&encode(&[&self.reply_header(&header)])),
             }
         }
     }
 
-    fn header(&self, request: &RequestHeader) -> ReplyHeader {
+    fn reply_header(&self, request: &RequestHeader) -> ReplyHeader {
         ReplyHeader { xid: request.xid, zxid: Zxid(self.zxid), err: ErrorCode::Ok }
     }
 
     fn reply(&self, connection: &Connection, request: &RequestHeader, body: &dyn Record) {
-        connection.send(&encode(&[&self.header(request), body]));
+        connection.send(&encode(&[&self.reply_header(request), body]));
     }
 }
 
-/// A value that can be encoded into a frame.
+/// A value that can be encoded into a frame. Unlike `Jute`, this trait can be used with `dyn`.
 trait Record {
     fn put(&self, out: &mut Encoder<'_>);
 }

@@ -30,10 +30,10 @@ pub(crate) struct WatchTag(pub(crate) Key);
 /// How a request is submitted to the session: with a watch or without.
 #[derive(Debug)]
 pub(crate) enum Submission<R> {
-    /// The request leaves no watch.
+    /// The request sets no watch.
     Plain,
-    /// The request leaves a watch. The functions are those of a `Watched` request, which not every
-    /// `R` is.
+    /// The request sets a watch. Both functions need `R: Watched`. Storing them as pointers lets
+    /// `ClientState::submit` work without that bound.
     Watched { submit: SubmitWatched<R>, events: fn(&R) -> EventBuffer },
 }
 
@@ -54,7 +54,7 @@ impl<R> Clone for Submission<R> {
 
 impl<R> Copy for Submission<R> {}
 
-/// The result of a request, and the watcher that it left, if it was to leave one.
+/// The result of a request, and its watcher if the request sets a watch.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) result: Result<Reply, RequestError>,
@@ -63,7 +63,7 @@ pub(crate) struct Outcome {
 
 #[derive(Debug)]
 struct Slot {
-    /// `None` for credentials, which cannot be withdrawn.
+    /// `None` for `add_auth` and `confirm`, which cannot be withdrawn.
     request: Option<RequestId>,
     watcher: Option<Key>,
     progress: Progress,
@@ -97,7 +97,8 @@ impl Requests {
 }
 
 impl ClientState {
-    /// Queues a request. `small` is the promised size of its result.
+    /// Queues a request. `small` is the maximum node size from `Client::with_small_nodes`, which
+    /// allows the session to batch reads.
     #[inline(always)]
     pub(crate) fn submit<R: Request>(
         &mut self,
@@ -144,6 +145,7 @@ impl ClientState {
         self.session.add_auth(auth, tag).map_err(|refused| refused.reason)?;
         #[cfg(feature = "recipes")]
         {
+            // Recipes that wait for new credentials watch this count, and are woken via `states`.
             self.refusals.credentials = self.refusals.credentials.wrapping_add(1);
             self.states.wake_all(wakes);
         }
@@ -152,7 +154,8 @@ impl ClientState {
         Ok(key)
     }
 
-    /// Queues a request that confirms that a server serves the session.
+    /// Queues a check that the server accepts the session's requests. A server that requires
+    /// authentication accepts every handshake, and refuses only the first request.
     pub(crate) fn confirm(&mut self, by: RefKind, wakes: &mut DeferredWakes) -> Result<Key, SubmitErrorKind> {
         self.admit(by)?;
         let tag = Tag(self.requests.0.next_key());
@@ -162,13 +165,15 @@ impl ClientState {
         Ok(key)
     }
 
-    /// Takes the outcome of a request. While it is missing, returns the place for the waker.
+    /// Takes the outcome of a request. If there is none yet, returns `Err` with the slot in which
+    /// `Shared::poll` stores the caller's waker.
     #[inline(always)]
     pub(crate) fn collect(&mut self, key: Key) -> Result<Outcome, &mut Option<Waker>> {
         const KEPT: &str = "a request keeps its slot until its outcome is taken";
         let slots = &mut self.requests.0;
         let slot = slots.get_mut(key).expect(KEPT);
         if let Progress::Over(result) = &mut slot.progress {
+            // `Lost` is only a placeholder, which is discarded with the slot.
             let result = core::mem::replace(result, Err(RequestError::Lost));
             let outcome = Outcome { result, watcher: slot.watcher };
             slots.discard(key);

@@ -1,4 +1,6 @@
 //! The log of the session's newest states, which all readers share.
+//!
+//! A reader's *position* counts all states since the log was created, including dropped ones.
 
 use core::task::Waker;
 use std::collections::VecDeque;
@@ -64,7 +66,8 @@ impl StateLog {
     }
 
     /// Returns the state at a reader's `position`, and advances the position. At the end of the
-    /// log, returns `Ok(None)` if the client `is_over`, or else the slot for the reader's waker.
+    /// log, returns `Ok(None)` if the client `is_over`, or else `Err` with the slot for the
+    /// reader's waker.
     pub(crate) fn next(
         &mut self,
         key: Key,
@@ -72,6 +75,7 @@ impl StateLog {
         is_over: bool,
     ) -> Result<Option<State>, &mut Option<Waker>> {
         let log = self.0.as_mut().expect("the log exists while it has readers");
+        // A reader that has fallen behind continues with the oldest state that is left.
         let index = position.saturating_sub(log.dropped);
         match usize::try_from(index).ok().and_then(|index| log.states.get(index)) {
             Some(state) => {

@@ -1,7 +1,8 @@
 //! Background tasks: cleaning up after a dropped guard, keeping a node, filling a cache.
 //!
-//! The driver polls them itself, after IO and a bounded number of times a turn, so they need no
-//! runtime. They make requests like any caller, but do not keep the session open.
+//! The driver polls them itself, so they need no runtime. In each *turn* (iteration of its loop),
+//! it does its IO, and then polls a limited number of tasks. They make requests like any caller,
+//! but do not keep the session open.
 
 use core::{fmt, future::Future, pin::Pin};
 use std::collections::VecDeque;
@@ -20,7 +21,9 @@ pub(crate) struct TaskQueue(Option<Box<Work>>);
 
 #[derive(Default)]
 struct Work {
+    /// New tasks. The driver takes over their futures when it first polls them.
     incoming: VecDeque<BoxedTask>,
+    /// The keys of started tasks that were woken.
     due: VecDeque<Key>,
     /// The number of unfinished tasks, new ones included.
     unfinished: usize,
@@ -58,7 +61,7 @@ impl TaskQueue {
         TaskBatch { incoming: work.incoming.drain(..incoming).collect(), due: work.due.drain(..due).collect() }
     }
 
-    /// Notes that so many tasks have finished.
+    /// Notes that `count` tasks have finished.
     pub(crate) fn finish(&mut self, count: usize) {
         let Some(work) = &mut self.0 else { return };
         work.unfinished -= count;

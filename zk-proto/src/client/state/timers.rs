@@ -1,4 +1,4 @@
-//! Timers of callers, which the driver's deadline fires.
+//! The timers of callers and recipes. The driver fires them when it handles a timeout.
 //!
 //! The client reads no clock. A timer is made with a duration, which starts when the driver next
 //! passes in the time; until then, the driver's deadline is immediate.
@@ -8,7 +8,8 @@
 //! * Timers that take *turns* run one after another, which limits the rate of the recipes' periodic
 //!   checks. The timers of all caches *share* one position in that queue, so that they delay
 //!   another recipe by at most one turn. See `client/recheck_timers.rs`.
-//! * *Lapse* timers fire when no server has confirmed the session for so long that guards are lost.
+//! * *Lapse* timers fire when no server has confirmed the session for so long that held locks and
+//!   other guards count as lost.
 
 use core::{task::Waker, time::Duration};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,12 +27,13 @@ pub(crate) struct Timers(Option<Box<Table>>);
 #[derive(Debug, Default)]
 struct Table {
     slots: Slots<Timer>,
+    /// The started timers, ordered by deadline.
     running: BTreeSet<(Instant, Key)>,
     /// Timers to start when the driver next passes in the time. May include cancelled ones.
     unstarted: Vec<Key>,
-    /// The timers that run one after another, by their turns. Only the first one runs.
+    /// The queue of timers that take turns, by position. Only the first one runs.
     turns: BTreeMap<u64, Key>,
-    /// The timers that share one place in `turns`, in their order. Only the first one is there.
+    /// The queue of `InSharedTurn` timers, by position. Only the first one is also in `turns`.
     sharing: BTreeMap<u64, Key>,
     /// The timers that wait for the session to lapse.
     lapsing: BTreeSet<Key>,
@@ -59,7 +61,7 @@ pub(crate) enum When {
     /// ended.
     #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes take turns"))]
     InSharedTurn(Duration),
-    /// This long after [`release`](Timers::release).
+    /// Suspended by a test cluster. Fires this long after [`release`](Timers::release).
     #[cfg_attr(
         not(all(feature = "recipes", feature = "test-hooks")),
         expect(dead_code, reason = "only test clusters hold rechecks")
@@ -85,7 +87,9 @@ impl Timers {
         let table = self.0.get_or_insert_default();
         let share = matches!(when, When::InSharedTurn(_)).then(|| next_position(&table.sharing));
         let key = table.slots.insert(Timer { when, turn: None, share, waker: None });
-        table.sharing.extend(share.map(|share| (share, key)));
+        if let Some(position) = share {
+            table.sharing.insert(position, key);
+        }
         match when {
             When::In(_) => table.unstarted.push(key),
             When::InTurn(_) => table.enqueue_turn(key),
@@ -102,7 +106,7 @@ impl Timers {
         self.0.as_ref().is_some_and(|table| !table.lapsing.is_empty())
     }
 
-    /// Makes the timers due that wait for the session to lapse.
+    /// Makes all `Lapse` timers due, so that the next call of `handle` fires them.
     pub(crate) fn fire_lapse_timers(&mut self, now: Instant) {
         let Some(table) = &mut self.0 else { return };
         table.running.extend(core::mem::take(&mut table.lapsing).into_iter().map(|key| (now, key)));
@@ -120,7 +124,8 @@ impl Timers {
         }
     }
 
-    /// Returns how long it takes until a timer fires.
+    /// Returns how long it takes until a timer fires: its full duration if it has not started, and
+    /// zero for a `Lapse` timer.
     pub(crate) fn remaining(&self, key: Key, now: Instant) -> Duration {
         match self.0.as_ref().and_then(|table| table.slots.get(key)).map(|timer| timer.when) {
             Some(When::In(duration) | When::InTurn(duration) | When::InSharedTurn(duration) | When::Held(duration)) => {
@@ -184,7 +189,7 @@ impl Timers {
         }
     }
 
-    /// Wakes all waiting tasks, because time does not advance any more.
+    /// Wakes all waiting tasks, because the client has ended and their timers will never fire.
     pub(crate) fn stop(&mut self, wakes: &mut DeferredWakes) {
         let Some(table) = &mut self.0 else { return };
         table.slots.values_mut().for_each(|timer| wakes.wake(timer.waker.take()));

@@ -2,7 +2,8 @@
 //!
 //! The session keeps track of the watches that are set on servers. This table holds the events that
 //! a watcher has not read yet. A one-shot watch has one event. A persistent watch has any number,
-//! so its queue is bounded: past the limit, one event that says *read again* replaces all of them.
+//! so its queue is bounded: past the limit, one `Resync` event replaces all of them, and tells the
+//! caller to read the nodes again.
 
 use core::task::Waker;
 use std::collections::VecDeque;
@@ -44,7 +45,9 @@ pub(crate) struct Watchers {
 
 #[derive(Debug, Default)]
 struct Table {
+    /// One small entry for each watcher. A `Watcher` holds a key of this table.
     slots: Slots<Slot>,
+    /// The full state of the watchers that are persistent, were polled, or got an event.
     active: Slots<ActiveWatcher>,
 }
 
@@ -56,7 +59,7 @@ enum Slot {
     Quiet(Option<WatchId>),
     /// As `Quiet`, but the session has ended.
     Over(End),
-    /// The key of the rest of its state.
+    /// The key of the watcher's full state in `Table::active`.
     ActiveWatcher(Key),
 }
 
@@ -71,8 +74,8 @@ struct ActiveWatcher {
     is_end_reported: bool,
 }
 
-/// Unread events. `None` for a one-shot watch that has not fired; boxed, because most watches wait
-/// for long.
+/// Unread events. `None` for a one-shot watch that has not fired; boxed, so that this common case
+/// stays small.
 #[derive(Debug)]
 pub(crate) struct EventBuffer(Option<Box<BufferedEvents>>);
 
@@ -89,11 +92,12 @@ struct Queue {
     /// The watched path, as its owner named it.
     path: Text,
     events: VecDeque<WatchedEvent>,
+    /// Whether `Watchers::limit` applies.
     is_limited: bool,
 }
 
 impl EventBuffer {
-    /// Returns the empty buffer for the watch that a request leaves.
+    /// Returns the empty buffer for the watch that a request sets.
     pub(crate) fn for_request<R: Watched>(request: &R) -> Self {
         Self(request.kind().is_persistent().then(|| {
             Box::new(BufferedEvents::Queue(Queue {
@@ -174,7 +178,7 @@ impl Watchers {
     /// Adds an event to its watcher's buffer, and wakes the task that waits for it.
     pub(crate) fn deliver(&mut self, key: Key, event: WatchedEvent, wakes: &mut DeferredWakes) {
         let limit = self.limit;
-        let Some(active) = self.active(key) else { return };
+        let Some(active) = self.activate(key) else { return };
         if event.kind == WatchedEventKind::Unsupported {
             active.end = Some(WatchEnd::Unsupported);
         } else {
@@ -196,7 +200,7 @@ impl Watchers {
     /// Lets a watcher have any number of unread events.
     #[cfg(feature = "recipes")]
     pub(crate) fn lift_limit(&mut self, key: Key) {
-        if let Some(BufferedEvents::Queue(queue)) = self.active(key).and_then(|active| active.events.0.as_deref_mut()) {
+        if let Some(BufferedEvents::Queue(queue)) = self.activate(key).and_then(|active| active.events.0.as_deref_mut()) {
             queue.is_limited = false;
         }
     }
@@ -216,8 +220,10 @@ impl Watchers {
         }
     }
 
+    /// Polls for `Watcher::changed`. The outer `Ok` is that method's result. The outer `Err` means
+    /// pending, and has the slot for the caller's waker.
     pub(crate) fn changed(&mut self, key: Key) -> Result<Result<WatchedEvent, WatchEnd>, &mut Option<Waker>> {
-        let active = self.active(key).expect("a watcher keeps its slot");
+        let active = self.activate(key).expect("a watcher keeps its slot");
         match (active.events.pop(), active.end) {
             (Some(event), _) => Ok(Ok(event)),
             (None, Some(end)) => Ok(Err(end)),
@@ -225,18 +231,24 @@ impl Watchers {
         }
     }
 
+    /// Polls for `Watcher::next`, with the outer `Result` of `changed`. Yields the reason for the
+    /// watch's end once, unless it is `Fired`, and then `None`.
     pub(crate) fn next(&mut self, key: Key) -> Result<Option<Result<WatchedEvent, WatchEnd>>, &mut Option<Waker>> {
-        let active = self.active(key).expect("a watcher keeps its slot");
+        let active = self.activate(key).expect("a watcher keeps its slot");
         match (active.events.pop(), active.end) {
             (Some(event), _) => Ok(Some(Ok(event))),
             (None, Some(WatchEnd::Fired)) => Ok(None),
-            (None, Some(end)) => Ok((!core::mem::replace(&mut active.is_end_reported, true)).then_some(Err(end))),
+            (None, Some(_)) if active.is_end_reported => Ok(None),
+            (None, Some(end)) => {
+                active.is_end_reported = true;
+                Ok(Some(Err(end)))
+            }
             (None, None) => Err(&mut active.waker),
         }
     }
 
-    /// Returns the full state of a watcher, which replaces its `Quiet` or `Over` slot.
-    fn active(&mut self, key: Key) -> Option<&mut ActiveWatcher> {
+    /// Returns the full state of a watcher. Creates it first if the slot is `Quiet` or `Over`.
+    fn activate(&mut self, key: Key) -> Option<&mut ActiveWatcher> {
         let Table { slots, active } = self.table.as_deref_mut()?;
         let slot = slots.get_mut(key)?;
         let key = match *slot {

@@ -24,15 +24,18 @@ pub(in crate::hosts) fn check(server: &Server) -> Result<(), ConnectStringErrorR
     if !host.contains(':') {
         return check_name(host);
     }
-    // A link-local address needs a zone, which names the network interface. Without one, a valid
-    // placeholder passes the checks below.
-    let (address, zone) = host.split_once('%').unwrap_or((host, "zone"));
-    if zone.is_empty() || address.parse::<Ipv6Addr>().is_err() {
+    // An IPv6 address. A link-local one names its network interface in a zone: `fe80::1%eth0`.
+    let (address, zone) = match host.split_once('%') {
+        Some((address, zone)) => (address, Some(zone)),
+        None => (host, None),
+    };
+    if zone == Some("") || address.parse::<Ipv6Addr>().is_err() {
         return Err(ConnectStringErrorReason::BadIpv6);
     }
-    check_name(zone)
+    zone.map_or(Ok(()), check_name)
 }
 
+/// Checks the name in `dns-srv://name`.
 pub(super) fn check_service(name: &str) -> Result<(), ConnectStringErrorReason> {
     if !cfg!(feature = "dns-srv") {
         return Err(ConnectStringErrorReason::NoDnsSrv);
@@ -51,9 +54,9 @@ pub(super) fn check_name(name: &str) -> Result<(), ConnectStringErrorReason> {
     }
 }
 
-/// Returns whether this character is invalid in every host name. Punctuation of other scripts comes
-/// from keyboards and word processors. Some of it is valid in international names: joiners, and
-/// characters that stand for a dot or a hyphen.
+/// Returns whether this character is invalid in every host name. That includes the non-ASCII
+/// punctuation that keyboard layouts and word processors insert by accident. Exceptions are valid
+/// in international names: joiners, and characters that stand for a dot or a hyphen.
 pub(super) fn is_invalid_in_host(character: char) -> bool {
     match character {
         // Besides ASCII: the zero-width non-joiner and joiner, and the fullwidth hyphen and dot.
@@ -67,7 +70,7 @@ pub(super) fn is_invalid_in_host(character: char) -> bool {
 }
 
 /// Finds quotes, or a character between two servers that should be a comma.
-pub(super) fn misplaced(entry: &str) -> Option<char> {
+pub(super) fn find_quote_or_separator(entry: &str) -> Option<char> {
     if let Some(quote) = entry.chars().find(|c| matches!(c, '"' | '\'' | '`' | '\u{2018}'..='\u{201f}')) {
         return Some(quote);
     }

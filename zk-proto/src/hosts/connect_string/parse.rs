@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::{
     ConnectString, ConnectStringError, ConnectStringErrorReason, SERVICE_SCHEME,
-    names::{check, misplaced},
+    names::{check, find_quote_or_separator},
 };
 use crate::{
     hosts::{Security, Server, Servers},
@@ -38,8 +38,10 @@ pub(super) fn split(text: &str) -> Result<(&str, &str), ConnectStringError> {
     Ok((servers, chroot))
 }
 
-/// Returns whether a chroot ends in what looks like a list of servers. The names of nodes may
-/// contain commas.
+/// Returns whether more servers seem to follow a chroot.
+///
+/// A comma alone does not show that, because node names may contain commas. The piece after it must
+/// be empty (`/app,`), have a port (`/app,h2:2181`), or repeat the chroot (`/app,h2/app`).
 pub(super) fn has_servers(chroot: &str) -> bool {
     let mut pieces = chroot.split(',');
     let first = pieces.next().unwrap_or_default();
@@ -54,11 +56,12 @@ pub(super) fn end_of_servers(text: &str) -> usize {
         if !is_scheme {
             return slash;
         }
-        start = slash + 2;
+        start = slash + "//".len();
     }
     text.len()
 }
 
+/// Returns the server part of the text, and fails if there is a chroot.
 pub(super) fn split_without_chroot(text: &str) -> Result<&str, ConnectStringError> {
     match split(text)? {
         (servers, "") => Ok(servers),
@@ -76,6 +79,7 @@ pub(super) fn parse_server(entry: &str) -> Result<Server, ConnectStringError> {
     read_server(entry).map_err(|reason| ConnectStringError::new(entry, reason))
 }
 
+/// Parses `[scheme://]host[:port]` or `dns-srv://name`. `parse_server` adds the entry to an error.
 pub(super) fn read_server(entry: &str) -> Result<Server, ConnectStringErrorReason> {
     if entry.is_empty() {
         return Err(ConnectStringErrorReason::EmptyEntry);
@@ -89,7 +93,7 @@ pub(super) fn read_server(entry: &str) -> Result<Server, ConnectStringErrorReaso
         Some((scheme, rest)) => (read_scheme(scheme)?, rest),
         None => (Security::AsConfigured, entry),
     };
-    if let Some(character) = misplaced(entry) {
+    if let Some(character) = find_quote_or_separator(entry) {
         return Err(ConnectStringErrorReason::BadHost { character });
     }
     let (host, port) = match entry.strip_prefix('[') {
@@ -147,10 +151,11 @@ pub(super) fn split_name(entry: &str) -> Result<(&str, Option<&str>), ConnectStr
 }
 
 impl ConnectStringError {
-    /// Hides the password of a text like `user:password@host`, even if it has other errors.
-    pub(super) fn without_login(self, text: &str) -> Self {
+    /// If `text` looks like `user:password@host`, replaces this error with one that quotes only the
+    /// part from the `@` on. The original error could quote the password.
+    pub(super) fn redact_credentials(self, text: &str) -> Self {
         let Some(at) = text.rfind('@') else { return self };
-        // The names of nodes may contain `@`.
+        // A chroot may contain `@`. But if a port follows, the slash may be part of a password.
         let is_in_chroot = end_of_servers(text) < at && !text[at..].contains(':');
         if is_in_chroot {
             return self;

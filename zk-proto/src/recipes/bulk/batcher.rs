@@ -1,4 +1,7 @@
 //! [`WriteBatcher`], which combines the writes of many tasks into shared transactions.
+//!
+//! Callers add their writes to a `WriteQueue`. A background task, the `Sender`, takes them out in
+//! batches, and runs only while there are writes to send.
 
 use core::{fmt, future::poll_fn, mem, task::Waker, time::Duration};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,9 +19,9 @@ use crate::{
     session::{End, Sent},
 };
 
-/// How long the next transaction waits at most until the callers of the last one have their
-/// results. They usually write again at once. Without the wait, they would just miss it, and each
-/// of their writes would take two round trips.
+/// How long the sender waits for callers to collect their results before it starts the next
+/// transaction. Callers usually write again at once. Without the wait, those writes would just miss
+/// that transaction, and take two round trips each.
 const MAX_CALLER_WAIT: Duration = Duration::from_millis(2);
 
 /// Lets independent writes of many tasks share transactions, which costs the servers much less than
@@ -98,12 +101,15 @@ impl WriteBatcher {
         self.client.limit_call(self.write_unlimited(op)).await
     }
 
+    /// Implements `write`, without the client's request timeout.
     async fn write_unlimited(&self, op: Op<'_>) -> Result<OpResult, Error> {
         // An invalid operation in a transaction would force the others to be resent as single
         // requests.
         op.validate().map_err(|error| Error::Invalid(Box::new(error)))?;
         self.client.ensure_open()?;
 
+        // Wait until the queue has room for a copy of the operation. The copy does not include the
+        // chroot, the default ACL or the session's ids, so they do not count towards its size.
         let bytes = op.logged_bytes(&Chroot::default(), None, 0);
         let ticket = self.queue.with(|queue| queue.join(bytes));
         let _place = Place { batcher: self, ticket };
@@ -118,8 +124,8 @@ impl WriteBatcher {
 
     /// Changes the queue, and starts the sender if it has work now.
     fn change<T>(&self, change: impl FnOnce(&mut WriteQueue) -> T) -> T {
-        let (changed, is_due) = self.queue.with(|queue| (change(queue), queue.claim_start()));
-        if is_due {
+        let (changed, must_start_sender) = self.queue.with(|queue| (change(queue), queue.claim_start()));
+        if must_start_sender {
             let sender = Sender { queue: self.queue.clone(), is_done: false };
             self.client.spawn(|client| async move { sender.run(&client).await });
         }
@@ -174,6 +180,8 @@ impl Drop for Place<'_> {
 /// polling at any moment.
 struct Sender {
     queue: SharedQueue,
+    /// Whether `run` has finished. If the task is dropped earlier, the client has ended, and all
+    /// waiting writes must fail.
     is_done: bool,
 }
 
@@ -194,8 +202,8 @@ impl Sender {
             }
             let written = first! {
                 written = writer.clone().write(batch.ops, combines) => written,
-                // Otherwise a transaction without callers would be retried for as long as it is
-                // throttled.
+                // Abandon the batch if all its callers have dropped their futures. Otherwise it
+                // would be retried for as long as the server throttles it.
                 () = callers_gone() => continue,
             };
             // The operations are dropped outside the lock, because that may run code of a caller.

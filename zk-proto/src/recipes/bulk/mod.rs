@@ -93,7 +93,9 @@ const MAX_OPERATIONS: usize = 1000;
 pub struct BulkWrites<'a, I: Iterator<Item = Op<'a>>> {
     writer: Writer,
     ops: Peekable<I>,
+    /// The batch in flight.
     running: Option<Running<'a>>,
+    /// The results of the last batch that the stream has not yielded yet.
     written: vec::IntoIter<Written<'a>>,
 }
 
@@ -164,7 +166,8 @@ impl<'a, I: Iterator<Item = Op<'a>>> Stream for BulkWrites<'a, I> {
             if batch.ops.is_empty() {
                 return Poll::Ready(None);
             }
-            self.running = Some(Box::pin(self.writer.clone().write(batch.ops, true)));
+            let may_combine = true;
+            self.running = Some(Box::pin(self.writer.clone().write(batch.ops, may_combine)));
         }
     }
 }
@@ -175,7 +178,8 @@ impl<'a, I: Iterator<Item = Op<'a>>> fmt::Debug for BulkWrites<'a, I> {
     }
 }
 
-/// The operations of one transaction: a first one, and those that fit behind it.
+/// The operations of one transaction. The first is accepted whatever its size; further ones only
+/// within `MAX_OPERATIONS` and the budget's size limit.
 struct Batch<'a> {
     ops: Vec<Op<'a>>,
     /// Their size in a server's log.

@@ -7,6 +7,9 @@
 //!    that copy.
 //! 2. It is *taken* into a batch by the *sender*, the batcher's background task.
 //! 3. It is *answered* with its result.
+//!
+//! A caller *leaves* the queue when it has its result, or drops its future. If the client ends, the
+//! sender stops, and writes fail with a `Sent` that says whether the server may have seen them.
 
 use core::task::{Poll, Waker};
 use std::collections::BTreeMap;
@@ -38,7 +41,7 @@ pub(super) struct WriteQueue {
     admitted_until: Ticket,
     admitted_bytes: usize,
     /// The tickets of the latest transaction.
-    latest: Vec<Ticket>,
+    latest_batch: Vec<Ticket>,
     /// The first ticket that is not taken.
     taken_until: Ticket,
     /// How many more batches are sent as single requests.
@@ -62,6 +65,7 @@ struct Write {
 enum Sender {
     #[default]
     Idle,
+    /// Holds the sender's waker while it waits in `poll_callers_gone`.
     Running(Option<Waker>),
     /// The client has ended, and has dropped the task.
     Stopped,
@@ -77,6 +81,7 @@ impl WriteQueue {
         ticket
     }
 
+    /// Admits waiting writes in order, up to `ADMITTED_BYTES`, and wakes their callers.
     fn admit(&mut self) {
         for (ticket, write) in self.writes.range_mut(self.admitted_until..) {
             if self.admitted_bytes > 0 && self.admitted_bytes + write.bytes > ADMITTED_BYTES {
@@ -125,21 +130,23 @@ impl WriteQueue {
         }
     }
 
-    /// Removes a write at any step. Returns its operation if it was not taken, because dropping the
-    /// data may run code of the caller.
+    /// Removes a write at any step. Returns its operation if it was not taken. Drop that outside
+    /// the lock, because dropping its data may run the program's code.
     pub(super) fn leave(&mut self, ticket: Ticket) -> Option<Op<'static>> {
         let write = self.writes.remove(&ticket)?;
         if (self.taken_until..self.admitted_until).contains(&ticket) {
             self.admitted_bytes -= write.bytes;
         }
         self.admit();
-        if let (false, Sender::Running(waker)) = (self.has_callers(), &mut self.sender) {
+        // Wake the sender if the last caller of its batch has left.
+        if let (false, Sender::Running(waker)) = (self.latest_batch_has_callers(), &mut self.sender) {
             self.wakes.extend(waker.take());
         }
         write.op
     }
 
-    /// Returns whether the caller has to start the sender, which counts as running from now on.
+    /// Marks the sender as running if it is idle and the next write is ready. Returns true in that
+    /// case, and the caller must then spawn the sender.
     pub(super) fn claim_start(&mut self) -> bool {
         let is_ready = self.writes.range(self.taken_until..).next().is_some_and(|(_, write)| write.op.is_some());
         let is_due = is_ready && matches!(self.sender, Sender::Idle);
@@ -151,15 +158,15 @@ impl WriteQueue {
 
     /// Moves the first operations to a batch. If there are none, the sender has to end.
     pub(super) fn take(&mut self, batch: &mut Batch<'static>) {
-        self.latest.clear();
+        self.latest_batch.clear();
         for (&ticket, write) in self.writes.range_mut(self.taken_until..) {
             let Some(op) = write.op.take_if(|op| batch.has_room(op)) else { break };
             batch.push(op);
             self.admitted_bytes -= write.bytes;
-            self.latest.push(ticket);
+            self.latest_batch.push(ticket);
             self.taken_until = ticket + 1;
         }
-        if self.latest.is_empty() {
+        if self.latest_batch.is_empty() {
             self.sender = Sender::Idle;
         }
         self.admit();
@@ -173,7 +180,7 @@ impl WriteQueue {
     /// Passes the results of the latest batch to its callers.
     pub(super) fn answer(&mut self, results: Vec<Outcome>) {
         self.single_rounds = self.single_rounds.saturating_sub(1);
-        for (ticket, result) in self.latest.iter().zip(results) {
+        for (ticket, result) in self.latest_batch.iter().zip(results) {
             if result.as_ref().is_err_and(may_be_caused_by_one_op) {
                 self.single_rounds = SINGLE_ROUNDS;
             }
@@ -184,13 +191,13 @@ impl WriteQueue {
         }
     }
 
-    fn has_callers(&self) -> bool {
-        self.latest.first().is_some_and(|&first| self.writes.range(first..self.taken_until).next().is_some())
+    fn latest_batch_has_callers(&self) -> bool {
+        self.latest_batch.first().is_some_and(|&first| self.writes.range(first..self.taken_until).next().is_some())
     }
 
     /// Waits until each caller of the latest transaction has its result, or has dropped its future.
     pub(super) fn poll_callers_gone(&mut self, waker: &Waker) -> Poll<()> {
-        if !self.has_callers() {
+        if !self.latest_batch_has_callers() {
             return Poll::Ready(());
         }
         self.sender = Sender::Running(Some(waker.clone()));

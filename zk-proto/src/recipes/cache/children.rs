@@ -107,8 +107,8 @@ impl ChildrenCache {
         path::validate(parent)?;
         let root = parent.into();
         let scope = Scope { root, shows_root: false, depth: 1, keeps_data, accept: None, descend: None };
-        // A recursive watch would also report nodes below the children. The engine uses one when
-        // the list is long.
+        // A recursive watch would also report nodes below the children. So start with a watch per
+        // node; the background task switches when there are many children.
         Ok(Self(Handle::start(client, scope, Watching::PerNode, default_window(client))))
     }
 
@@ -168,8 +168,9 @@ impl ChildrenCache {
     pub async fn settled(&self, quiet: Duration) -> Result<ChildrenView, Error> {
         loop {
             let view = self.synced().await?;
-            match self.0.client.timeout(quiet, self.unsettled(&view)).await {
+            match self.0.client.timeout(quiet, self.membership_changed(&view)).await {
                 Err(Error::TimedOut { .. }) => return Ok(self.snapshot()),
+                // The children have changed, so the quiet period restarts.
                 Ok(Ok(())) => {}
                 Ok(Err(error)) | Err(error) => return Err(error),
             }
@@ -177,14 +178,14 @@ impl ChildrenCache {
     }
 
     /// Waits until a child is created or deleted, or the view becomes stale.
-    async fn unsettled(&self, settled: &ChildrenView) -> Result<(), Error> {
+    async fn membership_changed(&self, settled: &ChildrenView) -> Result<(), Error> {
         let mut view = settled.clone();
         loop {
             let next = self.changed(&view).await?;
             let changed = self.changes(&view, &next);
             let is_same = match &changed {
-                Some(names) => names.iter().all(|name| next.has_same(name, settled)),
-                None => next.len() == settled.len() && next.names().all(|name| next.has_same(name, settled)),
+                Some(names) => names.iter().all(|name| next.has_same_child(name, settled)),
+                None => next.len() == settled.len() && next.names().all(|name| next.has_same_child(name, settled)),
             };
             if !is_same || next.is_stale() != settled.is_stale() {
                 return Ok(());
@@ -275,7 +276,7 @@ impl ChildrenView {
 
     /// Returns whether both views have the same child of that name, or both have none. Ignores its
     /// data.
-    fn has_same(&self, name: &str, other: &Self) -> bool {
+    fn has_same_child(&self, name: &str, other: &Self) -> bool {
         let created = |view: &Self| view.get(name).map(|node| node.stat.czxid);
         created(self) == created(other)
     }

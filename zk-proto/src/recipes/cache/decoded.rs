@@ -28,8 +28,8 @@ impl<T> Default for Decoded<T> {
 impl<T: Clone> Decoded<T> {
     /// Returns the values of a view.
     ///
-    /// `decode` gets the name of a node, the node, and the latest value of that name, which it
-    /// returns again when the node is the same. It returns `None` for a node that has no value.
+    /// `decode` gets a child's name, its node, and the previous value for that name. It can reuse
+    /// that value if the node is unchanged. If it returns `None`, the child is left out.
     pub(crate) fn values(
         &self,
         cache: &ChildrenCache,
@@ -38,6 +38,8 @@ impl<T: Clone> Decoded<T> {
     ) -> Values<T> {
         let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = latest.as_ref().map(|latest| &latest.values);
+        // The names that differ from the previous view. `None` if there is no previous view, or
+        // there were too many changes to remember; the map is then rebuilt from all children.
         let changed = latest.as_ref().and_then(|latest| cache.changes(&latest.view, view));
         let mut values = match (known, &changed) {
             (Some(known), Some(_)) => known.clone(),
@@ -54,6 +56,7 @@ impl<T: Clone> Decoded<T> {
             Some(names) => names.iter().for_each(|name| update(name, view.get(name))),
             None => view.iter().for_each(|(name, node)| update(name, Some(node))),
         }
+        // A caller may pass an old view, which must not replace a newer one.
         if latest.as_ref().is_none_or(|latest| !latest.view.is_newer_than(view)) {
             *latest = Some(Latest { view: view.clone(), values: values.clone() });
         }

@@ -2,6 +2,9 @@
 //!
 //! Several inputs can be ready at once. The order in which this module polls them is the order in
 //! which the engine applies them to its *mirror*, the in-memory copy of the nodes.
+//!
+//! The engine learns of changes from one recursive watch or, as a fallback, from one-shot watches
+//! on each node.
 
 use core::{
     pin::{Pin, pin},
@@ -46,10 +49,11 @@ pub(super) enum Input {
     EarlyRetryRequested,
     /// The pause after a throttled read is over.
     ThrottlePauseOver,
-    /// The timer of [`FallbackReason::Noise`] has expired, so the recursive watch can be tried
-    /// again.
+    /// The recursive watch can be tried again. The engine had given it up for a while, because it
+    /// reported too many irrelevant events ([`FallbackReason::Noise`]).
     NoisePauseOver,
-    /// The mirror has delayed a removal for [`REMOVAL_TIMEOUT`](super::REMOVAL_TIMEOUT).
+    /// The mirror keeps deleted nodes while it reads new ones that may replace them. It has now
+    /// done so for [`REMOVAL_TIMEOUT`](super::REMOVAL_TIMEOUT), and must remove them.
     RemovalsDue,
     /// The periodic check of a node has completed.
     Checked(Checked),
@@ -111,7 +115,8 @@ impl Engine {
         if self.fallback_reason.take_if(is_noise_over).is_some() {
             return Poll::Ready(Input::NoisePauseOver);
         }
-        // The sweep always runs: `handle_input` replaces it with the check of the next node.
+        // `sweep` is the periodic check of one node. It needs no clearing, because `handle_input`
+        // replaces it with the check of the next node.
         self.sweep.as_mut().poll(cx).map(Input::Checked)
     }
 
@@ -143,7 +148,8 @@ fn take_events(watcher: &mut Watcher, cx: &mut Context<'_>) -> Option<Input> {
     while let Poll::Ready(Some(next)) = Pin::new(&mut *watcher).poll_next(cx) {
         match next {
             Ok(event) => events.push(event),
-            // The events collected so far are not needed: the end of the watch leads to a round.
+            // The events collected so far are not needed: when the watch ends, the engine checks
+            // every node again.
             Err(end) => return Some(Input::WatchEnded(end)),
         }
     }

@@ -30,7 +30,7 @@
 //!
 //! A *round* checks every node against the server. The mirror is *complete* when it has all the
 //! replies for its latest round. Callers see a *view* of the mirror, which is *synced* or *stale*
-//! (possibly out of date). The engine controls the two separately:
+//! (possibly out of date). The engine controls staleness and rounds separately:
 //!
 //! * `mark_view_stale` only informs callers. The view is synced again as soon as replies leave the
 //!   mirror complete. That is enough after a throttled read, for example.
@@ -43,7 +43,7 @@
 //! | situation | view | round |
 //! |---|---|---|
 //! | the connection or the recursive watch is lost | marked stale | required, and started as soon as possible |
-//! | a read is throttled, or the root is refused | marked stale | none |
+//! | a read is throttled, or the server refuses to read the root | marked stale | none |
 //! | the root is readable again | still stale | started, unless the engine is waiting for a watch |
 //! | the engine changes the kind of its watches | unchanged | started as soon as possible |
 
@@ -139,7 +139,7 @@ struct Engine {
     states: States,
     /// The mirror and the cache's status, shared with the cache's handles. `with` gives access to
     /// them; `change` also publishes a new view if callers can see a difference. Queueing a read
-    /// makes no such difference, so either will do for that.
+    /// makes no such difference, so it works with both methods.
     shared: Publisher<CacheState>,
     watch: Watch,
     /// The reads in flight, oldest first. Replies arrive in the same order.

@@ -11,7 +11,7 @@
 //!
 //! By default, however, the client does not resend a read that sets a watch. The read fails, and
 //! the mirror queues a new one, whose count starts at zero. So after such a failure the engine asks
-//! for these reads to be resent too, until the mirror is complete again.
+//! for these reads to be resent too, until the mirror has caught up with the server.
 
 use core::task::{Context, Poll};
 
@@ -51,7 +51,8 @@ pub(super) struct Reply {
 }
 
 impl Engine {
-    /// Sends the mirror's queued reads, as far as the cache's share of the request window allows.
+    /// Sends the mirror's queued reads, up to the cache's share of the session's limit on requests
+    /// in flight.
     pub(super) fn send_reads(&mut self) {
         if !self.is_connected || self.throttle_pause.is_some() {
             return;
