@@ -36,6 +36,7 @@ use crate::recipes::support::wakers::Wait;
 #[must_use = "streams do nothing unless polled"]
 pub struct CacheEvents {
     shared: Shared,
+    /// The id under which `shared` tracks the events that this stream has yet to report.
     reader: u64,
     wait: Wait,
 }
@@ -66,6 +67,7 @@ impl Stream for CacheEvents {
 impl Drop for CacheEvents {
     fn drop(&mut self) {
         let reader = self.shared.with(|state| state.remove_reader(self.reader));
+        // Free the reader's nodes only now that `with` has released the lock.
         drop(reader);
     }
 }

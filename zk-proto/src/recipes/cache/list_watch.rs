@@ -11,11 +11,11 @@ use crate::Instant;
 /// With more children than this, the cache switches to a recursive watch.
 pub(super) const LONG_LIST: usize = 100;
 
-/// The time in which events are counted.
+/// The event count restarts after this time. Also the duration of a first fallback to one-shot
+/// watches.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// By how many events per period those from deeper nodes may outnumber those of the children. The
-/// limit increases by one for each child.
+/// The tolerated `Noise::surplus` of a cache without children. Each child adds one to this limit.
 const MAX_SURPLUS: usize = 1_000;
 
 /// The longest time on one-shot watches before the cache tries the recursive watch again.
@@ -37,9 +37,10 @@ impl Noise {
         Self { period_end: Instant::ORIGIN, surplus: 0, pause: Duration::ZERO, pause_end: Instant::ORIGIN }
     }
 
-    /// Counts events of the children and below them. If those below are too many, returns for how
-    /// long to use one-shot watches. That doubles while the noise lasts, since each switch costs a
-    /// read for each child.
+    /// Counts a batch of events, for a cache that contains `children` nodes.
+    ///
+    /// If there is too much noise, returns for how long to use one-shot watches. This pause doubles
+    /// each time the noise recurs, because each switch of watches costs a read for each child.
     pub(super) fn count(
         &mut self,
         now: Instant,
@@ -55,6 +56,8 @@ impl Noise {
         if self.surplus <= MAX_SURPLUS + children {
             return None;
         }
+        // After a pause of two minutes, for example, noise within the next two minutes is
+        // recurring.
         let is_recurring = now < self.pause_end + self.pause;
         self.pause = if is_recurring { (self.pause * 2).min(LONGEST_PAUSE) } else { PERIOD };
         self.pause_end = now + self.pause;

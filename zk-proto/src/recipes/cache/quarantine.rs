@@ -21,11 +21,12 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Quarantine(BTreeMap<Arc<str>, CostlyRead>);
 
+/// A read in quarantine.
 struct CostlyRead {
     read_kind: ReadKind,
     error: Error,
     backoff: Backoff,
-    /// When it may be sent again.
+    /// When the read may be sent again.
     until: Instant,
     /// The fewest bytes or children that a probe has shown.
     least_size: Option<i32>,
@@ -71,14 +72,17 @@ impl Quarantine {
         }
         let Answer::Node(node) = answer else { return false };
         let Some(costly) = self.0.get_mut(path) else {
-            // The costly node was deleted meanwhile, and this is another one.
+            // The quarantined node was deleted meanwhile, and this is a new one. `Present` makes
+            // the cache read it.
             *answer = Answer::Present;
             return true;
         };
         let size = if costly.read_kind == ReadKind::Children { node.stat.num_children } else { node.stat.data_length };
+        // The first probe only records the size, for later probes to compare with.
         let has_shrunk = size < *costly.least_size.get_or_insert(size);
         if has_shrunk {
             costly.least_size = Some(size);
+            // End the back-off, by moving its deadline into the past.
             costly.until = Instant::ORIGIN;
         }
         *answer = Answer::Refused(costly.error.clone());

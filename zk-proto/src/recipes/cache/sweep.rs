@@ -19,8 +19,8 @@ pub(super) type Checked = (Arc<str>, Result<Option<Stat>, Error>);
 /// The check of the next node.
 pub(super) type Sweep = Pin<Box<dyn Future<Output = Checked> + Send>>;
 
-/// Checks the node that follows `last`. At the end of the cache, or without `last`, pauses and
-/// begins with the root. Waits for ever if checks are turned off, or the client has ended.
+/// Checks the next cached node after the path `last`. If there is none, or `last` is `None`, pauses
+/// and then checks the root. Never completes if checks are turned off, or the client has ended.
 pub(super) fn sweep(client: &Background, shared: &Shared, last: Option<Arc<str>>) -> Sweep {
     let client = client.clone();
     let shared = shared.clone();

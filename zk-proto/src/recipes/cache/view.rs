@@ -86,7 +86,7 @@ impl CacheView {
     }
 }
 
-/// Whether all nodes were read.
+/// Whether a view may be out of date, or includes every change up to a zxid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SyncState {
     Stale,

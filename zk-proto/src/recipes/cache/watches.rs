@@ -72,7 +72,8 @@ impl Watches {
         self.ready.push((path, read_kind));
     }
 
-    /// Removes the watches of a node.
+    /// Removes the data and child watches of a node. A `Presence` watch, which waits for the
+    /// creation of a missing root, stays.
     pub(super) fn remove(&mut self, path: &Arc<str>) {
         for read_kind in [ReadKind::Node, ReadKind::Children] {
             self.watchers.remove(&(path.clone(), read_kind));

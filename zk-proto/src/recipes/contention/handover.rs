@@ -113,6 +113,7 @@ impl OwnWatch {
     async fn set(own: &OwnNode) -> Option<Self> {
         let client = own.client();
         let mut states = client.states();
+        // The first item of `states` is the current state, so it is ready at once.
         let Some(Some(State::Connected { read_only: false, .. })) = now_or_never(states.next()) else { return None };
         let sent = client.driver_time();
         let (data, stat, watcher) = client.get_data(own.path()).watch().in_session(own.session()).await.ok()?;

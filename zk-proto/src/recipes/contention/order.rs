@@ -38,7 +38,8 @@ impl Number {
     /// after any minus sign. A negative number with ten digits has eleven characters.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let digits = text.strip_prefix('-').unwrap_or(text);
-        let is_padded = text.len() == 10 || text.len() == 11 && digits.len() == 10 && !digits.starts_with('0');
+        let is_long_negative = text.len() == 11 && digits.len() == 10 && !digits.starts_with('0');
+        let is_padded = text.len() == 10 || is_long_negative;
         let is_number = is_padded && digits.bytes().all(|byte| byte.is_ascii_digit());
         if is_number { text.parse().ok().map(Self::new) } else { None }
     }
@@ -84,10 +85,17 @@ pub(crate) struct Contender<'a> {
 
 /// Parses the name of any sequential node.
 pub(crate) fn sequential(name: &str) -> Option<Contender<'_>> {
-    let end = |length: usize| name.get(name.len().checked_sub(length)?..).and_then(Number::parse);
-    // In Curator's names, the hyphen before ten digits is not a sign.
-    let marked = ["lock-", "latch-"].into_iter().find_map(|mark| Number::parse(name.rsplit_once(mark)?.1));
-    let number = marked.or_else(|| Some(Number { is_ambiguous: true, ..end(11)? })).or_else(|| end(10))?;
+    let suffix_number = |length: usize| name.get(name.len().checked_sub(length)?..).and_then(Number::parse);
+    // In Curator's names, the prefix ends with a known marker, whose hyphen is not a sign.
+    let after_marker = ["lock-", "latch-"].into_iter().find_map(|marker| Number::parse(name.rsplit_once(marker)?.1));
+    if let Some(number) = after_marker {
+        return Some(Contender { name, number });
+    }
+    // Eleven characters parse only as a hyphen and ten digits. That hyphen may end the prefix.
+    let number = match suffix_number(11) {
+        Some(negative) => Number { is_ambiguous: true, ..negative },
+        None => suffix_number(10)?,
+    };
     Some(Contender { name, number })
 }
 
@@ -109,11 +117,12 @@ pub(crate) fn place<'a>(own: &str, contenders: impl Iterator<Item = Contender<'a
     let ahead = contenders.clone().filter(|other| other.number.behind(own.number) < 0);
     let tied: Vec<&str> =
         contenders.filter(|other| other.number.behind(own.number) == 0 && other.name != own.name).map(name).collect();
+    if !tied.is_empty() {
+        return Place::Tied(tied);
+    }
     match ahead.max_by_key(|other| other.number.behind(own.number)) {
-        // With a tie, only the oldest of the tied nodes is directly behind `next`.
-        Some(next) if tied.is_empty() => Place::After(next.name),
-        None if tied.is_empty() => Place::First,
-        Some(_) | None => Place::Tied(tied),
+        Some(nearest) => Place::After(nearest.name),
+        None => Place::First,
     }
 }
 
@@ -140,11 +149,11 @@ pub(crate) fn ahead<'a>(own: &str, contenders: impl Iterator<Item = Contender<'a
 }
 
 /// Resolves a tie by the order of creation. `own` is the zxid that created the contender's node,
-/// and `equals` has the name and that zxid of each tied node. `behind` is the nearest node with a
+/// and `equals` has the name and that zxid of each tied node. `lower` is the nearest node with a
 /// lower number, which the oldest of the tied nodes waits for.
-pub(crate) fn place_among_equals<'a>(own: i64, equals: &[(&'a str, i64)], behind: Option<&'a str>) -> Place<'a> {
+pub(crate) fn place_among_equals<'a>(own: i64, equals: &[(&'a str, i64)], lower: Option<&'a str>) -> Place<'a> {
     let ahead = equals.iter().filter(|(_, created)| *created < own).max_by_key(|(_, created)| *created);
-    match (ahead, behind) {
+    match (ahead, lower) {
         (Some((next, _)), _) => Place::After(next),
         (None, Some(next)) => Place::After(next),
         (None, None) => Place::First,
@@ -160,16 +169,18 @@ pub(crate) fn before_equals<'a>(own: Number, contenders: impl Iterator<Item = Co
 /// if there are no contenders.
 pub(crate) fn head<'a>(contenders: impl Iterator<Item = Contender<'a>> + Clone) -> Vec<&'a str> {
     let numbers = contenders.clone().map(|contender| contender.number);
-    let Some(any) = numbers.max_by_key(|number| number.is_ambiguous) else { return Vec::new() };
-    let lowest = contenders.clone().map(|other| other.number.behind(any)).min();
-    contenders.filter(|other| Some(other.number.behind(any)) == lowest).map(name).collect()
+    // Wrapping numbers can only be compared by their distance from a reference. Choose an ambiguous
+    // number if there is one: it equals all others, so all contenders are then tied.
+    let Some(reference) = numbers.max_by_key(|number| number.is_ambiguous) else { return Vec::new() };
+    let lowest = contenders.clone().map(|other| other.number.behind(reference)).min();
+    contenders.filter(|other| Some(other.number.behind(reference)) == lowest).map(name).collect()
 }
 
 /// Sorts contenders by their sequence numbers.
 pub(crate) fn in_order<'a>(contenders: impl Iterator<Item = Contender<'a>>) -> Vec<Contender<'a>> {
     let mut contenders: Vec<_> = contenders.collect();
-    if let Some(any) = contenders.first().map(|contender| contender.number) {
-        contenders.sort_by_key(|contender| contender.number.behind(any));
+    if let Some(reference) = contenders.first().map(|contender| contender.number) {
+        contenders.sort_by_key(|contender| contender.number.behind(reference));
     }
     contenders
 }
@@ -182,6 +193,7 @@ fn name<'a>(contender: Contender<'a>) -> &'a str {
 mod tests {
     use super::*;
 
+    /// Parses test names of the form `<label>#<sequence number>`, and skips all others.
     fn contenders<'a>(names: &'a [&'a str]) -> impl Iterator<Item = Contender<'a>> + Clone {
         names.iter().filter_map(|name| {
             let number = Number::parse(name.rsplit_once('#')?.1)?;
@@ -267,6 +279,7 @@ mod tests {
 
     #[test]
     fn numbers_stay_in_order_after_the_counter_wraps() {
+        // These negative numbers are more than `MAX_OVERSHOOT` past the wrap, so they are not tied.
         let names = ["new#-2140000000", "old#2147483646", "newer#-2139999999"];
         assert_eq!(place("old#2147483646", contenders(&names)), Place::First);
         assert_eq!(place("new#-2140000000", contenders(&names)), Place::After("old#2147483646"));

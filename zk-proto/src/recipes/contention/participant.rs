@@ -63,6 +63,7 @@ impl ContenderQueue {
         self.client.limit_call(self.participants_unlimited()).await
     }
 
+    /// As `participants`, without the client's request timeout.
     async fn participants_unlimited(&self) -> Result<Vec<Participant>, Error> {
         let paths: Vec<String> = self.contenders().await?.iter().map(|name| child(&self.path, name)).collect();
         let reads: Vec<ResponseFuture<(Bytes, Stat)>> =

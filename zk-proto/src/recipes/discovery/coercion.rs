@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::{ServiceType, UriSpec};
 
+/// Returns the converted value, or `None` to leave the value as it is.
 type Conversion = fn(&Value) -> Option<Value>;
 
 const INSTANCE: &[(&str, Conversion)] = &[
@@ -31,6 +32,7 @@ pub(super) fn coerce(mut instance: Value) -> Value {
     instance
 }
 
+/// Converts the `fields` of a JSON object. Removes null fields first, so they get their defaults.
 fn convert(object: &mut Value, fields: &[(&str, Conversion)]) {
     let Value::Object(object) = object else { return };
     object.retain(|_, value| !value.is_null());

@@ -22,6 +22,7 @@ use crate::{
 pub struct ServiceDirectory {
     client: Client,
     cache: ChildrenCache,
+    /// The decoded children, kept so that a new view decodes only those that have changed.
     decoded: Arc<Decoded<Arc<Node>>>,
 }
 
@@ -65,12 +66,12 @@ impl DiscoveredInstance {
 #[derive(Clone, Debug)]
 pub struct ServiceView {
     nodes: Values<Arc<Node>>,
-    /// Collected when a caller asks for it.
+    /// The result of `unreadable()`, computed at its first call.
     unreadable: Arc<OnceLock<BTreeMap<Arc<str>, InstanceError>>>,
     children: ChildrenView,
 }
 
-/// A node of a service, as it was read.
+/// A child of the service's node: the decoded instance, or why decoding failed.
 #[derive(Debug)]
 struct Node {
     revision: Revision,

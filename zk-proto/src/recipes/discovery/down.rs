@@ -18,7 +18,7 @@ pub struct DownPolicy {
 }
 
 impl Default for DownPolicy {
-    /// Two errors within 30 seconds, as in Curator. When all instances are down, all are picked.
+    /// Two errors within 30 seconds, as in Curator. If all instances are down, any can be picked.
     fn default() -> Self {
         Self { errors: 2, window: Duration::from_secs(30), hides_last: false }
     }
@@ -41,6 +41,7 @@ impl Errors {
         });
         let errors = self.0.entry(instance).or_default();
         errors.push_back(now);
+        // Only the newest `policy.errors` errors can matter. A setting of 0 is treated as 1.
         if errors.len() > policy.errors.max(1) {
             errors.pop_front();
         }
@@ -58,6 +59,7 @@ impl Errors {
     }
 }
 
+/// Returns whether an error that occurred at `at` is still within the policy's window.
 fn counts(at: Instant, now: Instant, policy: &DownPolicy) -> bool {
     now.saturating_since(at) < policy.window
 }
@@ -94,10 +96,13 @@ mod tests {
     fn the_number_of_kept_errors_is_bounded() {
         let policy = DownPolicy::default();
         let mut errors = Errors::default();
+        // Each second, instance 1 fails again, and a new instance (2, 3, ...) fails once.
         for second in 0..1_000 {
             errors.note(instance(1), at(second), &policy);
             errors.note(instance(i64::try_from(second).unwrap() + 2), at(second), &policy);
         }
+        // What remains is instance 1 and the 30 instances of the 30 s window, with at most two
+        // errors each.
         assert!(errors.0.len() <= 31 && errors.0.values().all(|errors| errors.len() <= 2), "{}", errors.0.len());
     }
 }

@@ -216,7 +216,9 @@ impl ServiceInstance {
         if data.is_empty() {
             return Err(InstanceError::Empty);
         }
+        // Skip a byte order mark.
         let data = data.strip_prefix("\u{FEFF}".as_bytes()).unwrap_or(data);
+        // If strict decoding fails, read the first JSON value, convert its fields and decode that.
         let leniently = |error| match Value::deserialize(&mut serde_json::Deserializer::from_slice(data)) {
             Ok(value) => Self::deserialize(coerce(value)),
             Err(_) => Err(error),
@@ -271,7 +273,7 @@ impl UriSpec {
                 uri += name;
                 continue;
             }
-            let value = variable(name).or_else(|| known(name, instance)).unwrap_or_default();
+            let value = variable(name).or_else(|| builtin_variable(name, instance)).unwrap_or_default();
             let has_port = parts.peek().is_some_and(|next| next.value.starts_with(':'));
             let is_host = name == "address" && (has_port || uri.ends_with("//") || uri.ends_with('@'));
             uri += &if is_host { as_host(value) } else { value };
@@ -280,15 +282,16 @@ impl UriSpec {
     }
 }
 
-/// Puts an IPv6 address in brackets (RFC 3986), and escapes the sign before its zone (RFC 6874).
+/// Puts an IPv6 address in brackets (RFC 3986), and escapes the `%` before its zone (RFC 6874).
 fn as_host(address: String) -> String {
     let without_zone = address.split('%').next().unwrap_or_default();
     if without_zone.parse::<Ipv6Addr>().is_ok() { format!("[{}]", address.replacen('%', "%25", 1)) } else { address }
 }
 
 /// Returns the value of a predefined variable, or of one that the instance has.
-fn known(variable: &str, instance: Option<&ServiceInstance>) -> Option<String> {
+fn builtin_variable(variable: &str, instance: Option<&ServiceInstance>) -> Option<String> {
     match variable {
+        // `{[}` and `{]}` are the template's escapes for literal braces.
         "[" => return Some("{".to_string()),
         "]" => return Some("}".to_string()),
         "scheme" => {
@@ -401,6 +404,7 @@ mod tests {
             (r#""uriSpec":"{id}""#, r#""uriSpec":{"parts":[{"value":"id","variable":true}]}"#),
             (r#""uriSpec":{"parts":[{"value":7,"variable":null}]}"#, r#""uriSpec":{"parts":[{"value":"7"}]}"#),
             (r#""port":1,"port":2"#, r#""port":2"#),
+            // This closes the object early, so that a second object follows it.
             (r#""port":1} {"#, r#""port":1"#),
         ];
         let read = |fields| ServiceInstance::from_json(format!(r#"{{"name":"s","id":"i",{fields}}}"#).as_bytes());
@@ -464,6 +468,7 @@ mod tests {
     fn numbers_of_a_payload_survive_a_round_trip() {
         let mut bits = 1_u64;
         for _ in 0..20_000 {
+            // Pseudo-random bit patterns, from Knuth's linear congruential generator.
             bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             let number = f64::from_bits(bits);
             if number.is_finite() {

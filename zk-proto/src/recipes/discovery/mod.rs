@@ -62,38 +62,34 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 /// nothing on the server: the instance does not vanish meanwhile (CURATOR-320), and a sequential
 /// one keeps its number.
 ///
-/// Effects of faults and other events:
+/// # Failures and drop
 ///
-/// * **connection lost**
-///   * a registration: lasts as long as the session
-///   * a directory: it keeps the last view, marked as [stale](ServiceView::is_stale)
-/// * **session expired**
-///   * a registration: registered again at once, without a gap if the old node still exists
-///   * a directory: reads all instances again
-/// * **[`ServiceRegistration`] dropped**
-///   * a registration: unregistered in the background; those of [persistent types](ServiceType)
-///     stay (CURATOR-94)
-/// * **[`ServiceRegistration::unregister`]**
-///   * a registration: removed, even if the client was registering it again at that moment
-///     (CURATOR-164)
-/// * **the server [refuses](crate::recipes#when-the-server-refuses)**: a registration is
-///   [`Failed`](super::KeptState::Failed) until a retry succeeds
-/// * **the sequence counter of the service's node is exhausted**
-///   * a registration: a sequential instance cannot be registered:
-///     [`Failed`](super::KeptState::Failed)
-/// * **[`ServiceDirectory`] dropped, with its clones and providers**
-///   * a directory: it stops following the service
-/// * **the program [blocks](crate::recipes#blocking) the driver**: views do not change meanwhile,
-///   and the session can expire
-/// * **a node does not contain an instance, or the client may not read it**
-///   * a directory: left out, and [reported](ServiceView::unreadable) with the reason
+/// * **Connection lost:** a registration lasts as long as the session. A directory keeps its last
+///   view, marked as [stale](ServiceView::is_stale).
+/// * **Session expired:** the instance is registered again at once, without a gap if the old node
+///   still exists. A directory reads all instances again.
+/// * **[`ServiceRegistration`] dropped:** the instance is unregistered in the background, unless it
+///   has a [persistent type](ServiceType) (CURATOR-94).
+/// * **[`ServiceRegistration::unregister`] called:** the instance is removed, even if the client
+///   was registering it again at that moment (CURATOR-164).
+/// * **The server [refuses](crate::recipes#when-the-server-refuses):** a registration is
+///   [`Failed`](super::KeptState::Failed) until a retry succeeds.
+/// * **The sequence counter of the service's node is exhausted:** the registration of a sequential
+///   instance is [`Failed`](super::KeptState::Failed).
+/// * **[`ServiceDirectory`] dropped, with its clones and providers:** the client stops watching the
+///   service.
+/// * **The program [blocks](crate::recipes#blocking) the driver:** views do not change meanwhile,
+///   and the session can expire.
+/// * **A node does not contain an instance, or the client may not read it:** a directory leaves the
+///   node out, and [reports](ServiceView::unreadable) it with the reason.
 ///
 /// An instance that a client finds may not work: its process may have died less than a session
 /// timeout ago, or its users may not reach it although ZooKeeper does. Report such instances with
 /// [`ServiceProvider::note_error`].
 ///
-/// The server tells only which session has created a node. So register each id at most once per
-/// client, and give sequential instances different ids.
+/// Register each id at most once per client, and give sequential instances different ids. The
+/// server records only which session has created a node, so two registrations of one client with
+/// the same id could not tell their nodes apart.
 ///
 /// # Layout
 ///
@@ -188,7 +184,7 @@ impl Discovery {
         ServiceRegistration::new(self, instance)
     }
 
-    /// Starts to follow the instances of a service, in the background.
+    /// Creates a cache of a service's instances, and starts loading it in the background.
     ///
     /// # Errors
     ///

@@ -22,6 +22,7 @@ use crate::{
 pub struct ServiceRegistration {
     wanted: Mutex<DesiredInstance>,
     format: Format,
+    /// The instance's node, which a background task creates and restores.
     kept: Kept,
 }
 
@@ -66,7 +67,8 @@ impl ServiceRegistration {
         self.current().instance.clone()
     }
 
-    /// Returns the instance, after taking over changes of other clients.
+    /// Locks the desired instance. First updates it if `kept` has accepted data from another
+    /// client.
     fn current(&self) -> MutexGuard<'_, DesiredInstance> {
         let mut wanted = self.wanted.lock().unwrap_or_else(PoisonError::into_inner);
         let data = self.kept.data();

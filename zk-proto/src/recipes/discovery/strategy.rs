@@ -46,6 +46,7 @@ pub(super) fn pick(
     let picked = match (strategy, key) {
         (Strategy::Random, _) | (Strategy::RendezvousHash, None) => below(random(), count),
         (Strategy::RoundRobin, _) => {
+            // The first instance whose name sorts after the previous pick, wrapping around.
             let is_up_to_last =
                 |instance: &&DiscoveredInstance| memory.last.as_ref().is_some_and(|(last, _)| instance.node <= *last);
             u64::try_from(instances.partition_point(is_up_to_last)).ok()? % count
@@ -64,6 +65,7 @@ pub(super) fn pick(
             match weights().sum() {
                 0 => below(random(), count),
                 total => {
+                    // Lay the weights end to end, and pick the one that contains a random point.
                     let mut left = below(random(), total);
                     return weights().position(|weight| {
                         let is_picked = left < weight;
@@ -93,11 +95,14 @@ pub(super) fn below(random: u64, limit: u64) -> u64 {
 /// Hashes a key with the id of an instance: FNV-1a, with its bits mixed at the end. This must never
 /// change, because all clients have to agree.
 fn hash(key: &[u8], id: &[u8]) -> u64 {
+    const FNV_OFFSET_BASIS: u64 = 0xCBF2_9CE4_8422_2325;
+    const FNV_PRIME: u64 = 0x0000_0100_0000_01B3;
+
     // The length first, so that "a" with "bc" and "ab" with "c" differ.
     let length = u64::try_from(key.len()).unwrap_or(u64::MAX).to_be_bytes();
     let bytes = length.iter().chain(key).chain(id);
-    let mut hash = bytes
-        .fold(0xCBF2_9CE4_8422_2325, |hash: u64, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01B3));
+    let mut hash = bytes.fold(FNV_OFFSET_BASIS, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(FNV_PRIME));
+    // The factors and shifts are those of MurmurHash3's 64-bit finalizer.
     for factor in [0xFF51_AFD7_ED55_8CCD, 0xC4CE_B9FE_1A85_EC53_u64] {
         hash = (hash ^ (hash >> 33)).wrapping_mul(factor);
     }
@@ -111,17 +116,19 @@ mod tests {
     use super::*;
 
     fn instances(ids: &[&str]) -> Vec<DiscoveredInstance> {
+        // Derive the zxid from the id, so that an id names the same node in every call.
         let created = |id: &str| id.bytes().map(i64::from).sum();
         ids.iter()
             .map(|id| DiscoveredInstance::of(ServiceInstance::new("svc", id).port(1), Zxid(created(id))))
             .collect()
     }
 
-    /// Picks, and returns the ids.
+    /// Picks among the instances `ids` once for each of `keys`, and returns the picked ids.
     fn picks(strategy: Strategy, ids: &[&str], keys: &[Option<&[u8]>], memory: &mut PickState) -> Vec<String> {
         let all = instances(ids);
         let all: Vec<&DiscoveredInstance> = all.iter().collect();
         let mut seed = 1_u64;
+        // Knuth's linear congruential generator, so that the picks are repeatable.
         let mut random = move || {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             seed
@@ -160,6 +167,7 @@ mod tests {
         let id = first[0].clone();
         assert_eq!(picks(Strategy::Sticky, &["x", "y", &id], &[None], &mut memory), [id.as_str()]);
 
+        // The same id with another zxid forces a random pick, and 0 selects the first instance.
         let again = DiscoveredInstance::of(ServiceInstance::new("svc", &id), Zxid(9_999));
         let other = DiscoveredInstance::of(ServiceInstance::new("svc", "other"), Zxid(1));
         pick(Strategy::Sticky, &[&other, &again], None, &mut memory, || 0);
@@ -180,6 +188,7 @@ mod tests {
         let picked = picks(Strategy::Weighted(weight), &["a", "b", "c"], &[None; 4_000], &mut PickState::default());
         let count = |id: &str| picked.iter().filter(|picked| *picked == id).count();
         assert_eq!(count("a"), 0);
+        // `c` has three quarters of the weight, so about 3,000 of the 4,000 picks.
         assert!((2_800..3_200).contains(&count("c")), "{}", count("c"));
         let picked = picks(Strategy::Weighted(|_| 0), &["a", "b"], &[None; 100], &mut PickState::default());
         assert_eq!(picked.into_iter().collect::<BTreeSet<_>>().len(), 2);
@@ -194,6 +203,7 @@ mod tests {
         for (before, after) in all.iter().zip(&fewer) {
             assert!(before == "b" || before == after, "{before}, {after}");
         }
+        // Each of the four instances gets about 250 of the 1,000 keys.
         for id in ["a", "b", "c", "d"] {
             let share = all.iter().filter(|picked| *picked == id).count();
             assert!((180..320).contains(&share), "{id}: {share}");

@@ -79,8 +79,8 @@ impl FromStr for UriSpec {
     }
 }
 
-/// Adds a part, unless it is empty. Appends text to a text part before it, because parsing the
-/// written form would join them too.
+/// Adds a part, unless it is empty. Merges adjacent text parts, as in `a{}b`, so that printing the
+/// template and parsing it again gives the same parts.
 fn add(parts: &mut Vec<UriPart>, text: &str, variable: bool) {
     let value = if variable { text.trim() } else { text };
     match parts.last_mut() {
@@ -97,7 +97,7 @@ impl fmt::Display for UriSpec {
                 write!(f, "{{{}}}", part.value)?;
                 continue;
             }
-            // Other clients may have written braces as text.
+            // Escape literal braces, which a text part from another client's JSON may contain.
             for piece in part.value.split_inclusive(['{', '}']) {
                 let text = piece.trim_end_matches(['{', '}']);
                 f.write_str(text)?;
@@ -174,11 +174,12 @@ mod tests {
         }
     }
 
-    /// Returns all texts of up to six of these characters.
+    /// Returns all strings of up to six characters, made of braces, spaces, `a` and `[`.
     fn texts() -> Vec<String> {
         let mut texts = vec![String::new()];
         let mut begin = 0;
         for _ in 0..6 {
+            // `texts[begin..end]` are the longest strings so far. Extend each by one character.
             let end = texts.len();
             for index in begin..end {
                 texts.extend(['{', '}', ' ', 'a', '['].map(|next| format!("{}{next}", texts[index])));

@@ -49,9 +49,11 @@ impl DoubleBarrierGuard {
     }
 
     /// Leaves, and waits until all members inside have left. When the session is over, the member
-    /// has left already, and only waits. If a stalled server may still deliver a lost create of the
-    /// member's node, the member stays inside for up to [12 s](crate::Config::late_write_wait)
-    /// longer.
+    /// has left already, and only waits.
+    ///
+    /// If the create of the member's node was lost with a connection, a stalled server may still
+    /// apply that request. The member then stays inside for up to
+    /// [12 s](crate::Config::late_write_wait) longer.
     ///
     /// To limit the wait, use [`Client::timeout`](crate::client::Client::timeout). When that drops
     /// this future, the member's node is deleted in the background.
@@ -62,15 +64,17 @@ impl DoubleBarrierGuard {
     pub async fn leave(mut self) -> Result<(), Error> {
         let client = self.barrier.client.clone();
         let path = self.barrier.path.clone();
-        // A late create fails while the node exists. Afterwards, it would count in the next round.
+        // Keep the node until a lost create can no longer arrive. While the node exists, that
+        // create fails. Later, it would add a node that counts as a member of the next round.
         if let Some(create) = self.own.as_ref().and_then(OwnNode::late_create) {
             create.wait(&client).await;
         }
         loop {
+            // Find out which members of this round are still inside.
             let list = client.get_children(&path).resend();
             let ready = client.exists(&self.barrier.ready).watch().resend();
             let (list, ready) = join(list.into_future(), ready.into_future()).await;
-            let ((names, stat), (ready, cleared)) = match (list, ready) {
+            let ((names, stat), (ready, ready_watcher)) = match (list, ready) {
                 (Ok(list), Ok(ready)) => (list, ready),
                 (Err(Error::Server(ErrorCode::NoNode)), _) => return self.delete_own().await,
                 (Err(error), _) | (_, Err(error)) => {
@@ -95,6 +99,8 @@ impl DoubleBarrierGuard {
             if !is_this_round && inside.iter().all(|name| *name == self.name) {
                 return self.delete_own().await;
             }
+
+            // Clear the barrier as the last member, or choose another member to wait for.
             let (next, deletes_own) = match next_step(&self.name, inside.into_iter()) {
                 NextStep::Clear => match self.clear(stat.version, names.iter().any(|name| name == self.name)).await {
                     Ok(()) => return Ok(()),
@@ -110,6 +116,8 @@ impl DoubleBarrierGuard {
             if deletes_own {
                 self.delete_own().await?;
             }
+
+            // Wait until that member has left, or the barrier is cleared.
             let mut gone = match client.get_data(&next).watch().resend().await {
                 Ok((_, stat, watcher)) => CheckedWatcher::of_data(&client, &next, Some(stat), watcher),
                 Err(Error::Server(ErrorCode::NoNode)) => continue,
@@ -118,7 +126,7 @@ impl DoubleBarrierGuard {
                     continue;
                 }
             };
-            let mut cleared = CheckedWatcher::of_data(&client, &self.barrier.ready, ready, cleared);
+            let mut cleared = CheckedWatcher::of_data(&client, &self.barrier.ready, ready, ready_watcher);
             // Any event, even the end of the session, leads to another read.
             first! {
                 _ = gone.changed() => {},
@@ -149,8 +157,9 @@ impl DoubleBarrierGuard {
         }
     }
 
-    /// Deletes the member's own node and `ready` in one transaction, unless the barrier has opened,
-    /// closed or been left since.
+    /// Deletes the member's own node and `ready` in one transaction. Fails unless the barrier's
+    /// node still has `version`, which changes when a member opens, clears or enters an open
+    /// barrier.
     async fn clear(&mut self, version: i32, has_own_node: bool) -> Result<(), Error> {
         let barrier = &self.barrier;
         let mut multi = barrier.client.multi().set_data(&barrier.path, b"", version);
@@ -159,6 +168,8 @@ impl DoubleBarrierGuard {
             multi = multi.delete(own.path(), None).in_session(own.session());
         }
         let result = multi.delete(&barrier.ready, None).await;
+        // Keep the node for another attempt, unless the transaction or the session's end deleted
+        // it.
         match (&result, own) {
             (Ok(_), Some(own)) => own.forget(),
             (Err(error), Some(own)) if ErrorClass::of(error) == ErrorClass::SessionOver => own.forget(),

@@ -11,16 +11,16 @@ pub(super) fn members<'a>(names: impl Iterator<Item = &'a str> + Clone) -> impl 
     names.filter(|name| *name != READY)
 }
 
-/// The state of the barrier for a member that wants to enter.
+/// The state of the barrier for a member that wants to enter. Each `Zxid` is the `czxid` of
+/// `ready`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EntryState {
     /// The member's node is gone.
     Gone,
     /// The barrier opened after the member came, so the member is inside.
     Open(Zxid),
-    /// The barrier opened before the member came: for members that are still inside, or for a round
-    /// in which all members left without clearing it. The creation of the members' nodes tells
-    /// which.
+    /// The barrier opened before the member came. Either other members are still inside, or all
+    /// have left without deleting `ready`. The caller finds out from the `Stat`s of their nodes.
     Earlier(Zxid),
     /// There are enough members, so one of them has to open the barrier.
     Full,
@@ -50,7 +50,7 @@ pub(super) fn entry_state<'a>(
 /// What a member that wants to leave does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NextStep<'a> {
-    /// It is the last one, and clears the barrier.
+    /// It is the last one, and deletes `ready` along with its own node.
     Clear,
     /// It waits for this member, and keeps its own node, because all others wait for it.
     WaitFor(&'a str),
@@ -58,8 +58,10 @@ pub(super) enum NextStep<'a> {
     DeleteAndWaitFor(&'a str),
 }
 
-/// Returns the next step of a member that wants to leave. Any order of the members works, as long
-/// as all use the same.
+/// Returns the next step of a member that wants to leave.
+///
+/// As in ZooKeeper's recipe, the member with the lowest name leaves last. It waits for the highest,
+/// and all others wait for it. Any order would work, as long as all members use the same.
 pub(super) fn next_step<'a>(own: &str, names: impl Iterator<Item = &'a str> + Clone) -> NextStep<'a> {
     let is_here = names.clone().any(|name| name == own);
     let others = members(names).filter(|name| *name != own);
@@ -76,6 +78,7 @@ mod tests {
 
     #[test]
     fn a_member_decides_by_the_ready_node_first_and_by_the_number_of_members_second() {
+        // Member `b` was created at zxid 10, and the barrier needs two members.
         let state_of_b = |names: &[&str], ready: Option<i64>| {
             entry_state(("b", Zxid(10)), names.iter().copied(), ready.map(Zxid), 2)
         };

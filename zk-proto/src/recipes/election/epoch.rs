@@ -56,6 +56,7 @@ impl EpochRecord {
         }
         let text = std::str::from_utf8(data).ok()?;
         let (epoch, token) = text.split_once(' ').unwrap_or((text, "0"));
+        // Accept only digits: `parse` alone would also accept a leading `+`.
         let number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten();
         Some(Self { epoch: number(epoch)?, token: FencingToken(number(token)?) })
     }
@@ -90,12 +91,14 @@ impl Candidate {
         self.latch().contenders.client.limit_call(self.epoch_unlimited(term, path)).await
     }
 
+    /// As `epoch`, without the client's request timeout.
     async fn epoch_unlimited(&self, term: &Term, path: &str) -> Result<u64, EpochError> {
         let client = &self.latch().contenders.client;
         let session = term.session();
         loop {
             let read = client.get_data(path).in_session(session).resend();
-            let version = match behind_sync(client.sync(path).in_session(session), read).await {
+            // The stored epoch and the node's version, or `None` if the node is missing.
+            let stored = match behind_sync(client.sync(path).in_session(session), read).await {
                 Ok((data, stat)) => {
                     let record =
                         EpochRecord::parse(&data).ok_or_else(|| EpochError::Foreign { path: path.to_string() })?;
@@ -110,17 +113,20 @@ impl Candidate {
                     continue;
                 }
             };
-            let last = version.map_or(0, |(epoch, _)| epoch);
+
+            // Write the next epoch. `fenced` starts a transaction that fails if the term is over.
+            let last = stored.map_or(0, |(epoch, _)| epoch);
             let epoch = last.checked_add(1).ok_or_else(|| EpochError::Exhausted { path: path.to_string() })?;
             let text = EpochRecord { epoch, token: term.fencing_token() }.to_text();
-            let write = match version {
+            let write = match stored {
                 Some((_, version)) => self.fenced(term).set_data(path, text.as_bytes(), version),
-                None => self.fenced(term).create_with(self.node(path, text.as_bytes())),
+                None => self.fenced(term).create_with(self.epoch_node_request(path, text.as_bytes())),
             };
             match write.await {
                 Ok(_) => return Ok(epoch),
-                Err(Error::Multi(failure)) if is_overtaken(&failure) => {
-                    if let (ErrorCode::NoNode, None) = (failure.error, version) {
+                Err(Error::Multi(failure)) if is_retryable(&failure) => {
+                    let is_parent_missing = stored.is_none() && failure.error == ErrorCode::NoNode;
+                    if is_parent_missing {
                         ensure_ancestors(client, path, self.latch().contenders.acl.as_deref()).await?;
                     }
                 }
@@ -130,14 +136,14 @@ impl Candidate {
         }
     }
 
-    fn node<'a>(&'a self, path: &'a str, data: &'a [u8]) -> Create2<'a> {
+    fn epoch_node_request<'a>(&'a self, path: &'a str, data: &'a [u8]) -> Create2<'a> {
         Create2 { acl: self.latch().contenders.acl.as_deref(), ..Create2::new(path, data) }
     }
 }
 
 /// Returns whether the write failed because the epoch node has changed since it was read, or its
 /// parent is missing. The write is operation 1; operation 0 checks the term.
-fn is_overtaken(failure: &MultiFailure) -> bool {
+fn is_retryable(failure: &MultiFailure) -> bool {
     failure.index == 1 && matches!(failure.error, ErrorCode::BadVersion | ErrorCode::NodeExists | ErrorCode::NoNode)
 }
 

@@ -83,8 +83,9 @@ pub struct Term {
     pub(super) cursor: LossCursor,
 }
 
-/// How many of the candidate's losses the owner of a [`Term`] has seen. With it,
-/// `Candidate::changed` detects an interruption that is already over.
+/// How many of the candidate's losses of leadership the owner of a [`Term`] has seen.
+/// `Candidate::changed` compares this with the current count, to detect an interruption that is
+/// already over.
 ///
 /// It is atomic because `changed` advances it through a shared reference. Clones share the count,
 /// so that a loop which passes a clone each time does not get the same loss forever.

@@ -106,6 +106,7 @@ impl Observed {
 #[must_use = "dropping it ends the observation"]
 pub struct Observation {
     view: Subscription<Observed>,
+    /// Keeps the session open.
     _client: Client,
 }
 
@@ -187,13 +188,19 @@ impl Drop for Observation {
 }
 
 impl Publisher<Observed> {
+    /// Sets the state, and wakes waiting callers if it has changed.
     fn publish(&self, observed: Observed) {
-        self.update(|known| std::mem::replace(known, observed) != *known);
+        self.update(|known| {
+            let has_changed = *known != observed;
+            *known = observed;
+            has_changed
+        });
     }
 }
 
+/// The background task of an `Observation`. Runs until that is dropped or the client closes.
 async fn watch(client: Background, contenders: ContenderQueue, publisher: Publisher<Observed>) {
-    // This task must not keep the session open.
+    // Use the background client, which unlike the queue's own does not keep the session open.
     let contenders = ContenderQueue { client: Client::clone(&client), ..contenders };
     first! {
         () = publisher.unwanted() => {},
@@ -227,6 +234,7 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
             Err(error) => error,
         };
         match ErrorClass::of(&error) {
+            // The connection or session was lost. Read again once the client has reconnected.
             ErrorClass::InDoubt | ErrorClass::SessionOver => {}
             ErrorClass::Throttled => _ = after_throttling(&contenders.client).await,
             ErrorClass::Definite => {
@@ -249,6 +257,7 @@ async fn read_state(contenders: &ContenderQueue) -> Result<(Option<Observed>, Op
                 return Ok((Some(Observed::Leader(leader)), Some(watcher)));
             }
         }
+        // The election's path is missing, so watch for its creation.
         Err(Error::Server(ErrorCode::NoNode)) => {
             let (stat, watcher) = client.exists(&contenders.path).watch().resend().await?;
             return Ok(match stat {
@@ -278,7 +287,7 @@ async fn watch_first(
     names: &Children,
 ) -> Result<Option<(Participant, CheckedWatcher)>, Error> {
     let client = &contenders.client;
-    let Some(path) = first(client, contenders, names).await? else { return Ok(None) };
+    let Some(path) = first_participant(client, contenders, names).await? else { return Ok(None) };
     match client.get_data(&path).watch().resend().await {
         Ok((data, stat, watcher)) => {
             let watcher = CheckedWatcher::of_data(client, &path, Some(stat), watcher);
@@ -290,9 +299,9 @@ async fn watch_first(
 }
 
 /// Returns the path of the first participant among these nodes.
-async fn first(client: &Client, contenders: &ContenderQueue, names: &Children) -> Result<Option<String>, Error> {
-    let head = head(names.iter().filter_map(contenders.names.contender));
-    let mut paths: Vec<String> = head.into_iter().map(|name| child(&contenders.path, name)).collect();
+async fn first_participant(client: &Client, contenders: &ContenderQueue, names: &Children) -> Result<Option<String>, Error> {
+    let lowest_numbered = head(names.iter().filter_map(contenders.names.contender));
+    let mut paths: Vec<String> = lowest_numbered.into_iter().map(|name| child(&contenders.path, name)).collect();
     if paths.len() <= 1 {
         return Ok(paths.pop());
     }

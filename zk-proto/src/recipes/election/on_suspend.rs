@@ -1,4 +1,5 @@
-//! Decides whether a candidate leads, from the status of the guard of its node.
+//! Decides whether a candidate leads, from its `OnSuspend` policy and the status of the `LockGuard`
+//! that tracks its node.
 
 use super::leadership::LeadershipLoss;
 use crate::recipes::lock::{LockStatus, Loss};
@@ -33,7 +34,8 @@ pub(super) enum TermState {
     Ended(LeadershipLoss),
 }
 
-/// Returns what the guard's status means for the term. The task and the getters both use this.
+/// Returns what the guard's status means for the term. The candidate's background task and getters
+/// such as `Candidate::is_leading` both use this, so they always agree.
 pub(super) fn term_state(on_suspend: OnSuspend, lock_status: LockStatus) -> TermState {
     match (lock_status, on_suspend) {
         (LockStatus::Held, _)

@@ -41,7 +41,9 @@ pub enum GroupEvent {
 #[derive(Debug)]
 pub struct GroupEvents {
     members: Members,
+    /// The last view that was turned into events.
     published: Option<GroupView>,
+    /// Whether the last status event was `Synced`.
     is_synced: bool,
     pending: VecDeque<GroupEvent>,
 }
@@ -64,10 +66,13 @@ impl GroupEvents {
             if let Some(event) = self.pending.pop_front() {
                 return Some(event);
             }
+            // A *listed* view has only the members on the server, without this client's pending
+            // joins.
             let now = match &self.published {
                 None => self.members.listed(),
                 Some(published) => self.members.next_listed(published).await.ok()?,
             };
+            // Compare only the changed nodes, or all nodes if the changes are not known.
             let changed = self.published.as_ref().and_then(|before| self.members.changes(before, &now));
             let nothing = Values::default();
             let before = self.published.as_ref().map_or(&nothing, GroupView::members);
@@ -86,10 +91,11 @@ impl GroupEvents {
     }
 }
 
-/// Returns the changes of these members from one view to the next: first those that have left.
+/// Returns the events for the nodes in `names` between two views, with all `Left` events first.
 fn difference(before: &Values<Arc<Member>>, now: &Values<Arc<Member>>, names: &BTreeSet<&str>) -> Vec<GroupEvent> {
     let left = names.iter().filter(|name| !now.contains_key(name)).filter_map(|name| before.get(name));
     let left = left.map(|member| GroupEvent::Left((**member).clone()));
+    // The events of the members that are in the new view. `joined` is the node's `czxid`.
     let others = names.iter().filter_map(|name| {
         let member = now.get(name)?;
         let event = match before.get(name) {

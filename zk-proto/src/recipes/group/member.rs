@@ -24,8 +24,8 @@ pub struct Member {
     pub updated: Option<Zxid>,
 }
 
-/// Members, sorted by their ids, and those with the same id by the names of their nodes. A copy
-/// shares what has not changed since.
+/// Members, sorted by id and then by node name. The map is persistent, so clones are cheap and
+/// share their unchanged entries.
 #[derive(Clone, Debug)]
 pub(super) struct MembersById(RedBlackTreeMapSync<Key, Arc<Member>>);
 
@@ -43,6 +43,7 @@ impl Key {
 
 impl Ord for Key {
     fn cmp(&self, other: &Self) -> Ordering {
+        // Lets the test below check that a lookup does not scan all members.
         #[cfg(test)]
         tests::COMPARISONS.set(tests::COMPARISONS.get() + 1);
         self.id.cmp(&other.id).then_with(|| self.name.cmp(&other.name))
@@ -72,6 +73,7 @@ impl MembersById {
 
     /// Returns the members with this id.
     pub(super) fn get<'a>(&'a self, id: &'a str) -> impl Iterator<Item = &'a Member> {
+        // The empty name sorts before every node name.
         let first = Key { id: id.into(), name: "".into() };
         self.0.range(first..).take_while(move |(key, _)| *key.id == *id).map(|(_, member)| &**member)
     }
@@ -94,7 +96,8 @@ mod tests {
     }
 
     #[test]
-    fn members_are_found_by_their_ids_without_a_search() {
+    fn members_are_found_by_their_ids_without_a_linear_scan() {
+        // Each id has two members. Those of `id-700` have the node names 1400 and 1401.
         let all: Vec<_> =
             (0..50_000).map(|number| member(&format!("id-{}", number / 2), &number.to_string())).collect();
         let mut members = MembersById::new(&all);
@@ -105,6 +108,7 @@ mod tests {
         let names: Vec<&str> = members.get("id-700").map(|member| &*member.name).collect();
 
         assert_eq!(names, ["1401", "9"]);
+        // A balanced tree of 50,000 entries is at most 32 levels deep.
         assert!(COMPARISONS.get() < 100, "{} comparisons", COMPARISONS.get());
         assert_eq!(members.get("id-").count(), 0);
     }

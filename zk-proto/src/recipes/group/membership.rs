@@ -18,6 +18,7 @@ pub struct Membership {
     /// The name of the member's node.
     name: LateName,
     layout: GroupLayout,
+    /// The member's node, which a background task creates and restores.
     kept: Kept,
 }
 
@@ -33,9 +34,9 @@ impl Membership {
 
     /// Returns the name of the member's node.
     ///
-    /// With kazoo's layouts, a call before the client has a session fixes the name early. It is
-    /// then unique only if no other client has the same
-    /// [seed](crate::client::Builder::random_seed).
+    /// With kazoo's layouts, the name has a unique part that depends on the session id. If you call
+    /// this before the client has a session, the name becomes final without that id. It is then
+    /// unique only if no other client has the same [seed](crate::client::Builder::random_seed).
     pub fn name(&self) -> &str {
         let client = self.kept.client();
         self.name.fix(client, client.session())

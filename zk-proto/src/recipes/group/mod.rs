@@ -63,32 +63,26 @@ pub use view::{GroupView, Members};
 /// A process that has joined is a member as long as it lives and has a session, and again as soon
 /// as it has a new session. Every listed member has a session that the server has not expired yet.
 ///
-/// Effects of faults and other events:
+/// # Failures and drop
 ///
-/// * **connection lost**
-///   * [`Membership`]: lasts as long as the session
-///   * [`Members`]: keeps the last view, marked as [stale](GroupView::is_stale)
-/// * **session expired**
-///   * [`Membership`]: the client joins again at once, without a gap if the old node is still there
-///   * [`Members`]: reads the members again, and reports only real changes
-/// * **the membership is dropped**
-///   * [`Membership`]: ends in the background
-/// * **another client deletes the node**
-///   * [`Membership`]: the client joins again
-///   * [`Members`]: reports [`Left`](GroupEvent::Left) and [`Joined`](GroupEvent::Joined), or
-///     [`Rejoined`](GroupEvent::Rejoined)
-/// * **[`Members`] and its events dropped**
-///   * the client stops following the group
-/// * **the program [blocks](crate::recipes#blocking) the driver**: views do not change meanwhile,
-///   and the session can expire
-/// * **the client may not read a member's node**
-///   * [`Members`]: [`GroupView::errors`] names the node; the member is not listed
-/// * **the server [refuses](crate::recipes#when-the-server-refuses)**: a membership is
-///   [`Failed`](super::KeptState::Failed) until a retry succeeds
-/// * **another member has the same id**
-///   * [`Membership`]: [`Blocked`](super::KeptState::Blocked) until the other member has left, with
-///     a [warning](super::OnForeign::Wait) after two session timeouts
-///   * [`Members`]: lists one member with that id
+/// * **Connection lost:** a [`Membership`] lasts as long as the session. [`Members`] keeps its last
+///   view, marked as [stale](GroupView::is_stale).
+/// * **Session expired:** the client joins again at once, without a gap if the old node is still
+///   there. [`Members`] reads the group again, and reports only real changes.
+/// * **[`Membership`] dropped:** the client leaves the group in the background.
+/// * **Another client deletes the member's node:** the client joins again. [`Members`] reports
+///   [`Left`](GroupEvent::Left) and [`Joined`](GroupEvent::Joined), or
+///   [`Rejoined`](GroupEvent::Rejoined).
+/// * **[`Members`] and its events dropped:** the client stops watching the group.
+/// * **The program [blocks](crate::recipes#blocking) the driver:** views do not change meanwhile,
+///   and the session can expire.
+/// * **The client may not read a member's node:** the member is not listed, and
+///   [`GroupView::errors`] names the node.
+/// * **The server [refuses](crate::recipes#when-the-server-refuses):** a membership is
+///   [`Failed`](super::KeptState::Failed) until a retry succeeds.
+/// * **Another member has the same id:** the membership is [`Blocked`](super::KeptState::Blocked)
+///   until the other member has left, with a [warning](super::OnForeign::Wait) after two session
+///   timeouts. [`Members`] lists one member with that id.
 ///
 /// Other clients cannot tell a member that left from one whose session expired. A member that wants
 /// to show the difference writes it into its payload before it leaves.
@@ -104,28 +98,30 @@ pub struct Group {
     own: Arc<OwnMembers>,
 }
 
-/// The memberships of this process, which views contain before the server shows them.
+/// The memberships created through a `Group` and its clones. Views include them even before their
+/// nodes exist on the server.
 #[derive(Debug, Default)]
 struct OwnMembers(Mutex<Vec<OwnMember>>);
 
 #[derive(Clone, Debug)]
 struct OwnMember {
     id: String,
-    /// The name of the member's node.
+    /// The name of the member's node. It can be provisional until the client has a session.
     name: LateName,
+    /// Reads the state and data of the member's node.
     observer: Observer,
 }
 
 impl OwnMembers {
-    /// Returns the memberships that have not ended.
+    /// Locks the list, and removes the memberships that have ended or are ending.
     fn present(&self) -> MutexGuard<'_, Vec<OwnMember>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|own| !own.observer.is_ending());
         all
     }
 
-    /// Adds a membership, unless one with that name exists: the server cannot tell two nodes of one
-    /// session apart.
+    /// Starts keeping `node`, and records the membership. Returns `None` if a membership already
+    /// has this name. The server could not catch that: both would see a node of their own session.
     fn add(&self, id: &str, name: &LateName, node: KeptNode) -> Option<Kept> {
         // One lock covers the check and the insertion, because two threads may join at the same
         // time.
@@ -154,8 +150,8 @@ impl Group {
 
     /// Sets how members are named. Default: as Curator's `GroupMember` does.
     pub fn layout(mut self, layout: GroupLayout) -> Self {
-        // Earlier memberships have names of the old layout, so this group no longer shows them
-        // early.
+        // Forget earlier memberships, because their node names follow the old layout. Views then
+        // show them only if they are read from the server.
         self.layout = layout;
         self.own = Arc::default();
         self
@@ -195,7 +191,7 @@ impl Group {
         Ok(Membership::new(id, name, self.layout, kept))
     }
 
-    /// Begins to follow the members, in the background.
+    /// Creates a cache of the members, and starts loading it in the background.
     ///
     /// # Errors
     ///

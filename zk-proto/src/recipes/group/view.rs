@@ -1,4 +1,7 @@
 //! Views of a group's members.
+//!
+//! A member is *listed* once the cache has read its node from the server. The views that callers
+//! get also contain this process's own memberships that are not listed yet.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -15,20 +18,24 @@ use crate::{
     },
 };
 
-/// Follows the members of a group, in the background, until it is dropped. Cheap to clone.
+/// A local copy of a group's members, kept up to date until the last clone is dropped. Cheap to
+/// clone.
 #[derive(Clone, Debug)]
 pub struct Members {
     cache: ChildrenCache,
     layout: GroupLayout,
     own: Arc<OwnMembers>,
+    /// The listed members, kept so that a new view decodes only the nodes that have changed.
     listed: Arc<Decoded<Arc<Member>>>,
-    /// The latest of the views that the server has shown.
+    /// The newest view of the listed members. The next view derives its `by_id` index from this
+    /// one's.
     latest: Arc<Mutex<Option<GroupView>>>,
 }
 
 /// The members of a group at one moment. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct GroupView {
+    /// The members by node name.
     members: Values<Arc<Member>>,
     by_id: MembersById,
     children: ChildrenView,
@@ -76,6 +83,7 @@ impl Members {
         self.read(self.cache.snapshot())
     }
 
+    /// Like `changed`, but returns only the listed members.
     pub(super) async fn next_listed(&self, known: &GroupView) -> Result<GroupView, Error> {
         Ok(self.read(self.cache.changed(&known.children).await?))
     }
@@ -88,28 +96,39 @@ impl Members {
 
     /// Decodes the members that the server lists, and updates their index by id.
     fn read(&self, children: ChildrenView) -> GroupView {
-        let member = |name: &str, node: &CachedNode, known: Option<&Arc<Member>>| {
+        let decode = |name: &str, node: &CachedNode, known: Option<&Arc<Member>>| {
             let joined = Some(node.stat.czxid);
             let updated = Some(node.stat.mzxid);
             let (id, payload) = self.layout.read(name, &node.data)?;
             let member = Member { id, payload, name: name.into(), joined, updated };
-            Some(known.filter(|known| ***known == member).cloned().unwrap_or_else(|| Arc::new(member)))
+            // Reuse the previous allocation if the member is unchanged.
+            match known {
+                Some(known) if **known == member => Some(known.clone()),
+                _ => Some(Arc::new(member)),
+            }
         };
-        let members = self.listed.values(&self.cache, &children, member);
+        let members = self.listed.values(&self.cache, &children, decode);
+
+        // Update the index from the changed nodes, or rebuild it if those are not known.
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let changed = latest.as_ref().and_then(|latest| self.cache.changes(&latest.children, &children));
         let by_id = match (&*latest, changed) {
             (Some(latest), Some(changed)) => {
                 let mut by_id = latest.by_id.clone();
                 for name in changed {
-                    latest.members.get(&name).into_iter().for_each(|member| by_id.remove(member));
-                    members.get(&name).into_iter().for_each(|member| by_id.insert(member));
+                    if let Some(old) = latest.members.get(&name) {
+                        by_id.remove(old);
+                    }
+                    if let Some(new) = members.get(&name) {
+                        by_id.insert(new);
+                    }
                 }
                 by_id
             }
             _ => MembersById::new(members.values()),
         };
         let view = GroupView { members, by_id, children };
+        // Another thread may have stored a newer view meanwhile.
         if latest.as_ref().is_none_or(|latest| !latest.children.is_newer_than(&view.children)) {
             *latest = Some(view.clone());
         }
@@ -120,6 +139,7 @@ impl Members {
     fn view(&self, children: ChildrenView) -> GroupView {
         let mut view = self.read(children);
         for own in self.own.present().iter() {
+            // A membership counts if its node exists or is being created.
             let counts = match own.observer.state() {
                 KeptState::Pending | KeptState::Present(_) => true,
                 KeptState::Blocked { .. } | KeptState::Failed(_) | KeptState::Ended => false,

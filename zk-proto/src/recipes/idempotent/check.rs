@@ -1,7 +1,8 @@
 //! Reads the node of an idempotent call, and decides whether a lost attempt was applied.
 //!
-//! These checks run after a resend has failed. They compare the node with the state that the write
-//! would have left, so an equal write of another client counts as this call's.
+//! A *lost attempt* is a write whose reply was lost with its connection. The client resends it, and
+//! runs these checks if the resend fails. They compare the node with the state that the write would
+//! have left, so an equal write of another client counts as this call's.
 
 use bytes::Bytes;
 
@@ -94,8 +95,8 @@ impl RetriedCall<'_> {
         })
     }
 
-    /// Returns the `Stat` that a `set_data` reports after the wait for a late write. `resent` is
-    /// the `Stat` that its resend returned.
+    /// Returns the `Stat` for a `set_data` to report after it has waited for a stalled server to
+    /// deliver the lost attempt. `resent` is the `Stat` that the resend returned.
     ///
     /// Without an expected version, the lost attempt can land after the resend, and raise the
     /// version once more. If the caller's next write expected the version in `resent`, it would

@@ -86,8 +86,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///
 /// # Errors
 ///
-/// Those of a plain call. A server error means that the write was not applied, or that its node has
-/// been deleted since. After these four, the write may have been applied:
+/// The errors of a plain call. A server error means that the write was not applied, or that its
+/// node has been deleted since. After the following four errors, the write may have been applied:
 ///
 /// * [`Error::Lost`]: the client cannot find out what happened. Other clients have changed the node
 ///   since, or the server refuses the read or the resend. For a `delete`, see below.
@@ -160,10 +160,9 @@ impl<'a> Call<'a, Delete<'a>, ()> {
     /// Retries the write after a lost reply: see [`IdempotentCall`]. Set all other options first.
     ///
     /// **`Ok` means that the node reached the requested state, not that this call put it there.**
-    /// Use it if only one writer changes the node. Never
-    /// use it to pick a winner or to release a lock. If clients contend for the node, use
-    /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
-    /// [`Lock`](super::Lock).
+    /// Use it if only one writer changes the node. Never use it to pick a winner or to release a
+    /// lock. If clients contend for the node, use [`update`](super::update()), an
+    /// [`AtomicNumber`](super::AtomicNumber) or a [`Lock`](super::Lock).
     pub fn idempotent(self) -> IdempotentCall<'a, ()> {
         let (_, request, _) = self.parts();
         IdempotentCall::new(RetriedCall::new(&self, request.path), self)

@@ -1,4 +1,7 @@
 //! The parts of an idempotent call that differ between `create`, `set_data` and `delete`.
+//!
+//! An idempotent call resends its write after a *lost attempt*, one whose reply never arrived. A
+//! stalled server can still apply that attempt after the resend, as a *late write*.
 
 use core::future::ready;
 

@@ -108,7 +108,8 @@ impl<'a> RetriedCall<'a> {
             let result = operation.send(None).await;
             (start, result)
         };
-        // `with_remedy` runs `first_attempt`, and passes its output and a tracker to `remedy`.
+        // `with_remedy` runs `first_attempt`, and passes its output to `remedy`, along with a
+        // tracker that knows whether a late write is possible.
         let remedy = |tracker: LateWriteTracker, (start, result)| async move {
             match result {
                 Err(Error::Lost) => self.recover_in_time(operation, tracker, start).await,
@@ -248,7 +249,8 @@ impl<'a> RetriedCall<'a> {
             Finding::Unknown => match error.code() {
                 // The error is `LostRepeatedly`, which admits it already.
                 None => Err(error),
-                // A documented exception: the node is gone, so nothing of the write remains.
+                // An exception, documented on `IdempotentCall`: the node is gone, so nothing of the
+                // write remains.
                 Some(ErrorCode::NoNode) => Err(error),
                 Some(_) => Err(Error::Lost),
             },

@@ -13,6 +13,7 @@ pub(super) struct View<'a> {
     /// Earlier sessions of this client.
     pub(super) former: &'a [SessionId],
     pub(super) is_ephemeral: bool,
+    /// What to do if another client's node is at the path.
     pub(super) on_foreign: OnForeign,
     /// The edition of the data that the node should have.
     pub(super) edition: u64,
@@ -58,7 +59,7 @@ pub(super) fn next_action(stat: Option<&Stat>, view: &View<'_>) -> Action {
                     Action::Write
                 }
             }
-            // Another client has written to the node, or this client's own write is in doubt.
+            // Another client has written to the node, or the reply to this client's write was lost.
             Some(_) | None => Action::Read,
         };
     }
@@ -79,6 +80,7 @@ mod tests {
     const OURS: SessionId = SessionId(7);
     const FORMER: SessionId = SessionId(6);
     const OTHER: SessionId = SessionId(9);
+    /// The `ephemeral_owner` of a persistent node.
     const NONE: SessionId = SessionId(0);
 
     const CURRENT: KnownData = KnownData { edition: 3, mzxid: Zxid(12) };

@@ -32,7 +32,7 @@ pub struct Kept {
     client: Client,
 }
 
-/// Shows the state of a kept node, without keeping it.
+/// Read access to the state of a kept node. Unlike `Kept`, dropping it does not affect the node.
 #[derive(Clone, Debug)]
 pub(in crate::recipes) struct Observer(Observable<SharedStatus>);
 
@@ -112,9 +112,10 @@ impl Kept {
         let settled = |status: &SharedStatus| match &status.state {
             KeptState::Present(presence) if presence.is_current => Some(Ok(presence.clone())),
             KeptState::Failed(error) if is_permanent(error) => Some(Err(error.clone())),
-            KeptState::Ended => Some(Err(ended())),
+            KeptState::Ended => Some(Err(Error::Ended { end: End::Closed, sent: Sent::No })),
             KeptState::Present(_) | KeptState::Pending | KeptState::Blocked { .. } | KeptState::Failed(_) => None,
         };
+        // Wait before returning a stored error, so that a caller's retry loop yields to the driver.
         if let failed @ KeptState::Failed(_) = self.state() {
             delay_error(&self.client, self.changed(&failed)).await;
         }
@@ -161,13 +162,14 @@ impl Kept {
     /// After an error, the client keeps trying to delete an ephemeral node in the background, until
     /// its session ends. A persistent node stays if the server has refused the delete.
     pub async fn remove(self) -> Result<(), Error> {
+        // If the background task has already ended, it certainly sends no delete.
         let sent = if self.state() == KeptState::Ended { Sent::No } else { Sent::Perhaps };
         self.end(EndReason::Remove);
-        let ended = |status: &SharedStatus| match &status.removed {
+        let outcome = |status: &SharedStatus| match &status.removed {
             Some(result) => Some(result.clone()),
             None => (status.state == KeptState::Ended).then_some(Err(Error::Ended { end: End::Closed, sent })),
         };
-        self.client.limit_call(self.status.find(ended)).await
+        self.client.limit_call(self.status.find(outcome)).await
     }
 
     /// Stops keeping the node, and leaves it as it is. The server deletes an ephemeral node when
@@ -176,6 +178,8 @@ impl Kept {
         self.end(EndReason::Leave);
     }
 
+    /// Tells the background task to stop keeping the node. Only the first reason counts, so `drop`
+    /// does not override `remove` or `leave`.
     fn end(&self, ending: EndReason) {
         self.status.update(|status| {
             let is_first = status.ending.is_none();
@@ -191,8 +195,4 @@ impl Drop for Kept {
     fn drop(&mut self) {
         self.end(if self.spec.mode.is_ephemeral() { EndReason::Remove } else { EndReason::Leave });
     }
-}
-
-fn ended() -> Error {
-    Error::Ended { end: End::Closed, sent: Sent::No }
 }

@@ -1,7 +1,7 @@
-//! Deletes the ephemeral node that a lost create of a kept node leaves if it
-//! [lands late](crate::recipes::support::lost_write).
+//! Cleans up after creates of a `KeptNode` that [land late](crate::recipes::support::lost_write).
 //!
-//! Such a node is unwanted in two cases:
+//! A create is *lost* if its connection breaks before the reply. A stalled server can still apply
+//! it later, after the client has moved on. The resulting ephemeral node is unwanted in two cases:
 //!
 //! * The kept node is sequential. A resend has created `worker-0000000007`, and the late create
 //!   adds the duplicate `worker-0000000008`.
@@ -52,7 +52,7 @@ impl Clone for LostCreates {
 }
 
 impl LostCreates {
-    /// Returns the oldest lost create. Its handle covers the later ones too.
+    /// Returns the tracker of the oldest lost create. A tracker also covers all later requests.
     pub(super) fn oldest(&self) -> Option<LateWriteTracker> {
         self.lock().first().map(|create| create.write)
     }
@@ -74,8 +74,9 @@ impl StepContext {
         data: &Bytes,
         create: impl IntoFuture<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        // No `with_remedy`: the remedy runs in a later step. The create is recorded before it is
-        // sent, so that it is also remembered if this future is dropped.
+        // The cleanup happens later, in `remove_late_nodes`, so the usual `with_remedy` wrapper
+        // does not fit. Record the create before sending it, so that it is remembered even if this
+        // future is dropped.
         let write = LateWriteTracker::begin(&self.client);
         self.spec.lost_creates.lock().push(LostCreate { write, data: data.clone() });
         let result = create.await;

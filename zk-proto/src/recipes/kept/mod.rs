@@ -62,7 +62,7 @@ const TOUCH: &str = "touch";
 /// session, the client replaces that node in one transaction. So every child list of the parent
 /// contains the node.
 ///
-/// Effects of faults and other events:
+/// How the client reacts to faults and other events:
 ///
 /// * **connection lost**: still reports [`Present`](KeptState::Present), and checks the node after
 ///   reconnecting; reports [`Pending`](KeptState::Pending) once the session may have expired
@@ -118,9 +118,10 @@ pub struct KeptNode {
 struct KeptSpec {
     /// The path, or the first part of it for a sequential node.
     path: String,
-    /// Whether the name begins with a unique id.
+    /// Whether the name begins with a unique id: see `KeptNode::protected`.
     is_protected: bool,
-    /// The name that replaces the one in `path` when the first session begins.
+    /// A name with a unique id, which depends on the session. It replaces the provisional last
+    /// segment of `path` when the first session begins.
     name: Option<LateName>,
     mode: KeptMode,
     acl: Option<Arc<[Acl]>>,
@@ -128,6 +129,7 @@ struct KeptSpec {
     on_change: OnChange,
     parents: Parents,
     parent_mode: CreateMode,
+    /// Earlier sessions whose node this client may replace: see `KeptNode::replaces_session`.
     former: Vec<SessionId>,
     lost_creates: lost_creates::LostCreates,
 }
@@ -179,7 +181,9 @@ pub enum OnChange {
 /// What to do when the parent is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Parents {
+    /// Create it.
     Ensured,
+    /// Fail.
     Expected,
 }
 

@@ -1,4 +1,9 @@
 //! Deletes the node of a [`KeptNode`](super::KeptNode), even if earlier writes to it got no reply.
+//!
+//! Such a *lost* write can still *land late*: a stalled server applies it after the client has
+//! moved to another connection. A [`LateWriteTracker`] knows for how long that is possible, for all
+//! requests sent since the tracker was created. Most recipes get theirs from `with_remedy`, which
+//! confines it to one call. This file needs trackers that live longer.
 
 use super::{
     KeptMode, TOUCH,
@@ -28,11 +33,12 @@ struct Unkept {
     is_path_known: bool,
     /// The last transaction that the client had seen when it stopped keeping the node.
     until: Zxid,
-    /// Covers every attempt to delete the node.
+    /// Tracks whether any attempt to delete the node can land late.
     write: LateWriteTracker,
 }
 
-/// Records the path, so that the client deletes the node again if a restore brings it back.
+/// Records the path, so that the client deletes the node again if the servers are restored from a
+/// backup that contains it.
 impl Drop for Unkept {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;
@@ -64,29 +70,30 @@ impl Removable for Unkept {
 impl StepContext {
     /// Deletes the node if it is this client's: an ephemeral node only if this session owns it.
     ///
-    /// Requests that were sent earlier have been applied or refused by then. Either they are ahead
-    /// of the sync that this function sends first, or they went over a connection that the session
-    /// has left.
+    /// Looks for the node behind a `sync`, so that it sees the effect of earlier requests. They are
+    /// either ahead of the `sync`, or went over a connection that the session has left.
     ///
     /// # Errors
     ///
-    /// Those of the server, except that the session may be over. The client keeps deleting an
-    /// ephemeral node then. A persistent one stays, because any client may rely on it later.
+    /// Returns the server's errors; the end of the session is not an error. After an error, the
+    /// client keeps trying to delete an ephemeral node in the background. A persistent node stays,
+    /// because any client may rely on it later.
     pub(super) async fn remove(self, is_path_known: bool) -> Result<(), Error> {
         let client = self.client.clone();
         if self.spec.mode.is_ephemeral() {
             let session = self.session;
             let until = client.last_zxid();
-            // No `with_remedy`: a background task may take over, and needs the handle too.
+            // The tracker moves into `unkept`, because a background task may continue the removal.
             let write = LateWriteTracker::begin(&client);
             let unkept = Unkept { context: self, is_path_known, until, write };
             return cleanup::remove(&client, session, unkept).await;
         }
-        // No `with_remedy`: the handle must also cover the lost creates of earlier steps.
+        // The node is persistent. Reuse the tracker of the oldest lost create, to cover those too.
         let write = self.spec.lost_creates.oldest().unwrap_or_else(|| LateWriteTracker::begin(&client));
         let remove = || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(write).await };
         retry_in_any_session(&client, remove).await?;
-        // If the node was missing, nothing has kept a lost create from landing.
+        // If the node was already missing, a lost create can still land and bring it back. Wait
+        // until that is no longer possible, and delete the node if it has such a create's data.
         if self.spec.lost_creates.oldest().is_some() && write.wait(&client).await {
             let found = retry_in_any_session(&client, || Found::read_after_sync(&client, &self.path)).await?;
             if found.is_some_and(|found| self.spec.lost_creates.has_data(&found.data)) {

@@ -12,13 +12,15 @@ use crate::{SessionId, Zxid, client::Error, recipes::support::observable::Status
 pub(super) struct SharedStatus {
     /// The data that the node should have.
     pub(super) data: Bytes,
-    /// How often the data was changed.
+    /// The version number of `data`. It increases whenever the caller sets different data.
     pub(super) edition: u64,
     /// How often the caller asked for a retry.
     pub(super) retry_requests: u64,
+    /// Set once the caller has asked the task to stop keeping the node.
     pub(super) ending: Option<EndReason>,
     pub(super) state: KeptState,
-    /// The failure that was reported since the node last had its data. Retries do not repeat it.
+    /// The last failure that was logged, so that retries do not log it again. Cleared once the node
+    /// has the desired data.
     pub(super) reported: Option<Error>,
     /// The result of the removal, if there was one.
     pub(super) removed: Option<Result<(), Error>>,
@@ -73,8 +75,8 @@ impl SharedStatus {
         }
     }
 
-    /// Sets the state, and returns whether it changed. A node is current only if it has the latest
-    /// edition of the data.
+    /// Sets the state, and returns whether it changed. `edition` is that of the data on the server,
+    /// if known. A present node is current only if that is the latest edition.
     pub(super) fn publish(&mut self, mut state: KeptState, edition: Option<u64>) -> bool {
         if let KeptState::Present(presence) = &mut state {
             presence.is_current = edition == Some(self.edition);

@@ -8,14 +8,14 @@
 //! session confirmed   lapse (`valid_until`)  earliest expiry on the server
 //! ```
 //!
-//! There are two futures because they rank differently against the task's other events:
+//! There are two futures because they need different priorities among the task's events:
 //!
 //! * [`check_now`] makes the same check as `LockGuard::status`. That method may have shown the
-//!   lapse to the program already, so this future ranks above any reply that would confirm the
-//!   node.
-//! * [`timer`] wakes the task when the lapse is due. It can rank last, because [`check_now`] then
-//!   finds the lapse. In a client without a clock, that check finds nothing, and the timer itself
-//!   reports the lapse.
+//!   lapse to the program already, so the task polls this future before any reply that would
+//!   confirm the node.
+//! * [`timer`] wakes the task when the lapse is due. It can be polled last, because [`check_now`]
+//!   then finds the lapse. If the client has no clock of its own to read, that check finds nothing,
+//!   and the timer itself reports the lapse.
 //!
 //! Neither completes for a guard that is already lost. That concerns an election's leader, whose
 //! task keeps running after a lapse, and must not handle the same lapse again and again.

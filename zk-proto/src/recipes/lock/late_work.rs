@@ -1,7 +1,8 @@
 //! Warns when the work of [`run`](super::LockGuard::run) continues after the loss of its guard.
 //!
-//! The driver warns if the work still exists some time after the loss. But the work may end sooner,
-//! or block the driver too, so `run` also checks when the work completes. Each guard warns once.
+//! A background task warns if the work still exists `WORK_GRACE` after the loss. That misses work
+//! that ends sooner, or that blocks the task too. So `run` also checks when the work completes.
+//! Each guard warns at most once.
 
 use super::{shared::SharedState, status::LockStatus};
 use crate::{
@@ -32,7 +33,9 @@ impl<'a> RunningWork<'a> {
             return;
         }
         let client = self.own.client();
-        // Not `current_status`: it records a lapse, although an unread reply may still prevent it.
+        // Read the published status. Calling `current_status` would make an overdue confirmation of
+        // the session (a *lapse*) final, although a reply that is not yet read may still confirm
+        // it.
         let is_lost = self.shared.with(|shared| matches!(shared.status, LockStatus::Lost(_)));
         if (is_lost || client.is_lapse_due()) && !client.was_closed() {
             warn_once(client, self.shared, self.own.path());

@@ -1,8 +1,11 @@
 //! Applies a batch of replies to a cache's [`Mirror`], and reacts to what they have shown.
 //!
-//! A batch becomes one change of the view that callers see. Afterwards the [`Engine`] schedules
-//! retries for throttled and refused reads, and may switch to the recursive watch. The
-//! [parent module](super) explains the terms *round*, *complete* and *stale*.
+//! The mirror is the cache's copy of the tree, and a batch becomes one change of the view that
+//! callers see. Afterwards the [`Engine`] schedules retries for throttled and refused reads, and
+//! may switch to the recursive watch.
+//!
+//! A *round* checks every node against the server. The mirror is *complete* once the reads of the
+//! current round are answered. A view is *stale* while it may be out of date.
 
 use super::{
     Engine,
@@ -70,7 +73,8 @@ impl Engine {
         }
     }
 
-    /// Handles a read that failed with `NoAuth`, by listening for requests to retry early.
+    /// Handles a read that failed with `NoAuth`. Starts `early_retry`, a future that completes when
+    /// there is a reason to retry before the back-off is over, such as a call of `add_auth`.
     fn note_denial(&mut self, path: &str) {
         // Callers of `synced` may be waiting for the result of this read.
         if *path == *self.root {

@@ -19,6 +19,8 @@ pub(super) struct Additions {
     is_extended: bool,
 }
 
+/// The generation to which an addition belongs. Each pending read stores an `Option<Ticket>`, which
+/// is `None` if the read is not an addition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ticket(u32);
 
@@ -43,14 +45,15 @@ impl Additions {
         self.wait_number
     }
 
-    /// Begins a new wait, for all reads so far.
+    /// Begins a new wait, which covers all pending additions.
     pub(super) fn begin_wait(&mut self) {
         self.wait_number = self.wait_number.wrapping_add(1);
         self.is_extended = false;
         self.await_all();
     }
 
-    /// Extends the wait to all reads so far. Only once, or short-lived nodes would make it endless.
+    /// Extends the current wait to all pending additions. Only the first call in each wait has an
+    /// effect, because a stream of short-lived nodes could otherwise extend the wait forever.
     pub(super) fn extend_wait(&mut self) {
         if !self.is_extended {
             self.is_extended = true;
@@ -68,6 +71,7 @@ impl Additions {
     pub(super) fn insert(&mut self, ticket: &mut Option<Ticket>, is_awaited: bool) {
         let is_awaited = is_awaited || self.is_awaited(*ticket);
         self.remove(ticket);
+        // Any ticket but the current one marks a read as awaited, so use the previous generation.
         let older = Ticket(self.ticket.0.wrapping_sub(1));
         *ticket = Some(if is_awaited { older } else { self.ticket });
         self.all += 1;

@@ -1,7 +1,7 @@
 //! Stores the nodes of a cache in a map that is sorted by path.
 //!
-//! A node comes before all nodes below it. These are not one range of the map, because `/a-b` lies
-//! between `/a` and `/a/b`, but all paths that begin with `/a/` are.
+//! A node sorts before its descendants, but not always directly before them: `/a-b` lies between
+//! `/a` and `/a/b`. The descendants alone, all paths that begin with `/a/`, form one range.
 
 use core::ops::Bound;
 use std::{
@@ -31,8 +31,8 @@ pub(super) struct KnownNode {
     /// Whether callers can see the node.
     pub(super) is_shown: bool,
     pub(super) list: ChildListState,
-    /// The version of the ACL at the last read that needed permission. Before 3.8.4 and 3.9.2,
-    /// `exists` needs none.
+    /// The node's `aversion` at the last read that proved the client's read permission. An `exists`
+    /// does not prove it, because servers before 3.8.4 and 3.9.2 check no ACL for that request.
     pub(super) acl_version: i32,
 }
 
@@ -52,7 +52,7 @@ impl KnownNode {
 pub(super) struct ChildListState {
     /// The node's child counters when the list was requested.
     counters: ChildCounters,
-    /// Whether such a list was received and applied.
+    /// Whether the list for these `counters` was received and applied.
     is_applied: bool,
     /// Whether the list has set a watch that has not fired yet.
     pub(super) is_watched: bool,
@@ -77,7 +77,7 @@ impl ChildCounters {
 }
 
 impl ChildListState {
-    /// Returns whether the list that was applied is that of a node with this `Stat`.
+    /// Returns whether a list was applied, and `stat` shows no change of the children since.
     pub(super) fn is_current_for(&self, stat: &Stat) -> bool {
         self.is_applied && self.counters == ChildCounters::of(stat)
     }
@@ -160,16 +160,15 @@ impl Nodes {
         self.nodes.values_mut()
     }
 
-    /// Returns whether the parent of a node is there.
+    /// Returns whether the map contains the parent of `path`. Caches a hit in `recent_parent`.
     pub(super) fn has_parent(&mut self, path: &str) -> bool {
         let Some(parent) = path::parent(path) else { return false };
         if self.recent_parent.as_deref() == Some(parent) {
             return true;
         }
-        let found = self.nodes.get_key_value(parent).map(|(parent, _)| parent.clone());
-        let has_parent = found.is_some();
-        self.recent_parent = found.or(self.recent_parent.take());
-        has_parent
+        let Some((parent, _)) = self.nodes.get_key_value(parent) else { return false };
+        self.recent_parent = Some(parent.clone());
+        true
     }
 
     /// Returns the paths of a node's children, sorted.
@@ -185,7 +184,8 @@ impl Nodes {
                         from = Bound::Excluded(next.to_string());
                         return Some(next);
                     }
-                    // Skips all nodes below a child that was already returned: `0` follows `/`.
+                    // `next` is a descendant of `child`. Skip all of those by continuing at
+                    // `{child}0`, since `0` is the character after `/` in ASCII.
                     Some((child, _)) => from = Bound::Included(format!("{prefix}{child}0")),
                 }
             }
@@ -204,7 +204,7 @@ impl Nodes {
     }
 }
 
-/// The paths of all nodes below a node lie between these two.
+/// Exclusive bounds on the paths of a node's descendants: `/a/` and `/a0` for the node `/a`.
 pub(crate) struct DescendantRange {
     pub(crate) from: String,
     pub(crate) to: String,

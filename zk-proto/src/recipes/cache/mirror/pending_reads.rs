@@ -4,6 +4,13 @@
 //! in flight. If the node changes while its read is in flight, the read becomes *dirty*, and is
 //! queued again after the reply.
 //!
+//! A read can hold up two things:
+//!
+//! * A *round* checks every node after changes may have been missed. It is complete when its
+//!   *required* reads are answered.
+//! * The cache delays removing nodes until earlier *additions*, the reads that may add a node, are
+//!   answered. An addition that delays a removal is *awaited*.
+//!
 //! The entries are stored in a slab, so that a reply finds its entry by index.
 
 use std::{collections::VecDeque, fmt, sync::Arc};
@@ -20,7 +27,7 @@ use crate::{
 /// A slab with more slots than this is freed when it becomes empty.
 const MAX_IDLE_SLOTS: usize = 1024;
 
-/// A read in flight. It has its index in the table, so its reply needs no search.
+/// Identifies a read in flight. `index` is its slot in the slab.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PendingRead {
     pub(crate) path: Arc<str>,
@@ -41,9 +48,6 @@ pub(super) enum Expected {
 }
 
 /// The reads that are due or in flight. Each is in flight at most once at a time.
-///
-/// The cache begins a new round whenever it may have missed changes, and checks every node. It
-/// is complete when all reads that the current round requires are answered.
 pub(super) struct PendingReads {
     slots: Vec<Option<State>>,
     /// Which of `slots` are not in use.
@@ -61,14 +65,16 @@ pub(super) struct PendingReads {
     pub(super) additions: Additions,
 }
 
+/// The slab entry of one read.
 struct State {
     path: Arc<str>,
     read_kind: ReadKind,
     hash: u32,
     is_due: bool,
-    /// How many of its occurrences in `due` must be skipped, because it was moved to the end.
+    /// How many occurrences of this entry's index in `due` must be skipped. Moving an entry to the
+    /// end of `due` pushes its index again, and leaves the old occurrence in place.
     stale_occurrences: u32,
-    /// For the next request.
+    /// What the next request for this entry will probably show.
     expected: Expected,
     /// Whether the cache is incomplete without the answer.
     is_required: bool,
@@ -138,10 +144,11 @@ impl PendingReads {
         self.required = self.len();
     }
 
-    /// Queues a read. If it is in flight, it is repeated after its reply.
+    /// Queues a read, or marks it as dirty if it is in flight. `may_add` makes it an addition.
     pub(super) fn add(&mut self, path: Arc<str>, read_kind: ReadKind, expected: Expected, may_add: bool) {
         let Some((index, state)) = self.enqueue(path, read_kind, false, |_| true) else { return };
-        // Children are deleted before their parent, but have to be read after it.
+        // Move a queued deletion to the end of the queue. Deletions are queued children first, but
+        // if the nodes have been recreated, the parent has to be read first.
         let was_deleted = state.expected == Expected::Deleted;
         state.expected = expected;
         if was_deleted && state.is_due {
@@ -167,7 +174,8 @@ impl PendingReads {
         }
     }
 
-    /// Notes that a read was answered. `may_add` says whether a repeat follows that may add a node.
+    /// Stops counting an answered read as an addition. With `may_add`, the read will be sent again
+    /// and may add a node then, so it counts as a new addition.
     pub(super) fn settle_addition(&mut self, pending: &PendingRead, may_add: bool) {
         if let Some(state) = &mut self.slots[pending.index as usize] {
             self.additions.remove(&mut state.ticket);
@@ -184,8 +192,9 @@ impl PendingReads {
         }
     }
 
-    /// Queues a read that follows from the reply to `cause`, unless the current round has it in
-    /// flight.
+    /// Queues a read that the reply to `cause` has triggered, such as that of a newly listed child.
+    /// The read is required or awaited if `cause` is. If it is already in flight in the current
+    /// round, it is not sent again.
     pub(super) fn follow_up(&mut self, path: Arc<str>, read_kind: ReadKind, cause: &InFlight) {
         let current_round = self.round;
         let is_required = cause.is_required && cause.round == current_round;
@@ -194,13 +203,14 @@ impl PendingReads {
         }
     }
 
+    /// Returns whether the current round requires a read of the data or the child list of `path`.
     fn requires(&self, path: &str) -> bool {
         let find = |read_kind| self.slots[self.find(self.hash(path), path, read_kind)? as usize].as_ref();
         [ReadKind::Node, ReadKind::Children].into_iter().filter_map(find).any(|state| state.is_required)
     }
 
     /// Finds or creates the entry of a read, and queues it. If it is in flight, marks it as dirty
-    /// instead, provided that `is_outdated` returns true.
+    /// instead, provided that `is_outdated` returns true. Returns the entry and its index.
     fn enqueue(
         &mut self,
         path: Arc<str>,
@@ -240,7 +250,7 @@ impl PendingReads {
     }
 
     fn hash(&self, path: &str) -> u32 {
-        // Half of the hash is enough.
+        // `Table` takes 32-bit hashes, so keep the lower half.
         self.hash_key.hash(path.as_bytes()) as u32
     }
 
@@ -289,9 +299,10 @@ impl PendingReads {
         let state = self.slots[pending.index as usize].as_mut()?;
         let mut flight = state.flight.take()?;
         flight.is_awaited = self.additions.is_awaited(state.ticket);
-        // A round does not wait for nodes that are created while it lasts, or it might never end.
-        // But an event may also lead to an old node that the parent's list has yet to name, or to a
-        // list that stands in for the round's own.
+        // A read that an event has caused is not required, or a round might never end while nodes
+        // are being created. But such a read can do the round's work: it may find an old node
+        // before the parent's child list does, or fetch a child list that the round then skips. So
+        // its follow-up reads are required while the round waits for this node or its parent.
         flight.is_required = state.is_required
             || self.requires(&pending.path)
             || path::parent(&pending.path).is_some_and(|parent| self.requires(parent));

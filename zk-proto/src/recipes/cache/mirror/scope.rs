@@ -11,7 +11,7 @@ pub(crate) struct Scope {
     pub(crate) root: Arc<str>,
     /// Whether the cache contains the root itself, or only nodes below it.
     pub(crate) shows_root: bool,
-    /// How many levels below the root.
+    /// How many levels below the root are cached. `usize::MAX` means no limit.
     pub(crate) depth: usize,
     pub(crate) keeps_data: bool,
     /// Selects the nodes that callers see.
@@ -46,11 +46,13 @@ impl Scope {
     /// Returns whether a node belongs to the scope. Checks all nodes above it too.
     pub(crate) fn reaches(&self, path: &str) -> bool {
         let Some(level) = self.level(path) else { return false };
-        let above = crate::path::ancestors(path).skip(1).take(level);
-        self.contains(path) && above.into_iter().all(|above| self.descends(above))
+        // From the node's parent up to the cache's root. `ancestors` begins with `path` itself.
+        let mut ancestors = crate::path::ancestors(path).skip(1).take(level);
+        self.contains(path) && ancestors.all(|ancestor| self.descends(ancestor))
     }
 
-    /// Returns how many levels a node is below the root.
+    /// Returns how many levels a node is below the root, or `None` if it is outside the root's
+    /// tree.
     fn level(&self, path: &str) -> Option<usize> {
         let below = path.strip_prefix(if &*self.root == "/" { "" } else { &*self.root })?;
         match below {
@@ -120,6 +122,7 @@ mod tests {
         for Case { path, shows, reaches } in cases {
             assert_eq!((scope.shows(path), scope.reaches(path)), (shows, reaches), "{path}");
         }
+        // At depth 1 the node's children are out of scope too, so there is no reason to read it.
         assert!(!Scope { depth: 1, ..scope }.reaches("/a/hidden"), "neither shown nor entered");
     }
 }

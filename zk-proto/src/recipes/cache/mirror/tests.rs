@@ -1,8 +1,14 @@
 //! Tests the [`Mirror`] without a server: each test takes the mirror's reads, and answers them by
 //! hand.
+//!
+//! The `touch*` methods stand for watch events. `start_round(0)` begins a *round*, a reread of
+//! every node as after a reconnect; its argument is a data size limit, and these nodes have no
+//! data. The mirror is *complete* once the round's reads are answered.
+
 use super::*;
 use crate::Zxid;
 
+/// Returns an empty mirror of `/r` that has begun its first round, with ample depth and window.
 fn mirror(watching: Watching) -> Mirror {
     let root = "/r".into();
     let scope = Scope { root, shows_root: true, depth: 9, keeps_data: true, accept: None, descend: None };
@@ -12,6 +18,7 @@ fn mirror(watching: Watching) -> Mirror {
 }
 
 impl Mirror {
+    /// Takes the next queued read, which is then in flight.
     fn next(&mut self) -> Option<PendingRead> {
         self.pending_reads.next(false)
     }
@@ -49,11 +56,12 @@ fn shown(mirror: &Mirror) -> Vec<(&str, i64, i64)> {
     mirror.nodes().map(|(path, node)| (&**path, node.stat.czxid.0, node.stat.mzxid.0)).collect()
 }
 
+/// Takes the paths that have changed since the last call.
 fn changed(mirror: &mut Mirror) -> Vec<String> {
     mirror.take_changed().iter().map(|path| path.to_string()).collect()
 }
 
-/// Returns a mirror that has loaded `/r`, `/r/a` and `/r/a/b`.
+/// Returns a mirror that has loaded `/r`, `/r/a` and `/r/a/b`, created at zxids 1, 2 and 3.
 fn filled(watching: Watching) -> Mirror {
     let mut mirror = mirror(watching);
     answer(&mut mirror, "/r", ReadKind::Node, node(stat(1, 1, 1, 2)));
@@ -112,6 +120,7 @@ fn a_node_created_again_before_a_late_reply_is_read_again() {
 #[test]
 fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     let mut mirror = filled(Watching::Recursive);
+    // A round starts while a read of the root is in flight, and the root is recreated.
     mirror.touch("/r", ReadKind::Node);
     let earlier = mirror.next().unwrap();
     mirror.start_round(0);
@@ -121,6 +130,7 @@ fn the_cache_is_not_complete_before_a_node_created_again_was_read() {
     for path in ["/r/a", "/r/a/b"] {
         answer(&mut mirror, path, ReadKind::Node, Answer::Absent);
     }
+    // The root is deleted once more, and recreated before the mirror has applied that deletion.
     mirror.touch_deleted("/r");
     let deletion = mirror.next().unwrap();
     mirror.touch("/r", ReadKind::Node);
@@ -138,6 +148,7 @@ fn a_round_waits_for_the_children_in_a_list_that_overtakes_the_read_of_its_node(
     let mut mirror = filled(Watching::PerNode);
     mirror.start_round(0);
     mirror.touch_list("/r");
+    // Throttling sends the root's data read to the end of the queue, behind its child list.
     answer(&mut mirror, "/r", ReadKind::Node, Answer::Refused(Error::Server(ErrorCode::ThrottledOp)));
     answer(&mut mirror, "/r/a", ReadKind::Node, Answer::Absent);
     answer(&mut mirror, "/r/a/b", ReadKind::Node, Answer::Absent);
@@ -171,9 +182,10 @@ fn a_replaced_node_is_removed_and_added_with_its_children() {
         let mut mirror = filled(watching);
         mirror.forget_watches();
         mirror.start_round(0);
-        // Deleted and created again with another child, so the versions are the same.
+        // `/r/a` was deleted and recreated with another child. Only its zxids show that.
         answer(&mut mirror, "/r", ReadKind::Node, node(Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
         answer(&mut mirror, "/r/a", ReadKind::Node, node(stat(12, 12, 1, 13)));
+        // The old `/r/a/b` and `/r/a` are removed, and the new `/r/a` is added.
         assert_eq!(changed(&mut mirror), ["/r/a/b", "/r/a", "/r/a"]);
         answer(&mut mirror, "/r/a/b", ReadKind::Node, Answer::Absent);
         answer(&mut mirror, "/r", ReadKind::Children, list(&["a"], Stat { cversion: 3, ..stat(1, 1, 1, 12) }));
@@ -233,6 +245,7 @@ fn the_cache_completes_without_a_deleted_or_a_forbidden_child() {
     assert!(mirror.is_complete());
     assert_eq!(mirror.errors().iter().map(|(path, error)| (&**path, error)).next(), Some(("/r/b", &refused)));
 
+    // A retry is refused too. In the next round `/r/b` is readable, which clears the error.
     mirror.retry();
     answer(&mut mirror, "/r/b", ReadKind::Node, Answer::Refused(refused));
     mirror.start_round(0);
@@ -252,6 +265,7 @@ fn a_missing_root_is_watched_by_exists_when_there_is_no_recursive_watch() {
     let mut per_node = mirror(Watching::PerNode);
     answer(&mut per_node, "/r", ReadKind::Node, Answer::Absent);
     assert!(!per_node.is_complete());
+    // The root is created before `exists`, and deleted again before the data read.
     answer(&mut per_node, "/r", ReadKind::Presence, Answer::Present);
     answer(&mut per_node, "/r", ReadKind::Node, Answer::Absent);
     answer(&mut per_node, "/r", ReadKind::Presence, Answer::Absent);

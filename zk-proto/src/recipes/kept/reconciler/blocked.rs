@@ -5,7 +5,7 @@ use super::{KeptState, Reconciler};
 use crate::{client::Error, code::ErrorCode, recipes::support::report::Report, session::State};
 
 /// After this many session timeouts, the other node's owner is probably alive. The node of a
-/// crashed predecessor lasts for its own timeout, and up to one tick of the server.
+/// crashed process disappears within that process's session timeout plus one server tick.
 const BLOCKED_TIMEOUTS: u32 = 2;
 
 /// The value of `status.reported` once the block has been reported.
@@ -21,7 +21,8 @@ impl Reconciler {
             self.blocked_timer = None;
             return;
         }
-        // Without a connection, the client would not learn that the other node is gone.
+        // The timer runs only while the client is connected. Otherwise the other node might be gone
+        // without the client knowing.
         self.blocked_timer = match self.client.state() {
             State::Connected { timeout, .. } => {
                 self.blocked_timer.take().or_else(|| Some(self.client.sleep(timeout * BLOCKED_TIMEOUTS)))

@@ -9,23 +9,27 @@ use crate::{
 };
 
 impl Reconciler {
-    /// Deletes the node.
+    /// Deletes the node. If the client is creating a sequential node without a unique id, first
+    /// waits for that create to reveal the node's number.
     pub(super) async fn remove(&mut self) -> Result<(), Error> {
         if self.is_creation_in_doubt && !self.spec.is_protected {
             self.wait_for_number().await;
         }
-        // A read-only server would refuse even to look for a node whose create it has refused.
+        // The server has refused the create, so there is no node to delete. Do not ask it to
+        // confirm that: a read-only server would refuse that too.
         if self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.may_own_node {
-            // The server may have refused only the resend of a lost create.
+            // An earlier create, whose reply was lost, may still produce a node.
             if let Some(session) = self.session {
                 let naming = if self.path.is_some() { Naming::Fixed } else { Naming::Numbered { kept: None } };
                 self.context(session).remove_late_nodes(naming);
             }
             return Ok(());
         }
-        // Dropping the step cancels requests that were not sent yet.
+        // Replacing the phase drops the running step, which cancels its unsent requests.
         self.phase = Phase::NoSession;
         let Some(session) = self.session else {
+            // The client has had no session yet. So it has no ephemeral node, but a persistent node
+            // may exist from an earlier run.
             return match self.spec.mode.is_ephemeral() {
                 true => Ok(()),
                 false => self.remove_in(session::session(&self.client).await?).await,
@@ -34,22 +38,24 @@ impl Reconciler {
         self.remove_in(session).await
     }
 
-    /// Waits until the client knows the number of a node that it is creating. A search by name
-    /// could find another node that this client keeps.
+    /// Waits for the running create of a sequential node, to learn the node's full path. Searching
+    /// by name prefix instead could find another node that this client keeps.
     async fn wait_for_number(&mut self) {
         if let Phase::Stepping(step) = &mut self.phase {
             match step.await.effect {
                 Effect::Numbered { path, .. } => self.path = Some(path.into()),
+                // A failed `Find` leaves open whether the node was created.
                 Effect::Failed { action, .. } => self.is_creation_in_doubt = action == FailedAction::Find,
                 Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
             }
         }
     }
 
+    /// Deletes the node in `session`. A sequential node has no known path until it is created.
     async fn remove_in(&mut self, session: SessionId) -> Result<(), Error> {
         let is_path_known = self.path.is_some();
         if !is_path_known && !self.is_creation_in_doubt {
-            // The server may have refused only the resend of a lost create.
+            // No node was created so far, but a create whose reply was lost may still produce one.
             self.context(session).remove_late_nodes(Naming::Numbered { kept: None });
             return Ok(());
         }

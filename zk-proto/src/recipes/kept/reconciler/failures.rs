@@ -1,6 +1,9 @@
 //! Decides what a [`KeptNode`](crate::recipes::KeptNode) does after a failed
 //! [step](crate::recipes::kept::steps): take another step, back off, or report a failure to the
 //! caller.
+//!
+//! Two methods of the [`Reconciler`] continue the work. `check` reads the node's `Stat` into
+//! `self.seen`, and `decide` chooses the next step from the `Stat` that is already there.
 
 use super::{FailedAction, KeptState, Phase, Reconciler, StepContext};
 use crate::{
@@ -41,12 +44,16 @@ impl Reconciler {
     /// Handles the `error` with which `action` has failed.
     ///
     /// `has_observed` is the result of the `exists` check that accompanied the step: `Ok(true)` if
-    /// it has updated `self.seen`, and `Ok(false)` if there was no check.
+    /// it has updated `self.seen`, `Ok(false)` if there was no check, and `Err` if it has failed.
     pub(super) fn handle_failure(&mut self, error: Error, action: FailedAction, has_observed: Result<bool, Error>) {
+        let is_seen_current = has_observed == Ok(true);
+        // `Find` searches for a sequential node after a lost create. If it fails, the doubt stays.
         self.is_creation_in_doubt = action == FailedAction::Find;
         match ErrorClass::of(&error) {
-            ErrorClass::InDoubt if has_observed == Ok(true) => self.decide(),
+            // The reply was lost, so only the node can show whether the request was applied.
+            ErrorClass::InDoubt if is_seen_current => self.decide(),
             ErrorClass::InDoubt => match action {
+                // The write that renews a TTL can simply be sent again.
                 FailedAction::Touch => self.start(StepContext::touch),
                 _ => self.check(),
             },
@@ -55,58 +62,65 @@ impl Reconciler {
                 self.phase = Phase::NoSession;
             }
             ErrorClass::Throttled => {
-                // An event may have reported that the node is gone.
+                // A deletion may have triggered this check, so stop reporting the node as present.
                 if action == FailedAction::Check {
                     self.publish(KeptState::Pending);
                 }
                 self.back_off(Phase::BackingOff(after_throttling(&self.client)));
             }
-            ErrorClass::Definite => match (error.code(), action) {
-                (Some(ErrorCode::NodeExists), FailedAction::Create | FailedAction::TakeOver) if self.path.is_some() => {
-                    self.resume(has_observed);
-                }
-                (
-                    Some(ErrorCode::NoNode | ErrorCode::BadVersion),
-                    FailedAction::TakeOver | FailedAction::Write | FailedAction::Read,
-                ) => {
-                    self.resume(has_observed);
-                }
-                // The node is gone.
-                (Some(ErrorCode::NoNode), FailedAction::Touch) => self.check(),
-                // The parents were just created, and have vanished again.
-                (Some(ErrorCode::NoNode), FailedAction::Create) if self.spec.parents == Parents::Ensured => {
-                    self.try_later(error, Phase::BackingOff)
-                }
-                // This client may write to the node, but not read it.
-                (Some(ErrorCode::NoAuth), FailedAction::Read) if !self.accepts_changes() => match self.seen {
-                    Some(stat) => self.repair(|reconciler| reconciler.write(stat)),
-                    None => self.check(),
-                },
-                // Servers may refuse before they check whether the node exists.
-                (_, FailedAction::Create) if is_refusal(&error) && has_observed == Ok(true) && self.seen.is_some() => {
-                    self.decide();
-                }
-                _ if is_refusal(&error) => self.try_later(error, Phase::Refused),
-                _ if is_permanent(&error) => self.fail(error),
-                _ => self.try_later(error, Phase::BackingOff),
+            ErrorClass::Definite => self.handle_definite_error(error, action, is_seen_current),
+        }
+    }
+
+    /// Handles an error that is not due to a lost connection, an ended session or throttling.
+    fn handle_definite_error(&mut self, error: Error, action: FailedAction, is_seen_current: bool) {
+        match (error.code(), action) {
+            // A node is already there. A sequential node without a number has no path to check.
+            (Some(ErrorCode::NodeExists), FailedAction::Create | FailedAction::TakeOver) if self.path.is_some() => {
+                self.resume(is_seen_current);
+            }
+            // The node was deleted or changed since the last check.
+            (
+                Some(ErrorCode::NoNode | ErrorCode::BadVersion),
+                FailedAction::TakeOver | FailedAction::Write | FailedAction::Read,
+            ) => {
+                self.resume(is_seen_current);
+            }
+            // The node is gone.
+            (Some(ErrorCode::NoNode), FailedAction::Touch) => self.check(),
+            // The parents were just created, and have vanished again.
+            (Some(ErrorCode::NoNode), FailedAction::Create) if self.spec.parents == Parents::Ensured => {
+                self.try_later(error, Phase::BackingOff)
+            }
+            // The ACL may allow writes but no reads. Write the data without comparing it first.
+            (Some(ErrorCode::NoAuth), FailedAction::Read) if !self.accepts_changes() => match self.seen {
+                Some(stat) => self.repair(|reconciler| reconciler.write(stat)),
+                None => self.check(),
             },
+            // A *refusal* is due to an ACL, a quota or a read-only server. Servers may refuse a
+            // create even if the node exists, in which case the create is not needed.
+            (_, FailedAction::Create) if is_refusal(&error) && is_seen_current && self.seen.is_some() => {
+                self.decide();
+            }
+            _ if is_refusal(&error) => self.try_later(error, Phase::Refused),
+            _ if is_permanent(&error) => self.fail(error),
+            _ => self.try_later(error, Phase::BackingOff),
         }
     }
 
     /// Continues from the check that came with the step, or checks the node again.
-    fn resume(&mut self, has_observed: Result<bool, Error>) {
-        match has_observed {
-            Ok(true) => self.decide(),
-            Ok(false) | Err(_) => self.check(),
-        }
+    fn resume(&mut self, is_seen_current: bool) {
+        if is_seen_current { self.decide() } else { self.check() }
     }
 
-    /// Stops trying until something changes.
+    /// Reports `error`, and stops trying until the node changes, the client reconnects, or the
+    /// caller sets new data or asks for a retry.
     pub(super) fn fail(&mut self, error: Error) {
         self.publish(KeptState::Failed(error));
         self.phase = Phase::Watching;
     }
 
+    /// Reports `error`, and waits in `phase` for the next back-off delay.
     fn try_later(&mut self, error: Error, phase: fn(Sleep) -> Phase) {
         self.publish(KeptState::Failed(error));
         let wait = self.backoff.wait(&self.client);
