@@ -19,7 +19,7 @@ use zk_proto::{
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ConnectTimings {
     pub(crate) lookup: Duration,
-    /// The number of addresses of the name.
+    /// The number of addresses to which the host name resolved.
     pub(crate) addresses: usize,
     pub(crate) connect: Duration,
     /// `None` in plain text.
@@ -91,8 +91,8 @@ impl ServerConnection {
                 Ok(0) => return Ok(received),
                 Ok(count) => received.extend_from_slice(&chunk[..count]),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                // The server closed the connection without reading all data, as it does for an
-                // unknown word, or without TLS's closing message.
+                // Both errors just end the answer. A server resets the connection if it closes with
+                // unread data, as after an unknown word. It may also omit TLS's `close_notify`.
                 Err(error) if matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof) => {
                     return Ok(received);
                 }

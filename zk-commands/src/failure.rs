@@ -13,11 +13,11 @@ use zk_settings::SettingsError;
 use crate::note::{note, note_json};
 
 thread_local! {
-    /// The file and the number of the line that the shell runs, or at which it has stopped.
+    /// The script name and line number that `zk shell` is running, or at which it has stopped.
     static SCRIPT_LINE: RefCell<Option<(String, usize)>> = const { RefCell::new(None) };
 }
 
-/// Adds a line of a script to all failures that are printed from now on.
+/// Adds this script name and line number to all failures that are printed from now on.
 pub(crate) fn set_script_line(script: impl fmt::Display, number: usize) {
     SCRIPT_LINE.set(Some((script.to_string(), number)));
 }
@@ -63,8 +63,8 @@ pub(crate) enum Exit {
     ProblemsFound = 7,
     /// `import` has written all nodes, but has skipped a counter.
     CounterSkipped = 8,
-    // For commands that return the exit code of another command. These are unlikely to conflict
-    // with it.
+    // Commands such as `lock` pass on the exit code of a child process. Their own codes, below, are
+    // high so that they are unlikely to clash with the child's.
     /// The lock or leadership was lost.
     Lost = 121,
     /// A lock was not acquired, or a condition not met, within the time limit.
@@ -129,7 +129,8 @@ impl Failure {
     pub(crate) fn explain_loss(mut self, client: &Client) -> Self {
         if let Self::Details(details) = &mut self {
             let is_outage = matches!(client.state(), State::Suspended { .. } | State::PresumedLost);
-            // A failure that names a server was explained by the client of that server.
+            // If `server` is set, the failure has already been explained, possibly with another
+            // client: some commands use two.
             let is_timeout = is_outage && details.exit == Exit::Connection && details.server.is_none();
             if std::mem::take(&mut details.is_caused_by_loss) || is_timeout {
                 if let Some(report) = client.last_loss().filter(|_| !details.is_explained) {
@@ -177,7 +178,8 @@ impl Failure {
         if matches!(self, Self::ClosedPipe) { Ok(()) } else { Err(self) }
     }
 
-    /// Replaces the exit code by one that cannot be confused with that of the command to run.
+    /// Replaces the general exit codes (1, and 3 to 6) by `Exit::ZkFailed`, so that they cannot be
+    /// confused with the exit code of a child process.
     pub(crate) fn with_zk_failed_code(mut self) -> Self {
         if let Self::Details(details) = &mut self {
             if details.exit <= Exit::Connection && details.exit != Exit::Usage {
@@ -232,7 +234,7 @@ impl From<SettingsError> for Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match &error {
-            // The scheme may contain a secret that was passed by mistake.
+            // The error's own message names the auth scheme, where the user may have put a secret.
             Error::AuthFailed(failure) if matches!(**failure, AuthFailure::Credentials { .. }) => {
                 Self::new(Exit::NoAuth, "authentication failed: the credentials were refused")
             }

@@ -58,6 +58,7 @@ pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<BeforeExit,
     }
     platform::on_interrupt(move |interrupt: Interrupt| {
         let ends_only_command = interrupt.is_ctrl_c() && state().is_shell;
+        // If a child process takes the signal, `zk` keeps running until that child ends.
         if child::forward(interrupt, !ends_only_command) {
             return;
         }
@@ -80,8 +81,8 @@ pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<BeforeExit,
     Ok(guard)
 }
 
-/// Runs `task` if a signal ends the process while the guard exists. Its argument says whether
-/// errors are printed as JSON. Later tasks run first.
+/// Runs `task` if a signal ends the process while the returned guard exists. Tasks run in reverse
+/// order of registration. The task's `bool` argument is the value of `--json`.
 pub(crate) fn before_exit(task: impl FnOnce(bool) + Send + 'static) -> BeforeExit {
     let mut tasks = tasks();
     let number = tasks.last_key_value().map_or(0, |(last, _)| last + 1);
@@ -120,8 +121,8 @@ pub(crate) fn begin_shell_command() {
     state.is_command_interrupted = false;
 }
 
-/// Waits for the next line of a script. Meanwhile, Ctrl-C has no command to end, and ends the
-/// shell.
+/// Calls `wait`, which blocks until a script's next line arrives. No command runs meanwhile, so
+/// Ctrl-C ends the whole shell.
 pub(crate) fn between_commands<T>(wait: impl FnOnce() -> T) -> T {
     state().is_shell = false;
     let waited = wait();
@@ -130,7 +131,8 @@ pub(crate) fn between_commands<T>(wait: impl FnOnce() -> T) -> T {
     waited
 }
 
-/// Fails if a signal was forwarded to a program, which may have handled it and succeeded.
+/// Fails if a signal was forwarded to a child process. The child's exit code does not show that,
+/// because it may have handled the signal and exited with 0.
 pub(crate) fn check_forwarded() -> Result<(), Failure> {
     child::forwarded().map_or(Ok(()), |interrupt| Err(Failure::Silent(interrupt.exit_code())))
 }

@@ -73,8 +73,8 @@ pub(crate) fn note_json(value: &Value) {
     _ = writeln!(io::stderr(), "{text}");
 }
 
-/// Turns help into an error unless a whole word asks for it. clap takes data such as `-host` for
-/// `-h`, and help has the exit code 0.
+/// Turns a help request into an error unless one of `words` is exactly `-h`, `--help` or `help`.
+/// clap reads data such as `-host` as `-h`, so `zk set /a -host` would exit with 0 without writing.
 pub(crate) fn refuse_stray_help(error: clap::Error, words: &[OsString]) -> clap::Error {
     let asks = |word: &OsString| matches!(word.to_str(), Some("-h" | "--help" | "help"));
     if error.kind() != ErrorKind::DisplayHelp || words.iter().any(asks) {

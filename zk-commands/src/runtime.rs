@@ -23,8 +23,8 @@ pub type BlockOn = fn(Pin<&mut dyn Future<Output = ()>>, Duration);
 /// Configures and connects a client on the program's adapter.
 pub(crate) type Builder = client::Builder<Adapter>;
 
-/// A static, like the standard streams and signals: commands wait in destructors and in threads of
-/// their own.
+/// Global, like the standard streams and signal handlers, because commands also wait for futures in
+/// destructors and on threads that they spawn.
 static ADAPTER: OnceLock<Adapter> = OnceLock::new();
 
 #[derive(Clone, Copy)]

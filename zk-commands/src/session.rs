@@ -44,12 +44,12 @@ pub(crate) struct Session {
     pub(crate) request_timeout: Duration,
     pub(crate) output: Output,
     pub(crate) failures: NonFatalFailures,
-    /// The settings of the session. Credentials from a pipe cannot be read a second time.
+    /// Kept for opening further sessions, because credentials from a pipe cannot be read again.
     builder: Builder,
 }
 
 impl Session {
-    /// Sends a read, again if the connection breaks before the reply.
+    /// Sends a read and waits. Resends it if the connection breaks before the reply.
     pub(crate) fn read<R: Idempotent + Request, T>(&self, call: Call<'_, R, T>) -> Result<T, ReadError> {
         call.resend().timeout(self.request_timeout).wait().map_err(ReadError)
     }
@@ -71,7 +71,8 @@ impl Session {
         }
     }
 
-    /// Names the tree that this session reaches, such as "source", for messages.
+    /// Sets the *side*: in a command with two trees, the label that error messages give this
+    /// session's tree, such as "source" or "target".
     pub(crate) fn on_side(mut self, side: &'static str) -> Self {
         self.failures.side = Some(side);
         self
@@ -113,6 +114,7 @@ pub(crate) struct NonFatalFailures {
     client: Client,
     side: Option<&'static str>,
     json: bool,
+    /// The exit code of the first reported failure, or 0.
     code: Rc<Cell<u8>>,
     count: Rc<Cell<usize>>,
 }
@@ -154,7 +156,8 @@ impl NonFatalFailures {
         let chroot = self.client.root().as_str();
         let failure = match (self.client.server(), self.side) {
             (Some(server), _) => failure.at_server(format_args!("{server}{chroot}")),
-            // Otherwise the failure would get the server of the other side.
+            // Not connected, so name all of this side's servers. If the field stayed empty,
+            // `run_in` would fill in its own server, which may belong to the other side.
             (None, Some(_)) => failure.at_server(format_args!("{}{chroot}", self.client.servers())),
             (None, None) => failure,
         };
@@ -188,7 +191,8 @@ pub(crate) fn run_with(
 ) -> Result<(), Failure> {
     let servers = parse(&options.servers())?;
     if let Some((shared, builder)) = SHELL_SESSION.with_borrow(Clone::clone).filter(|_| !options.needs_own_session()) {
-        return run_in(options, shared, builder, &servers.root, work).1;
+        let (_, outcome) = run_in(options, shared, builder, &servers.root, work);
+        return outcome;
     }
     let (without_chroot, builder) = connect(options, &servers, on_expiry)?;
     let _signal_guard = interrupt::close_on_signal(&without_chroot, options.json)?;
@@ -253,7 +257,7 @@ pub(crate) fn share<T>(session: &Session, work: impl FnOnce() -> T) -> T {
     outcome
 }
 
-/// Adds credentials to the shell's session, and to those that its commands open besides.
+/// Adds credentials to the shell's session, and to any extra sessions that its commands open.
 pub(crate) fn add_shared_auth(session: &Session, auth: AuthInfo) -> Result<(), Failure> {
     let added = session.client.add_auth(auth.clone()).wait_timeout(session.request_timeout);
     added.unwrap_or_else(|elapsed| Err(elapsed.into()))?;
@@ -286,13 +290,15 @@ fn connect(options: &Options, servers: &ConnectString, on_expiry: OnExpiry) -> R
         }
     };
     let client = connected?.pipelined();
-    // A local session begins without the leader, so its server may lack what the previous command
-    // wrote. A read-only server refuses this, and the command reports all other failures.
+    // With `localSessionsEnabled`, a server opens a session without asking the leader, so it may
+    // lack what the previous `zk` command wrote. `sync` makes it catch up. Errors are ignored: a
+    // read-only server refuses `sync`, and the command's own requests report any other problem.
     _ = client.sync("/").timeout(options.timeout()).wait();
     Ok((client, builder))
 }
 
-/// How many events `watch` and `mirror` may be behind before they have to read again: a few MB.
+/// The length of a watcher's event queue, which takes a few MB when full. If it overflows, `watch`
+/// and `mirror` miss events, and the nodes must be read again.
 const MAX_UNREAD_EVENTS: usize = 65_536;
 
 /// Returns a client builder that is configured from the options.

@@ -17,6 +17,7 @@ const SHELL_COMMANDS: [&str; 3] = ["cd", "exit", "pwd"];
 
 /// Completes lines.
 pub(super) struct ShellCompleter {
+    /// Builds the clap definition of all `zk` commands.
     pub(super) syntax: fn() -> Command,
     pub(super) client: Client,
     pub(super) request_timeout: Duration,
@@ -79,14 +80,14 @@ impl ShellCompleter {
     }
 }
 
-/// Returns the text to insert for the only candidate, so that the next word or a child's name can
-/// follow.
+/// Returns the text to insert when `word` is the only candidate. Appends a space, unless `word` is
+/// a path that ends in a slash.
 fn final_insertion(word: &str) -> String {
     let quoted = quoted(word);
     if !word.ends_with('/') {
         return format!("{quoted} ");
     }
-    // The quote stays open.
+    // Leave the quote open, so that the user can continue with a child's name.
     quoted.strip_suffix(['"', '\'']).unwrap_or(&quoted).to_string()
 }
 
@@ -100,7 +101,7 @@ fn options(command: &Command) -> Vec<String> {
     shown.filter_map(Arg::get_long).map(|name| format!("--{name}")).collect()
 }
 
-/// Returns the possible values of an option, if `word` is one with a value.
+/// Returns the possible values of the option `word`, or `None` unless it takes a value.
 fn values(command: &Command, word: &str) -> Option<Vec<String>> {
     let name = word.strip_prefix("--")?;
     let option = command.get_arguments().find(|option| option.get_long() == Some(name))?;

@@ -17,9 +17,9 @@ pub(crate) struct ClientFacts {
     pub(crate) timeout: Duration,
     /// How long programs wait for a write that a stalled server may still deliver.
     pub(crate) late_write_wait: Duration,
-    /// When this client's certificate expires, since 1970.
+    /// When this client's certificate expires, as Unix time.
     pub(crate) own_certificate_expiry: Option<Duration>,
-    /// The present time, since 1970.
+    /// The present time, as Unix time.
     pub(crate) now: Duration,
 }
 
@@ -45,20 +45,20 @@ pub(crate) enum Severity {
     Note,
 }
 
-/// A reply that takes this fraction of the session timeout endangers the session, because
-/// Java's client sends a heartbeat in each third.
+/// The Java client sends this many heartbeats per session timeout. A reply that takes longer than
+/// the interval between two heartbeats endangers the session.
 const HEARTBEATS_PER_TIMEOUT: u32 = 3;
 /// In the same network, servers answer a read in a tenth of this time.
 const SLOW_READ: Duration = Duration::from_millis(100);
 const SLOW_WRITE: Duration = Duration::from_secs(1);
 const SLOW_CONNECT_STEP: Duration = Duration::from_secs(1);
 /// From this lag behind the leader on, reads return noticeably old data.
-const LAG: Duration = Duration::from_millis(250);
+const NOTICEABLE_LAG: Duration = Duration::from_millis(250);
 const CLOCKS_APART_MS: i64 = 1_000;
 const DAY: Duration = Duration::from_secs(86_400);
-/// The remaining times at which a certificate is urgent to renew, and at which it should be
-/// planned.
+/// A certificate that expires within this time is a `Severity::Problem`.
 const CERTIFICATE_URGENT: Duration = DAY.saturating_mul(7);
+/// A certificate that expires within this time is a `Severity::Risk`.
 const CERTIFICATE_SOON: Duration = DAY.saturating_mul(30);
 /// The percentage of a limit at which it counts as nearly reached.
 const NEAR_LIMIT_PERCENT: i64 = 80;
@@ -98,7 +98,7 @@ fn finding(
     Finding { severity, name, server: server.cloned(), text: text.into(), advice }
 }
 
-/// Servers that serve no session, or read-only ones.
+/// Reports servers that accept no session, or only read-only sessions.
 fn check_ensemble(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let serving = reports.iter().filter(|report| report.session.is_ok()).count();
     let members = Members::of(reports);
@@ -112,14 +112,15 @@ fn check_ensemble(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     }
     for report in reports {
         let Err(why) = &report.session else { continue };
-        let rest = match members.votes(report) {
+        let consequence = match members.votes(report) {
             Some(false) => "; it is an observer, which does not vote",
+            // A majority survives the loss of at most `(voters - 1) / 2` voters.
             Some(true) if voters > 2 && serving > 0 && voters_down >= (voters - 1) / 2 => {
                 "; if another server fails, the ensemble stops"
             }
             _ => "",
         };
-        let text = format!("serves no session: {why}{rest}");
+        let text = format!("serves no session: {why}{consequence}");
         let advice = "check whether it runs, listens on this address and reaches the other servers; see its log";
         findings.push(finding(Severity::Problem, "server-down", Some(&report.server), text, advice));
     }
@@ -148,11 +149,13 @@ fn split_finding(Split { first, others }: &Split) -> Finding {
     finding(Severity::Problem, "separate-ensembles", None, text, advice)
 }
 
+/// Checks the granted session timeout, and the latencies of reads, syncs and writes.
 fn check_session(report: &ServerReport, session: &SessionReport, client: &ClientFacts, findings: &mut Vec<Finding>) {
     let server = Some(&report.server);
     if session.timeout.abs_diff(client.timeout) >= Duration::from_millis(1) {
         let bound = |name| {
-            Some(ShortDuration(Duration::from_millis(report.configuration.as_ref()?.number(name)?.try_into().ok()?)))
+            let ms = report.configuration.as_ref()?.number(name)?;
+            Some(ShortDuration(Duration::from_millis(ms.try_into().ok()?)))
         };
         let bounds = match (bound("minSessionTimeout"), bound("maxSessionTimeout")) {
             (Some(min), Some(max)) => format!("; it allows {min} to {max}"),
@@ -222,10 +225,11 @@ fn failed_write(server: Option<&Server>, error: &Error, failure: &dyn std::fmt::
 
 /// A sync returns when the server has caught up with the leader, so its duration shows the lag.
 fn check_lag(report: &ServerReport, session: &SessionReport, findings: &mut Vec<Finding>) {
+    // A read's latency is subtracted, so that the network round trip does not count as lag.
     let read = session.read.as_ref().map_or(Duration::ZERO, |read| read.median);
     let text = match &session.sync {
         Ok(sync) => match sync.longest.saturating_sub(read) {
-            lag if lag >= LAG => format!("lags behind the leader by {}: reads return old data", ShortDuration(lag)),
+            lag if lag >= NOTICEABLE_LAG => format!("lags behind the leader by {}: reads return old data", ShortDuration(lag)),
             _ => return,
         },
         Err(failure) => format!("does not catch up with the leader: {failure}"),
@@ -300,7 +304,7 @@ fn expiry_finding(server: Option<&Server>, expiry: Duration, now: Duration) -> O
     ))
 }
 
-/// Checks the server's maxima since its start.
+/// Checks the longest election, disk write and JVM pause since the server started.
 fn check_history(report: &ServerReport, client: &ClientFacts, findings: &mut Vec<Finding>) {
     let Some(metrics) = &report.metrics else { return };
     let server = Some(&report.server);
@@ -332,7 +336,10 @@ fn check_history(report: &ServerReport, client: &ClientFacts, findings: &mut Vec
     );
 }
 
-/// A leader drops a stalled follower after `syncLimit` ticks, and checks at least once per tick.
+/// Reports if a stalled follower could forward a write later than clients wait for it.
+///
+/// A leader drops such a follower after `syncLimit` ticks. It checks at least once per tick, so a
+/// stall can last `syncLimit + 1` ticks.
 fn check_sync_limit(reports: &[ServerReport], client: &ClientFacts, findings: &mut Vec<Finding>) {
     let stall = |report: &ServerReport| {
         let number = |name| u64::try_from(report.configuration.as_ref()?.number(name)?).ok();
@@ -406,12 +413,12 @@ fn check_connect_string(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     }
     let Some(voters) = Members::of(reports).voters() else { return };
     // One name can resolve to the addresses of all servers.
-    let named: usize =
+    let addresses: usize =
         reports.iter().map(|report| report.timings.as_ref().map_or(1, |timings| timings.addresses)).sum();
-    if named < voters {
-        let severity = if named == 1 { Severity::Risk } else { Severity::Note };
+    if addresses < voters {
+        let severity = if addresses == 1 { Severity::Risk } else { Severity::Note };
         let text = format!(
-            "{voters} servers vote, but the connect string only contains {named}: clients cannot use the others"
+            "{voters} servers vote, but the connect string only contains {addresses}: clients cannot use the others"
         );
         findings.push(finding(severity, "short-list", None, text, "list all servers in the connect string"));
     }

@@ -34,7 +34,7 @@ pub(crate) struct ServerReport {
     pub(crate) server: Server,
     /// How long each step of a new connection took.
     pub(crate) timings: Option<ConnectTimings>,
-    /// When the first of the server's certificates expires, since 1970.
+    /// When the first of the server's certificates expires, as Unix time.
     pub(crate) certificate_expiry: Option<Duration>,
     /// Its session, or why there is none.
     pub(crate) session: Result<SessionReport, String>,
@@ -64,7 +64,7 @@ pub(crate) struct SessionReport {
     pub(crate) is_read_only: bool,
     /// This server's copy of the ensemble's configuration.
     pub(crate) ensemble_config: Option<String>,
-    /// The server answers a read in the same way as a heartbeat.
+    /// The read latency. It stands for that of heartbeats too, which the server handles like reads.
     pub(crate) read: Measurement,
     pub(crate) sync: Measurement,
     /// `None` if no write was requested.
@@ -103,8 +103,10 @@ impl Clock {
     fn compare(other_ms: i64, before: Duration, after: Duration) -> Self {
         let before = millis(before);
         let after = millis(after);
-        // The other clock has a resolution of one millisecond.
-        Self { ahead_ms: other_ms - (before + (after - before) / 2), error_ms: (after - before) / 2 + 1 }
+        // Assume that the other clock was read halfway between the two. Its resolution adds one
+        // millisecond to the error.
+        let half_round_trip = (after - before) / 2;
+        Self { ahead_ms: other_ms - (before + half_round_trip), error_ms: half_round_trip + 1 }
     }
 }
 
@@ -131,6 +133,7 @@ pub(crate) fn probe(server: &Server, root: &Chroot, options: &Options, writes: b
         server: server.clone(),
         timings: None,
         certificate_expiry: None,
+        // A placeholder, which every path below overwrites.
         session: Err(String::new()),
         status: None,
         configuration: None,
@@ -150,7 +153,7 @@ pub(crate) fn probe(server: &Server, root: &Chroot, options: &Options, writes: b
     report.timings = Some(connection.timings);
     report.certificate_expiry = connection.certificates().iter().filter_map(expiry_of).min();
     let answer = parse_answer(Word::Srvr, connection.query(Word::Srvr));
-    if let Some(Answer::Status(status)) = report.record_missing(Word::Srvr, answer) {
+    if let Some(Answer::Status(status)) = report.ok_or_record(Word::Srvr, answer) {
         report.status = Some(status);
     }
 
@@ -160,8 +163,8 @@ pub(crate) fn probe(server: &Server, root: &Chroot, options: &Options, writes: b
             let after = now();
             let session = measure_session(&client, root, options, writes, connect_time);
             let answer = query(server, Word::Cons, tls.as_ref(), timeout);
-            if let Some(Answer::Connections(connections)) = report.record_missing(Word::Cons, answer) {
-                report.find_own_connection(&connections, &client, before, after);
+            if let Some(Answer::Connections(connections)) = report.ok_or_record(Word::Cons, answer) {
+                report.record_own_connection(&connections, &client, before, after);
             }
             report.session = Ok(session);
             // If the session does not close in time, the server lets it expire.
@@ -171,11 +174,11 @@ pub(crate) fn probe(server: &Server, root: &Chroot, options: &Options, writes: b
     }
 
     let answer = query(server, Word::Conf, tls.as_ref(), timeout);
-    if let Some(Answer::Pairs(pairs)) = report.record_missing(Word::Conf, answer) {
+    if let Some(Answer::Pairs(pairs)) = report.ok_or_record(Word::Conf, answer) {
         report.configuration = Some(pairs);
     }
     let answer = query(server, Word::Mntr, tls.as_ref(), timeout);
-    if let Some(Answer::Pairs(pairs)) = report.record_missing(Word::Mntr, answer) {
+    if let Some(Answer::Pairs(pairs)) = report.ok_or_record(Word::Mntr, answer) {
         report.metrics = Some(pairs);
     }
     Ok(report)
@@ -183,18 +186,20 @@ pub(crate) fn probe(server: &Server, root: &Chroot, options: &Options, writes: b
 
 impl ServerReport {
     /// Returns the answer, or records why there is none.
-    fn record_missing(&mut self, word: Word, answer: Result<Answer, String>) -> Option<Answer> {
+    fn ok_or_record(&mut self, word: Word, answer: Result<Answer, String>) -> Option<Answer> {
         answer.map_err(|why| self.unanswered.push((word, why))).ok()
     }
 
-    /// Finds this client's connection in the server's list. It was opened between these times.
-    fn find_own_connection(&mut self, connections: &[Connection], client: &Client, before: Duration, after: Duration) {
+    /// Sets `connections_from_here` and `clock` from this client's entry in the answer to `cons`.
+    /// The client connected between the local times `before` and `after`.
+    fn record_own_connection(&mut self, connections: &[Connection], client: &Client, before: Duration, after: Duration) {
         let is_own =
             |connection: &&Connection| connection.session().is_some() && connection.session() == client.session();
         let Some(own) = connections.iter().find(is_own) else { return };
         let address = |connection: &Connection| connection.peer.rsplit_once(':').map(|(host, _)| host.to_owned());
         let is_from_here = |connection: &&Connection| address(connection) == address(own);
         self.connections_from_here = Some(connections.iter().filter(is_from_here).count());
+        // `est` is the time at which the connection was established, by the server's clock.
         self.clock = own.number("est").map(|established| Clock::compare(established, before, after));
     }
 }
@@ -231,6 +236,7 @@ fn measure_session(
         let mut node = String::new();
         let before = now();
         // The node is ephemeral, so the server deletes it even if this program is killed.
+        // `measure` serves only to time a failure: the create's latency is not reported.
         let created = measure(1, || {
             let (path, stat) =
                 client.create("/zk-doctor-", b"").ephemeral().sequential().timeout(request_timeout).wait()?;
@@ -289,7 +295,7 @@ fn parse_answer(word: Word, received: io::Result<Vec<u8>>) -> Result<Answer, Str
     word.answer(&received).map_err(|why| why.to_string())
 }
 
-/// Returns when a certificate expires, since 1970.
+/// Returns when a certificate expires, as Unix time.
 pub(crate) fn expiry_of(certificate: &CertificateDer<'_>) -> Option<Duration> {
     let certificate = Certificate::from_der(certificate).ok()?;
     Some(certificate.tbs_certificate.validity.not_after.to_unix_duration())
@@ -314,6 +320,7 @@ mod tests {
 
         let clock = Clock::compare(5_100, second, 2 * second);
 
+        // The middle is at 1,500 ms. The error is half the round trip, plus 1 ms of resolution.
         assert_eq!(clock.ahead_ms, 3_600);
         assert_eq!(clock.error_ms, 501);
     }

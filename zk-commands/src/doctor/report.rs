@@ -62,7 +62,7 @@ fn print_unanswered(output: &mut Output, reports: &[ServerReport]) -> Result<(),
     output.line("Not available:")?;
     for group in missing.chunk_by(|one, other| one.reason == other.reason && one.servers == other.servers) {
         let Unanswered { reason, servers, .. } = &group[0];
-        let information: Vec<_> = group.iter().map(|entry| missing_without(entry.word)).collect();
+        let information: Vec<_> = group.iter().map(|entry| information_from(entry.word)).collect();
         output.line(format_args!("   {}: {}: {reason}", servers.join(", "), information.join(", ")))?;
     }
     let not_allowed = NoAnswer::NotAllowed.to_string();
@@ -83,16 +83,18 @@ fn heading(severity: Severity) -> &'static str {
     }
 }
 
-/// Returns the information that is missing without the answer to a word.
-fn missing_without(word: Word) -> &'static str {
+/// Describes what the report learns from the answer to a four-letter word.
+fn information_from(word: Word) -> &'static str {
     match word {
         Word::Srvr => "version and role",
         Word::Conf => "limits and configuration",
         Word::Cons => "clock and number of connections",
+        // `mntr`, the only other word that the probe sends.
         _ => "open files, elections and pauses",
     }
 }
 
+/// Formats a server's line: its address, role and version, and then each measured duration.
 fn summary(report: &ServerReport) -> String {
     let status = report.status.as_ref();
     let mode = status.and_then(|status| status.mode.as_ref()).map(|mode| format!(" {mode}")).unwrap_or_default();

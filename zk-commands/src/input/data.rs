@@ -38,7 +38,8 @@ impl Data {
         }
     }
 
-    /// Returns the name of the source if another program may write it, as with `-f <(COMMAND)`.
+    /// Returns a name for messages if the data comes from standard input or a pipe, as with
+    /// `-f <(COMMAND)`. Empty data may then mean that the writing program has failed.
     pub(crate) fn pipe(&self) -> Option<String> {
         if self.is_standard_input() {
             return Some("standard input".into());

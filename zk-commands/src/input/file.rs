@@ -58,6 +58,7 @@ impl Limit {
     /// Reads to the end, and fails as soon as there is too much.
     pub(crate) fn read(self, input: impl Read) -> io::Result<Vec<u8>> {
         let mut data = Vec::new();
+        // One extra byte reveals an input that exceeds the limit.
         input.take(self.bytes as u64 + 1).read_to_end(&mut data)?;
         self.check(data.len()).map(|()| data)
     }
@@ -72,9 +73,10 @@ impl Limit {
     }
 }
 
-/// Creates a file in the folder for temporary files that only this user can open.
+/// Creates a temporary file that only this user can open.
 pub(crate) fn temporary(name: &str) -> io::Result<(PathBuf, File)> {
-    for attempt in 0..100 {
+    const MAX_NAME_ATTEMPTS: u32 = 100;
+    for attempt in 0..MAX_NAME_ATTEMPTS {
         let path = env::temp_dir().join(format!("zk-{}-{attempt}-{name}", process::id()));
         match platform::private_file(&path) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}

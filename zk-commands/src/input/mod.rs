@@ -48,7 +48,8 @@ pub(crate) fn take_script() -> io::Result<impl Read> {
     platform::take_standard_input()
 }
 
-/// Returns standard input. Fails in a script, whose next lines would otherwise look like the input.
+/// Returns standard input. Fails while `zk shell` reads a script from it, because the script's next
+/// lines would be mistaken for data.
 fn standard_input() -> Result<io::Stdin, Failure> {
     if IS_SCRIPT.load(Ordering::Relaxed) {
         return Err(Failure::usage("a line of a script cannot read standard input: name a file"));
@@ -118,9 +119,10 @@ impl Source {
 
 /// Splits a text at LF, CR LF and CR. Reads nothing beyond the end of the line that it returns.
 fn split_lines(mut text: impl BufRead) -> impl Iterator<Item = io::Result<Vec<u8>>> {
-    let mut last_end = None;
+    let mut last_terminator = None;
     let mut next = move || {
-        if last_end == Some(b'\r') && text.fill_buf()?.starts_with(b"\n") {
+        // If the previous line ended with CR LF, its LF is still unread.
+        if last_terminator == Some(b'\r') && text.fill_buf()?.starts_with(b"\n") {
             text.consume(1);
         }
         let mut line = Vec::new();
@@ -132,9 +134,9 @@ fn split_lines(mut text: impl BufRead) -> impl Iterator<Item = io::Result<Vec<u8
             let len = arrived.iter().position(|byte| matches!(byte, b'\r' | b'\n')).unwrap_or(arrived.len());
             line.extend_from_slice(&arrived[..len]);
             TEXT.check(line.len())?;
-            last_end = arrived.get(len).copied();
-            text.consume(len + usize::from(last_end.is_some()));
-            if last_end.is_some() {
+            last_terminator = arrived.get(len).copied();
+            text.consume(len + usize::from(last_terminator.is_some()));
+            if last_terminator.is_some() {
                 return Ok(Some(line));
             }
         }
@@ -170,6 +172,7 @@ impl<R: Read> Input<R> {
         let mut start = Vec::new();
         raw.by_ref().take(2).read_to_end(&mut start)?;
         // Read more only if a longer byte-order mark is possible, because a pipe may block.
+        // The mark of UTF-8 begins with 0xef, and those of UTF-32 with 0 or 0xff.
         if matches!(start[..], [0 | 0xef | 0xff, _]) {
             raw.by_ref().take(2).read_to_end(&mut start)?;
         }
@@ -187,6 +190,7 @@ impl<R: Read> Input<R> {
         Ok(input)
     }
 
+    /// Converts `bytes` to UTF-8, and appends them to `decoded`.
     fn decode(&mut self, bytes: &[u8]) {
         let Some(Utf16 { unit: unit_of, .. }) = self.utf_16 else { return self.decoded.extend_from_slice(bytes) };
         for byte in bytes {
@@ -195,6 +199,7 @@ impl<R: Read> Input<R> {
                 continue;
             };
             let unit = unit_of([first, *byte]);
+            // A high surrogate waits for the second half of its pair.
             if let (None, 0xd800..=0xdbff) = (self.high_surrogate, unit) {
                 self.high_surrogate = Some(unit);
                 continue;
@@ -211,11 +216,10 @@ impl<R: Read> Input<R> {
 impl<R: Read> Read for Input<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.read_position == self.decoded.len() {
-            if self.utf_16.is_none() && !self.decoded.is_empty() {
+            if self.utf_16.is_none() {
+                // No conversion is needed. `decoded` only held the bytes that `new` examined.
                 self.decoded = Vec::new();
                 self.read_position = 0;
-            }
-            if self.utf_16.is_none() {
                 return self.raw.read(buffer);
             }
             self.decoded.clear();
@@ -268,7 +272,9 @@ mod tests {
     #[test]
     fn binary_data_passes_unchanged_and_truncated_utf_16_is_an_error() {
         assert_eq!(read(b"caf\xe9\xff"), b"caf\xe9\xff");
+        // UTF-32 is refused.
         assert!(Input::new(&b"\xff\xfe\0\0a\0\0\0"[..]).is_err());
+        // Cut inside a code unit, and inside a surrogate pair.
         for cut in [&b"\xff\xfea\0b"[..], b"\xff\xfea\0\x3d\xd8"] {
             assert!(Input::new(cut).unwrap().read_to_end(&mut Vec::new()).is_err());
         }

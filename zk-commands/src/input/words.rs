@@ -19,8 +19,8 @@ pub(crate) fn words(line: &str) -> Result<Vec<OsString>, String> {
     split(line, Dialect::Strict)
 }
 
-/// Like [`words`], but JSON as data and the secret of `addauth` keep the quotes in them, as in
-/// zkCli.
+/// Like [`words`], but keeps quotes inside a word in two cases, as zkCli does: in JSON node data
+/// (`set /a {"a":1}`), and in the secret of `addauth`.
 pub(crate) fn shell_words(line: &str) -> Result<Vec<OsString>, String> {
     split(line, Dialect::Shell)
 }
@@ -70,29 +70,31 @@ fn split(line: &str, dialect: Dialect) -> Result<Vec<OsString>, String> {
     Ok(words)
 }
 
-/// Other spaces, such as U+00A0, can be part of a node's name.
+/// Only ASCII whitespace separates words: a node's name may contain other spaces, such as U+00A0.
 fn is_blank(character: char) -> bool {
     character.is_ascii_whitespace()
 }
 
-/// Returns whether the word after these is data: that of `create` or `set`, or a secret.
+/// Returns whether the word that follows `words` is data: the node data of `create` or `set`, the
+/// secret of `addauth`, or the value of `--data`.
 fn expects_data(words: &[OsString]) -> bool {
-    const WITH_VALUE: [&str; 9] =
+    const OPTIONS_WITH_VALUE: [&str; 9] =
         ["-v", "--version", "-t", "--ttl", "--acl", "--servers", "--auth", "--auth-file", "--timeout"];
     if words.last().is_some_and(|last| last == "--data") {
         return true;
     }
     let is_command = |word: &OsString| word == "create" || word == "set" || word == "addauth";
     let Some(command) = words.iter().position(is_command) else { return false };
-    // Only "zk" and options come before a command. Otherwise this is `acl set`, or a node's name.
+    // The word is the line's command only if "zk" or options precede it. In `acl set` it is a
+    // subcommand, and in `rm set` a node's name.
     let first = words.iter().find(|word| *word != "zk").unwrap_or(&words[command]);
     let is_option = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
     if !(is_command(first) || is_option(first)) || words[..command].last().is_some_and(|word| word == "acl") {
         return false;
     }
-    // Data is the second positional argument. A word is positional unless it is an option or an
-    // option's value.
-    let is_argument = |pair: &&[OsString]| !is_option(&pair[1]) && !WITH_VALUE.iter().any(|option| pair[0] == *option);
+    // Data is the second positional argument, so exactly one must precede it. `pair[1]` is
+    // positional unless it is an option, or the value of the option `pair[0]`.
+    let is_argument = |pair: &&[OsString]| !is_option(&pair[1]) && !OPTIONS_WITH_VALUE.iter().any(|option| pair[0] == *option);
     words[command..].windows(2).filter(is_argument).count() == 1
 }
 
@@ -216,6 +218,7 @@ mod tests {
 
     #[test]
     fn quotes_inside_words_are_refused() {
+        // Unclosed quotes, invalid escapes, and text directly after a closing quote.
         for bad in [r#"""#, r#""a"#, r#""\"#, r#""\q""#, r#""\x""#, r#""\xf""#, r#""\x+1""#, r#""a"b"#, "'a", "'a'b"] {
             assert!(split(bad).is_err(), "{bad}");
         }

@@ -37,7 +37,8 @@ fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
     let name = path.as_os_str().as_encoded_bytes();
     let may_be_pipe = !path.is_file() && !file.is_terminal();
     let text = match read(&file, may_be_pipe.then_some(timeout)) {
-        // The name may be a secret that was passed by mistake, so the message must not contain it.
+        // If the file name parses as credentials, the user has passed the secret itself by mistake.
+        // The usual error would print it.
         Err(_) if name.split(|byte| b"\r\n".contains(byte)).any(|line| parse_auth(line).is_ok()) => {
             let advice = "expected the name of a file; use the variable ZK_AUTH to pass credentials directly";
             return Err(Failure::usage(advice).about("--auth-file"));
@@ -61,13 +62,14 @@ fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
         all.push(parse_auth(line).map_err(|error| invalid(error.reason()))?);
     }
     if all.is_empty() {
-        // A command that fails before a pipe leaves it empty too.
+        // In `get-secret | zk --auth-file -`, empty input may mean that `get-secret` has failed.
         return Err(Failure::usage(format_args!("there are no credentials in {file}")).about("--auth-file"));
     }
     Ok(all)
 }
 
-/// Reads a file within the limit, which applies after unpacking. A pipe needs a timeout.
+/// Reads a file of at most `MAX_FILE_BYTES` after decompression. Pass a `timeout` for a pipe, which
+/// could block forever.
 fn read(file: &Source, timeout: Option<Duration>) -> Result<Vec<u8>, Failure> {
     let source = file.clone();
     let read = move || {

@@ -20,8 +20,10 @@ thread_local! {
     static LAST_LINE: Cell<LastLine> = const { Cell::new(LastLine::Ended) };
 }
 
-/// How the output ends so far. In a script, data gets a line end only if another command prints
-/// after it, so that a single value stays exact.
+/// Whether the output so far ends with a newline.
+///
+/// Node data is written to files and pipes without an added newline, so that a script with a single
+/// `get` prints the exact bytes. The newline is added only if a later command prints too.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LastLine {
     Ended,

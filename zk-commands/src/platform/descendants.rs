@@ -1,8 +1,8 @@
-//! The processes that a command has started, on Unix.
+//! Finds and signals the descendants of a *command*, a program that `zk` runs, on Unix.
 //!
-//! On Linux, this process adopts the command's orphans, and finds all descendants in `/proc`.
-//! Orphans with their own session are daemons, and do not count. Elsewhere, only the command's own
-//! process group is known.
+//! On Linux, `zk` becomes a subreaper, so that it adopts the command's orphans, and finds all
+//! descendants in `/proc`. An orphan that has started its own Unix session (`setsid`) is taken for
+//! a daemon and left alone. On other systems, only the command's own process group is known.
 
 use std::{
     collections::BTreeSet,
@@ -58,7 +58,7 @@ impl Descendants {
         Self { earlier, known: BTreeSet::new() }
     }
 
-    /// Returns whether any of them runs, or the command itself.
+    /// Returns whether the command or any descendant is running. Refreshes `known`.
     pub(crate) fn are_running(&mut self, command: Target) -> bool {
         match self.search() {
             Some(running) => !running.is_empty(),
@@ -66,7 +66,7 @@ impl Descendants {
         }
     }
 
-    /// Sends a signal to those that [`Target::send`] does not reach.
+    /// Sends a signal to the descendants that [`Target::send`] does not reach.
     pub(crate) fn send_to_others(&mut self, command: Target, signal: StopSignal) {
         let group = command.own_group().map(Pid::as_raw_pid);
         let is_other = |process: &Process| process.id != command.id().as_raw_pid() && Some(process.group) != group;
@@ -75,7 +75,7 @@ impl Descendants {
         }
     }
 
-    /// Sends a signal to those in the command's own group, after the command has ended.
+    /// Sends a signal to the command's own process group, after the command has ended.
     pub(crate) fn send_to_group(&mut self, command: Target, signal: StopSignal) {
         // The id of an empty group may be reused.
         if let Some(group) = command.own_group().filter(|_| self.are_running(command)) {
@@ -83,8 +83,8 @@ impl Descendants {
         }
     }
 
-    /// Kills all of them. Call this only after [`are_running`](Self::are_running) has returned
-    /// true: the id of an empty group may be reused.
+    /// Kills all descendants. Call this only after [`are_running`](Self::are_running) has returned
+    /// true: the id of an empty process group may be reused.
     pub(crate) fn kill(&mut self, command: Target) {
         match (self.search(), command.own_group()) {
             (Some(running), _) => running.iter().for_each(|process| process.send(StopSignal::Kill)),
@@ -93,7 +93,8 @@ impl Descendants {
         }
     }
 
-    /// Returns the processes that run, or `None` if the system does not list them.
+    /// Returns the command and its descendants as far as they are running, and stores them in
+    /// `known`. Returns `None` on a system without `/proc`.
     fn search(&mut self) -> Option<Vec<Process>> {
         let all = processes();
         let own = *all.iter().find(|process| process.id == own_id())?;
@@ -145,11 +146,13 @@ pub(crate) fn wait_until_exited(child: &mut Child) {
     loop {
         match waitid(WaitId::All, end) {
             Err(Errno::INTR) => {}
-            // The pause limits the searches for a command that leaves many orphans.
+            // An orphan has exited, not `child`. Reaping it scans `/proc`, so sleep briefly to
+            // limit that cost if the command leaves many orphans.
             Ok(_) if is_running() && reap_orphans(id) => thread::sleep(Duration::from_millis(50)),
             _ => break,
         }
     }
+    // The loop also ends if it cannot reap an orphan, so `child` may still be running.
     while matches!(waitid(WaitId::Pid(id), end), Err(Errno::INTR)) {}
 }
 
@@ -189,7 +192,7 @@ impl Process {
     }
 
     fn send(&self, signal: StopSignal) {
-        // The caller checks whether the process has ended.
+        // Errors are ignored, because the caller checks afterwards whether the process has ended.
         _ = Pid::from_raw(self.id).map(|id| kill_process(id, signal.signal()));
     }
 }

@@ -1,4 +1,7 @@
 //! Compares a tree with the digest that its server wrote.
+//!
+//! The digest hashes each path in the default charset of the server's JVM. The files do not record
+//! that charset, so the comparison tries the common ones.
 
 use encoding_rs::{EncoderResult, Encoding};
 use zk_proto::storage::{Tree, TxnDigest};
@@ -27,6 +30,7 @@ fn encode(charset: &'static Encoding, mut text: &str) -> Vec<u8> {
     let mut encoder = charset.new_encoder();
     let mut bytes = Vec::new();
     loop {
+        // The encoder writes only into spare capacity. The margin leaves room for any character.
         bytes.reserve(text.len() + 8);
         let (result, read) = encoder.encode_from_utf8_to_vec_without_replacement(text, &mut bytes, true);
         text = &text[read..];

@@ -13,7 +13,7 @@ use crate::{
     input::file::open_regular,
 };
 
-/// More than any epoch needs.
+/// How much of an epoch file is read. The file holds one decimal number, which is far shorter.
 const LIMIT_BYTES: u64 = 64;
 
 /// Checks the files beside a snapshot as `QuorumPeer.loadDataBase` does. A missing file stands for

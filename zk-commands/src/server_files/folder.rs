@@ -49,8 +49,8 @@ impl Files {
             }
             for path in entries(&folder)? {
                 match zxid_in_name(&path) {
-                    Some(zxid) if has_name_of(&path, "snapshot") => files.snapshots.push((zxid, path)),
-                    Some(zxid) if has_name_of(&path, "log") => files.logs.push((zxid, path)),
+                    Some(zxid) if has_prefix(&path, "snapshot") => files.snapshots.push((zxid, path)),
+                    Some(zxid) if has_prefix(&path, "log") => files.logs.push((zxid, path)),
                     _ => {}
                 }
             }
@@ -70,10 +70,11 @@ impl Files {
         self.snapshots.last().map(|(zxid, _)| *zxid)
     }
 
-    /// Returns whether the second transaction can directly follow the first.
+    /// Returns whether `zxid` can be the next transaction after `before`.
     ///
-    /// The counter restarts in each epoch, so zxids do not show where the previous epoch ended. A
-    /// snapshot that is named for a transaction between them shows a gap.
+    /// The counter restarts at 1 in each epoch, so any transaction may be the last of its epoch.
+    /// But a snapshot whose name has a zxid between the two proves a gap, unless that zxid has the
+    /// counter 0, which marks the start of an epoch and is no transaction.
     pub(super) fn can_follow(&self, before: Zxid, zxid: Zxid) -> bool {
         let is_between =
             |(snapshot, _): &(Zxid, PathBuf)| before < *snapshot && *snapshot < zxid && zxid_counter(*snapshot) != 0;
@@ -88,9 +89,11 @@ impl Files {
         for path in entries(&folder)? {
             // A damaged file must not hide the others. It is reported when it is needed.
             match zxid_in_name(&path) {
-                Some(zxid) if has_name_of(&path, "snapshot") => self.snapshots.push((zxid, path)),
-                Some(zxid) if has_name_of(&path, "log") => {
-                    self.add(path.clone()).unwrap_or_else(|_| self.logs.push((zxid, path)));
+                Some(zxid) if has_prefix(&path, "snapshot") => self.snapshots.push((zxid, path)),
+                Some(zxid) if has_prefix(&path, "log") => {
+                    if self.add(path.clone()).is_err() {
+                        self.logs.push((zxid, path));
+                    }
                 }
                 _ => {}
             }
@@ -144,7 +147,7 @@ pub(super) fn zxid_counter(zxid: Zxid) -> i64 {
     zxid.0 & 0xFFFF_FFFF
 }
 
-fn has_name_of(path: &Path, kind: &str) -> bool {
+fn has_prefix(path: &Path, kind: &str) -> bool {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     name.strip_prefix(kind).is_some_and(|rest| rest.starts_with('.'))
 }

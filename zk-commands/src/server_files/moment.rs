@@ -73,12 +73,14 @@ impl FromStr for When {
         if let (false, Ok(span)) = (text.contains(':'), text.parse::<Span>()) {
             return Ok(Self::Ago(span.abs()));
         }
+        // Split off a trailing zone: a last word such as `Europe/Berlin` or `+0100`, or a `Z`.
         let (time, named_zone) = match text.rsplit_once(' ') {
             Some((time, last)) if !last.starts_with(|first: char| first.is_ascii_digit()) => (time, Some(last)),
             _ => text.strip_suffix(['Z', 'z']).map_or((text, None), |time| (time, Some("Z"))),
         };
         let time = with_leading_zeros(time.trim_end());
         let pieces = Pieces::parse(&time).map_err(|_| EXPECTED)?;
+        // A zone within the timestamp, as in `10:00+01:00` or `10:00[Asia/Tokyo]`, takes priority.
         let own_zone = match pieces.to_numeric_offset() {
             Some(offset) => Some(offset.to_time_zone()),
             None => pieces.to_time_zone().map_err(|error| error.to_string())?,
@@ -111,7 +113,8 @@ fn time_zone(name: &str) -> Result<TimeZone, String> {
     if name.eq_ignore_ascii_case("local") {
         return TimeZone::try_system().map_err(|error| error.to_string());
     }
-    // The parser also accepts POSIX rules, in which `UTC+1` is an hour behind UTC.
+    // Use `parse_time_zone` only for offsets. It also accepts POSIX rules, in which `UTC+1`
+    // surprisingly means an hour behind UTC.
     let zone =
         if name.starts_with(['+', '-']) { DateTimeParser::new().parse_time_zone(name) } else { TimeZone::get(name) };
     zone.map_err(|_| format!("unknown time zone {name:?}: expected a name such as Europe/Berlin, +01:00, or local"))
@@ -184,6 +187,7 @@ mod tests {
         for name in ["UTC", "Europe/Berlin", "-03:30"] {
             for ms in [0, 951_782_399_123, 951_868_800_000, 1_709_251_199_999, 4_107_542_400_000] {
                 let text = zone(name).format(ms);
+                // The text has its own offset, so the default zone must not matter.
                 assert_eq!(moment(&text, "Asia/Tokyo"), Ok(Moment::Time(ms)), "{text}");
             }
         }
@@ -231,6 +235,7 @@ mod tests {
             "2024-01-01T10:00:00.+1",
             "2024-01-01 10:00 PM",
             "2024-01-01 10:00 UTC+1",
+            // Daylight saving time in Berlin skips the first of these, and repeats the second.
             "2024-03-31 02:30",
             "2024-10-27 02:30",
         ] {

@@ -18,7 +18,8 @@ const HEADER_BYTES: usize = 16;
 /// increased.
 const BLOCK_LIMIT_BYTES: usize = 64 << 20;
 
-/// The maximum growth: a copy of 64 bytes takes three compressed bytes.
+/// The highest ratio of decompressed to compressed size. At best, Snappy encodes 64 bytes in a
+/// back-reference of 3 bytes, and 64 / 3 rounds up to 22.
 const LARGEST_GROWTH: usize = 22;
 
 /// Decompresses a stream. The input includes the header.
@@ -35,7 +36,8 @@ impl<R: Read> SnappyStream<R> {
 
     /// Reads the next block. Returns `false` at the end of the stream.
     fn advance(&mut self) -> io::Result<bool> {
-        let Some(length) = self.length()? else { return Ok(false) };
+        let Some(length) = self.read_length()? else { return Ok(false) };
+        // In place of a length, the four bytes may be the start of a header. Skip that header.
         if length == MAGIC[..4] {
             let mut rest = [0; HEADER_BYTES - 4];
             self.input.read_exact(&mut rest)?;
@@ -59,7 +61,7 @@ impl<R: Read> SnappyStream<R> {
     }
 
     /// Reads the four bytes before a block. Returns `None` at the end of the stream.
-    fn length(&mut self) -> io::Result<Option<[u8; 4]>> {
+    fn read_length(&mut self) -> io::Result<Option<[u8; 4]>> {
         let mut length = Vec::new();
         self.input.by_ref().take(4).read_to_end(&mut length)?;
         match <[u8; 4]>::try_from(length) {
@@ -121,10 +123,12 @@ mod tests {
     #[test]
     fn a_truncated_or_damaged_stream_is_an_error() {
         let whole = stream(&[b"abc", b"def"]);
-        let between = header().len() + stream(&[b"abc"]).len() - header().len();
-        for len in (17..whole.len()).filter(|len| *len != between) {
+        // A cut directly after the header or a block leaves a valid stream.
+        let first_block_end = stream(&[b"abc"]).len();
+        for len in (HEADER_BYTES + 1..whole.len()).filter(|len| *len != first_block_end) {
             assert!(read(&whole[..len]).is_err(), "{len} bytes");
         }
+        // A block of 6 bytes that claims to decompress to 4 GiB.
         let claims_much = [header(), vec![0, 0, 0, 6, 0xFF, 0xFF, 0xFF, 0xFF, 0x0F, 0]].concat();
         assert!(read(&claims_much).is_err());
     }

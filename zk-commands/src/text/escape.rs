@@ -12,6 +12,7 @@ use std::{borrow::Cow, fmt::Write};
 /// Joiners (U+200C, U+200D) are harmless: scripts and emoji need them.
 fn is_printable(character: char) -> bool {
     match character {
+        // The soft hyphen, direction marks, and zero-width spaces.
         '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}' => false,
         // Line and paragraph separators; embeddings, overrides and isolates of direction; invisible
         // operators.
@@ -59,7 +60,7 @@ pub(crate) fn data(data: &[u8]) -> String {
     safe
 }
 
-/// Escapes encoded JSON without changing its meaning: such characters only occur in strings.
+/// Escapes encoded JSON without changing its meaning: unprintable characters only occur in strings.
 pub(crate) fn json(encoded: &str) -> Cow<'_, str> {
     let is_safe = |character: char| is_printable(character) || character == '\n';
     if encoded.chars().all(is_safe) {

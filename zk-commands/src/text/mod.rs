@@ -63,7 +63,7 @@ pub(crate) fn utc(ms: i64) -> String {
     }
 }
 
-/// Returns the end of a message that names one node, and holds for `count` more.
+/// Returns a suffix for a message about one node, saying that `count` other nodes are affected too.
 pub(crate) fn and_others(count: usize) -> String {
     match count {
         0 => String::new(),

@@ -26,8 +26,8 @@ fn parse(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
     Acl::parse_list(&arguments.join("\n")).map_err(Failure::usage)
 }
 
-/// Like [`parse`], for an ACL to write. Refuses entries that no client can match. Servers accept
-/// them.
+/// Like [`parse`], for an ACL that will be written. Servers accept entries that no client can
+/// match, so this refuses such entries or warns about them.
 pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
     let acl = parse(arguments)?;
     let lacks_id = |entry: &Acl| entry.id.id.as_deref().is_none_or(|id| id.is_empty() || id.starts_with(' '));
@@ -42,7 +42,8 @@ pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
             "a subject keeps the spaces after its commas, so it matches no client: \"zk x509 FILE\" prints the id",
         );
     }
-    // The spelling of OpenSSL 3.0 shows its order, which the parser has corrected.
+    // OpenSSL prints a subject's parts in the reverse of the servers' order. Version 3.0 writes
+    // `CN = app` with spaces, by which the parser has recognized it and corrected the order.
     let is_order_known =
         arguments.iter().any(|typed| typed.contains("CN = ")) && !arguments.iter().any(|typed| typed.contains("CN="));
     let mut subjects = acl.iter().filter(|entry| has_scheme(entry, "x509")).filter_map(|entry| entry.id.id.as_deref());
@@ -55,7 +56,7 @@ pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
     if !acl.iter().any(zk_settings::lacks_hash) {
         return Ok(acl);
     }
-    // The id may be a password.
+    // The message omits the id, which may be a password.
     Err(Failure::usage(
         "an entry of the scheme digest needs USER:HASH, not a password, or it grants nothing: \
          \"zk digest USER:PASSWORD\" prints that id",
@@ -70,7 +71,8 @@ fn looks_reversed(subject: &str) -> bool {
     keys.skip_while(|key| !matches!(*key, "C" | "DC" | "O")).any(|key| key == "CN")
 }
 
-/// Returns the ACLs that a searched text may mean: its entries, and the text as one stored entry.
+/// Parses the value of `find --acl`, and returns each valid reading: as a list of entries, and as a
+/// single entry whose id may contain commas.
 pub(crate) fn parse_searched(text: &str) -> Result<Vec<Vec<Acl>>, Failure> {
     // Servers store no entry of the scheme `auth`.
     let stored = text.trim().parse().ok().filter(|entry| !has_scheme(entry, "auth"));
@@ -122,12 +124,11 @@ pub(crate) fn has_scheme(entry: &Acl, scheme: &str) -> bool {
 /// Returns whether some client can read a node under `acl` but not under `other`. `ADMIN` counts
 /// too, because it lets a client grant itself `READ`.
 pub(crate) fn reveals_more(acl: &[Acl], other: &[Acl]) -> bool {
-    !grants_anyone(other, Perms::READ)
-        && [Perms::READ, Perms::ADMIN].into_iter().any(|perms| {
-            let is_granted =
-                |entry: &Acl| other.iter().any(|other| other.id == entry.id && other.perms.contains(perms));
-            !grants_anyone(other, perms) && acl.iter().any(|entry| entry.perms.contains(perms) && !is_granted(entry))
-        })
+    let has_extra_grant = |perms: Perms| {
+        let is_in_other = |entry: &Acl| other.iter().any(|grant| grant.id == entry.id && grant.perms.contains(perms));
+        !grants_anyone(other, perms) && acl.iter().any(|entry| entry.perms.contains(perms) && !is_in_other(entry))
+    };
+    !grants_anyone(other, Perms::READ) && (has_extra_grant(Perms::READ) || has_extra_grant(Perms::ADMIN))
 }
 
 /// Returns whether an ACL contains users without the hashes of their passwords. Servers hide the

@@ -12,7 +12,7 @@ use crate::{runtime::Wait, session::Session};
 /// How many operations a command collects before it applies them. `BulkWrites` combines about as
 /// many in one request.
 pub(crate) const OPERATIONS: usize = 1000;
-/// The same for the size of their data.
+/// How many bytes of node data a command collects before it applies the operations.
 pub(crate) const BYTES: usize = 512 << 10;
 
 /// Applies operations in their order, and returns the result of each.

@@ -53,11 +53,12 @@ pub(crate) enum Compared {
     },
     /// The node is ephemeral in the first tree, and missing or ephemeral in the second.
     Ephemeral,
-    /// The node is ephemeral only in the second tree, which was reported.
+    /// The node is persistent in the first tree, but an ephemeral node occupies its path in the
+    /// second. `compare` has already reported that as a failure.
     Occupied,
 }
 
-/// Passes all nodes to `on_node`, parents first.
+/// Passes all nodes to `on_node`, parents first. `second_root` is `None` if that tree is missing.
 ///
 /// A node that cannot be read in one of the trees is reported, and left out with the nodes below
 /// it.
@@ -180,6 +181,7 @@ where
             let order = match (self.first.peek(), self.second.peek()) {
                 (None, None) => return Ok(None),
                 (Some(Ok((first, _))), Some(Ok((second, _)))) => walk_order(first, second),
+                // Advance the walk that still has nodes, or whose next item is an error.
                 (_, None) | (Some(Err(_)), _) => Ordering::Less,
                 (None, _) | (_, Some(Err(_))) => Ordering::Greater,
             };
@@ -211,6 +213,7 @@ fn skip_below(nodes: &mut Peekable<impl Iterator<Item = Result<Node, Failure>>>,
 
 /// Compares paths in the order of a walk: a node, then all nodes below it, then its next sibling.
 fn walk_order(first: &str, second: &str) -> Ordering {
+    // Compare name by name, after the leading slash. As plain strings, `/a!` would precede `/a/b`.
     first[1..].split('/').cmp(second[1..].split('/'))
 }
 

@@ -73,6 +73,7 @@ impl<'a> Deletion<'a> {
         Err(Failure::new(Exit::Conflict, message).about(root))
     }
 
+    /// Walks the tree once, children first, and deletes the nodes in batches.
     fn round(&mut self, root: &str) -> Result<(), Failure> {
         let Session { client, .. } = self.session;
         let walk = walk_tree(client, self.session, root)?.paths_only().children_first();
@@ -133,6 +134,7 @@ impl<'a> Deletion<'a> {
 
     fn is_above_undeletable(&self, path: &str) -> bool {
         let below = format!("{path}/");
+        // In the sorted set, the paths with this prefix come directly after the prefix itself.
         self.undeletable.range(below.clone()..).next().is_some_and(|undeletable| undeletable.starts_with(&below))
     }
 }

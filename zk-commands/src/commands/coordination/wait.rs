@@ -20,7 +20,8 @@ use crate::{
     session,
 };
 
-/// How long to rely on a watch: servers withhold the event while the client may not read the node.
+/// How often to read the node even without a watch event. Servers withhold the event while the
+/// client lacks read permission, so the watch alone could miss the change.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(8);
 
 /// Wait until a node exists, is deleted, or has certain data
@@ -73,16 +74,17 @@ impl Wait {
                 Ok(ReadOutcome::Matches(stat)) => return Ok(stat),
                 Ok(ReadOutcome::Changed) => continue,
                 Ok(ReadOutcome::Watched(watcher)) => watcher,
-                // Reads again in the next session.
+                // The client reconnects or starts a new session by itself, so retry the read.
                 Err(Error::Lost | Error::Ended { end: End::Expired, .. }) => continue,
                 Err(error) => return Err(error),
             };
-            // If the watch ends without an event, its session has ended. The next read shows the
-            // changes.
+            // Read again after any outcome: an event, the timeout, or the end of the session.
             _ = client.timeout(RECHECK_INTERVAL, watcher.changed()).await;
         }
     }
 
+    /// Reads the node once and sets a watch. With `--data`, a missing node needs a second request,
+    /// because only `exists` can watch for a creation.
     async fn read(&self, client: &Client) -> Result<ReadOutcome, Error> {
         if let Some(wanted) = &self.data {
             match client.get_data(&self.path).watch().resend().await {

@@ -24,7 +24,7 @@ impl Digest {
                 let source = Source::new(None);
                 let mut lines = source.lines()?;
                 match (lines.next(), lines.next()) {
-                    (Some(line), None) => line?.1,
+                    (Some(line), None) => line.map(|(_number, text)| text)?,
                     _ => return Err(Failure::usage("expected one line, USER:PASSWORD").about(&source)),
                 }
             }

@@ -64,6 +64,7 @@ impl Edit {
                     return Err(Failure::from(error).with_note("the file stays").about(draft.keep().display()));
                 }
             };
+            // Remove a final newline that the editor has added.
             if !data.ends_with(b"\n") && edited.ends_with(b"\n") {
                 edited.pop();
             }
@@ -89,15 +90,15 @@ impl Edit {
         })
     }
 
-    /// Writes to the node that was read with this `Stat`, if it is unchanged.
-    fn write(&self, session: &Session, data: &[u8], read: &Stat) -> Result<Stat, Error> {
+    /// Writes `data`, unless the node has changed since it had the stat `before_edit`.
+    fn write(&self, session: &Session, data: &[u8], before_edit: &Stat) -> Result<Stat, Error> {
         let Session { client, request_timeout, .. } = session;
-        // A node that was deleted and created again may have the same version.
+        // A node that was deleted and created again may have the same version, so compare `czxid`.
         client.sync(&self.path).timeout(*request_timeout).wait()?;
-        if client.exists(&self.path).timeout(*request_timeout).wait()?.is_some_and(|now| now.czxid != read.czxid) {
+        if client.exists(&self.path).timeout(*request_timeout).wait()?.is_some_and(|now| now.czxid != before_edit.czxid) {
             return Err(Error::Server(ErrorCode::BadVersion));
         }
-        client.set_data(&self.path, data).version(read.version).timeout(*request_timeout).wait()
+        client.set_data(&self.path, data).version(before_edit.version).timeout(*request_timeout).wait()
     }
 }
 
@@ -123,16 +124,17 @@ struct Draft(PathBuf);
 
 impl Draft {
     fn new(node: &str, data: &[u8]) -> Result<Self, Failure> {
+        const MAX_NAME_CHARS: usize = 100;
         // The file has the node's name, from which the editor infers the type of the text.
         let is_plain = |character: &char| character.is_ascii_alphanumeric() || ".-_".contains(*character);
-        let name: String = path::name(node).chars().filter(is_plain).take(100).collect();
+        let name: String = path::name(node).chars().filter(is_plain).take(MAX_NAME_CHARS).collect();
         let (path, mut created) = file::temporary(&name).about(env::temp_dir().display())?;
         let draft = Self(path);
         created.write_all(data).about(draft.0.display())?;
         Ok(draft)
     }
 
-    /// Keeps the file.
+    /// Keeps the file and returns its path. `Drop` then sees an empty path and deletes nothing.
     fn keep(mut self) -> PathBuf {
         std::mem::take(&mut self.0)
     }

@@ -16,7 +16,7 @@ use crate::{
 };
 
 thread_local! {
-    /// The first ephemeral node of the shell, with its session.
+    /// The path and owner session of the first ephemeral node that was created in `zk shell`.
     static SHELL_NODE: RefCell<Option<(String, SessionId)>> = const { RefCell::new(None) };
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn hold(session: &mut Session, path: &str, owner: SessionId, ends_wit
         thread::spawn(move || {
             // An input that cannot be read counts as ended.
             _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
-            // The call starts the closing, and the main thread sees the session end.
+            // `close` takes effect without being polled. The loop below then sees the session end.
             drop(client.close());
         });
     }

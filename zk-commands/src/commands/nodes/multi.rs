@@ -96,21 +96,13 @@ impl Multi {
         session::run(options, |session| {
             let paths: Vec<_> =
                 lines.iter().map(|(_, operation)| session.client.root().to_server(operation.path())).collect();
+            // For each path, the ACL that a new node gets instead of the default ACL, if any.
             let acls = private_nodes::acl_overrides(session, options, &paths)?;
             let mut multi = session.client.multi().timeout(session.request_timeout);
             for ((_, operation), acl) in lines.iter().zip(&acls) {
                 multi = multi.op(operation.as_op(acl.as_deref()));
             }
-            let results = unfinished::transaction(|| multi.wait()).map_err(|error| {
-                match failed_index(&error).and_then(|index| lines.get(index)) {
-                    Some((number, operation)) => {
-                        let message = error.code().map_or_else(|| error.to_string(), |code| code.to_string());
-                        let message = format!("{}: {message}; no operation was applied", operation.path());
-                        Failure::new(crate::failure::exit_for_error(&error), message).about(source.line(*number))
-                    }
-                    None => Failure::from(error).about(&source),
-                }
-            })?;
+            let results = unfinished::transaction(|| multi.wait()).map_err(|error| describe_error(error, &lines, &source))?;
             for (result, (number, operation)) in results.iter().zip(&lines) {
                 let value = || result_json(*number, operation, result);
                 match result {
@@ -123,7 +115,18 @@ impl Multi {
     }
 }
 
-/// Returns the operations with the numbers of their lines. Stops when they cannot fit a request.
+/// Converts the transaction's error into a failure that names the line of the failed operation.
+fn describe_error(error: Error, lines: &[(usize, Operation)], source: &Source) -> Failure {
+    let Some((number, operation)) = failed_index(&error).and_then(|index| lines.get(index)) else {
+        return Failure::from(error).about(source);
+    };
+    let reason = error.code().map_or_else(|| error.to_string(), |code| code.to_string());
+    let message = format!("{}: {reason}; no operation was applied", operation.path());
+    Failure::new(crate::failure::exit_for_error(&error), message).about(source.line(*number))
+}
+
+/// Returns the operations, each with its line number. Fails as soon as their total size exceeds
+/// `limit`, because they must be sent in one request.
 fn read(source: &Source, limit: Limit) -> Result<Vec<(usize, Operation)>, Failure> {
     let mut operations = Vec::new();
     let mut bytes = 0;
@@ -173,9 +176,9 @@ impl Operation {
         }
     }
 
-    /// Returns a lower bound of its size in a request.
+    /// Returns a lower bound of the operation's size in a request.
     fn min_encoded_bytes(&self) -> usize {
-        /// The header, the length of the path, and the version.
+        /// The multi header (9 bytes), the path's length prefix (4), and the version (4).
         const FIXED_BYTES: usize = 17;
         let data = match self {
             Self::Create { data: Some(data), .. } | Self::Set { data, .. } => data.len(),
@@ -206,7 +209,8 @@ fn parse(words: Vec<OsString>) -> Result<Option<Operation>, String> {
     }
     match OperationLine::try_parse_from(words) {
         Ok(line) => Ok(Some(line.operation)),
-        // The first line contains the error; the others describe a complete command line.
+        // Keep the first line of clap's message and the indented details below it. The rest is
+        // usage text for a whole command line, which does not apply here.
         Err(error) => {
             let text = hide_secrets(error).to_string();
             let first = text.lines().next().unwrap_or_default();
@@ -236,6 +240,7 @@ mod tests {
         }
         assert!(matches!(parse("delete /a"), Ok(Some(Operation::Delete { .. }))));
         assert!(matches!(parse("  # nothing"), Ok(None)));
+        // An unknown or misspelled option must not become the node's data.
         for bad in ["set /a -x", "create /a --ephemral", "set /a --versoin=3"] {
             assert!(parse(bad).is_err_and(|error| error.contains("unexpected argument")), "{bad}");
         }

@@ -1,4 +1,6 @@
-//! Sends four-letter words to every server in the list: `admin`, and each word as a command.
+//! Sends a four-letter word to every server of the connect string.
+//!
+//! `Admin` implements `zk admin ruok`, and `WordCommand` parses the shorthand `zk ruok`.
 
 use std::{thread, time::Duration};
 
@@ -119,10 +121,10 @@ impl Admin {
         for (server, answer) in servers.iter().zip(answers) {
             match answer {
                 Ok(text) => printed = printed.and_then(|()| self.print(&mut output, server, servers.len() > 1, &text)),
-                // The last failure is printed at the end, as that of the command.
+                // Print each failure except the last, which is returned for the caller to print.
                 Err(failure) => {
-                    if let Some(failure) = last_failure.replace(failure.at_server(server)) {
-                        failure.print(options.json);
+                    if let Some(previous) = last_failure.replace(failure.at_server(server)) {
+                        previous.print(options.json);
                     }
                 }
             }
@@ -130,14 +132,14 @@ impl Admin {
         result_after_printing(printed.and_then(|()| output.flush()), last_failure)
     }
 
-    fn print(&self, output: &mut Output, server: &Server, is_one_of_many: bool, text: &str) -> Result<(), Failure> {
+    fn print(&self, output: &mut Output, server: &Server, prefix_with_server: bool, text: &str) -> Result<(), Failure> {
         if output.is_json() {
             let answer = answer_value(Answer::parse(self.word, text));
             let word = self.word.as_str();
             return output.value(&json!({ "server": server.to_string(), "word": word, "answer": answer }));
         }
         text.lines().try_for_each(|line| {
-            if is_one_of_many { output.line(format_args!("{server}\t{line}")) } else { output.line(line) }
+            if prefix_with_server { output.line(format_args!("{server}\t{line}")) } else { output.line(line) }
         })
     }
 }
@@ -152,6 +154,7 @@ fn query(server: &Server, word: Word, timeout: Duration) -> Result<String, Failu
     }
 }
 
+/// Converts a server's answer for `--json`.
 fn answer_value(answer: Answer) -> Value {
     match answer {
         Answer::Status(status) => status_value(&status),
@@ -191,9 +194,11 @@ fn status_value(status: &Status) -> Value {
         "mode": status.mode.as_ref().map(ToString::to_string),
         "nodeCount": status.node_count,
     });
+    // `stat` also lists the client connections, whereas `srvr` does not.
     if !status.connections_in_short.is_empty() {
         value["clients"] = status.connections_in_short.iter().map(connection_value).collect();
     }
+    // Lines of the answer for which `Status` has no field.
     for (name, text) in &status.others {
         value[name] = json!(text);
     }

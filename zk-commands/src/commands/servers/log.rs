@@ -94,7 +94,7 @@ impl Log {
             return Err(Failure::new(Exit::Other, NO_LOGS));
         }
         let addresses = Addresses::read(&self.server_log)?;
-        let mut printer = Printer { output: Output::new(options), addresses: &addresses, zone: &self.zone, printed: 0 };
+        let mut printer = Printer { output: Output::new(options), addresses: &addresses, zone: &self.zone, lines_printed: 0 };
         let replay = Replay::new(options, &files, scope, until);
         let mut is_first = true;
         let outcome = replay.run(|record, changes| {
@@ -112,13 +112,14 @@ impl Log {
         let printed = printer.output.flush();
         let outcome = outcome.and_then(|replayed| {
             replayed.print_possible_gaps();
+            // `missing_end` is the failure to report if the newest transactions are missing.
             replayed.missing_end.map_or(Ok(()), Err)
         });
         if let Some(path) = &self.path {
-            if self.server_log.is_empty() && !options.json && printer.printed > 0 {
+            if self.server_log.is_empty() && !options.json && printer.lines_printed > 0 {
                 note("zk: transaction logs contain no addresses; --server-log FILE reads them from a server's own log");
             }
-            if outcome.is_ok() && printer.printed == 0 {
+            if outcome.is_ok() && printer.lines_printed == 0 {
                 return Err(
                     Failure::new(Exit::NoNode, "no transaction in these files has changed this node").about(path)
                 );
@@ -131,7 +132,8 @@ impl Log {
     fn note_late_start(&self, first: &LogRecord, since: Option<Moment>) {
         let zxid = first.header.zxid;
         let time = first.header.time;
-        // The first transaction of a single server, and that of an ensemble.
+        // Nothing was purged if the logs begin with the first zxid ever: 1 on a standalone server,
+        // or epoch 1, counter 1 in an ensemble.
         let is_first_ever = matches!(zxid.0, 1 | 0x1_0000_0001);
         if since.is_some_and(|since| !since.includes(zxid, time)) && !is_first_ever {
             note(format_args!("zk: the logs only begin with {zxid}, at {}", self.zone.format(time)));
@@ -147,11 +149,12 @@ fn is_since(record: &LogRecord, since: Option<Moment>) -> bool {
     }
 }
 
+/// Prints transactions, as text or JSON.
 struct Printer<'a> {
     output: Output,
     addresses: &'a Addresses,
     zone: &'a Zone,
-    printed: u64,
+    lines_printed: u64,
 }
 
 impl Printer<'_> {
@@ -175,6 +178,7 @@ impl Printer<'_> {
         self.print(record, object, &text)
     }
 
+    /// Prints a change of one node. Builds both forms side by side: `object` for JSON, and `text`.
     fn print_change(&mut self, record: &LogRecord, change: &Change) -> Result<(), Failure> {
         let operation = match change.kind {
             ChangeKind::Created => "create",
@@ -186,6 +190,7 @@ impl Printer<'_> {
         let mut object = self.common_fields(record, operation);
         object.insert("path".into(), (*change.path).into());
         let mut text = format!("{operation} {}", change.path);
+        // If the change is part of a larger operation, name that operation too.
         if let op @ (OpCode::Multi | OpCode::CloseSession | OpCode::DeleteContainer | OpCode::Reconfig) =
             record.header.op
         {
@@ -239,7 +244,7 @@ impl Printer<'_> {
     }
 
     fn print(&mut self, record: &LogRecord, object: Map<String, Value>, text: &str) -> Result<(), Failure> {
-        self.printed += 1;
+        self.lines_printed += 1;
         let header = &record.header;
         let addresses: String =
             self.addresses.of(header.client_id).iter().map(|address| format!("@{address}")).collect();

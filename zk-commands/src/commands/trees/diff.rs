@@ -63,6 +63,8 @@ impl Diff {
         })
     }
 
+    /// Prints the differences in nodes, sequence counters and quotas. Sets `differs` if there is
+    /// one, so that the caller knows even when printing fails.
     fn print(
         &self,
         output: &mut Output,
@@ -81,6 +83,8 @@ impl Diff {
         })?;
         drop(progress);
         let is_other_ensemble = self.other.is_some();
+        // A lag is a sequence counter that is behind in the second tree. It collides if it is even
+        // behind the number of an existing child.
         for lag in counter_lags.finish().iter().filter(|lag| !self.no_counters && (is_other_ensemble || lag.collides()))
         {
             *differs = true;
@@ -120,6 +124,7 @@ pub(crate) fn with_two_sessions(
         }
         outcome
     });
+    // With two ensembles, a failure to connect to the first one needs its label too.
     outcome.map_err(|failure| if is_connected || other.is_none() { failure } else { failure.on_side(first_side) })
 }
 

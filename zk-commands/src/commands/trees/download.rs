@@ -77,6 +77,7 @@ impl Download {
         session::run(options, |session| unfinished::count(describe, |written| self.copy(session, options, written)))
     }
 
+    /// Walks the tree depth-first, writes each node, and counts it in `written`.
     fn copy(&self, session: &mut Session, options: &Options, written: &Done) -> Result<(), Failure> {
         let mut progress = Progress::of_walk("downloading", session, &self.path);
         let walk = walk_tree(&session.client, session, &self.path)?;
@@ -102,11 +103,15 @@ impl Download {
             }
             let is_private = content.acl.as_deref().is_some_and(|acl| !grants_anyone(acl, Perms::READ));
             let contents = Contents { data: content.node.data.as_deref().unwrap_or_default(), is_private };
-            // A child may be newer than the stat.
+            // Peek at the next node too: a child may have been created after the stat was read.
             let is_directory =
                 content.node.stat.num_children > 0 || matches!(nodes.peek(), Some(Ok((next, _))) if next.depth > depth);
             let outcome = match ancestors.last() {
-                None => Ok(self.write_root(contents).map(|()| self.directory.clone())?),
+                None => {
+                    // A failure at the root ends the command, whereas others are only reported.
+                    self.write_root(contents)?;
+                    Ok(self.directory.clone())
+                }
                 Some((parent, directory)) => file_for_node(&path, parent, directory)
                     .and_then(|file| self.write_node(&file, contents, is_directory).map(|()| file)),
             };
@@ -145,7 +150,8 @@ impl Download {
 
     fn write_node(&self, file: &Path, contents: Contents<'_>, is_directory: bool) -> Result<(), Failure> {
         let is_existing_directory = fs::symlink_metadata(file).is_ok_and(|existing| existing.is_dir());
-        // An empty directory was uploaded as a node without children.
+        // Keep an existing directory even if the node has no children, because `zk upload` turns an
+        // empty directory into such a node.
         if is_existing_directory && self.overwrite {
             return self.write_own_data(file, contents);
         }
@@ -175,6 +181,7 @@ impl Download {
                 let mut new = if is_private { platform::private_file(file)? } else { File::create_new(file)? };
                 return new.write_all(data);
             };
+            // Write a temporary file with the old file's metadata, and rename it over the old file.
             let temporary = file.with_file_name(format!(".zk-download-{}", process::id()));
             let mut new = platform::private_file(&temporary)?;
             let written = new.write_all(data).and_then(|()| platform::copy_owner(&existing, &new));
@@ -200,8 +207,8 @@ fn file_failure(error: io::Error, file: &Path) -> Failure {
     failure.about(file.display())
 }
 
-/// Returns the file of a node in its parent's directory. Servers choose the names, so a name must
-/// be exactly one file name on this system.
+/// Returns the file for the node `path` inside `directory`. The node's name comes from the server
+/// and is untrusted: it must be a single path component, so that it cannot escape the directory.
 fn file_for_node(path: &str, parent: &str, directory: &Path) -> Result<PathBuf, Failure> {
     let name = relative_path(path, parent).and_then(|below| below.strip_prefix('/')).unwrap_or_default();
     let is_one_name = Path::new(name).components().eq([Component::Normal(name.as_ref())]);
@@ -211,7 +218,8 @@ fn file_for_node(path: &str, parent: &str, directory: &Path) -> Result<PathBuf, 
     Ok(directory.join(name))
 }
 
-/// Returns whether Windows takes a name for a device or a stream, or drops its end.
+/// Returns whether Windows treats `name` as a device (`NUL`) or an alternate data stream (`a:b`),
+/// or would strip its trailing dot or space.
 fn is_special_on_windows(name: &str) -> bool {
     let stem = name.split('.').next().unwrap_or_default().trim_end().to_ascii_uppercase();
     let is_port = |kind| {

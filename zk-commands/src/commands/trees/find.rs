@@ -147,27 +147,27 @@ impl Find {
 
     /// Reads only those parts of the nodes that the conditions need, because data may be large.
     fn read_needed_parts(&self, walk: TreeWalk) -> Box<dyn Iterator<Item = Walked<NodeFields>>> {
-        fn map<N: 'static>(
+        fn boxed_walk<N: 'static>(
             walk: TreeWalk<N>,
             path: &str,
-            found: fn(N) -> NodeFields,
+            to_fields: fn(N) -> NodeFields,
         ) -> Box<dyn Iterator<Item = Walked<NodeFields>>> {
             Box::new(
-                walked_nodes(walk, path).map(move |walked| walked.map(|(position, node)| (position, node.map(found)))),
+                walked_nodes(walk, path).map(move |walked| walked.map(|(position, node)| (position, node.map(to_fields)))),
             )
         }
         let of_data =
             |node: NodeData| NodeFields { stat: node.stat, data: node.data.unwrap_or_default(), acl: Vec::new() };
         if self.acl.is_some() {
-            map(walk.with_acl(), &self.path, |(node, acl)| NodeFields {
+            boxed_walk(walk.with_acl(), &self.path, |(node, acl)| NodeFields {
                 stat: node.stat,
                 data: node.data.unwrap_or_default(),
                 acl: effective(acl),
             })
         } else if self.searched_data().is_some() {
-            map(walk, &self.path, of_data)
+            boxed_walk(walk, &self.path, of_data)
         } else {
-            map(walk.stats_only(), &self.path, |stat| NodeFields { stat, data: Bytes::new(), acl: Vec::new() })
+            boxed_walk(walk.stats_only(), &self.path, |stat| NodeFields { stat, data: Bytes::new(), acl: Vec::new() })
         }
     }
 
@@ -176,6 +176,8 @@ impl Find {
         text.or_else(|| self.bytes.as_ref().map(|bytes| &*bytes.0))
     }
 
+    /// Returns whether a node meets all conditions. `searched_acls` holds the possible readings of
+    /// `--acl`: the node's ACL must grant all entries of one of them. `now` is the Unix time.
     fn matches(&self, path: &str, found: &NodeFields, searched_acls: Option<&[Vec<Acl>]>, now: Duration) -> bool {
         let stat = &found.stat;
         let age = now.saturating_sub(Duration::from_millis(u64::try_from(stat.mtime).unwrap_or_default()));
@@ -199,7 +201,7 @@ fn contains(data: &[u8], searched: &[u8]) -> bool {
     searched.is_empty() || data.windows(searched.len()).any(|window| window == searched)
 }
 
-/// Returns whether an entry grants the same user all of the permissions.
+/// Returns whether `entry` has the id of `searched`, and at least its permissions.
 fn grants(entry: &Acl, searched: &Acl) -> bool {
     entry.id == searched.id && entry.perms.contains(searched.perms)
 }

@@ -52,7 +52,7 @@ impl Ls {
                 Ok(stat) => self.print(&mut session.output, &path, &path, &stat)?,
                 Err(failure) if depth == 0 => return Err(failure),
                 Err(failure) => {
-                    // The name is known from the parent.
+                    // The node is unreadable, but its path is known from the parent's child list.
                     session.output.result(|| json!({ "path": path }), || path.clone())?;
                     session.failures.report(failure);
                 }
@@ -71,6 +71,7 @@ impl Ls {
             }
             return Ok(());
         }
+        // `-l` needs each child's stat. Pipeline the requests, with a bounded number in flight.
         let client = session.client.clone();
         let mut window = Window::new();
         for path in paths {
@@ -147,11 +148,14 @@ impl Tree {
                 };
                 progress.step();
                 branches.truncate(depth);
+                // The root has no siblings, so `branches[0]` gets no column.
                 let line = if depth == 0 { path.clone() } else { draw(&branches[1..], is_last, name(&path)) };
                 branches.push(!is_last);
                 let value = || json!({ "path": path, "depth": depth, "children": children });
                 session.output.result(value, || line)?;
-                failure.into_iter().for_each(|failure| session.failures.report(failure));
+                if let Some(failure) = failure {
+                    session.failures.report(failure);
+                }
             }
             Ok(())
         })

@@ -53,6 +53,7 @@ impl Quota {
         session::run(options, |session| {
             let reader = session.with_own_output(options);
             let quota = QuotaNodes::new(&reader, &session.client.root().to_server(&self.path)).about(&self.path)?;
+            // `StatsTrack` is ZooKeeper's quota record. Here `UNLIMITED` marks an omitted option.
             let wanted = StatsTrack {
                 nodes: self.nodes.unwrap_or(UNLIMITED),
                 bytes: byte_limit(self.bytes),
@@ -87,6 +88,7 @@ impl Quota {
         session.output.line(line("bytes", usage.bytes, limits.bytes, limits.hard_bytes))
     }
 
+    /// Creates the quota, or updates those of its limits that the command line specifies.
     fn set(&self, session: &Session, quota: &QuotaNodes<'_>, wanted: StatsTrack) -> Result<(), Failure> {
         if session.read(session.client.exists(&self.path)).about(&self.path)?.is_none() {
             return Err(Failure::new(Exit::NoNode, ErrorCode::NoNode).about(&self.path));

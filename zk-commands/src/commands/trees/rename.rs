@@ -87,7 +87,8 @@ impl Mv {
         })
     }
 
-    /// Runs `work`, and says how to finish the move if it ends after its first write.
+    /// Runs `work`. If an error or a signal stops it after the first write, tells the user how to
+    /// finish the move.
     fn with_advice(&self, totals: &SharedCounts, work: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
         let Self { source, target, .. } = self;
         let advice = format!(
@@ -98,6 +99,7 @@ impl Mv {
         unfinished::report(move || totals.counts().created, move |_| advice.clone(), work)
     }
 
+    /// Reads the source tree, and plans the copy and the deletion of each node.
     fn plan<'a>(
         &self,
         options: &Options,
@@ -113,6 +115,7 @@ impl Mv {
         }
         let mut plan = WritePlan::new(target.session, options, target.path, WriteOptions::default())?;
         let mut progress = Progress::of_walk("reading", session, from);
+        // Finds the nodes whose sequence counter would be lower in the copy than in the source.
         let mut counter_lags = LagFinder::new(session, session)?;
         let walk = walk_tree(&session.client, session, from)?;
         let with_acl = true;
@@ -136,6 +139,7 @@ impl Mv {
     }
 }
 
+/// Fails unless the copy equals the source. Runs before the source is deleted.
 fn refuse_differences(source: TreeRoot<'_>, target: TreeRoot<'_>) -> Result<(), Failure> {
     let with_acl = true;
     compare(source, Some(target), with_acl, |compared| match difference(&compared) {

@@ -40,7 +40,8 @@ impl Du {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
             let mut progress = Progress::of_printing_walk("counting", session, &self.path);
-            // By level: the size of all siblings so far, until their parent follows.
+            // The walk returns children before their parent. `sizes[depth]` sums the finished
+            // subtrees at that depth, until their parent arrives and takes the sum.
             let mut sizes: Vec<TreeSize> = Vec::new();
             let walk = walk_tree(&session.client, session, &self.path)?.stats_only().children_first();
             for walked in walked_nodes(walk, &self.path) {
@@ -54,8 +55,9 @@ impl Du {
                         0
                     }
                 };
-                sizes.resize(sizes.len().max(depth + 2), TreeSize::default());
-                let below = std::mem::take(&mut sizes[depth + 1]);
+                let child_depth = depth + 1;
+                sizes.resize(sizes.len().max(child_depth + 1), TreeSize::default());
+                let below = std::mem::take(&mut sizes[child_depth]);
                 let bytes = own + below.bytes;
                 let nodes = 1 + below.nodes;
                 sizes[depth].bytes += bytes;

@@ -1,6 +1,8 @@
 //! The commands of zkCli, ZooKeeper's own shell, in `zk shell`.
 //!
-//! Those that write nodes are translated to commands of `zk`, so that the same checks apply.
+//! Commands that write nodes are translated to `zk` commands, so that the same checks apply:
+//! `delete -v 3 /a` becomes `rm --version=3 -- /a`. Those without an equivalent run directly on the
+//! session. Some need both: `ls -w` sets its watch directly, and lists with `zk ls`.
 
 mod syntax;
 mod watches;
@@ -37,13 +39,15 @@ impl Line {
     pub(crate) fn run(&self, options: &Options, watches: &mut Watches) -> Result<Vec<Words>, Failure> {
         session::run(options, |session| self.run_directly(session, watches))?;
         let mut commands = Vec::from_iter(self.translate()?);
+        // In zkCli, `ls2` and the option `-s` of these commands also print the stat.
         if self.name == "ls2" || (self.has_option("s") && matches!(self.name, "ls" | "set" | "getAcl" | "setAcl")) {
             commands.push(self.command("stat", &[], []));
         }
         Ok(commands)
     }
 
-    /// Adds the name of the `zk` command to its failure, because the message may name its options.
+    /// Adds to `failure` which `zk` command the line was translated to. The message may mention
+    /// options of that command, which the user has not typed.
     pub(crate) fn explain(&self, failure: Failure, command: &[OsString]) -> Failure {
         match command.first().filter(|name| *name != self.name) {
             Some(name) => failure.with_note(format_args!("{} runs as \"zk {}\"", self.name, name.to_string_lossy())),
@@ -53,9 +57,11 @@ impl Line {
 
     /// Returns the equivalent `zk` command, if there is one.
     fn translate(&self) -> Result<Option<Words>, Failure> {
+        // zkCli's old syntax has a positional version: `set PATH DATA 3`, `delete PATH 3`.
         let version = |index: usize| self.arguments.get(index).map(|_| format!("--version={}", self.text(index)));
         Ok(Some(match self.name {
             "create" => {
+                // The arguments are PATH [DATA] [ACL].
                 let options = [("s", "-s"), ("e", "-e"), ("c", "-c"), ("t", "--ttl=")];
                 let acl = self.arguments.get(2).map(|_| without_empty_entries(&self.text(2))).transpose()?;
                 let mut words = self.command("create", &options, acl.map(|acl| format!("--acl={acl}")));
@@ -104,6 +110,7 @@ impl Line {
         words
     }
 
+    /// Returns whether a quota limit is named: soft (`-n` nodes, `-b` bytes) or hard (`-N`, `-B`).
     fn has_limit(&self) -> bool {
         ["n", "b", "N", "B"].iter().any(|option| self.has_option(option))
     }
@@ -117,6 +124,7 @@ impl Line {
                 let (_, _, watcher) = session.read(client.get_children(&path).watch()).about(&path)?;
                 watches.add(&path, WatchKind::Children, watcher);
             }
+            // `Line::parse` accepts `stat` only with `-w`.
             "stat" => {
                 watches.add(&path, WatchKind::Data, session.read(client.exists(&path).watch()).about(&path)?.1);
                 ReadPermission::new(session, &path).check()?;
@@ -218,7 +226,7 @@ impl Line {
         if output.is_json() {
             return Ok(());
         }
-        // A terminal already has the end of the line.
+        // On a terminal, `Output::data` has already added the newline.
         if !output.is_terminal() && !data.ends_with(b"\n") {
             output.line("")?;
         }

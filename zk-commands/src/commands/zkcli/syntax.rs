@@ -8,7 +8,8 @@ use crate::failure::Failure;
 struct Syntax {
     name: &'static str,
     usage: &'static str,
-    /// Its options, separated by blanks. Those with a value end with `=`.
+    /// The option names, separated by spaces. A final `=` marks an option that takes a value:
+    /// `"s v="` accepts `-s` and `-v 3`.
     options: &'static str,
     /// The allowed number of positional arguments.
     arguments: RangeInclusive<usize>,
@@ -124,12 +125,13 @@ impl Line {
         }
     }
 
-    /// Returns whether `zk`'s command of this name would refuse the line. There, `-s` mostly takes
-    /// the servers.
+    /// Returns whether the `zk` command of the same name would reject the line.
     fn is_invalid_for_zk(&self) -> bool {
         let is_absolute = || self.text(0).starts_with('/');
         match self.name {
+            // `zk create` has neither `-t` nor an ACL as its third argument.
             "create" => self.has_option("t") || self.arguments.len() == 3,
+            // In `zk`, `-s` takes the servers: `ls -s host:2181` is valid, but `ls -s /app` is not.
             "ls" => self.has_option("w") || (self.has_option("s") && is_absolute()),
             // Before 3.5, the version came after the data.
             "set" if self.arguments.len() == 3 => is_absolute() && self.text(2).parse::<i32>().is_ok(),
@@ -156,6 +158,7 @@ impl Syntax {
         format!("{} {}", self.name, self.usage).trim_end().to_string()
     }
 
+    /// Parses the words after the command's name. Returns `None` if they violate this syntax.
     fn parse(&self, words: &[OsString]) -> Option<Line> {
         let mut line = Line { name: self.name, options: Vec::new(), arguments: Vec::new() };
         let mut words = words.iter();
@@ -164,6 +167,7 @@ impl Syntax {
             // A lone `-` and negative numbers are arguments, as is everything after `--`.
             match option.filter(|name| !name.is_empty() && name.parse::<f64>().is_err()) {
                 None => line.arguments.push(word.clone()),
+                // The word is `--`, with its first dash stripped.
                 Some("-") => line.arguments.extend(words.by_ref().cloned()),
                 Some(name) => {
                     let known = self.options.split(' ').find(|known| known.trim_end_matches('=') == name)?;
