@@ -1,10 +1,10 @@
 //! The names of the first release. Programs that use them still compile, with a warning that
 //! contains the new name.
 //!
-//! Modules re-export the types that were renamed in them.
+//! Each old name is also re-exported from its original module.
 //!
-//! Enums are re-exported, because `use Alias::Variant` does not compile with a type alias. The
-//! compiler does not warn about deprecated re-exports.
+//! Enums get a `pub use` instead of a type alias, because `use Alias::Variant` does not compile
+//! with a type alias. The compiler does not warn about deprecated re-exports.
 #![expect(missing_docs, reason = "the new names have the documentation")]
 
 use crate::{config, path};

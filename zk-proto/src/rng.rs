@@ -25,7 +25,8 @@ impl Rng {
             state = [GOLDEN; 4];
         }
         let mut rng = Self(state);
-        // Mixes the last word of the seed with the others.
+        // So far, the seed's last word affects only the last word of the state. Discarding a few
+        // outputs spreads it to all four.
         for _ in 0..8 {
             rng.next_u64();
         }
@@ -53,6 +54,8 @@ impl Rng {
         loop {
             let product = u128::from(self.next_u64()) * u128::from(n);
             let low = product as u64;
+            // `n.wrapping_neg() % n` is 2^64 mod n. It is below `n`, so the first test usually
+            // saves the division, and always does if `n` is 0.
             if low >= n || low >= n.wrapping_neg() % n {
                 return (product >> 64) as u64;
             }
@@ -127,6 +130,7 @@ mod tests {
 
             let differing: u32 = (0..64).map(|_| (plain.next_u64() ^ flipped.next_u64()).count_ones()).sum();
 
+            // Unrelated streams differ in about half of their bits.
             assert!((1_800..2_300).contains(&differing), "bit {bit}: {differing} of 4096 bits differ");
         }
     }
@@ -134,6 +138,7 @@ mod tests {
     #[test]
     fn the_all_zero_state_is_avoided() {
         let mut seed = [0; 32];
+        // `split_mix` adds `GOLDEN` and maps 0 to 0, so this seed gives the all-zero state.
         for word in seed.chunks_exact_mut(8) {
             word.copy_from_slice(&GOLDEN.wrapping_neg().to_le_bytes());
         }
@@ -186,6 +191,7 @@ mod tests {
         for _ in 0..60_000 {
             let mut items = [0, 1, 2];
             rng.shuffle(&mut items);
+            // Read the order as a number in base 3.
             seen[items[0] * 9 + items[1] * 3 + items[2]] += 1;
         }
 

@@ -2,9 +2,10 @@
 //!
 //! Both are a sequence of entries, each a [`MultiHeader`] and the record for its type, and end with
 //! a header in which `done` is true. The type of a result is not always that of its operation.
-//! Before 3.9.0, the result of a create2 has type 1, and every result of a failed multi has type
-//! −1. ClickHouse Keeper writes a failed read as a header with the read's own type and the error,
-//! without a record. It is decoded as [`MultiResult::Error`], and encoded again as it was.
+//! Before 3.9.0, the result of a create2 has type 1 (create). In all versions, every result of a
+//! failed multi has type −1 (error). ClickHouse Keeper writes a failed read as a header with the
+//! read's own type and the error, without a record. It is decoded as [`MultiResult::Error`], and
+//! encoded again as it was.
 
 use alloc::vec::Vec;
 
@@ -32,7 +33,7 @@ records! {
 }
 
 impl MultiHeader {
-    /// The header that ends a multi.
+    /// The header that ends a multi. `SystemError` is just the code −1, not an actual error.
     pub const END: Self = Self { op: OpCode::Error, done: true, err: ErrorCode::SystemError };
 
     /// Returns the header of an operation.
@@ -79,6 +80,7 @@ macro_rules! multi {
             fn encode(&self, out: &mut Encoder<'_>) {
                 for entry in &self.entries {
                     entry.header.encode(out);
+                    // Skip a body that the header alone expresses, as in Keeper's failed reads.
                     if $body::without_record(&entry.header).as_ref() != Some(&entry.body) {
                         entry.body.encode(out);
                     }
@@ -218,8 +220,9 @@ macro_rules! bodies {
 bodies! {
     /// An operation of a multi or a multiRead.
     ///
-    /// Servers refuse a multi that mixes reads and writes, and one with any operation from `Exists`
-    /// on. Those are decoded for proxies, and for servers that name them when they refuse them.
+    /// Servers refuse a multi that mixes reads and writes, and one with `Exists` or any variant
+    /// after it. These variants exist so that proxies can decode them, and servers can name them in
+    /// a refusal.
     pub enum MultiOp {
         /// create, create2 or createContainer, as the header says.
         Create(CreateRequest = "CreateRequest") = Create | Create2 | CreateContainer,

@@ -88,6 +88,7 @@ mod tests {
         "MultiHeader",
     ];
 
+    /// Returns the names of the request and response records of all known opcodes.
     fn named() -> Vec<&'static str> {
         OpCode::NAMED.iter().flat_map(|op| [op.request_record(), op.response_record()]).flatten().collect()
     }

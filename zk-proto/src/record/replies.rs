@@ -12,9 +12,10 @@ use crate::{
 };
 
 records! {
-    /// The server's handshake reply. 36 or 37 bytes with a password of 16.
+    /// The server's handshake reply. With a 16-byte password it has 36 bytes, or 37 with
+    /// `read_only`.
     pub struct ConnectResponse = "ConnectResponse" {
-        /// 0.
+        /// The protocol version, which is 0.
         protocol_version = "protocolVersion": i32,
         /// The negotiated session timeout in milliseconds; zero or less if the session is
         /// refused.
@@ -73,7 +74,7 @@ records! {
 
     /// The reply to getData and reconfig, and a result of type 4 in a multiRead.
     pub struct GetDataResponse = "GetDataResponse" {
-        /// The data; null and empty as they were stored.
+        /// The data. The server keeps null and empty data distinct.
         data = "data": Option<Bytes>,
         /// The node's metadata.
         stat = "stat": Stat,
@@ -143,7 +144,7 @@ records! {
         client_info = "clientInfo": Option<Vec<ClientInfo>>,
     }
 
-    /// The reply to sasl, the server's step.
+    /// The reply to sasl: the server's next token in the exchange.
     pub struct SetSaslResponse = "SetSASLResponse" {
         /// The mechanism's token; null at the end, or where the server does not do SASL.
         token = "token": Secret,

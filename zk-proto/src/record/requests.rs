@@ -15,9 +15,10 @@ use crate::{
 type Paths = Option<Vec<Option<Text>>>;
 
 records! {
-    /// The client's handshake request. 44 or 45 bytes with a password of 16.
+    /// The client's handshake request. With a 16-byte password it has 44 bytes, or 45 with
+    /// `read_only`.
     pub struct ConnectRequest = "ConnectRequest" {
-        /// 0.
+        /// The protocol version, which is 0.
         protocol_version = "protocolVersion": i32,
         /// The last transaction that the client has seen. A server that has not reached it closes
         /// the connection.
@@ -148,7 +149,7 @@ records! {
         path = "path": Option<Text>,
     }
 
-    /// The request for check. Inside of a multi only: alone, old servers never answer it.
+    /// The request for check. Only for use in a multi: old servers never answer a standalone check.
     pub struct CheckVersionRequest = "CheckVersionRequest" {
         /// The path.
         path = "path": Option<Text>,
@@ -235,7 +236,7 @@ records! {
         path = "path": Option<Text>,
     }
 
-    /// The request for sasl, the client's step.
+    /// The request for sasl: the client's next token in the exchange.
     pub struct GetSaslRequest = "GetSASLRequest" {
         /// The mechanism's token.
         token = "token": Secret,

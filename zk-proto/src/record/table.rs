@@ -9,7 +9,8 @@ use super::{
 };
 use crate::wire::{DecodeError, Decoder, Encoder, Jute};
 
-/// A record by its name, for dumps and test vectors.
+/// Encodes and decodes one type of record, which is chosen by name at run time. For dumps and test
+/// vectors.
 #[derive(Clone, Copy)]
 pub struct RecordType {
     /// The protocol's name.
@@ -55,7 +56,7 @@ impl RecordType {
     }
 
     /// Decodes the record, and returns its text for a log: one line, which shows no password and no
-    /// token. For another form, or for all that is in the record, see [`decode`](Self::decode).
+    /// token. To get all fields, including secrets, use [`decode`](Self::decode).
     ///
     /// # Errors
     ///

@@ -43,6 +43,7 @@ impl Value {
         }
     }
 
+    /// As `get`, but fails if this is not a record.
     pub(crate) fn field(&self, name: &str) -> Result<Option<&Value>, FromValueError> {
         match self {
             Self::Record(_) => Ok(self.get(name)),
@@ -66,6 +67,7 @@ impl FromValueError {
         Self { path: String::new(), expected }
     }
 
+    /// Prepends the enclosing field to the path: `scheme` becomes `id.scheme`.
     pub(crate) fn within(mut self, field: &str) -> Self {
         let inner = core::mem::take(&mut self.path);
         self.path = if inner.is_empty() { field.into() } else { alloc::format!("{field}.{inner}") };
@@ -225,6 +227,7 @@ mod arbitrary_fields {
     };
     use arbitrary::{Arbitrary, Result, Unstructured};
 
+    /// Implements `ArbitraryField` for types that implement `Arbitrary`.
     macro_rules! plain {
         ($($type:ty),* $(,)?) => {$(
             impl ArbitraryField for $type {
@@ -256,6 +259,7 @@ mod arbitrary_fields {
                 return Ok(None);
             }
             let mut items = Vec::new();
+            // Add another item with a probability of 3/4.
             while !u.is_empty() && u.ratio(3, 4)? {
                 items.push(T::arbitrary_field(u)?);
             }

@@ -28,6 +28,7 @@ impl Request for GetConfig {
     }
 
     fn encode(&self, out: &mut Encoder<'_>) {
+        // `path` adds no chroot to this one node.
         out.path(CONFIG_NODE);
         out.watch_flag();
     }

@@ -37,7 +37,7 @@ pub enum DisconnectReason {
     /// The transport was closed, failed, or could not be opened.
     #[error("connection closed or refused")]
     Hangup,
-    /// The same, in the words of the transport: what the loop gave to
+    /// As `Hangup`, with the error message that the IO loop passed to
     /// [`handle_failure`](crate::Machine::handle_failure).
     #[error("{0}")]
     Transport(Box<str>),
@@ -53,7 +53,7 @@ pub enum DisconnectReason {
     /// Authentication failed, which ends the session.
     #[error(transparent)]
     AuthFailed(#[from] AuthFailure),
-    /// A SASL mechanism failed for now, and is to be asked again on another link.
+    /// A SASL mechanism failed temporarily. The session retries on another connection.
     #[error("given up for now: {0}")]
     Sasl(SaslFailure),
     /// The answer to a deferred SASL step did not come in time.
@@ -78,8 +78,8 @@ pub enum TurnedAway {
     /// The server refused to start a new session.
     #[error("the server started no new session")]
     NoSession,
-    /// The server uses another protocol, or does not serve clients now (ClickHouse Keeper without a
-    /// leader: 42).
+    /// The server uses another protocol, or does not serve clients now (ClickHouse Keeper answers
+    /// with version 42 while it has no leader).
     #[error("unsupported protocol version {0}")]
     ProtocolVersion(i32),
     /// The server does not know the session. It has expired, or is local to another server.
@@ -135,7 +135,7 @@ pub enum RequestError {
     #[error("{0}")]
     Server(ErrorCode),
     /// The link was lost after the request was sent: the server may or may not have applied it.
-    /// The writes that were queued behind a lost write fail so too.
+    /// The writes that were queued behind a lost write get this error too.
     #[error("connection lost before the reply; the request may have been applied")]
     Lost,
     /// The server has handled the request, but its reply is larger than the limit and was thrown
@@ -221,8 +221,9 @@ pub enum SubmitErrorKind {
     },
     /// The request is larger than servers accept.
     ///
-    /// Also a transaction that may take more than twice the limit in a server's log, where the
-    /// client's ids replace each ACL entry of the scheme `auth`. The fields then have those sizes.
+    /// A transaction also gets this error if it may take more than twice the limit in a server's
+    /// log. It grows there because the client's ids replace each ACL entry of the scheme `auth`.
+    /// The fields then hold the size in the log and the doubled limit.
     #[error("request of {bytes} bytes, the limit is {limit}")]
     TooLarge {
         /// The size of the encoded request.

@@ -16,8 +16,8 @@ pub(super) mod xid {
     pub(crate) const SET_WATCHES: i32 = -8;
 }
 
-/// The last xid before they start at 1 again. ClickHouse Keeper takes the greatest number for the
-/// end of the session.
+/// The last xid before they start at 1 again. ClickHouse Keeper treats the xid `i32::MAX` as a
+/// request to close the session.
 const LAST_XID: i32 = i32::MAX - 1;
 
 pub(super) fn next_xid(next: &mut i32) -> i32 {
@@ -33,7 +33,7 @@ pub(super) fn ping() -> Bytes {
 
 /// Returns the length field and the header of a request with a record of `body` bytes.
 pub(super) fn head(xid: i32, op: OpCode, body: usize) -> Bytes {
-    let mut head = BytesMut::with_capacity(12);
+    let mut head = BytesMut::with_capacity(size_of::<i32>() + RequestHeader::MIN_BYTES);
     head.put_i32(i32::try_from(RequestHeader::MIN_BYTES + body).unwrap_or(i32::MAX));
     RequestHeader { xid, op }.encode(&mut Encoder::new(&mut head));
     head.freeze()

@@ -15,12 +15,13 @@ impl<T, W: Clone> Session<T, W> {
         !ready.has_unanswered() && contact.is_idle() && !self.has_output()
     }
 
-    /// Suspends or resumes the periodic `sync` that the session sends while the client has guards.
+    /// Suspends or resumes the periodic `sync` that the session sends while the client holds a lock
+    /// or a leadership.
     pub(crate) fn skip_syncs(&mut self, skips: bool) {
         self.liveness.skips_syncs = skips;
     }
 
-    /// Returns whether this request in flight is that periodic `sync`.
+    /// Returns whether the request in flight with this `xid` is a lock holder's periodic `sync`.
     pub(crate) fn is_holders_sync(&self, xid: i32) -> bool {
         let Phase::Ready(ready) = &self.phase else { return false };
         ready.in_flight.iter().any(|entry| entry.xid == xid && matches!(entry.owner, Owner::Session(Internal::Sync)))
@@ -37,6 +38,7 @@ impl<T, W: Clone> Session<T, W> {
             self.now = self.now.max(last);
             self.age_window();
             self.confirm_alive(Message::Ping, ErrorCode::Ok, last);
+            // Each heartbeat has a round-trip time of zero.
             (0..count).for_each(|_| self.stats.heartbeats.record(0));
         }
         (count, last)

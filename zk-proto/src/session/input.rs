@@ -1,5 +1,6 @@
-//! Bytes from the server: splits them into frames, and passes each frame on by the phase of the
-//! link.
+//! Bytes from the server: splits them into frames, and dispatches each frame according to the
+//! link's phase. A reply that exceeds the size limit is *skipped*: its request fails, and its bytes
+//! are discarded as they arrive.
 //!
 //! A large frame is counted in *parts* as it arrives, to detect a server that sends too slowly.
 //! [`oversize`] defines their size. A [bundle](super::requests::bundle) is a batch of reads that
@@ -34,12 +35,14 @@ impl<T, W: Clone> Session<T, W> {
     /// Takes whole frames off the front of `input`, as long as there is room for their events.
     pub(super) fn take_frames(&mut self, input: &mut BytesMut) {
         let now = self.now;
+        // Step 1: record that the server is alive, and whether a partial frame has made progress.
         let silence = self.liveness.silence_nanos();
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
-            // While there was no room, the session read nothing.
+            // New bytes count as a sign of life. So does backpressure: the session read nothing
+            // while its event queue was full, so the silence was not the server's.
             if input.len() > ready.unparsed_len || ready.backpressured {
-                // The same holds if the process was suspended: bytes that came meanwhile may still
-                // be in the socket.
+                // Do not blame the server for a slow frame after backpressure, or if this process
+                // was suspended: bytes that came meanwhile may still be in the socket.
                 let was_suspended = ready.backpressured || contact.last_heard().plus_nanos(silence) <= now;
                 contact.handle_bytes(now);
                 let parts =
@@ -50,6 +53,7 @@ impl<T, W: Clone> Session<T, W> {
                 }
             }
         }
+        // Step 2: handle complete frames. For an incomplete one, reserve buffer space and stop.
         let Some((link, _)) = self.phase.link() else { return };
         let mut has_taken = false;
         while self.has_room() && self.phase.is(link) {
@@ -100,6 +104,7 @@ impl<T, W: Clone> Session<T, W> {
                 }
             }
         }
+        // Step 3: remember what is left in `input`, for step 1 of the next call.
         let backpressured = !self.has_room();
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
             if ready.skipping.is_none() {
@@ -141,8 +146,8 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Fails the request of the reply at the front of `input`, and discards the part that has
-    /// arrived of the reply.
+    /// Handles an oversized reply of `len` bytes at the front of `input`: fails its request, and
+    /// discards the bytes that have arrived so far.
     ///
     /// # Errors
     ///
@@ -158,23 +163,26 @@ impl<T, W: Clone> Session<T, W> {
         if !(ReplyHeader::MIN_BYTES..=oversize::LONGEST_BYTES).contains(&len) {
             return Err(too_long());
         }
+        // The reply header follows the 4-byte length field.
         let Some(head) = input.get(4..oversize::HEAD_BYTES) else { return Ok(Skipped::Part) };
         let header: ReplyHeader = Decoder::new(Bytes::copy_from_slice(head)).get()?;
         if header.xid != oldest.xid {
             return Err(too_long());
         }
 
+        // The number of requests that this reply answers: 1, unless it is a bundle's.
         let reads = usize::from(oldest.bundled);
         let op = oldest.op;
         let promise = oldest.promise;
         // The reads of a bundle are sent again one by one if nothing is in flight behind them.
         let is_resent = reads > 1 && ready.in_flight.len() == reads;
-        // Report an error as it is: what follows it has no meaning.
+        // If the header has an error, the body is irrelevant, and `take_reply` reports that error.
         if header.err == ErrorCode::Ok && !is_resent {
             let abandoned: Vec<_> = ready.in_flight.iter_mut().take(reads).map(Entry::abandon).collect();
             abandoned.into_iter().for_each(|request| self.report_too_large(request, len));
         }
-        // At least one of the results is so large.
+        // `promise` is the caller's upper bound on the size of one result. Check it against the
+        // average size, since at least one result is that large.
         self.check_promise(op, promise, len.saturating_sub(ReplyHeader::MIN_BYTES) / reads);
         self.take_reply(&header, Bytes::new())?;
         if let Phase::Ready(ready) = &mut self.phase {
@@ -198,6 +206,7 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
+    /// Starts discarding a frame: its 4-byte length field, and the `len` bytes after that.
     fn begin_skipping(&mut self, input: &mut BytesMut, len: usize) -> Skipped {
         let mut skipping = Skipping { bytes: 4 + len, left: 4 + len };
         let parts = skipping.skip(input, &mut self.stats);
@@ -219,6 +228,7 @@ impl<T> Ready<T> {
     #[inline]
     fn frame_limit(&self, input: &[u8], limit: usize) -> usize {
         match self.in_flight.front() {
+            // Bytes 4 to 7 of a frame are its xid.
             Some(oldest) if oldest.starts_bundle() && input.get(4..8) == Some(&oldest.xid.to_be_bytes()) => {
                 limit.saturating_mul(oldest.bundled.into()).min(oversize::LONGEST_BYTES).max(limit)
             }
@@ -226,7 +236,7 @@ impl<T> Ready<T> {
         }
     }
 
-    /// Discards the part that has arrived of the reply that is being skipped. Returns how many
+    /// Discards the newly arrived bytes of the reply that is being skipped. Returns how many
     /// parts of the current frame have arrived.
     #[cold]
     pub(super) fn skip(&mut self, input: &mut BytesMut, contact: &mut Contact, stats: &mut SessionStats) -> usize {

@@ -34,7 +34,8 @@ pub(crate) struct WriteMark(u64);
 /// Two estimates of when a stalled server can no longer deliver a lost write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stall {
-    /// For callers that wait. Other clients may wait with them, so it has little margin.
+    /// For callers that wait. It has little margin, because a waiting caller may block other
+    /// clients too.
     pub(crate) usual_end: Instant,
     /// For the clean-up in the background.
     pub(crate) latest_end: Instant,
@@ -60,8 +61,8 @@ impl<T, W: Clone> Session<T, W> {
         WriteMark(self.stats.links_lost)
     }
 
-    /// Returns the latest stall through which a write that was submitted since `mark` could be
-    /// applied even after a `sync`. The stall may be over by now.
+    /// Returns until when a stalled server could deliver a write that was submitted since `mark`.
+    /// These times may be in the past. Returns `None` if no such write can arrive late.
     pub(crate) fn stall_since(&self, mark: WriteMark) -> Option<Stall> {
         let lost = self.late_writes.as_ref()?.unsettled.filter(|lost| lost.mark >= mark)?;
         Some(Stall { usual_end: lost.at + self.config.late_write_wait, latest_end: lost.at + self.longest_stall() })
@@ -76,9 +77,12 @@ impl<T, W: Clone> Session<T, W> {
         let last = LostLink { mark: self.write_mark(), at: self.now };
         let longest_stall = self.longest_stall();
         match (&self.phase, &mut self.late_writes) {
+            // First condition: the link is lost with a write in flight.
             (Phase::Ready(ready), late) if ready.in_flight.iter().any(|entry| entry.is_write()) => {
                 late.get_or_insert_with(|| Box::new(LateWrites { last, unsettled: None })).last = last;
             }
+            // Second condition: a later handshake is abandoned while the old server may still
+            // stall.
             (Phase::Handshake { sent: Some(sent), .. }, Some(late)) => {
                 let is_abandoned = match cause {
                     DisconnectReason::Silence | DisconnectReason::Left => true,

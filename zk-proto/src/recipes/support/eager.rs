@@ -14,10 +14,12 @@ use crate::client::Client;
 /// Starts `future`, and lets a background task poll it from then on. Returns its output, or `None`
 /// if the client ends first. Dropping the call drops `future` or its output.
 pub(super) async fn eagerly<T: Send + 'static>(client: &Client, mut future: BoxFuture<'static, T>) -> Option<T> {
-    // The caller makes the first poll, so that a request keeps its place among the caller's others.
+    // The caller makes the first poll, so that the future's request is queued before any that the
+    // caller makes later.
     if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
         return Some(output);
     }
+    // The task holds `publisher`. Its `unwanted` completes when the caller drops `subscription`.
     let (publisher, subscription) = promise(Progress { future: Some(future), output: None });
     let caller = CancelOnDrop(subscription);
     client.spawn(|_| async move {
@@ -41,7 +43,7 @@ impl<T> Status for Progress<T> {
     fn end(&mut self) {}
 }
 
-/// Polls the future outside the lock, because it may call wakers.
+/// Polls the future without holding the mutex of `progress`, because the poll may call wakers.
 fn poll_future<T>(progress: &Observable<Progress<T>>, cx: &mut Context<'_>) -> Poll<T> {
     let Some(mut future) = progress.with(|shared| shared.future.take()) else { return Poll::Pending };
     let polled = future.as_mut().poll(cx);

@@ -6,18 +6,18 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// The future of a large body that several calls share.
+/// A boxed future, returned by large async functions that several public calls share.
 ///
 /// Each crate that awaits an `async fn` compiles its body again, with all that it awaits, and so
 /// does each codegen unit of this crate. A function that is not generic and returns this type is
-/// compiled once, here. That costs an allocation for each call, and build time also for programs
-/// that do not call it: `bench/build-times` measures that.
+/// compiled once, here. The price is an allocation for each call, and that the function is compiled
+/// even for programs that never call it. `bench/build-times` measures the build time.
 ///
 /// The public call stays an `async fn`, so that it does nothing before its first poll.
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;
 
-/// Runs two futures to their end. They are polled in this order, so requests that both start with
-/// are sent in this order, in one write.
+/// Runs two futures to their end. `first` is polled first. So if each begins by queuing a request,
+/// the two requests are sent in that order, in one write.
 pub(crate) async fn join<A: Future, B: Future>(first: A, second: B) -> (A::Output, B::Output) {
     let mut first = pin!(first);
     let mut second = pin!(second);
@@ -77,10 +77,12 @@ pub(crate) fn now_or_never<F: Future>(future: F) -> Option<F::Output> {
 ///
 /// Patterns must be irrefutable. Every arm ends with a comma, also a block.
 macro_rules! first {
+    // `@race` nests the futures: `a, b, c` becomes `Race(a, Race(b, c))`.
     (@race $last:expr) => { ::std::pin::pin!($last) };
     (@race $future:expr, $($later:expr),+) => {
         $crate::recipes::support::futures::Race(::std::pin::pin!($future), $crate::recipes::support::futures::first!(@race $($later),+))
     };
+    // `@arms` unpacks the nested output: `Other(Preferred(_))` selects the arm of `b`.
     (@arms $winner:ident, $output:pat => $arm:expr, $last_output:pat => $last_arm:expr) => {
         match $winner {
             $crate::recipes::support::futures::Winner::Preferred($output) => $arm,
@@ -93,6 +95,7 @@ macro_rules! first {
             $crate::recipes::support::futures::Winner::Other(other) => $crate::recipes::support::futures::first!(@arms other, $($later)+),
         }
     };
+    // The entry point.
     ($($output:pat = $future:expr => $arm:expr),+ $(,)?) => {{
         let winner = $crate::recipes::support::futures::first!(@race $($future),+).await;
         $crate::recipes::support::futures::first!(@arms winner, $($output => $arm),+)
@@ -166,6 +169,7 @@ mod tests {
                 _ = ready(shared.clone()) => 0,
             }
         });
+        // The clone in the second future was gone when the first arm counted.
         assert_eq!(owners, Some(1));
     }
 }

@@ -33,6 +33,7 @@ impl Guid {
         for (index, salt) in (0..16).filter(|index| !matches!(index, 6 | 8)).zip(salt) {
             bytes[index] ^= salt;
         }
+        // Version 4 in the high four bits, and the variant `10` in the high two bits (RFC 4122).
         bytes[6] = bytes[6] & 0x0F | 0x40;
         bytes[8] = bytes[8] & 0x3F | 0x80;
         Self(bytes)
@@ -56,7 +57,8 @@ impl Guid {
         HashKey::new([bits as u64, (bits >> 64) as u64])
     }
 
-    /// Replaces the UUID's last group with a [tag](super::orphans). 74 random bits remain.
+    /// Replaces the UUID's last group with a [tag](super::orphans), a hash by which the client
+    /// recognizes the names that it has generated. 74 random bits remain.
     pub(super) fn with_tag(mut self, tag: [u8; 6]) -> Self {
         self.0[10..].copy_from_slice(&tag);
         self
@@ -89,8 +91,10 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     text
 }
 
-/// The name of a node whose handle may be made before the client has a session. Until the name is
-/// [fixed](Self::fix), a provisional one stands for it. Clones share the name.
+/// A unique node name for a recipe that may be created before the client has a session.
+///
+/// A `Guid` depends on the session id. So the name is provisional until [`fix`](Self::fix) makes it
+/// final. Clones share the final name.
 #[derive(Clone, Debug)]
 pub(crate) struct LateName {
     stem: String,
@@ -99,7 +103,7 @@ pub(crate) struct LateName {
     fixed: Arc<OnceLock<String>>,
 }
 
-/// Makes a name from the caller's part and the unique one.
+/// Makes a name from the stem, which the caller has chosen, and the unique part.
 pub(crate) type NameFormat = fn(&str, Guid) -> String;
 
 impl LateName {
@@ -111,7 +115,8 @@ impl LateName {
         Self { stem: stem.to_string(), format, provisional, fixed: Arc::new(fixed) }
     }
 
-    /// Returns the name, which never changes after the first call.
+    /// Makes the name final, unless it already is, and returns it. Without a session, the
+    /// provisional name becomes final.
     pub(crate) fn fix(&self, client: &Client, session: Option<SessionId>) -> &str {
         self.fixed.get_or_init(|| match session {
             Some(session) => (self.format)(&self.stem, Guid::new(client, session)),

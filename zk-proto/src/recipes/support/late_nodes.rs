@@ -1,4 +1,8 @@
-//! Deletes nodes in the background, with regard to [late writes](super::lost_write).
+//! Deletes the nodes that [late writes](super::lost_write) create.
+//!
+//! A write *lands late* if a stalled server delivers it after the client has reconnected and found
+//! it not applied. It is *settled* once that can no longer happen. A `LateWriteTracker` tracks one
+//! such write.
 //!
 //! A late create can leave a node that no guard owns, such as a second node in a lock's queue. That
 //! node would stay until the session ends. So the client *sweeps*: it looks for the node every 2 s
@@ -37,8 +41,8 @@ impl LateWriteTracker {
         });
     }
 
-    /// Removes an ephemeral node as soon as the write can no longer land. For a node that the write
-    /// creates too: while the node exists, the late write fails with `NodeExists`.
+    /// Removes an ephemeral node as soon as the write can no longer land. Use it if the write would
+    /// create this same node: while the node exists, the late write fails with `NodeExists`.
     pub(crate) fn remove_when_settled(self, client: &Client, session: SessionId, node: impl Removable) {
         self.when_settled(client, move |client| clean_up(client, session, node));
     }

@@ -24,8 +24,9 @@ use crate::{
 /// An ephemeral node that a recipe may have left on the server. The variants differ in how the
 /// client recognizes the node.
 ///
-/// Two of them rely on a [`NodeReservation`]. It exists only in the client's memory, and tells
-/// the other tasks of this client that a node is in use. Only one can exist for each node.
+/// `ByCommonPrefix` and `ByZxid` rely on a [`NodeReservation`]. A reservation exists only in the
+/// client's memory, and tells the other tasks of this client that a node is in use. Only one can
+/// exist for each node.
 #[derive(Clone, Debug)]
 pub(crate) enum Leftover {
     /// Recognized by its path, which is unique. For example, the node of a held lock.
@@ -54,9 +55,9 @@ pub(crate) enum Leftover {
 
 impl Leftover {
     pub(super) fn by_zxid(client: &Client, path: String, reservation: NodeReservation) -> Self {
-        // Later calls and tasks send the deletes, so `lost_write::with_remedy` cannot wrap them.
-        // This one tracker covers all of them, so each delete can wait until the lost ones before
-        // it cannot land.
+        // One tracker covers all future deletes of this node, so that a retry can wait until no
+        // stalled server can deliver an earlier delete. The usual `lost_write::with_remedy` covers
+        // only one call, but these deletes come from several calls and tasks.
         let writes = LateWriteTracker::begin(client);
         Self::ByZxid { path, reservation: reservation.into(), writes }
     }
@@ -120,7 +121,8 @@ impl Removable for Leftover {
         let Some(path) = self.prepare_delete(client, session).await? else { return Ok(()) };
         match client.delete(&path).in_session(session).await {
             Ok(()) | Err(Error::Server(ErrorCode::NoNode)) => Ok(()),
-            // Servers check the parent's ACL first, so the node may be gone in spite of `NoAuth`.
+            // Servers check the parent's ACL before the node's existence, so the node may be gone
+            // in spite of `NoAuth`.
             Err(error @ Error::Server(ErrorCode::NoAuth)) => match exists_behind_sync(client, session, &path).await {
                 Ok(None) => Ok(()),
                 Ok(Some(_)) | Err(_) => Err(error),

@@ -33,6 +33,8 @@ impl Status for () {
 /// Returns the task's and the handle's side of a new status.
 pub(crate) fn publish<T: Status + Send + 'static>(client: &Client, value: T) -> (Publisher<T>, Subscription<T>) {
     let (mut publisher, subscription) = promise(value);
+    // `EndHook` wakes a waker when the client ends. Waking this one ends the status: see `impl Wake
+    // for Shared`.
     let end_status = Waker::from(publisher.observable.0.clone());
     publisher.end_hook = Some(EndHook::new(client, end_status));
     (publisher, subscription)
@@ -45,8 +47,8 @@ pub(crate) fn promise<T: Status>(value: T) -> (Publisher<T>, Subscription<T>) {
     (Publisher { observable: observable.clone(), end_hook: None }, Subscription(observable))
 }
 
-/// Access to a status that keeps neither side alive. Readers see the newest value, and may miss
-/// earlier ones.
+/// Shared access to a status. Holding or dropping it affects neither the `Publisher` nor the
+/// `Subscription`. Readers see the newest value, and may miss earlier ones.
 #[derive(Debug)]
 pub(crate) struct Observable<T>(Arc<Shared<T>>);
 
@@ -116,7 +118,8 @@ impl<T> Observable<T> {
     pub(crate) fn update(&self, change: impl FnOnce(&mut T) -> bool) {
         self.update_slot(|slot| {
             let has_changed = change(&mut slot.value);
-            // A task may still run when its client has ended.
+            // A task may still run when its client has ended. End the value again, so that `change`
+            // cannot revive it, for example by marking a lost lock as held.
             if slot.has_ended {
                 (slot.end)(&mut slot.value);
             }
@@ -124,6 +127,7 @@ impl<T> Observable<T> {
         });
     }
 
+    /// Ends the status. Only the first call wakes the readers.
     fn end(&self) {
         self.update_slot(|slot| {
             (slot.end)(&mut slot.value);
@@ -131,6 +135,7 @@ impl<T> Observable<T> {
         });
     }
 
+    /// Runs `change` under the lock. If it returns true, wakes the readers after unlocking.
     fn update_slot(&self, change: impl FnOnce(&mut Slot<T>) -> bool) {
         let has_changed = change(&mut self.slot());
         if has_changed {
@@ -139,7 +144,7 @@ impl<T> Observable<T> {
     }
 
     /// Waits until `extract` returns `Some` for the value. This keeps waiting after the status has
-    /// ended, so `extract` must accept the ended value, unless the wait is meant to last for ever.
+    /// ended, so `extract` must accept the ended value, unless the wait is meant to last forever.
     pub(crate) async fn find<U>(&self, mut extract: impl FnMut(&T) -> Option<U>) -> U {
         let mut wait = self.wait();
         poll_fn(|cx| self.poll_slot(&mut wait, cx, |slot| extract(&slot.value))).await
@@ -175,6 +180,7 @@ impl<T> Observable<T> {
         self.find_or_end(|_| None::<()>).await;
     }
 
+    /// Returns what `extract` finds, or else registers the reader's waker for the next change.
     fn poll_slot<U>(
         &self,
         wait: &mut Wait,

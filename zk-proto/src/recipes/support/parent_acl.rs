@@ -27,6 +27,7 @@ use crate::{
 /// was created then.
 pub(super) async fn for_parent<'a>(client: &Client, path: &str, acl: &'a [Acl]) -> Result<Cow<'a, [Acl]>, Error> {
     let creators = || acl.iter().filter(|entry| entry.perms.contains(Perms::CREATE));
+    // These two schemes always include this client, so there is no need to ask the server.
     if creators().any(|entry| matches!(entry.id.scheme.as_deref(), Some("world" | "auth"))) {
         return Ok(acl.into());
     }
@@ -59,6 +60,7 @@ async fn admits_children(client: &Client, path: &str, acl: &[Acl]) -> Result<boo
     // The server could refuse the client's default ACL before it checks the permissions.
     let open = Acl::open();
     match client.multi().acl(&open).create_with(parent).create(&child, b"").create(&child, b"").await {
+        // Operation 0 creates `path` itself.
         Err(Error::Multi(failure)) if failure.index == 0 => Err(Error::Server(failure.error)),
         Err(Error::Multi(failure)) => Ok(failure.error != ErrorCode::NoAuth),
         outcome => outcome.map(|_| true),

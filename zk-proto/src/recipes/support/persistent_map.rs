@@ -1,8 +1,9 @@
 //! A sorted map. Its copies share the parts that have not changed since they were made.
 //!
 //! Most entries are in one sorted list, which is quick to fill and to search. Later changes are in
-//! a persistent tree above it, so a copy followed by a change costs no more in a large map. When
-//! the tree grows beyond a fraction of the list's length, the two are merged into a new list.
+//! a persistent tree, whose entries override those of the list. So cloning the map and then
+//! changing it does not copy the list. When the tree grows beyond a fraction of the list's length,
+//! the two are merged into a new list.
 
 use core::{cmp::Ordering, ops::Bound};
 use std::sync::Arc;
@@ -20,7 +21,7 @@ const ENTRIES_PER_CHANGE: usize = 32;
 #[derive(Clone, Debug)]
 pub(crate) struct PersistentMap<V> {
     list: Arc<Vec<(Arc<str>, V)>>,
-    /// `None` for a removed entry of the list.
+    /// The changes since `list` was built. `None` marks an entry of `list` as removed.
     changes: RedBlackTreeMapSync<Arc<str>, Option<V>>,
     len: usize,
 }
@@ -51,11 +52,11 @@ impl<V> PersistentMap<V> {
     pub(crate) fn get_key_value(&self, key: &str) -> Option<(&Arc<str>, &V)> {
         match self.changes.get_key_value(key) {
             Some((key, value)) => value.as_ref().map(|value| (key, value)),
-            None => self.listed(key),
+            None => self.get_from_list(key),
         }
     }
 
-    fn listed(&self, key: &str) -> Option<(&Arc<str>, &V)> {
+    fn get_from_list(&self, key: &str) -> Option<(&Arc<str>, &V)> {
         let index = self.list.binary_search_by(|(known, _)| (**known).cmp(key)).ok()?;
         self.list.get(index).map(|(key, value)| (key, value))
     }
@@ -83,6 +84,7 @@ impl<V> PersistentMap<V> {
         };
         let mut list = self.list.get(start..end).unwrap_or_default().iter().peekable();
         let mut changes = self.changes.range::<str, _>(bounds).peekable();
+        // Merge the two sorted sequences. For equal keys the change wins, and removals are skipped.
         std::iter::from_fn(move || {
             loop {
                 let order = match (list.peek(), changes.peek()) {
@@ -114,6 +116,7 @@ impl<V> PersistentMap<V> {
 
 impl<V: Clone> PersistentMap<V> {
     pub(crate) fn insert(&mut self, key: Arc<str>, value: V) {
+        // Fast path for keys in ascending order: append to the list, unless a clone shares it.
         let is_last = self.changes.is_empty() && self.list.last().is_none_or(|(last, _)| *last < key);
         if let Some(list) = Arc::get_mut(&mut self.list).filter(|_| is_last) {
             list.push((key, value));
@@ -122,7 +125,7 @@ impl<V: Clone> PersistentMap<V> {
         }
         self.len += usize::from(!self.contains_key(&key));
         self.changes.insert_mut(key, Some(value));
-        self.merge_many_changes();
+        self.merge_if_many_changes();
     }
 
     /// Removes an entry. Returns whether there was one.
@@ -131,15 +134,15 @@ impl<V: Clone> PersistentMap<V> {
             return false;
         }
         self.len -= 1;
-        match self.listed(key).map(|(key, _)| key.clone()) {
+        match self.get_from_list(key).map(|(key, _)| key.clone()) {
             Some(key) => self.changes.insert_mut(key, None),
             None => _ = self.changes.remove_mut(key),
         }
-        self.merge_many_changes();
+        self.merge_if_many_changes();
         true
     }
 
-    fn merge_many_changes(&mut self) {
+    fn merge_if_many_changes(&mut self) {
         if self.changes.size() > MIN_CHANGES.max(self.list.len() / ENTRIES_PER_CHANGE) {
             let mut list = Vec::with_capacity(self.len);
             list.extend(self.iter().map(|(key, value)| (key.clone(), value.clone())));
@@ -170,6 +173,7 @@ mod tests {
         for bounds in [(Bound::Excluded("5"), Bound::Unbounded), (Bound::Included("300"), Bound::Excluded("7"))] {
             assert!(map.range(bounds).eq(expected.range::<str, _>(bounds)), "{bounds:?}: {map:?}");
         }
+        // The test inserts keys below 1000, so the last 100 are always absent.
         for key in (0..1100).map(|key: u64| key.to_string()) {
             assert_eq!(map.get(&key), expected.get(&*key), "{key}");
         }

@@ -1,12 +1,13 @@
 //! Finds the changes for which a server sends no event.
 //!
 //! A server drops the event of a node that the client may not read, and uses up a one-shot watch
-//! all the same. No other watch is safe from that, because the parent's ACL may change too. So a
-//! recipe that waits reads the node's `Stat` from time to time, without a watch.
+//! all the same. Watching the parent instead does not help, because the parent's ACL may change
+//! too. So a recipe that waits reads the node's `Stat` from time to time, without a watch. Such a
+//! read is called a *check*.
 //!
 //! After a reconnect, a server fires only the watches of nodes that are newer than what the client
-//! has seen. A restore makes nodes older. So the recipe also reads the `Stat` on each new
-//! connection.
+//! has seen. A restore from a backup makes nodes older. So the recipe also reads the `Stat` on each
+//! new connection.
 
 use core::{
     fmt,
@@ -30,14 +31,16 @@ const DENIED_CHECKS: u32 = 2;
 /// A one-shot watcher that also reports a change whose event the server has withheld.
 pub(crate) struct CheckedWatcher {
     watcher: Watcher,
-    /// `None` once it has found a change.
+    /// Runs the checks, and completes when one finds a change. `None` once `changed` has returned.
     checks: Option<Pin<Box<dyn Future<Output = WatchedEvent> + Send + Sync>>>,
 }
 
-/// The kind of recipe that makes a check. The checks of a client take turns.
+/// The kind of recipe that makes a check. A client limits the rate of its checks, so each check
+/// waits for its *turn*.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Checker {
-    /// A holder or a waiter. Its checks go first.
+    /// A recipe that holds or waits for something, such as a lock. Its checks go before those of
+    /// caches.
     Waiter,
     Cache,
 }
@@ -107,7 +110,8 @@ impl Seen {
     }
 }
 
-/// Checks a node until it differs from what was seen.
+/// Checks a node until it differs from `seen`, and returns the event for that change. `connections`
+/// is the client's connection count when the watch was set.
 async fn withheld_event(
     client: Client,
     path: Text,
@@ -123,7 +127,8 @@ async fn withheld_event(
         };
         let checked = first! {
             () = reconnected(&client, &mut connections) => match client.exists(&path).send().await {
-                // Checks may be turned off, so the recipe reads again, and retries in its own way.
+                // Periodic checks may be turned off, so there may be no next check. `Resync` makes
+                // the recipe read the node itself, with its own retries.
                 Err(Error::Full | Error::Server(ErrorCode::ThrottledOp)) => break WatchedEventKind::Resync,
                 checked => checked,
             },
@@ -188,7 +193,8 @@ pub(crate) async fn check_in_turn(client: &Client, path: &str, checker: Checker)
         if turn.await.is_err() {
             break;
         }
-        // Checks that waited for a connection would all be sent at once.
+        // While disconnected, wait for another turn. Otherwise checks would pile up in the send
+        // queue, and all be sent at once.
         if matches!(client.state(), State::Connected { .. }) {
             #[cfg(feature = "test-hooks")]
             client.note_check(path);

@@ -47,7 +47,8 @@ impl<T: Clone + Send + 'static> Registry<T> {
         Entry { registry, key }
     }
 
-    /// Returns the values at a path, the oldest first. Holds no lock between them.
+    /// Returns the values at a path, the oldest first. The iterator locks the registry only during
+    /// each `next`.
     pub(crate) fn at(client: &Client, path: &str) -> impl Iterator<Item = T> + use<T> {
         let registry = client.shared_value::<Self>();
         let mut next: Key = (client.root().to_server(path).into(), 0);
@@ -62,7 +63,7 @@ impl<T: Clone + Send + 'static> Registry<T> {
 
 impl<T> Drop for Entry<T> {
     fn drop(&mut self) {
-        // Dropped after the lock is released.
+        // Binding the value makes its destructor run after the lock is released.
         let _value = self.registry.lock().values.remove(&self.key);
     }
 }

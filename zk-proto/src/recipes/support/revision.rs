@@ -6,7 +6,7 @@ use crate::{Zxid, record::Stat};
 ///
 /// Revisions are equal or not; they have no order. Servers that were restored from a backup show
 /// older states again. Servers that were emptied, and a single server that was restored, also use
-/// their zxids a second time, so the times are part of it.
+/// their zxids a second time, so a revision also includes `ctime` and `mtime`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Revision {
     czxid: Zxid,
@@ -23,7 +23,7 @@ impl Revision {
         Self { czxid, mzxid, ctime, mtime, version, data_length }
     }
 
-    /// Returns the transaction that last set the data.
+    /// Returns the zxid that last set the data.
     pub(crate) fn set_by(self) -> Zxid {
         self.mzxid
     }

@@ -55,6 +55,7 @@ impl Wait {
         }
         table.last_key += 1;
         let key = *self.key.insert(table.last_key);
+        // The key is new, so this returns `None`.
         table.wakers.insert(key, cx.waker().clone())
     }
 }
@@ -62,6 +63,7 @@ impl Wait {
 impl Drop for Wait {
     fn drop(&mut self) {
         let waker = self.key.and_then(|key| self.wakers.lock().wakers.remove(&key));
+        // Outside the lock, because dropping a waker may drop a task.
         drop(waker);
     }
 }

@@ -12,7 +12,7 @@ use crate::{acl::DefaultAcl, client::Client, path::CONFIG_NODE, request::Op};
 const TRANSACTION_BYTES: usize = 512 << 10;
 
 /// The maximum average size. A server keeps its last 500 transactions in memory
-/// (`commitLogCount`), several times over.
+/// (`commitLogCount`), and each takes several times its size there.
 const AVERAGE_BYTES: usize = 64 << 10;
 
 /// Room for the ids of a session that the client cannot know, such as the subject of its
@@ -25,6 +25,7 @@ pub(crate) struct WriteBudget {
     /// How many bytes one transaction may take.
     pub(crate) limit: usize,
     default_acl: Option<Arc<DefaultAcl>>,
+    /// The size of the session's identities, to which the server expands an `auth` ACL entry.
     auth_bytes: usize,
 }
 
@@ -48,19 +49,22 @@ impl WriteBudget {
     /// until the average size is down to [`AVERAGE_BYTES`], or to the size that unbatched writes
     /// would have.
     ///
-    /// Spacers check the one node that every user may read, because an audit log lists each
-    /// failure. A server without that node logs the failed check as a transaction too.
+    /// A spacer is a `check` of `/zookeeper/config`. Every user may read that node, so the check
+    /// causes no failure entry in the audit log. A server without that node logs the failed check
+    /// as a transaction too.
     ///
-    /// Smaller transactions would each cost a round trip, because a second one in flight overtakes
-    /// the first if that has to be sent again.
+    /// Sending smaller transactions instead would cost a round trip each. They cannot be pipelined:
+    /// if one has to be resent, the next would overtake it.
     pub(crate) fn settle(&self, ops: &[Op<'_>], transactions: usize) {
         let bytes: usize = ops.iter().map(|op| self.size(op)).sum();
         let spacers = self.client.with_write_credit(|credit| {
             // `credit` is the allowance that earlier transactions have left unused.
             let allowed = *credit as usize + transactions * AVERAGE_BYTES;
             let excess = bytes.saturating_sub(allowed);
+            // Never send more transactions in total than one for each operation.
             let max_spacers = ops.len() - transactions;
             let spacers = excess.div_ceil(AVERAGE_BYTES).min(max_spacers);
+            // Save the unused allowance, up to the size of one full transaction.
             *credit = (allowed + spacers * AVERAGE_BYTES).saturating_sub(bytes).min(TRANSACTION_BYTES) as u32;
             spacers
         });

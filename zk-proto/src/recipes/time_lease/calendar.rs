@@ -17,8 +17,7 @@ const DAYS_OF_ERA: u64 = 146_097;
 /// The last second of the year 9999.
 const LAST: u64 = 253_402_300_799;
 
-/// Returns the time `duration` after `now` in whole seconds, at most the last one that can be
-/// written.
+/// Returns the time `duration` after `now` in whole seconds, capped at the end of the year 9999.
 pub(super) fn end(now: SystemTime, duration: Duration) -> SystemTime {
     let since = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     SystemTime::UNIX_EPOCH + Duration::from_secs(since.saturating_add(duration).as_secs().min(LAST))
@@ -37,6 +36,7 @@ pub(super) fn write(time: SystemTime) -> String {
 /// Parses a time from 1970 to 9999.
 pub(super) fn read(text: &str) -> Option<SystemTime> {
     let bytes = text.as_bytes();
+    // The form is `YYYY-MM-DDThh:mm:ss`.
     let is_in_form = bytes.len() == 19
         && bytes.iter().enumerate().all(|(index, byte)| match index {
             4 | 7 => *byte == b'-',
@@ -66,13 +66,17 @@ fn date(days: u64) -> (u64, u64, u64) {
     let days = days + DAYS_TO_1970;
     let era = days / DAYS_OF_ERA;
     let day_of_era = days % DAYS_OF_ERA;
-    // Leave out the leap days: one in 4 years, none in 100, but one in 400.
+    // Leave out the leap days: one in 4 years, none in 100, but one in 400. The divisors are the
+    // days in 4 years (without the leap day), in 100 years, and in 400 years (without the last
+    // day).
     let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    // From March on, the month lengths repeat every 5 months, which have 153 days.
-    let from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * from_march + 2) / 5 + 1;
-    let month = if from_march < 10 { from_march + 3 } else { from_march - 9 };
+    // From March on, the month lengths repeat every 5 months, which have 153 days. Adding 2 makes
+    // the division round to the lengths 31, 30, 31, 30, 31.
+    let month_from_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
+    // 0 is March. 10 and 11 are January and February of the next calendar year.
+    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
     let year = year_of_era + era * 400 + u64::from(month <= 2);
     (year, month, day)
 }
@@ -82,10 +86,12 @@ fn days(year: u64, month: u64, day: u64) -> Option<u64> {
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) {
         return None;
     }
+    // The inverse of `date`, which explains the numbers.
     let year_from_march = year - u64::from(month <= 2);
     let era = year_from_march / 400;
     let year_of_era = year_from_march % 400;
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
+    let month_from_march = (month + 9) % 12;
+    let day_of_year = (153 * month_from_march + 2) / 5 + day - 1;
     let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
     let days = (era * DAYS_OF_ERA + day_of_era).checked_sub(DAYS_TO_1970)?;
     // The 30th of February would become a day in March.
@@ -123,6 +129,7 @@ mod tests {
     #[test]
     fn every_day_of_four_centuries_is_written_as_by_jiff_and_read_back() {
         for day in 0..DAYS_OF_ERA {
+            // `day % DAY` varies the time of day too.
             let time = at(day * DAY + day % DAY);
             let expected = jiff::Timestamp::from_second(i64::try_from(day * DAY + day % DAY).unwrap()).unwrap();
             let text = write(time);

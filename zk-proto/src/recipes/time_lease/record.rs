@@ -22,6 +22,7 @@ pub(super) enum Read {
 }
 
 impl Record {
+    /// Formats the record as JSON, and escapes everything but printable ASCII.
     pub(super) fn write(&self) -> String {
         let mut holder = String::new();
         for char in self.holder.chars() {
@@ -42,6 +43,7 @@ impl Record {
     pub(super) fn read(data: &[u8]) -> Read {
         let fields = std::str::from_utf8(data).ok().and_then(|text| parse_object(text.trim()));
         let Some(fields) = fields else { return Read::Unreadable };
+        // If a key occurs twice, the last value wins.
         let field = |name: &str| fields.iter().rev().find(|(key, _)| key == name).map(|(_, value)| value);
         match (field("version"), field("holder"), field("end")) {
             (Some(Value::Number(version)), ..) if version != "1" => Read::OtherVersion,
@@ -81,6 +83,7 @@ fn parse_object(text: &str) -> Option<Vec<(String, Value)>> {
         rest = match after.trim_start() {
             "" => "",
             after => match after.strip_prefix(',')?.trim_start() {
+                // JSON allows no trailing comma.
                 "" => return None,
                 next => next,
             },
@@ -91,6 +94,7 @@ fn parse_object(text: &str) -> Option<Vec<(String, Value)>> {
 
 /// Parses a string in quotes, and returns the rest of the text.
 fn parse_string(text: &str) -> Option<(String, &str)> {
+    // Collect UTF-16 code units, because two `\u` escapes can form one character.
     let mut units = Vec::new();
     let mut rest = text.strip_prefix('"')?.chars();
     loop {
@@ -138,6 +142,7 @@ mod tests {
         for holder in ["", "host-7", "quote \" and \\", "é 😀\n\u{7F}"] {
             assert_eq!(Record::read(record(holder).write().as_bytes()), Read::Record(record(holder)));
         }
+        // One escape for `é`, and a surrogate pair for the emoji.
         assert_eq!(record("é😀").write().matches("\\u").count(), 3, "only ASCII, as Python does");
     }
 

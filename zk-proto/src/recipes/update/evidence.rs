@@ -12,7 +12,7 @@
 //! | been deleted or replaced | unknown |
 //!
 //! Here, `NotApplied` only means "not so far". [`lost_write`](crate::recipes::support::lost_write)
-//! decides whether the write can still land late.
+//! decides whether a stalled server can still deliver the write.
 
 use crate::{
     Zxid,
@@ -154,6 +154,7 @@ mod tests {
         let now = CurrentState { node, parent: Some(parent) };
         let shared = verdict(before, wrote, Content::Shared, now);
         let unique = verdict(before, wrote, Content::Unique, now);
+        // Shared content may only weaken `Applied` to `Unknown`.
         assert!(
             shared == unique || (shared, unique) == (Verdict::Unknown, Verdict::Applied(())),
             "{before:?}, {now:?}"
@@ -170,6 +171,7 @@ mod tests {
         assert_eq!(set(Some((7, 5, b"theirs"))), Verdict::Unknown, "one of two writes may be ours");
         assert_eq!(set(Some((8, 3, b"old"))), Verdict::Unknown, "it was deleted and created again");
         assert_eq!(set(None), Verdict::Unknown);
+        // The version wraps around.
         let last = PriorState::Present { created: Zxid(7), version: i32::MAX };
         assert_eq!(judge(last, Some(b"ours"), Some((7, i32::MIN, b"ours")), PARENT), Verdict::Applied(()));
     }

@@ -35,11 +35,12 @@ pub(super) fn create<'a>(marker: &'a OwnNode, acl: Option<&'a [Acl]>) -> Op<'a> 
     Op::Create(Create2 { mode: CreateMode::Ephemeral, acl, ..Create2::new(marker.path(), b"") })
 }
 
-/// Makes a lost transaction fail if it lands late, by creating its marker first. The marker then
-/// stays until the transaction can no longer land.
+/// Creates the marker of a lost transaction, so that the transaction fails if it *lands late*: if a
+/// stalled server still delivers it. The marker then stays until the transaction can no longer
+/// land.
 ///
-/// This marker has data, and the marker of the transaction has none. So if the marker already
-/// exists, its data shows whether the transaction has landed.
+/// This function gives the marker data, whereas the transaction creates it empty. So if the marker
+/// already exists, its data shows whether the transaction has landed.
 ///
 /// # Errors
 ///

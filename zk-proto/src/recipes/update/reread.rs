@@ -13,7 +13,7 @@ use crate::{
 /// given `Stat`. `None` stands for a missing node.
 ///
 /// Reads all nodes twice. A node that shows the same zxid both times has not changed in
-/// between, so all were as read between the two passes.
+/// between, so at the moment between the two passes, all nodes were in the expected state.
 pub(super) async fn is_unchanged(client: &Client, nodes: &[(&str, Option<Stat>)]) -> Result<bool, Error> {
     let session = session(client).await?;
     let first = latest(client.sync("/").in_session(session), read_all(client, session, nodes)).await?;
@@ -45,8 +45,9 @@ async fn read_all(
     Ok(Some(changes))
 }
 
-/// Returns the `pzxid` of a missing node's nearest existing ancestor. `None` when
-/// the missing node, or one between the two, was created meanwhile.
+/// Returns the `pzxid` of a missing node's nearest existing ancestor. That zxid changes even if the
+/// node is created and deleted again. Returns `None` when the missing node, or one between the two,
+/// was created meanwhile.
 async fn ancestor_pzxid(client: &Client, session: SessionId, path: &str) -> Result<Option<Zxid>, Error> {
     let mut missing = path;
     while let Some(parent) = path::parent(missing) {

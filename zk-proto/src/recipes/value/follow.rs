@@ -22,6 +22,7 @@ use crate::{
 #[derive(Debug)]
 pub(in crate::recipes) struct Published<T> {
     pub(in crate::recipes) observed: SharedView<T>,
+    /// Whether the first read has completed.
     pub(in crate::recipes) is_initialized: bool,
     /// Why the latest read of the node has failed.
     pub(in crate::recipes) read_error: Option<Error>,
@@ -45,7 +46,8 @@ impl<T> Observable<Published<T>> {
         self.with(|published| published.observed.clone())
     }
 
-    /// Waits until the node was read, or the client may not or cannot read it.
+    /// Waits until the node was read, and returns the view. Fails if the first read gets `NoAuth`
+    /// or `ReplyTooLarge`. Through `demand`, it can ask the task to retry first.
     pub(in crate::recipes) async fn ready(&self, client: &Client, demand: &Demand) -> Result<SharedView<T>, Error> {
         let found = demand.result(client, self, |published| match &published.read_error {
             _ if published.is_initialized => Some(Ok(published.observed.clone())),
@@ -89,7 +91,7 @@ pub(super) async fn follow<C: ValueCodec>(
     }
 }
 
-/// Publishes a view of the cache.
+/// Decodes the cached node, and publishes the result. Calls `on_rejected` if the codec fails.
 fn publish<C: ValueCodec>(
     view: &NodeView,
     codec: &C,
@@ -99,7 +101,7 @@ fn publish<C: ValueCodec>(
     let known = published.view();
     let revision = view.revision();
     let is_known = revision == known.revision;
-    // The codec runs outside the lock, and not at all when only the connection was lost or made.
+    // The codec runs outside the lock, and only if the node has changed.
     let read = match view.data() {
         Some(data) if !is_known => Some(codec.read(data).inspect_err(|_| on_rejected())),
         Some(_) | None => None,
@@ -114,10 +116,12 @@ fn publish<C: ValueCodec>(
             Some(Err(why)) => {
                 observed.rejected = Some(why);
             }
+            // The node does not exist.
             None if revision.is_none() => {
                 observed.value = None;
                 observed.rejected = None;
             }
+            // The node is unchanged.
             None => {}
         }
         observed.revision = revision;

@@ -70,7 +70,8 @@ impl<C: ValueCodec> ValueCodec for Gzip<C> {
             return Err(CodecError::new("the data is not gzip"));
         }
         let mut unpacked = Vec::new();
-        // Like Java, accept several concatenated gzip members.
+        // Like Java, accept several concatenated gzip members. Read one byte more than the limit,
+        // so that `check_size` notices an excess.
         let mut decoder = MultiGzDecoder::new(&data[..]).take((self.max_unpacked_bytes as u64).saturating_add(1));
         decoder
             .read_to_end(&mut unpacked)

@@ -19,8 +19,8 @@ use crate::{
 ///
 /// It writes UTF-8, and reads UTF-8 and UTF-16, with or without a byte-order mark.
 ///
-/// In a release, each field of the value is a separate setting. JSON has no infinity and no NaN:
-/// they are written as `null`, which readers reject.
+/// With `ConfigReleases`, each field of the value is a separate setting. JSON has no infinity and
+/// no NaN: they are written as `null`, which readers reject.
 ///
 /// ```
 /// use serde::{Deserialize, Serialize};
@@ -138,10 +138,13 @@ fn utf_8(data: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
 
 /// Returns an error that says what is wrong and where, but leaves out the invalid value, which may
 /// be a password.
+///
+/// For example, `invalid type: string "secret", expected u32` becomes
+/// `invalid type: string, expected u32`.
 fn redacted_error(error: Error) -> CodecError {
     let text = error.to_string();
-    let found = ["invalid type: ", "invalid value: "].iter().find(|begin| text.starts_with(**begin));
-    match (found, text.rfind(", expected ")) {
+    let prefix = ["invalid type: ", "invalid value: "].iter().find(|begin| text.starts_with(**begin));
+    match (prefix, text.rfind(", expected ")) {
         (Some(begin), Some(end)) => {
             let found = &text[begin.len()..end];
             let kind = found.split(['`', '"']).next().unwrap_or_default().trim_end();
@@ -186,6 +189,7 @@ mod tests {
             Settings::from([("password".into(), "\"4711\"".into()), ("user".into(), "\"bob\"".into())])
         );
         assert_eq!(ReleaseCodec::read(&codec, &settings), Ok(login()));
+        // A number has no fields.
         assert!(ReleaseCodec::try_write(&Json::new(), &7).is_err());
     }
 
@@ -200,6 +204,7 @@ mod tests {
             let error = ValueCodec::read(&Json::<Login>::new(), &data.into()).unwrap_err().to_string();
             assert!(error.contains(expected) && !error.contains("4711"), "{error}");
         }
+        // A JSON key cannot be a list.
         let keys = BTreeMap::from([(vec![1], 2)]);
         assert!(ValueCodec::try_write(&Json::new(), &keys).is_err());
     }

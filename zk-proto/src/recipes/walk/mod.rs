@@ -83,6 +83,7 @@ use crate::{
 pub struct TreeWalk<N = NodeData> {
     window: Window,
     replies: Replies,
+    /// Converts the parts that were read into the caller's node type.
     finish: fn(Contents) -> N,
 }
 
@@ -187,6 +188,7 @@ impl<N> Stream for TreeWalk<N> {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let Self { window, replies, finish } = &mut *self;
         loop {
+            // Keep reading ahead, even while complete nodes are waiting to be returned.
             if window.is_due() {
                 window.request_ahead(replies);
             }
@@ -199,6 +201,7 @@ impl<N> Stream for TreeWalk<N> {
                 replies.clear();
                 return Poll::Ready(None);
             }
+            // The next node is not complete yet. `take` returns how many replies it has processed.
             match replies.take(cx) {
                 Ok(0) => {}
                 Ok(_) => continue,
@@ -208,6 +211,7 @@ impl<N> Stream for TreeWalk<N> {
                     return Poll::Ready(Some(Err(error)));
                 }
             }
+            // If this sends new requests, loop again to poll them.
             if window.request_ahead(replies) == 0 {
                 return Poll::Pending;
             }

@@ -60,7 +60,8 @@ impl Window {
         self.queue.clear();
     }
 
-    /// Returns whether to request more nodes, even if the next one has arrived.
+    /// Returns whether it is time to read ahead again: the caller has consumed a quarter of the
+    /// maximum read-ahead since the last time.
     pub(super) fn is_due(&self) -> bool {
         self.yielded >= MAX_NODES_AHEAD / 4
     }
@@ -74,7 +75,9 @@ impl Window {
             if !entry.is_complete() {
                 return None;
             }
-            if let Some(children) = self.children_of(key, replies) {
+            if let Some(children) = self.take_children(key, replies) {
+                // The children go in front of the node or take its place. In the first case, they
+                // have to be read before anything can be returned.
                 if self.children_first {
                     self.queue.push_front(children);
                     return None;
@@ -96,21 +99,28 @@ impl Window {
     /// Requests nodes at the front of the queue that were not requested yet, and returns how many.
     pub(super) fn request_ahead(&mut self, replies: &mut Replies) -> usize {
         self.yielded = 0;
+        // Scan the queue from its head. `front` collects the requested nodes, and is put back at
+        // the end.
         let mut front = Vec::new();
         let mut requested = 0;
         let room = replies.room();
         while front.len() < MAX_NODES_AHEAD {
             match self.queue.pop_front() {
                 Some(Item::Node(key)) => {
-                    let children = self.children_of(key, replies);
+                    // If the node's child list has arrived, scan the children next. With
+                    // `children_first`, the node itself goes back behind them.
+                    let children = self.take_children(key, replies);
                     if self.children_first && children.is_some() {
                         self.queue.push_front(Item::Node(key));
                     } else {
                         front.push(Item::Node(key));
                     }
-                    children.into_iter().for_each(|children| self.queue.push_front(children));
+                    if let Some(children) = children {
+                        self.queue.push_front(children);
+                    }
                 }
                 Some(Item::Siblings { mut paths, depth }) => {
+                    // Always request the very next node, or the walk would stall.
                     let has_room = front.is_empty() || (requested < room && replies.bytes() < MAX_BYTES_AHEAD);
                     let next = if has_room { paths.next() } else { None };
                     let is_last = paths.len() == 0;
@@ -129,8 +139,9 @@ impl Window {
         requested
     }
 
-    /// Takes the children of a node that was read, if it has any.
-    fn children_of(&mut self, key: Key, replies: &mut Replies) -> Option<Item> {
+    /// Takes a node's child list, sorted and filtered. Returns `None` if it has not arrived, was
+    /// already taken, or is empty.
+    fn take_children(&mut self, key: Key, replies: &mut Replies) -> Option<Item> {
         let entry = replies.entry(key);
         let children = entry.children.take()?;
         let mut paths: Vec<String> = children.iter().map(|name| child(&entry.path, name)).collect();

@@ -87,7 +87,7 @@ fn directive(text: &[u8]) -> Result<(Directive, &[u8]), Malformed> {
     Ok(((name.to_vec(), value), rest))
 }
 
-/// Reads up to the closing quote.
+/// Reads up to the closing quote. Returns the unescaped value, and the text after the quote.
 fn unquote(text: &[u8]) -> Result<(Vec<u8>, &[u8]), Malformed> {
     let mut value = Vec::new();
     let mut bytes = text.iter().enumerate();
@@ -101,6 +101,7 @@ fn unquote(text: &[u8]) -> Result<(Vec<u8>, &[u8]), Malformed> {
     Err(Malformed)
 }
 
+/// Returns whether the byte is allowed in a name or an unquoted value.
 fn is_token(byte: u8) -> bool {
     byte.is_ascii_graphic() && !b"()<>@,;:\\\"/[]?={}".contains(&byte)
 }

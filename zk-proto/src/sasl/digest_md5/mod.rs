@@ -16,10 +16,10 @@
 //! proof. The connection then has the id `sasl:bob`, to which
 //! [`Acl::sasl`](crate::record::Acl::sasl) grants permissions.
 //!
-//! ZooKeeper offers one realm, `zk-sasl-md5`, and expects the same as the host's name, instead of
-//! the real one. The quality of protection is `auth`: later messages are neither signed nor
-//! encrypted, and MD5 is weak. Use it with TLS. Servers after 3.9.5 refuse it unless they have
-//! the system property `zookeeper.fips-mode=false` (ZOOKEEPER-5043).
+//! ZooKeeper offers one realm, `zk-sasl-md5`, and also expects that string in place of its real
+//! host name. The quality of protection is `auth`: later messages are neither signed nor encrypted,
+//! and MD5 is weak. Use it with TLS. Servers after 3.9.5 refuse it unless they have the system
+//! property `zookeeper.fips-mode=false` (ZOOKEEPER-5043).
 
 mod directives;
 mod proof;
@@ -94,7 +94,7 @@ impl Factory for DigestMd5 {
     }
 }
 
-/// One exchange.
+/// One login on one connection.
 struct Exchange {
     login: DigestMd5,
     nonce: [u8; 16],
@@ -168,6 +168,7 @@ impl Exchange {
             nonce_count: NONCE_COUNT,
             uri: uri.as_bytes(),
         };
+        // Room for a typical response.
         let mut response = Vec::with_capacity(320);
         if challenge.is_utf8 {
             response.extend_from_slice(b"charset=utf-8,");
@@ -189,12 +190,13 @@ impl Exchange {
 
 const NOT_LATIN: &str = "user or password is outside of Latin-1, and the server does not do UTF-8";
 
-/// Encodes text for the wire.
+/// Encodes text for the wire: as UTF-8 if the server has offered that, and otherwise as Latin-1.
 fn encode_wire(text: &str, is_utf8: bool) -> Result<Vec<u8>, Cow<'static, str>> {
     if is_utf8 { Ok(text.into()) } else { encode(text, false).ok_or_else(|| NOT_LATIN.into()) }
 }
 
-/// Converts text from the wire to the encoding that is hashed.
+/// Converts text from the wire to the encoding that is hashed. RFC 2831 hashes text as Latin-1
+/// whenever that is possible, even if it is sent as UTF-8.
 fn recode(text: &[u8], is_utf8: bool) -> Vec<u8> {
     match core::str::from_utf8(text) {
         Ok(text) if is_utf8 => encode(text, true).unwrap_or_else(|| text.into()),

@@ -36,6 +36,8 @@ impl Proof<'_> {
         self.proof(b":")
     }
 
+    /// Computes the RFC's `response-value`. `session` is its `H(A1)`, `purpose` its `H(A2)`, and
+    /// `role` the prefix of `A2`.
     fn proof(&self, role: &[u8]) -> [u8; 32] {
         let mut secret: [u8; 16] = hash(&[self.user, b":", self.realm, b":", self.password]);
         let session = hash(&[&secret, b":", self.nonce, b":", self.cnonce]);
@@ -69,7 +71,8 @@ pub fn hex(bytes: &[u8; 16]) -> [u8; 32] {
     digits
 }
 
-/// Encodes text for a hash: as Latin-1 if possible, otherwise as UTF-8 if the server does that.
+/// Encodes text for a hash: as Latin-1 if possible, otherwise as UTF-8 if the server supports it
+/// (`is_utf8`). Returns `None` if neither works.
 pub fn encode(text: &str, is_utf8: bool) -> Option<Vec<u8>> {
     // Reserve the full size first: growing would leave copies of a password in memory.
     let mut latin = Vec::with_capacity(text.len());

@@ -1,8 +1,12 @@
 //! Dialling: which server is next, how long the attempt may take, and how long to wait after it.
 //!
-//! [`timeout_fractions`](super::timeout_fractions) defines the terms *attempt*, *round*, *silent*
-//! and *favoured*, and has an example. [`timing`] computes the ordinary limits, which repeat in a
-//! cycle of four rounds. [`remainder`] shortens them while there is a session to save.
+//! An *attempt* is one try to connect, and a *round* is one attempt at each server. A server is
+//! *silent* if its last attempt got no answer at all.
+//!
+//! [`timing`] computes the *ordinary* time limits. They grow over a *cycle* of four rounds, and
+//! then start again. [`remainder`] shortens them while a reconnect can still save the session from
+//! expiring. After that, one *favoured* server in each round gets more time than the others.
+//! [`timeout_fractions`](super::timeout_fractions) has an example.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -16,14 +20,18 @@ use super::{
 };
 use crate::session::Session;
 
+/// The number of rounds after which the time limits of `timing::link_timeout` repeat.
+const ROUNDS_PER_CYCLE: usize = 4;
+
 impl<T, W: Clone> Session<T, W> {
+    /// Starts an attempt at the next server.
     pub(in crate::session) fn dial(&mut self) {
         if self.is_round_over(self.rotation.len()) {
             self.skip_short_rounds();
             self.round_began = self.now;
         }
-        // A status probe must end with the back-off, because simple loops have one transport at a
-        // time.
+        // Cancel a probe that has asked a server for its status during the back-off. It has its own
+        // connection, and simple IO loops support only one at a time.
         self.probe.take_if(|probe| probe.question == Question::IsServing);
         self.dials = self.dials.saturating_add(1);
         self.stats.dials += 1;
@@ -50,8 +58,9 @@ impl<T, W: Clone> Session<T, W> {
         let servers = self.rotation.len();
         let silent = self.rotation.silent_count();
         if has_run_out && silent == servers {
-            // The first server is favoured in the four rounds after each cycle.
-            let rounds = (self.dials as usize / servers).next_multiple_of(4 * servers) + timing::long_round(servers);
+            // Servers take turns at being favoured, one cycle each. Go to the first server's next
+            // cycle, and there to the first long round.
+            let rounds = (self.dials as usize / servers).next_multiple_of(ROUNDS_PER_CYCLE * servers) + timing::long_round(servers);
             self.dials = u32::try_from(rounds.saturating_mul(servers)).unwrap_or(self.dials);
         }
     }
@@ -65,6 +74,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns how long the attempt that is about to start may take.
     fn attempt_timeout(&self) -> Duration {
         let servers = self.rotation.len();
+        // `self.dials` already includes this attempt.
         let dials = self.dials.saturating_sub(1) as usize;
         let rounds = dials / servers.max(1);
         let position = dials % servers.max(1);
@@ -80,21 +90,24 @@ impl<T, W: Clone> Session<T, W> {
         if self.config.link_timeout.is_some() {
             return ordinary(rounds);
         }
-        // A server that was slow to report the expiry is as slow to begin the next session.
+        // Case 1: there is no session. Allow at least 1.5 times the last connect time: a server
+        // that was slow to report an expiry will be as slow to begin the next session.
         let Some(identity) = &self.identity else {
             return ordinary(rounds).max((self.liveness.connect_time() * 3 / 2).min(self.timeout()));
         };
+        // Case 2: the session must have expired by now, unless the ensemble was restarted.
         let Some(remainder) = self.remainder() else {
-            // Only one server of a round gets much time, another one in later rounds.
-            let is_favoured = rounds / 4 % servers.max(1) == position || (is_silent && silent == 1);
+            // The favoured server changes with each cycle. A lone silent server is always favoured.
+            let is_favoured = rounds / ROUNDS_PER_CYCLE % servers.max(1) == position || (is_silent && silent == 1);
             if is_favoured && is_silent && timing::is_longest_round(rounds) {
-                // As much as a new client gets, although a restarted ensemble may be missed.
+                // Allow as much time as a new client gets, at the risk of reaching a restarted
+                // ensemble too late to resume the session.
                 return timing::link_timeout(&self.config, self.config.session_timeout, servers, rounds);
             }
             return remainder::attempt_after_expiry(identity.timeout, servers, is_favoured).min(ordinary(rounds));
         };
-        // Later rounds give a slow server more time, but only if no other server waits for its
-        // turn.
+        // Case 3: the session can still be saved. Later rounds give a slow server more time, but
+        // only if no other server waits for its turn.
         let rounds = if servers == 1 { rounds } else { 0 };
         remainder.attempt(Candidate { is_silent, silent, servers }, self.liveness.connect_time()).min(ordinary(rounds))
     }
@@ -113,6 +126,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns how long to wait before the next dial, if a round consists of this many dials.
     pub(super) fn pause_among(&mut self, targets: usize) -> Duration {
         let mut ordinary = self.config.backoff.delay(self.dials, targets, &mut self.rng);
+        // Keep back-offs short, so that several attempts are possible within the close timeout.
         if self.closing.is_some() {
             ordinary = remainder::cap_with_jitter(ordinary, self.config.close_wait() / 8, &mut self.rng);
         }

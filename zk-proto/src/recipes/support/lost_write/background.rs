@@ -1,7 +1,11 @@
-//! Schedules the remedies that run in a background task.
+//! Schedules the background tasks that undo or prevent a late write.
 //!
-//! This file decides when they run. [`late_nodes`](crate::recipes::support::late_nodes) defines
-//! what they do. No caller waits for them, so they allow for the longest stall (40 s by default).
+//! A write *lands late* if a stalled server delivers it after the client has reconnected and found
+//! it not applied. It is *settled* once that can no longer happen.
+//!
+//! This file decides when the tasks run. [`late_nodes`](crate::recipes::support::late_nodes)
+//! defines what they do. No caller waits for them, so they allow for the longest stall (40 s by
+//! default).
 
 use core::time::Duration;
 

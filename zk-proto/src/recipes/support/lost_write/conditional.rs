@@ -53,8 +53,7 @@ impl ResendEffect {
 /// resend would not stop the late copy. Its result is then `Unknown`.
 ///
 /// # Errors
-///
-/// Those of the first copy.
+/// Those of `send` for the first copy. An error of a resend yields `Unknown`.
 pub(in crate::recipes) async fn write<T, S, C>(
     client: &Client,
     resend_effect: ResendEffect,
@@ -71,13 +70,14 @@ where
     let can_land_now = || write.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline);
     let mut transmission = Transmission::First;
     loop {
+        // Whether the write's conditions may still be true, so that a lost copy could succeed.
         let conditions_may_hold = match send(transmission).await {
             Ok(WriteAttempt::Unknown) => true,
             answered if transmission == Transmission::First => return answered,
             // The remaining arms handle the result of a resend.
             applied @ Ok(WriteAttempt::Applied(_)) => return applied,
             Ok(WriteAttempt::Retry) => continue,
-            // The lost copy may have caused this conflict, so the nodes have to decide.
+            // The lost copy may have caused this conflict, so `check` has to decide.
             Ok(WriteAttempt::Conflict) => false,
             Ok(WriteAttempt::TimedOut) | Err(_) => return Ok(WriteAttempt::Unknown),
         };

@@ -4,7 +4,8 @@
 //! write can also be lost through no fault of its own, and that must not use up its attempts.
 //!
 //! Only the session can tell the two apart. So each resend passes the count to the session, and if
-//! the resend is lost too, the session's choice of error says whether that loss counts.
+//! the resend is lost too, the session fails it with `Error::LostRepeatedly` if that loss counts,
+//! and with `Error::Lost` if it does not.
 
 use core::sync::atomic::{AtomicU8, Ordering::Relaxed};
 

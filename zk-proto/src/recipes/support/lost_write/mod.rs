@@ -23,7 +23,8 @@
 //! 4. A recovers, and delivers the abandoned handshake, which moves the session back to A. So the
 //!    leader accepts the old create, and `/a` appears.
 //!
-//! The session [detects](crate::session::late_writes) abandoned handshakes. Two terms follow:
+//! The session [detects](crate::session::late_writes) abandoned handshakes. This module uses two
+//! more terms:
 //!
 //! * A lost write is *suspect* if the client has abandoned a handshake after losing it. It stays
 //!   suspect for ever, because it may have landed after any earlier check.
@@ -34,7 +35,7 @@
 //!
 //! Send it through [`with_remedy`], together with a *remedy*: the code that makes a late write
 //! harmless. The remedy gets a [`LateWriteTracker`]. It knows whether the write is suspect.
-//! The remedy calls the method that fits:
+//! The remedy calls one of its methods:
 //!
 //! | method | for | what it does about a suspect write | cost |
 //! |---|---|---|---|
@@ -56,7 +57,7 @@
 //! calls, store the result of [`LateWriteTracker::begin`] instead, for example in a guard.
 //!
 //! Only this module asks the session about late writes. It deletes no nodes in the background:
-//! [`cleanup`](super::cleanup) and [`late_nodes`](super::late_nodes) do, and the latter defines
+//! [`cleanup`](super::cleanup) and [`late_nodes`](super::late_nodes) do, and `late_nodes` defines
 //! `LateWriteTracker::sweep`.
 
 mod background;

@@ -1,5 +1,8 @@
 //! Resends a lost write that can succeed only once.
 //!
+//! A write whose reply was lost is *suspect* if a stalled server may still deliver it. If that
+//! happens, the write *lands late*.
+//!
 //! If both copies of a write create the same node, or delete the same node, the copy that arrives
 //! second fails. So a successful resend makes the late copy harmless, and the caller need not wait.
 //! [`conditional`](super::conditional) does the same for writes with expected versions.
@@ -87,6 +90,7 @@ impl LateWriteTracker {
                 Err(Error::Server(ErrorCode::NoNode)) => break,
                 // The node has changed, so the lost delete must fail too.
                 Err(Error::Server(ErrorCode::BadVersion)) => return Ok(Verdict::NotApplied),
+                // The server has refused the resend, but the lost delete may still succeed.
                 Err(error) if error.code().is_some() && self.is_suspect(client) => break,
                 Err(error) if error.code().is_some() => return Err(error),
                 // The resend got no reply either.
@@ -105,7 +109,8 @@ impl LateWriteTracker {
 /// * `find` searches for the node, after a `sync`.
 ///
 /// A lost attempt can still land late. If that would create a second node, as a sequential create
-/// does, the caller has to [sweep](LateWriteTracker::sweep).
+/// does, the caller has to [sweep](LateWriteTracker::sweep), which deletes that node when it
+/// appears.
 ///
 /// # Errors
 ///

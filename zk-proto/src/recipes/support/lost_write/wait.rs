@@ -1,8 +1,10 @@
 //! Waits until a stalled server can no longer deliver a write.
 //!
-//! This is the last resort, for a write that no resend can make fail. A delete is an example: no
-//! condition distinguishes a node from a later node with the same name, so a late delete would
-//! remove that later node. The client therefore keeps the first node until the wait is over.
+//! A write that is delivered after the client has reconnected *lands late*. Usually the client
+//! resends the write, so that the late copy fails. Waiting is the last resort, where that does not
+//! work. A delete is an example: no condition distinguishes a node from a later node with the same
+//! name, so a late delete would remove that later node. The client therefore keeps the first node
+//! until the wait is over.
 //!
 //! The wait ends [`late_write_wait`](crate::Config::late_write_wait) after the connection was lost.
 
@@ -21,6 +23,7 @@ impl LateWriteTracker {
     /// Returns whether it has waited. If so, what the caller read before may be out of date.
     pub(crate) async fn wait(self, client: &Client) -> bool {
         let Some(stall) = client.stall_since(self.0) else { return false };
+        // `usual_end` is `late_write_wait` after the connection was lost.
         let left = stall.usual_end.saturating_since(client.driver_time());
         if left.is_zero() {
             return false;
@@ -55,7 +58,7 @@ impl LateWriteTracker {
 /// delays the next call, and not the call whose write was lost.
 #[derive(Debug, Default)]
 pub(crate) struct WriteSequence {
-    /// The latest write, unless it has succeeded and is not [suspect](super).
+    /// The latest write. `None` if it has succeeded, and no copy of it can land late.
     previous: Mutex<Option<LateWriteTracker>>,
 }
 

@@ -44,7 +44,7 @@ impl<'a> RetryLoop<'a> {
     pub(crate) async fn begin(client: &'a Client, mut policy: RetryPolicy) -> Result<Self, Error> {
         policy.deadline = policy.deadline.or(client.request_timeout());
         if policy.deadline.is_some() {
-            // Have the driver read its clock: in an idle client, the last time may be old.
+            // Have the driver read its clock: in an idle client, `driver_time` may be out of date.
             client.sleep(Duration::ZERO).await?;
         }
         Ok(Self { client, policy, begun: client.driver_time(), failures: 0 })
@@ -59,7 +59,7 @@ impl<'a> RetryLoop<'a> {
         self.client.driver_time().saturating_since(self.begun)
     }
 
-    /// Returns how long a request may still take.
+    /// Returns the time that is left, or `None` if there is no time limit.
     pub(crate) fn limit(&self) -> Option<Duration> {
         self.policy.deadline.map(|limit| limit.saturating_sub(self.spent()))
     }
@@ -96,7 +96,8 @@ impl<'a> RetryLoop<'a> {
                 Err(error) => error,
                 done => return done,
             };
-            // If there will be no other session, this fails.
+            // `recover` waits until a retry makes sense. It fails if the error is permanent, or if
+            // the client has ended.
             if self.in_time(recover(self.client, error)).await?.is_none() {
                 return Ok(None);
             }
@@ -118,7 +119,7 @@ impl<'a> RetryLoop<'a> {
     }
 
     /// Waits for the next session, after an attempt's session has ended before anything was
-    /// applied. Returns the result of that attempt.
+    /// applied. Returns `Retry`, or `TimedOut` if the time limit passes first.
     ///
     /// # Errors
     ///
@@ -128,7 +129,8 @@ impl<'a> RetryLoop<'a> {
         Ok(if connected.is_some() { WriteAttempt::Retry } else { WriteAttempt::TimedOut })
     }
 
-    /// Backs off after the server has throttled an attempt. Returns the result of that attempt.
+    /// Backs off after the server has throttled an attempt. Returns `Retry`, or `TimedOut` if the
+    /// time limit passes first.
     ///
     /// # Errors
     ///

@@ -79,8 +79,8 @@ impl Demand {
         Arc::new(Self { retries: Mutex::new(retries), waiters: Arc::default() })
     }
 
-    /// Waits until `extract` finds a result in the task's status, and returns that result. For
-    /// callers.
+    /// Waits until `extract` finds a result in the task's status, and returns that result. This is
+    /// the caller's side.
     ///
     /// An error that was stored before this call is returned only after a retry or a delay.
     pub(crate) async fn result<S, T>(
@@ -96,7 +96,8 @@ impl Demand {
                     // `None` means that the task has ended, and the error was not cleared.
                     cleared.ok_or_else(|| client_ended_error(client))?;
                 },
-                // Boxed, so that a call that finds no error does not carry this state.
+                // Boxed, to keep the future of `result` small. Only a call that finds an error
+                // allocates.
                 () = Box::pin(self.retry_or_delay(client, error)) => {},
             }
         }
@@ -124,8 +125,8 @@ impl Demand {
         _ = client.timeout(RETRY_TIMEOUT, new_retry_failed).await;
     }
 
-    /// Waits until a caller requests a retry, or the client gets new credentials. For the task,
-    /// which must then read again. Cancel safe.
+    /// Waits until a caller requests a retry, or the client gets new credentials. The task calls
+    /// this, and must then read again. Cancel safe.
     pub(crate) async fn next_attempt(&self, client: &Client) {
         let known_auth_count = self.lock().auth_count;
         first! {

@@ -13,8 +13,8 @@ use core::time::Duration;
 /// When to retry an operation that failed because another client has written first: how often,
 /// after which pauses, and for how long in total.
 ///
-/// It is a pure rule: the same arguments give the same [`pause`](Self::pause), and time and
-/// randomness are arguments. Create it by [`never`](Self::never), [`fixed`](Self::fixed) or
+/// A policy has no state: [`pause`](Self::pause) takes the time and a random number as arguments.
+/// Create one with [`never`](Self::never), [`fixed`](Self::fixed) or
 /// [`exponential`](Self::exponential). The last two retry for ever, unless they get a number of
 /// [`attempts`](Self::attempts) or a [`deadline`](Self::deadline). The default deadline is the
 /// client's [`request_timeout`](crate::client::Builder::request_timeout).
@@ -66,9 +66,9 @@ impl RetryPolicy {
         Self { pauses: Pauses::Fixed(pause), attempts: None, deadline: None }
     }
 
-    /// Makes the second attempt without a pause. Before the third, pauses for a random part of
-    /// `base`, and then of twice, four times, eight times as much, up to `cap`. So competing
-    /// clients drift apart.
+    /// Makes the second attempt without a pause. Later pauses are random, so that competing clients
+    /// drift apart. Their maximum is `base` before the third attempt, and then doubles each time,
+    /// up to `cap`.
     pub const fn exponential(base: Duration, cap: Duration) -> Self {
         Self { pauses: Pauses::Exponential { base, cap }, attempts: None, deadline: None }
     }
@@ -93,6 +93,7 @@ impl RetryPolicy {
         }
         let pause = match self.pauses {
             Pauses::Fixed(pause) => pause,
+            // No pause after the first failure, and `base` without doubling after the second.
             Pauses::Exponential { base, cap } => match failures.checked_sub(2) {
                 None => Duration::ZERO,
                 Some(doublings) => part(doubled(base, doublings).min(cap), random),
@@ -107,7 +108,7 @@ fn doubled(base: Duration, doublings: u32) -> Duration {
     2_u32.checked_pow(doublings).map_or(Duration::MAX, |factor| base.saturating_mul(factor))
 }
 
-/// Returns a random part of a duration, from zero to nearly all of it.
+/// Returns `whole * random / 2^64`: from zero to nearly all of `whole`.
 fn part(whole: Duration, random: u64) -> Duration {
     // 64 bits of nanoseconds are 584 years, which is long enough for any delay.
     let nanos = u64::try_from(whole.as_nanos()).unwrap_or(u64::MAX);
@@ -164,13 +165,12 @@ mod tests {
 
     #[test]
     fn no_pause_is_longer_than_the_cap_and_none_overflows() {
-        let policies =
-            [RetryPolicy::exponential(ms(3), ms(40)), RetryPolicy::exponential(Duration::MAX, Duration::MAX)];
-        for policy in policies {
+        for (base, cap) in [(ms(3), ms(40)), (Duration::MAX, Duration::MAX)] {
+            let policy = RetryPolicy::exponential(base, cap);
             for failures in 1..200 {
                 for random in [0, 1, ALL / 3, ALL] {
                     let pause = policy.pause(failures, ms(0), random).expect("the policy never gives up");
-                    assert!(policy.pauses != policies[0].pauses || pause <= ms(40), "{pause:?}");
+                    assert!(pause <= cap, "{pause:?}");
                 }
             }
         }

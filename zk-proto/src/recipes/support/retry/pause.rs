@@ -20,7 +20,8 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// For throttled requests, see [`after_throttling`], and workers that crowd a queue.
+    /// For throttled requests (see [`after_throttling`]), and for workers that compete for the
+    /// items of a queue.
     pub(crate) const THROTTLED: Self = Self::new(Duration::from_millis(20), Duration::from_secs(1));
     /// For the task of a guard, whose status is in doubt until a retry succeeds.
     pub(crate) const HOLDER: Self = Self::new(Duration::from_millis(20), Duration::from_secs(5));
@@ -60,11 +61,15 @@ impl Backoff {
 /// of a client share this back-off, because the same overload has throttled them.
 pub(crate) fn throttling_delay(client: &Client) -> Duration {
     let now = client.driver_time();
+    // The client stores only the `last` field of the shared back-off.
     let delay = client.with_overload(|last| {
         let mut backoff = Backoff { last: *last, ..Backoff::THROTTLED };
-        // Before any retry can have failed, it is still the same failure.
-        let running = last.filter(|(began, delay)| now < *began + *delay / 2);
-        let delay = running.map_or_else(|| backoff.count(now), |(_, delay)| delay);
+        // Even with jitter, no retry is sent in the first half of a delay. A request that is
+        // throttled in that time belongs to the same failure, so the delay does not double.
+        let delay = match *last {
+            Some((began, delay)) if now < began + delay / 2 => delay,
+            _ => backoff.count(now),
+        };
         *last = backoff.last;
         delay
     });
