@@ -1,6 +1,7 @@
 //! Looks up the ZooKeeper servers that DNS SRV records list.
 //!
-//! The adapters call this for `dns-srv://name` in a connect string.
+//! The client's runtime adapters, such as `zk-tokio`, call this for `dns-srv://name` in a connect
+//! string.
 
 use std::{fs, io, net::SocketAddr};
 
@@ -40,7 +41,8 @@ pub fn look_up(name: &str, name_server: Option<SocketAddr>) -> io::Result<Vec<Se
 fn look_up_with(name: &str, name_server: Option<SocketAddr>, resolv_conf: &str) -> io::Result<Vec<Server>> {
     let mut conf = ResolvConf::new();
     for line in resolv_conf.lines() {
-        // The parser stops at a line that it does not know. The C library skips it.
+        // The parser stops at an unknown line, whereas the C library skips it. So parse each line
+        // separately, and ignore errors.
         _ = conf.parse(&mut line.as_bytes());
     }
     if let Some(address) = name_server {
@@ -59,7 +61,7 @@ fn candidates(name: &str, options: &ResolvOptions) -> io::Result<Vec<Name<Vec<u8
         return Ok(vec![itself]);
     }
     let domains = options.search.as_slice().iter().filter(|domain| !domain.is_root());
-    // A name may be too long with a domain.
+    // Skip a search domain if appending it makes the name too long to parse.
     let mut names: Vec<_> = domains.filter_map(|domain| format!("{name}.{domain}").parse().ok()).collect();
     let position = if name.matches('.').count() >= options.ndots { 0 } else { names.len() };
     names.insert(position, itself);
@@ -67,6 +69,9 @@ fn candidates(name: &str, options: &ResolvOptions) -> io::Result<Vec<Name<Vec<u8
 }
 
 /// Returns the servers of the first name that has SRV records.
+///
+/// If no name has any, an error code from the name server is reported first. Without one, the
+/// result is an empty list if one of the names exists, and `NotFound` otherwise.
 async fn search(resolver: &StubResolver, names: &[Name<Vec<u8>>]) -> io::Result<Vec<Server>> {
     let mut exists = false;
     let mut refusal = None;
@@ -101,10 +106,10 @@ fn targets(answer: &Answer) -> io::Result<Vec<Server>> {
     Ok(targets)
 }
 
-/// Returns whether a list of servers accepts this target. One that it refuses, for port 0 or for
-/// its name, must not hide the others.
+/// Returns whether `Servers::new` accepts this target. It rejects a whole list for one entry with
+/// port 0 or an invalid name, so such targets are filtered out first.
 fn is_usable(target: &Server) -> bool {
-    // The root as target says that the service is not available.
+    // In an SRV record, the target `.` means that the service is not available.
     &*target.host != "." && Servers::new([target.clone()]).is_ok()
 }
 
@@ -118,7 +123,7 @@ mod support;
 mod tests {
     use super::{support::DnsServer, *};
 
-    /// As in a pod of Kubernetes.
+    /// The `resolv.conf` of a Kubernetes pod.
     const POD: &str = "search apps.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n";
 
     fn servers(server: &DnsServer, name: &str, resolv_conf: &str) -> io::Result<Vec<String>> {
@@ -155,6 +160,7 @@ mod tests {
         struct Case {
             name: &'static str,
             resolv_conf: &'static str,
+            /// The end of the error message. It is empty if only one name was tried.
             tried: &'static str,
         }
         for Case { name, resolv_conf, tried } in [

@@ -25,13 +25,14 @@ use crate::{
 /// ever.
 const MAX_ROUNDS: u32 = 16;
 
-/// The mechanism. Passes the server's tokens to a thread, and returns the thread's results.
+/// The GSSAPI `Mechanism`. Calls into the system's GSSAPI library may block, so each step runs on a
+/// helper thread: `step` only stores the server's token, and `deferred` starts the work.
 pub(crate) struct Exchange {
     /// The library's state of the exchange. The thread uses it during a step; there is only one
     /// step at a time.
     state: Arc<Mutex<ExchangeState>>,
     helper: Arc<Helper>,
-    /// The next token of the server.
+    /// The server's token, between the calls of `step` and `deferred`.
     token: Option<Bytes>,
 }
 
@@ -53,13 +54,15 @@ impl Mechanism for Exchange {
         let state = self.state.clone();
         let token = self.token.take();
         let outcome = self.helper.run(move || lock(&state).step(token.as_deref()));
-        let lost = || Step::Abort(SaslFailure("GSSAPI: cannot create a thread for the library's calls".to_owned()));
-        Some(Box::pin(async move { outcome.await.unwrap_or_else(lost) }))
+        let no_thread = || Step::Abort(SaslFailure("GSSAPI: cannot create a thread for the library's calls".to_owned()));
+        Some(Box::pin(async move { outcome.await.unwrap_or_else(no_thread) }))
     }
 
     fn retry_after_refusal(&mut self) -> bool {
-        // If a step is still running, the server has not refused its token.
+        // A running step holds the lock. Its token has not been sent yet, so the server cannot have
+        // refused it.
         let Ok(state) = self.state.try_lock() else { return false };
+        // `discard` returns whether another attempt would use new tickets.
         state.credentials.as_ref().is_some_and(|refused| state.login.discard(refused))
     }
 }
@@ -89,7 +92,7 @@ impl ExchangeState {
     fn step(&mut self, token: Option<&[u8]>) -> Step {
         self.rounds += 1;
         let stage = std::mem::replace(&mut self.stage, Stage::Done);
-        let gets_ticket = matches!((&stage, token), (Stage::Beginning, None));
+        let is_first_step = matches!((&stage, token), (Stage::Beginning, None));
         let outcome = match (stage, token) {
             (Stage::Beginning, None) => self.begin(),
             (Stage::Context(_), Some(_)) if self.rounds > MAX_ROUNDS => {
@@ -108,10 +111,13 @@ impl ExchangeState {
                 step
             }
             Err(failure) => {
+                // The first step obtains the ticket, so `diagnose` decides whether its failure is
+                // temporary. A later step is worth a retry only if the ticket expired meanwhile.
                 let has_just_expired = failure.is_context_expiry();
                 let (failure, should_retry) =
-                    if gets_ticket { self.login.tickets.diagnose(failure) } else { (failure, has_just_expired) };
+                    if is_first_step { self.login.tickets.diagnose(failure) } else { (failure, has_just_expired) };
                 let failure = SaslFailure(escaped(&format!("GSSAPI: {failure}{}", LoginDetails(&self.login))));
+                // After `Abort`, the client reconnects and tries again. `Fail` is final.
                 if should_retry { Step::Abort(failure) } else { Step::Fail(failure) }
             }
         }
@@ -130,15 +136,16 @@ fn advance(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), Failur
 }
 
 /// Returns a property of a context, or false if the library cannot tell. Fails if it has expired.
-fn inquire(property: Result<bool, Error>) -> Result<bool, Failure> {
+fn false_if_unknown(property: Result<bool, Error>) -> Result<bool, Failure> {
     match property.map_err(Failure::from_context_error) {
         Err(failure) if !failure.is_context_expiry() => Ok(false),
         outcome => outcome,
     }
 }
 
+/// Chooses the token to send and the next stage, after the library has produced `answer`.
 fn after_context_step(context: ClientCtx, answer: Option<Buf>) -> Result<(Step, Stage), Failure> {
-    let is_established = context.is_complete() && inquire(context.open())?;
+    let is_established = context.is_complete() && false_if_unknown(context.open())?;
     let answer = answer.map(|answer| Bytes::copy_from_slice(&answer));
     if !is_established {
         return match answer {
@@ -146,7 +153,7 @@ fn after_context_step(context: ClientCtx, answer: Option<Buf>) -> Result<(Step, 
             None => Err(Failure::Other("the library returned no token, but has not finished")),
         };
     }
-    let is_mutual = inquire(context.flags().map(|flags| flags.contains(CtxFlags::GSS_C_MUTUAL_FLAG)))?;
+    let is_mutual = false_if_unknown(context.flags().map(|flags| flags.contains(CtxFlags::GSS_C_MUTUAL_FLAG)))?;
     if !is_mutual {
         return Err(Failure::Other("the server did not prove its identity"));
     }
@@ -154,6 +161,8 @@ fn after_context_step(context: ClientCtx, answer: Option<Buf>) -> Result<(Step, 
     Ok((Step::Send(answer.unwrap_or_default()), Stage::Offer(context)))
 }
 
+/// Answers the server's offer of security layers. `unwrap` and `wrap` are GSSAPI's calls to verify
+/// and to sign a message.
 fn finish(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), Failure> {
     let offer = context.unwrap(token).map_err(|error| Failure::Library("the offer of security layers", error))?;
     let choice = choose_layer(&offer).map_err(Failure::Other)?;
@@ -213,6 +222,8 @@ mod tests {
 
     #[test]
     fn an_offer_without_a_layer_is_accepted() {
+        // An offer has four bytes: a bit mask of layers, and the maximum message size. It is
+        // accepted if the mask includes `NO_LAYER`.
         let table: [(&[u8], bool); 7] = [
             (&[1, 0, 0, 0], true),
             (&[7, 0, 255, 255], true),

@@ -23,7 +23,8 @@ pub(crate) enum Failure {
     UnreadableKeytab(PathBuf, io::Error),
     /// The keytab has no key for the principal.
     NoKey(PathBuf),
-    /// The library takes names only from the environment, which lacks these assignments.
+    /// The system's library reads the names of keytabs and caches only from environment variables.
+    /// These `NAME=value` assignments are missing.
     MissingVariables(Vec<String>),
 }
 
@@ -47,6 +48,7 @@ impl Failure {
         matches!(self, Self::Library(_, error) if REFUSED.contains(&(error.minor as i32)))
     }
 
+    /// Returns whether the client's tickets have expired.
     pub(crate) fn is_expiry(&self) -> bool {
         let Self::Library(_, error) = self else { return false };
         error.major.bits() == MajorFlags::GSS_S_CREDENTIALS_EXPIRED.bits() || error.minor as i32 == EXPIRED

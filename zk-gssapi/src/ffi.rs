@@ -1,5 +1,5 @@
-//! The calls of the system's library that `libgssapi` does not wrap. All `unsafe` code of the crate
-//! is here.
+//! The functions of the system's GSSAPI library that `libgssapi` does not wrap. All `unsafe` code
+//! of the crate is here.
 //!
 //! Heimdal 7 and Apple's GSS have no `gss_acquire_cred_from`, so a program that linked it would not
 //! build with them. This module looks it up at run time, and declares its types.
@@ -51,7 +51,8 @@ type AcquireCredFrom = unsafe extern "C" fn(
 /// `krb5_context`, `krb5_ccache` or `krb5_keytab` of `krb5.h`.
 type Handle = *mut c_void;
 
-/// The functions for keytabs and ticket caches by name.
+/// Function pointers, found at run time, for using a keytab or a ticket cache that the program
+/// names. The `krb5_*` functions return 0 on success.
 pub(crate) struct CredentialStore {
     acquire_cred_from: AcquireCredFrom,
     init_context: unsafe extern "C" fn(context: *mut Handle) -> i32,
@@ -72,8 +73,9 @@ impl CredentialStore {
     }
 
     fn find() -> Option<Self> {
-        // Searches only the linked library and its dependencies. A process may have loaded both MIT
-        // Kerberos and Heimdal, and neither can read the other's handles.
+        // Find the library that provides the linked `gss_import_name`, and search only that library
+        // and its dependencies. A process may have loaded both MIT Kerberos and Heimdal, and
+        // neither can read the other's handles.
         let mut info = MaybeUninit::<libc::Dl_info>::uninit();
         // SAFETY: `dladdr` only compares the address, and `info` is valid for writes.
         if unsafe { libc::dladdr(gss_import_name as *const c_void, info.as_mut_ptr()) } == 0 {
@@ -102,7 +104,7 @@ impl CredentialStore {
     }
 
     /// Returns the tickets in `cache`. If there are none, or they need renewal, the library first
-    /// gets new ones by the keytab, and stores them there.
+    /// gets new ones with the keytab, and stores them there.
     pub(crate) fn acquire(&self, principal: Option<&str>, keytab: Option<&CStr>, cache: &CStr) -> Result<Cred, Error> {
         let principal = principal.map(Principal::import).transpose()?;
         let entry = |key: &CStr, value: &CStr| KeyValue { key: key.as_ptr(), value: value.as_ptr() };

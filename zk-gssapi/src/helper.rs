@@ -16,7 +16,7 @@ type Job = Box<dyn FnOnce() + Send>;
 /// Runs jobs one after the other in a thread, which exists as long as there are jobs.
 #[derive(Default)]
 pub(crate) struct Helper {
-    work: Mutex<JobQueue>,
+    queue: Mutex<JobQueue>,
 }
 
 #[derive(Default)]
@@ -31,44 +31,49 @@ impl Helper {
     pub(crate) fn run<T: Send + 'static>(self: &Arc<Self>, job: impl FnOnce() -> T + Send + 'static) -> JobFuture<T> {
         let slot = Arc::new(Slot(Mutex::new(State::Pending(None))));
         let promise = Promise(slot.clone());
-        let mut work = lock(&self.work);
-        work.jobs.push_back(Box::new(move || {
+        let mut queue = lock(&self.queue);
+        queue.jobs.push_back(Box::new(move || {
             // The future holds the other reference, unless it was dropped.
             if Arc::strong_count(&promise.0) > 1 {
                 promise.fulfil(job());
             }
         }));
-        if !work.is_running {
+        if !queue.is_running {
             let helper = self.clone();
             let thread = thread::Builder::new().name("zk-gssapi".to_owned());
-            work.is_running = thread.spawn(move || helper.work()).is_ok();
+            queue.is_running = thread.spawn(move || helper.run_queued_jobs()).is_ok();
         }
-        if !work.is_running {
-            let jobs = mem::take(&mut work.jobs);
-            drop(work);
+        if !queue.is_running {
+            // The thread could not be spawned. Dropping the jobs completes their futures with
+            // `None`. That calls wakers, so release the lock first.
+            let jobs = mem::take(&mut queue.jobs);
+            drop(queue);
             drop(jobs);
         }
         JobFuture(slot)
     }
 
-    fn work(&self) {
+    /// The thread's main loop. Returns when the queue is empty.
+    fn run_queued_jobs(&self) {
         loop {
-            let mut work = lock(&self.work);
-            let Some(job) = work.jobs.pop_front() else {
-                work.is_running = false;
+            let mut queue = lock(&self.queue);
+            let Some(job) = queue.jobs.pop_front() else {
+                queue.is_running = false;
                 return;
             };
-            drop(work);
+            drop(queue);
             // After a panic, dropping the job's `Promise` completes the future.
             _ = catch_unwind(AssertUnwindSafe(job));
         }
     }
 }
 
+/// Passes a job's result from its `Promise` to its `JobFuture`.
 struct Slot<T>(Mutex<State<T>>);
 
 enum State<T> {
     Pending(Option<Waker>),
+    /// `None` if the job gave no result, or if the future has already returned it.
     Done(Option<T>),
 }
 
@@ -103,7 +108,9 @@ impl<T> Promise<T> {
             let waker = waker.take();
             *state = State::Done(result);
             drop(state);
-            waker.into_iter().for_each(Waker::wake);
+            if let Some(waker) = waker {
+                waker.wake();
+            }
         }
     }
 }
@@ -175,6 +182,7 @@ mod tests {
         sender.send(()).unwrap();
         assert_eq!(wait(first), Some(true));
         assert_eq!(wait(helper.run(|| ())), Some(()));
+        // The cancelled job was dropped without sending.
         assert!(signals.recv().is_err());
     }
 }

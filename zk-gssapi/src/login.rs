@@ -1,12 +1,14 @@
 //! The first step of a login, which gets the ticket for a server.
 //!
 //! Once tickets from a keytab have passed half of their lifetime, MIT Kerberos refreshes them
-//! whenever a program acquires credentials, and blocks while the KDCs are silent. It does
-//! not refresh the tickets of a handle that the program already has. So a login reuses the handle
-//! of the previous one, and acquires a new handle in the background.
+//! whenever a program acquires a *handle* (a GSSAPI credential). That blocks while the key
+//! distribution centers (KDCs) do not answer. It does not refresh the tickets of a handle that the
+//! program already has. So a login reuses the handle of the previous one, and acquires a new handle
+//! in the background.
 //!
 //! Each server principal has its own handle and thread. The library locks a handle while it asks
-//! for a ticket, and a server without a ticket must not delay a server with one.
+//! for a ticket. With a shared handle, waiting for one server's ticket would delay a login at
+//! another server whose ticket is already cached.
 
 use std::{
     collections::HashMap,
@@ -84,7 +86,8 @@ pub(crate) struct Login {
     cached: Mutex<Option<CachedCredentials>>,
 }
 
-/// Credentials that have given a ticket for the server. Tickets expire by the wall clock.
+/// Credentials with which a login has obtained a ticket for the server. Uses `SystemTime`, because
+/// tickets expire by the wall clock.
 struct CachedCredentials {
     credentials: Credentials,
     expires_at: SystemTime,
@@ -108,13 +111,13 @@ pub(crate) struct FirstStep {
 impl Login {
     /// Starts a security context. Blocks while KDCs are asked for a missing ticket.
     pub(crate) fn begin(self: &Arc<Self>) -> Result<FirstStep, Failure> {
-        // The library would cut the name there, and use another principal.
+        // The library would truncate a name at a NUL, and use another principal.
         let names = [Some(self.target.as_str()), self.tickets.principal.as_deref()];
         if names.into_iter().flatten().any(|name| name.contains('\0')) {
             return Err(Failure::Other("a principal's name contains NUL"));
         }
-        // Without a keytab, there is no refresh to avoid. A new handle also follows a `kinit` as
-        // another principal.
+        // Without a keytab, acquiring a handle triggers no refresh, so there is no need to reuse
+        // one. A new handle also picks up the new principal if the user has run `kinit` since.
         if !self.tickets.has_keytab() {
             return first_step(self.target.import()?, self.tickets.acquire()?);
         }
@@ -132,10 +135,12 @@ impl Login {
         self.acquire_and_begin()
     }
 
-    /// Forgets credentials whose ticket the server has refused. Returns whether the ticket may have
-    /// been an old one, and the next login gets a new one.
+    /// Forgets credentials whose ticket the server has refused. Returns whether a retry can help:
+    /// the ticket may be outdated because an earlier login cached it, and the next login fetches a
+    /// new one.
     pub(crate) fn discard(&self, refused: &Credentials) -> bool {
         *lock(&self.cached) = None;
+        // This crate discards only its own in-memory cache, never the user's.
         let Some(cache) = &refused.own_cache else { return false };
         self.tickets.discard(cache);
         !refused.is_new
@@ -149,7 +154,8 @@ impl Login {
 
     /// Starts a security context with a new handle, and keeps the handle for later logins.
     fn acquire_and_begin(&self) -> Result<FirstStep, Failure> {
-        // Held for the first step too: without a principal, the library fills the cache only then.
+        // Only one thread at a time may fill the ticket cache. The lock also covers `first_step`:
+        // if no client principal is set, the library fills the cache there and not in `acquire`.
         let _filling = lock(&self.tickets.filling);
         let step = first_step(self.target.import()?, self.tickets.acquire()?)?;
         let lifetime = step.credentials.handle.lifetime().unwrap_or_default();

@@ -1,4 +1,11 @@
-//! Gets the client's tickets: the library's default ones, or those of a named keytab or cache.
+//! Gets the client's Kerberos tickets from the system's GSSAPI library ("the library"), and
+//! explains failures. The settings decide where the tickets are stored:
+//!
+//! * With a named ticket cache, in that cache.
+//!
+//! * With only a named keytab, in a `MemoryCache` that this crate owns.
+//!
+//! * With neither, in the user's default cache.
 
 use std::{
     env,
@@ -34,8 +41,11 @@ pub(crate) struct Tickets {
     pub(crate) keytab: Option<StoreName>,
     pub(crate) cache: Option<StoreName>,
     /// The cache for a keytab without a named cache. It belongs to one keytab and one principal.
+    /// Clones share the outer `Arc`. `discard` replaces the inner one, while existing `Credentials`
+    /// keep the old cache alive.
     pub(crate) memory: Arc<Mutex<Arc<MemoryCache>>>,
-    /// Held while the library may fill a cache, so that two threads do not overwrite their tickets.
+    /// Held while the library may fill a cache, so that two threads do not overwrite each other's
+    /// tickets.
     pub(crate) filling: Arc<Mutex<()>>,
     /// Whether this principal, keytab and cache have ever given a ticket for a server.
     pub(crate) has_worked: Arc<AtomicBool>,
@@ -46,7 +56,7 @@ pub(crate) struct Tickets {
 pub(crate) struct Credentials {
     /// Comes first, so that it is dropped before its cache.
     pub(crate) handle: Cred,
-    /// The cache, unless it is the user's.
+    /// The in-memory cache behind `handle`. `None` for a named or default cache.
     pub(crate) own_cache: Option<Arc<MemoryCache>>,
     /// Whether that cache was created for this login, so that it has no old ticket.
     pub(crate) is_new: bool,
@@ -61,15 +71,16 @@ impl Credentials {
 impl Tickets {
     /// Returns the cause of a failure to get a ticket, and whether to try again.
     ///
-    /// A login that has never worked is set up wrongly, unless the KDCs are unavailable. One that
-    /// has worked waits for new tickets, but not with a refused key, which could lock the account.
+    /// A KDC outage is always retried. A refused principal or key never is, because that could lock
+    /// the account. Other failures are retried only if an earlier login has worked: then new
+    /// tickets may still arrive, whereas a first failure means a wrong setup.
     pub(crate) fn diagnose(&self, mut failure: Failure) -> (Failure, bool) {
-        // The library hides why a keytab could not replace expired tickets. With an empty cache, it
-        // reports the cause.
+        // If the library fails to replace expired tickets from a keytab, it only reports the
+        // expiry. With an empty cache, it reports the real cause, so repeat the attempt with one.
         if let Some(store) = CredentialStore::get().filter(|_| failure.is_expiry()) {
-            let empty = Self { cache: None, memory: Arc::default(), ..self.clone() };
+            let with_empty_cache = Self { cache: None, memory: Arc::default(), ..self.clone() };
             let keytab = self.keytab.as_ref().and_then(|name| CString::new(name.0.as_bytes()).ok());
-            let cause = empty.acquire_from(store, keytab.as_deref(), None).err();
+            let cause = with_empty_cache.acquire_from(store, keytab.as_deref(), None).err();
             failure = cause.filter(|cause| cause.is_outage() || cause.is_refusal()).unwrap_or(failure);
         }
         let should_retry = failure.is_outage() || (self.has_worked.load(Ordering::Relaxed) && !failure.is_refusal());
@@ -90,6 +101,7 @@ impl Tickets {
         let cache = self.cache.as_ref().map(|name| name.to_c("the ticket cache's name contains NUL")).transpose()?;
         let outcome = match CredentialStore::get() {
             Some(store) => self.acquire_from(store, keytab.as_deref(), cache.as_deref()),
+            // This library cannot open a keytab or cache by name, so its defaults must be the same.
             None => self.check_variables(|name| env::var_os(name)).and_then(|()| self.acquire_default()),
         };
         outcome.map_err(|failure| self.explain(failure))
@@ -104,6 +116,7 @@ impl Tickets {
             .map_err(|error| Failure::Library("no tickets", error))
     }
 
+    /// Acquires tickets in `cache`, or in the in-memory cache if that is `None`.
     fn acquire_from(
         &self,
         store: &CredentialStore,
@@ -126,7 +139,8 @@ impl Tickets {
         if credentials.handle.lifetime().is_ok_and(|lifetime| !lifetime.is_zero()) {
             return Ok(credentials);
         }
-        // After a failure to replace tickets, the library may pause for 30 s, unless it has none.
+        // The tickets have expired. After a failed refresh, the library may wait 30 s before it
+        // tries again, but not if the cache is empty. So start over with an empty cache.
         self.discard(&cache);
         acquire_own(self.own_cache())
     }
@@ -143,7 +157,8 @@ impl Tickets {
         }
     }
 
-    /// Checks that the library's default keytab and cache are the named ones.
+    /// Checks that the environment variables name the configured keytab and cache. `variable` reads
+    /// one variable.
     fn check_variables(&self, variable: impl Fn(&str) -> Option<OsString>) -> Result<(), Failure> {
         let mut missing = Vec::new();
         // Heimdal 7 reads only `KRB5_KTNAME`; statically linked MIT only `KRB5_CLIENT_KTNAME`.
@@ -163,6 +178,7 @@ impl Tickets {
         else {
             return failure;
         };
+        // Read one byte, because opening also succeeds for a directory.
         match File::open(path).and_then(|mut file| file.read(&mut [0])) {
             Err(error) => Failure::UnreadableKeytab(path.into(), error),
             Ok(_) if error.minor as i32 == NO_CACHE => Failure::NoKey(path.into()),
@@ -176,8 +192,8 @@ impl Tickets {
 pub(crate) struct StoreName(OsString);
 
 impl StoreName {
-    /// Adds the type to a path, whose colons the library would otherwise read as the end of a type
-    /// prefix.
+    /// Prefixes a plain path with `FILE:`. Otherwise the library would take a colon in the path for
+    /// the end of a type. A name that starts with letters and a colon already has a type.
     pub(crate) fn new(name: &OsStr) -> Self {
         let has_type = name.as_bytes().iter().find(|byte| !byte.is_ascii_alphabetic()) == Some(&b':');
         let mut full = OsString::from(if has_type { "" } else { "FILE:" });
@@ -194,8 +210,8 @@ impl StoreName {
         self.0 == other.0 || file(self).is_some_and(|path| Some(path) == file(other))
     }
 
-    fn to_c(&self, if_nul: &'static str) -> Result<CString, Failure> {
-        CString::new(self.0.as_bytes()).map_err(|_| Failure::Other(if_nul))
+    fn to_c(&self, nul_message: &'static str) -> Result<CString, Failure> {
+        CString::new(self.0.as_bytes()).map_err(|_| Failure::Other(nul_message))
     }
 }
 
@@ -217,7 +233,8 @@ impl MemoryCache {
     fn name(&self) -> &CStr {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         self.0.get_or_init(|| {
-            // Another version of this crate in the process has its own count.
+            // The random part keeps names unique if the process links a second version of this
+            // crate, which has its own `COUNT`.
             let random = RandomState::new().hash_one(());
             let name = format!("MEMORY:zk-gssapi-{}-{random:x}", COUNT.fetch_add(1, Ordering::Relaxed));
             CString::new(name).expect("the name has no NUL")
@@ -225,7 +242,7 @@ impl MemoryCache {
     }
 }
 
-/// The library would keep the tickets until the process ends.
+/// Destroys the cache. Otherwise the library would keep the tickets until the process ends.
 impl Drop for MemoryCache {
     fn drop(&mut self) {
         let Some(name) = self.0.get() else { return };
@@ -239,13 +256,15 @@ impl Drop for MemoryCache {
 mod tests {
     use super::*;
 
-    /// The tests with a KDC use MIT Kerberos, which needs no variables.
+    /// The integration tests do not reach `check_variables`, because they use MIT Kerberos.
     #[test]
     fn without_acquire_cred_from_the_variables_must_name_the_same_files() {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
         let same_file = concat!("FILE:", env!("CARGO_MANIFEST_DIR"), "/src/../Cargo.toml");
         let [keytab, cache] = [file, "KCM:7"].map(|name| Some(StoreName::new(name.as_ref())));
         let tickets = Tickets { keytab, cache, ..Tickets::default() };
+        // Given the values of the keytab and cache variables, returns the assignments that the
+        // error asks for, or `None` if the check passes.
         let advice = |keytab: Option<&str>, cache: Option<&str>| {
             let variable = |key: &str| if key == "KRB5CCNAME" { cache } else { keytab }.map(OsString::from);
             let text = tickets.check_variables(variable).err()?.to_string();

@@ -61,6 +61,7 @@ fn run(servers: &str) -> Result<(), Box<dyn Error>> {
 
 // The program's part.
 
+/// Queues the creation of the node that holds the piece's position.
 pub(crate) fn create_piece(session: &mut Session<Request, ()>) -> Result<(), Box<dyn Error>> {
     let create = Create2::new("/piece-", b"0").mode(CreateMode::EphemeralSequential);
     session.submit(&create, Request::Create, SubmitOptions::default())?;
@@ -69,6 +70,7 @@ pub(crate) fn create_piece(session: &mut Session<Request, ()>) -> Result<(), Box
 
 #[derive(Default)]
 pub(crate) struct Game {
+    /// Advances by one in each frame, so it also counts the frames.
     position: u32,
     /// The node's path, once it was created.
     path: String,
@@ -103,6 +105,8 @@ impl Game {
 
 // The loop's part.
 
+/// The session and its IO. `dialer` opens sockets, and `pump` moves bytes between them and the
+/// session.
 pub(crate) struct Network {
     pub(crate) session: Session<Request, ()>,
     pump: Pump<TcpStream>,

@@ -75,7 +75,8 @@ pub(crate) fn drive<T, W: Clone>(
         }
         match dialer.turn(&mut pump, &mut session, now()) {
             Next::Wait { timeout, write, .. } => {
-                // This thread cannot wait for reading and writing at the same time.
+                // This thread cannot wait for reading and writing at the same time. So while a
+                // write is blocked (`write`), it retries every 10 ms.
                 let longest = if write { Duration::from_millis(10) } else { Duration::MAX };
                 wait(pump.streams().next(), timeout.unwrap_or(longest).min(longest))?;
             }
@@ -88,6 +89,7 @@ pub(crate) fn drive<T, W: Clone>(
 /// Waits until there is something to read. The standard library cannot wait for a socket to become
 /// ready, but it can wait for a byte without removing it.
 fn wait(stream: Option<(LinkId, &TcpStream)>, timeout: Duration) -> io::Result<()> {
+    // `set_read_timeout` rejects zero.
     let timeout = timeout.max(Duration::from_millis(1));
     let Some((_, stream)) = stream else {
         thread::sleep(timeout);

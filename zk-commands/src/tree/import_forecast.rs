@@ -31,11 +31,13 @@ impl<'a> ImportForecast<'a> {
         }
     }
 
-    /// Prints the warnings. `omitted_counters` has the source's counters if the file lacks them and
-    /// the user should be warned of that.
+    /// Prints the warnings. The caller passes the source's counters as `omitted_counters` if the
+    /// export left them out and the user should be warned of that.
     pub(crate) fn warn(mut self, omitted_counters: Option<LagFinder>) {
+        // An import raises a counter in steps of one, and by default takes at most `DEFAULT_STEPS`.
         self.counters.allot_steps(DEFAULT_STEPS);
         let mut lost = omitted_counters.map(LagFinder::finish).unwrap_or_default();
+        // A counter is lost if the import would leave it below its value in the source.
         lost.retain(|lag| self.counters.final_value(&lag.path) < lag.wanted);
         if let Some(first) = lost.first() {
             let are_lost = if lost.len() == 1 { "counter is lost," } else { "counters are lost, such as" };

@@ -1,20 +1,22 @@
 //! Works out which value the [counter](super::counters) of one imported node should reach.
 //!
-//! The file has the right value only if it was exported with `--counters`. Otherwise the import
-//! guesses it from the children whose names end with ten digits. Each such name has a [`NameKind`]:
+//! The counter is the number that the node's next sequential child gets. The import file has it
+//! only if the tree was exported with `--counters`. Otherwise the import guesses it from the
+//! children whose names end with ten digits. Each such name has a [`NameKind`]:
 //!
 //! | example | kind | why |
 //! |---|---|---|
 //! | `job-0000000042` | `Sequential` | exactly ten digits, which do not look like a time |
 //! | `node10000000042` | `MaybeSequentialLow` | may be `node1` and 42 |
-//! | `node10005000000` | `MaybeSequential` | may be `node1` and 5,000,000, which is 10,000 or more |
+//! | `node10005000000` | `MaybeSequential` | may be `node1` and 5,000,000; "low" ends at 10,000 |
 //! | `backup-1700012345` | `TimestampOrHash` | looks like a Unix time |
 //!
 //! If the file has the counter, a number below it is `Sequential`. A number at or slightly above
 //! it is `MaybeSequential`, because the child may have been created during the export. A number far
 //! above it is `Unrelated`.
 //!
-//! These kinds give the counter a series of [`Goal`]s. Advancing it by one is a *step*.
+//! These kinds give the counter a series of [`Goal`]s. Advancing the counter by one is a *step*: it
+//! creates and deletes a child. All counters share a budget, `--max-counter-steps`.
 
 use zk_proto::path;
 
@@ -25,9 +27,9 @@ use super::sequential_names::NameKind;
 pub(super) enum Goal {
     /// Above all `Sequential` children, so that no sequential create collides with one.
     AboveSequential,
-    /// The exported value, so that not even the number of a deleted child is used again. Without
-    /// an exported value, the same as `AboveSequential`. An import that lacks the steps for this
-    /// goal exits with 8, unless `--no-counters` is given.
+    /// The exported value, so that not even the number of a deleted child is used again. Without an
+    /// exported value, the same as `AboveSequential`. An import that lacks the steps for this goal
+    /// ends with exit code 8, unless `--no-counters` is given.
     Required,
     /// Above all `MaybeSequentialLow` children. Optional, and cheap.
     AboveLowGuesses,
@@ -131,9 +133,9 @@ impl NodeCounter {
     }
 
     /// Returns whether the import treats the number of some child as a timestamp or a hash. It does
-    /// so if the name looks like one, and also if it cannot afford to pass a mere guess.
+    /// so if the name looks like one, or if the allotted steps do not reach an optional goal.
     pub(super) fn ignores_a_name(&self) -> bool {
-        // A goal below the required value is no mere guess. Missing it is reported as a failure.
+        // Only goals above `Required` are optional. Missing a lower one is reported as a failure.
         let misses_optional = |goal| self.value_of(goal) > self.value_of(Goal::Required) && self.misses(goal);
         self.has_timestamp_or_hash || Goal::BY_PRIORITY.into_iter().any(misses_optional)
     }

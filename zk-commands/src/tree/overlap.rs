@@ -24,8 +24,9 @@ pub(crate) fn overlap(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<bool,
     if relative_path(&one, &other).is_none() && relative_path(&other, &one).is_none() {
         return Ok(false);
     }
-    // With separate ensembles, one of the switches between sessions sees a lower zxid, unless other
-    // clients happen to fill the gaps. The result is then a false overlap, which is safe.
+    // Separate ensembles count zxids independently. After several transactions in a row on one, a
+    // switch to the other sees a lower zxid. Writes of other clients can hide that by chance. This
+    // function then wrongly reports an overlap, which is the safe mistake.
     let mut last = Zxid(0);
     for tree in [first, second, second, second, first, first, first, second] {
         let zxid =

@@ -9,8 +9,12 @@ use crate::{runtime::Wait, session::Session};
 
 /// Operations that take less time than this show nothing.
 const DELAY: Duration = Duration::from_millis(400);
+/// The minimum time between two updates of the line.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// The width of the bar, in characters.
 const WIDTH: u64 = 30;
+/// Moves the cursor to the start of the line, and erases the line.
+const CLEAR_LINE: &str = "\r\x1b[K";
 
 /// A progress line. Dropping it removes the line.
 pub(crate) struct Progress {
@@ -49,7 +53,8 @@ impl Progress {
     pub(crate) fn of_walk(verb: &'static str, session: &Session, path: &str) -> Self {
         let mut progress = Self::new(verb);
         if progress.next_print.is_some() {
-            // Servers before 3.6 cannot count the nodes, so the total stays unknown.
+            // The total is the descendants plus the node itself. Servers before 3.6 cannot count
+            // the nodes, so the total stays unknown.
             let below = session.client.get_all_children_number(path).timeout(session.request_timeout).wait();
             progress.total = below.ok().and_then(|below| u64::try_from(below).ok()).map(|below| below + 1);
         }
@@ -69,7 +74,7 @@ impl Progress {
         if now >= next_print {
             self.next_print = Some(now + INTERVAL);
             self.is_shown = true;
-            _ = write!(io::stderr(), "\r\x1b[K{}", progress_text(self.verb, self.done, self.total));
+            _ = write!(io::stderr(), "{CLEAR_LINE}{}", progress_text(self.verb, self.done, self.total));
         }
     }
 }
@@ -77,7 +82,7 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.is_shown {
-            _ = write!(io::stderr(), "\r\x1b[K");
+            _ = write!(io::stderr(), "{CLEAR_LINE}");
         }
     }
 }

@@ -10,13 +10,13 @@ use crate::{
 };
 
 const ZOOKEEPER: &str = "/zookeeper";
-/// ClickHouse Keeper's. On ZooKeeper, this is a node like any other.
+/// Reserved on ClickHouse Keeper only. On ZooKeeper, this is a node like any other.
 const KEEPER: &str = "/keeper";
 
 /// Returns whether the servers are ClickHouse Keeper.
 pub(crate) fn is_keeper(session: &Session) -> Result<bool, Failure> {
     match session.read(session.without_chroot.exists(KEEPER)) {
-        // No transaction has created the nodes that a server starts with.
+        // Keeper's built-in node has `czxid` 0, unlike a `/keeper` that a client has created.
         Ok(stat) => Ok(stat.is_some_and(|stat| stat.czxid == Zxid(0))),
         Err(error) if error.0.code().is_some() => Ok(false),
         Err(error) => Err(session.add_context(error.into())),

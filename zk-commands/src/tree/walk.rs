@@ -1,7 +1,10 @@
 //! Reads trees for commands, with the library's [`TreeWalk`].
 //!
-//! A node that the credentials do not allow to read is reported, and the walk continues. In the
-//! shell, Ctrl-C ends it.
+//! If the session may not read a node, the walk yields an error for that node and continues. In the
+//! interactive shell, Ctrl-C ends the walk.
+//!
+//! `Content` is the data and the ACL of a node. `ContentRequest` reads it for a single node,
+//! without a walk.
 
 use std::iter;
 
@@ -38,7 +41,8 @@ pub(crate) struct Position {
     pub(crate) is_last: bool,
 }
 
-/// Starts a walk at a node. `client` may belong to another ensemble than `session`.
+/// Starts a walk at `path`. `session` only supplies the request timeout, so `client` may be
+/// connected to another ensemble.
 pub(crate) fn walk_tree(client: &Client, session: &Session, path: &str) -> Result<TreeWalk, Failure> {
     Ok(TreeWalk::new(client, path).about(path)?.request_timeout(session.request_timeout))
 }
@@ -80,7 +84,7 @@ pub(crate) fn skip_unreadable<N, I: Iterator<Item = Walked<N>>>(
 /// The contents of a node.
 pub(crate) struct Content {
     pub(crate) node: NodeData,
-    /// `None` when it was not requested.
+    /// `None` if the ACL was not requested.
     pub(crate) acl: Option<Vec<Acl>>,
 }
 
@@ -91,6 +95,7 @@ impl Content {
 
     /// Returns the node to write at `path`, as a copy of one that `session` has read.
     pub(crate) fn into_copy(self, session: &Session, path: String) -> Node {
+        // The server masks the password hashes in an ACL if the reader lacks `ADMIN`.
         let hides_hashes = self.acl.as_deref().is_some_and(|acl| hides_hashes(session, acl));
         Node { path, data: self.node.data, acl: self.acl, keeps_data: false, hides_hashes }
     }
@@ -117,12 +122,14 @@ impl ContentRequest {
         }
     }
 
-    /// Fails with `BadVersion` if the ACL may not be the one that protected the data.
+    /// Waits for the replies. Data and ACL come from separate requests, so this fails with
+    /// `BadVersion` if the node was recreated or its ACL changed between the two.
     pub(crate) fn wait(self) -> Result<Content, Error> {
         let node = self.node.wait()?;
         match self.acl.map(Wait::wait).transpose()? {
             Some((_, stat)) if !has_same_acl(&stat, &node.stat) => Err(Error::Server(ErrorCode::BadVersion)),
-            listed => Ok(Content { node, acl: listed.map(|(acl, _)| effective(acl)) }),
+            // `effective` turns ClickHouse Keeper's empty ACL into the open ACL.
+            acl_reply => Ok(Content { node, acl: acl_reply.map(|(acl, _)| effective(acl)) }),
         }
     }
 }

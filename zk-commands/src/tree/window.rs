@@ -68,7 +68,7 @@ pub(crate) fn pipelined<I, T>(
     pipelined_by_size(items, move |item| (0, send(item)))
 }
 
-/// Like [`pipelined`], for requests that come with their size.
+/// Like [`pipelined`], but `send` also returns each request's size in bytes.
 pub(crate) fn pipelined_by_size<I, T>(
     items: impl IntoIterator<Item = I>,
     send: impl Fn(&I) -> (usize, ResponseFuture<T>),

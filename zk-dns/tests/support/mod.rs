@@ -14,6 +14,17 @@ const UDP_BYTES: usize = 512;
 /// The bytes of a message's header.
 const HEADER_BYTES: usize = 12;
 
+/// The offset of the header's first flag byte, and the truncation flag in that byte.
+const FLAGS_OFFSET: usize = 2;
+const TRUNCATED: u8 = 0b10;
+
+/// The offset of the low byte of the header's answer count.
+const ANSWER_COUNT_OFFSET: usize = 7;
+
+/// A question ends with two bytes each for type and class.
+const TYPE_AND_CLASS_BYTES: usize = 4;
+
+/// The target host and the port of each SRV record.
 type Records = Arc<Mutex<Vec<(String, u16)>>>;
 
 pub(crate) struct DnsServer {
@@ -40,8 +51,8 @@ impl DnsServer {
                     // Sets the truncation flag and an answer count of 0, so the client retries over
                     // TCP.
                     answer.truncate(question_end(&answer));
-                    answer[2] |= 0b10;
-                    answer[7] = 0;
+                    answer[FLAGS_OFFSET] |= TRUNCATED;
+                    answer[ANSWER_COUNT_OFFSET] = 0;
                 }
                 udp.send_to(&answer, client)?;
             }
@@ -51,6 +62,7 @@ impl DnsServer {
         thread::spawn(move || -> io::Result<()> {
             for client in tcp.incoming() {
                 let mut client = client?;
+                // Over TCP, each message has a two-byte length prefix.
                 let mut length = [0; 2];
                 while client.read_exact(&mut length).is_ok() {
                     let mut query = vec![0; u16::from_be_bytes(length).into()];
@@ -71,20 +83,22 @@ impl DnsServer {
     }
 }
 
+/// Returns the offset just after the message's question.
 fn question_end(message: &[u8]) -> usize {
     let mut at = HEADER_BYTES;
     while message[at] != 0 {
         at += 1 + usize::from(message[at]);
     }
-    // The name's final zero, and two bytes each for type and class.
-    at + 5
+    // `at` is at the zero byte that ends the name.
+    at + 1 + TYPE_AND_CLASS_BYTES
 }
 
 /// Builds the response to a query.
 fn answer(query: &[u8], known_name: &[u8], records: &[(String, u16)]) -> Vec<u8> {
     let question = &query[HEADER_BYTES..question_end(query)];
-    let is_known = question[..question.len() - 4].eq_ignore_ascii_case(known_name);
+    let is_known = question[..question.len() - TYPE_AND_CLASS_BYTES].eq_ignore_ascii_case(known_name);
     let records = if is_known { records } else { &[] };
+    // A response starts with the query's two-byte id.
     let mut answer = query[..2].to_vec();
     // Flags: a response, recursion desired and available. The response code 3 is NXDOMAIN.
     answer.extend([0x81, if is_known { 0x80 } else { 0x83 }]);
@@ -95,7 +109,8 @@ fn answer(query: &[u8], known_name: &[u8], records: &[(String, u16)]) -> Vec<u8>
     answer.extend(question);
     for (host, port) in records {
         let target = wire_name(host);
-        // A pointer to the question's name, type SRV, class IN, a TTL of 60 s, and the data length.
+        // A pointer to the question's name, type SRV, class IN, a TTL of 60 s, and the data length:
+        // six bytes for priority, weight and port, plus the target.
         answer.extend([0xc0, 0x0c, 0, 33, 0, 1, 0, 0, 0, 60, 0, u8::try_from(target.len() + 6).unwrap()]);
         // Priority and weight.
         answer.extend([0, 10, 0, 5]);

@@ -1,4 +1,8 @@
 //! The scenarios in which tickets expire and the KDC is unavailable.
+//!
+//! Tickets of the principals `minute` and `keyed` last one minute, and those of `short` last
+//! `SHORT_LIFETIME`. `fill_default_keytab` puts the key of `keyed` into the default keytab, which a
+//! plain `Gssapi::new()` uses. `proxy.cut()` forces a reconnect, and so a new login.
 
 use std::{fs, net::TcpListener, sync::Arc, time::Duration};
 
@@ -11,7 +15,10 @@ use crate::{
     scenarios::{start_proxy, wait_for_auth_failure},
 };
 
-/// Waits until several connections have failed, none of which may end the session.
+/// More than half of a one-minute ticket's lifetime, after which a login starts a refresh.
+const REFRESH_DUE: Duration = Duration::from_secs(36);
+
+/// Waits until two more connections have failed, none of which may end the session.
 pub(crate) async fn wait_for_retries(client: &Client) {
     let before = client.metrics().links_failed;
     let failed = async {
@@ -24,14 +31,14 @@ pub(crate) async fn wait_for_retries(client: &Client) {
 }
 
 pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapter: impl Adapter, realm: &Realm) {
-    let [cache, filled] = ["cache", "filled"].map(|name| realm.directory.join(name));
+    let [cache, filled_by_keytab] = ["cache", "filled"].map(|name| realm.directory.join(name));
     let renew = || realm.kinit_into("minute", &cache);
     let by_keytab = || Gssapi::new().keytab(&realm.keytab).principal("minute@EXAMPLE.COM");
     let logins = || {
         [
             Gssapi::new().ticket_cache(&cache),
             by_keytab(),
-            by_keytab().ticket_cache(&filled),
+            by_keytab().ticket_cache(&filled_by_keytab),
             Gssapi::new(),
             Gssapi::new().principal("keyed@EXAMPLE.COM"),
         ]
@@ -43,6 +50,8 @@ pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapt
     for gssapi in logins() {
         clients.push(adapter.connect(&servers, gssapi).await.unwrap());
     }
+
+    // Make the KDC unreachable, and let all tickets expire.
     let configuration = realm.directory.join("krb5.conf");
     let closed = ClosedPort::new();
     let original_config = closed.replace_kdc(&configuration);
@@ -53,12 +62,15 @@ pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapt
     for client in &clients {
         wait_for_retries(client).await;
     }
-    // A program that starts now waits too, if it has a keytab.
+    // With a keytab, even a first login treats the outage as a connection error, which can be
+    // retried. The first entry of `logins` has no keytab, so it is skipped.
     for gssapi in logins().into_iter().skip(1) {
         let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter).fail_fast();
         let error = builder.sasl(Arc::new(gssapi)).connect().await.unwrap_err();
         assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("Cannot contact any KDC"), "{error}");
     }
+
+    // Once the KDC is back, every client recovers.
     fs::write(&configuration, original_config).unwrap();
     renew();
     for client in &clients {
@@ -74,15 +86,16 @@ pub(crate) async fn a_refused_key_ends_the_session(adapter: impl Adapter, realm:
     let gssapi = Gssapi::new().keytab(&keytab).principal("short@EXAMPLE.COM").ticket_cache(realm.users_cache());
     let client = adapter.connect(&servers, gssapi).await.unwrap();
 
-    // Corrupts the keys of `short`. An entry has the name, 13 bytes of its type, date, version,
-    // cipher and length, and the key.
-    let names: Vec<_> = (0..keys.len()).filter(|at| keys[*at..].starts_with(b"short")).collect();
-    names.into_iter().for_each(|at| keys[at + "short".len() + 13] ^= 1);
+    // Flips a bit in each key of `short`. In a keytab entry, 13 bytes (name type, date, version,
+    // cipher and key length) lie between the name and the key.
+    let name_offsets: Vec<_> = (0..keys.len()).filter(|at| keys[*at..].starts_with(b"short")).collect();
+    name_offsets.into_iter().for_each(|at| keys[at + "short".len() + 13] ^= 1);
     fs::write(&keytab, &keys).unwrap();
     client.sleep(SHORT_LIFETIME + Duration::from_secs(1)).await.unwrap();
     proxy.cut();
 
     let text = client.timeout(MINUTE, wait_for_auth_failure(&client)).await.unwrap();
+    // The message reports the failure to get new tickets, not the expiry of the old ones.
     assert!(text.contains("no tickets") && !text.contains("expired"), "{text}");
 }
 
@@ -109,7 +122,7 @@ pub(crate) async fn silent_kdcs_do_not_delay_a_login_with_valid_tickets(adapter:
     let clients = connect_each(adapter, realm, &logins).await;
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     replace_kdc(&realm.directory.join("krb5.conf"), silent.local_addr().unwrap());
-    clients[0].sleep(MINUTE * 3 / 5).await.unwrap();
+    clients[0].sleep(REFRESH_DUE).await.unwrap();
 
     // A login at another server of the ensemble has no ticket, and blocks in the library.
     let elsewhere = logins[0].clone().service_principal("zookeeper/elsewhere@EXAMPLE.COM");
@@ -125,11 +138,13 @@ pub(crate) async fn silent_kdcs_do_not_delay_a_login_with_valid_tickets(adapter:
 pub(crate) async fn a_login_refreshes_old_tickets_in_the_background(adapter: impl Adapter, realm: &Realm) {
     let logins = keytab_logins(realm);
     let clients = connect_each(adapter, realm, &logins).await;
-    clients[0].sleep(MINUTE * 3 / 5).await.unwrap();
+    clients[0].sleep(REFRESH_DUE).await.unwrap();
 
+    // These logins start the refreshes.
     connect_each(adapter, realm, &logins).await;
 
-    // The first tickets expire, and no KDC is left to replace them.
+    // Remove the KDC at 51 s, when the refreshes are done. At 66 s the first tickets have expired,
+    // so the logins succeed only with refreshed ones.
     clients[0].sleep(MINUTE / 4).await.unwrap();
     let closed = ClosedPort::new();
     closed.replace_kdc(&realm.directory.join("krb5.conf"));

@@ -19,7 +19,7 @@ use zk_blocking::Wait;
 use zk_gssapi::Gssapi;
 use zk_proto::client::{Builder, Client, Error, Runtime};
 
-/// Runs a future to its end, as an adapter does.
+/// A runtime on which the scenarios run: tokio, async-std or the blocking one.
 trait Adapter: Runtime + Copy + Send + 'static {
     fn block_on<T>(self, future: impl Future<Output = T>) -> T;
 

@@ -1,4 +1,9 @@
-//! The scenarios with keytabs and caches that only the program or its `jaas.conf` names.
+//! The scenarios in which the program or its `jaas.conf` names a keytab or a ticket cache, without
+//! environment variables.
+//!
+//! `realm.keytab` has the keys of several users. Bob's comes first, so he is its default principal.
+//! `realm.kinit` fills the default ticket cache, `realm.users_cache()`. `auth_failure_message`
+//! panics unless the login has failed.
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
@@ -52,17 +57,21 @@ pub(crate) async fn two_principals_share_a_process_and_leave_the_users_cache_alo
     assert_eq!([principal_of(&bob).await, principal_of(&ann).await], [BOB, ANN]);
     assert_eq!(principal(adapter.connect(&realm.servers, first_in_keytab.clone()).await).await, BOB);
     assert!(fs::read(realm.users_cache()).unwrap() == users_tickets);
+    // After a change of the keytab, the tickets from the previous one must not be used.
     let other_keytab = first_in_keytab.keytab(realm.directory.join("missing"));
     auth_failure_message(adapter.connect(&realm.servers, other_keytab).await);
 }
 
 pub(crate) async fn a_named_cache_is_read_and_a_keytab_fills_it(adapter: impl Adapter, realm: &Realm) {
     realm.kinit("bob");
+    // The colon must not be read as the end of a type prefix such as `FILE:`. The cache does not
+    // exist yet, and the login must not fall back to Bob's default cache.
     let cache = realm.directory.join("with:colon");
     let by_cache = Gssapi::new().ticket_cache(&cache);
     let text = auth_failure_message(adapter.connect(&realm.servers, by_cache.clone()).await);
     assert!(text.contains("with:colon"), "{text}");
 
+    // A login with a keytab stores Ann's tickets in the cache.
     adapter.connect(&realm.servers, by_cache.clone().keytab(&realm.keytab).principal(ANN)).await.unwrap();
 
     assert_eq!(principal(adapter.connect(&realm.servers, by_cache.clone()).await).await, ANN);
@@ -73,7 +82,8 @@ pub(crate) async fn a_named_cache_is_read_and_a_keytab_fills_it(adapter: impl Ad
 }
 
 pub(crate) async fn a_login_follows_a_kinit_as_another_principal(adapter: impl Adapter, realm: &Realm) {
-    // A collection keeps the tickets of the former principal.
+    // A `DIR:` cache keeps Bob's tickets after Ann's `kinit`. The second login must still use
+    // Ann's.
     let collection = format!("DIR:{}", realm.directory.join("collection").display());
     let gssapi = Gssapi::new().ticket_cache(&collection);
 
@@ -102,6 +112,7 @@ pub(crate) async fn reconnects_reuse_the_tickets_of_a_named_keytab(adapter: impl
 
 pub(crate) async fn a_named_keytab_outlives_its_tickets_and_a_kdc_outage(adapter: impl Adapter, realm: &Realm) {
     let short = || Gssapi::new().keytab(&realm.keytab).principal("short@EXAMPLE.COM");
+    // Both get tickets now. Only `during_outage` also tries to log in while the KDC is down.
     let [during_outage, after_outage] = [short(), short()];
     adapter.connect(&realm.servers, during_outage.clone()).await.unwrap();
     let client = adapter.connect(&realm.servers, after_outage.clone()).await.unwrap();
@@ -137,7 +148,10 @@ pub(crate) async fn the_error_names_an_unusable_keytab(adapter: impl Adapter, re
         Case { keytab: &other_format, principal: None, cause: "is not a keytab with a key" },
         Case { keytab: &realm.keytab, principal: Some("eve@EXAMPLE.COM"), cause: "is not a keytab with a key" },
     ] {
-        let gssapi = principal.into_iter().fold(Gssapi::new().keytab(keytab), Gssapi::principal);
+        let mut gssapi = Gssapi::new().keytab(keytab);
+        if let Some(principal) = principal {
+            gssapi = gssapi.principal(principal);
+        }
         let text = auth_failure_message(adapter.connect(&realm.servers, gssapi).await);
         assert!(text.contains(keytab.to_str().unwrap()) && text.contains(cause), "{keytab:?} as {principal:?}: {text}");
     }
@@ -160,6 +174,7 @@ pub(crate) async fn nul_in_a_name_is_an_error(adapter: impl Adapter, realm: &Rea
 }
 
 pub(crate) async fn jaas_names_the_keytab_or_the_cache(adapter: impl Adapter, realm: &Realm) {
+    // The named cache has Ann's tickets, and the default cache has Bob's.
     let cache = realm.directory.join("cache");
     realm.kinit("ann");
     fs::rename(realm.users_cache(), &cache).unwrap();
@@ -186,6 +201,7 @@ pub(crate) async fn jaas_with_both_sources_falls_back_to_the_users_cache(adapter
     realm.kinit("ann");
     assert_eq!(principal(connect_with_jaas(adapter, realm, &options).await).await, ANN);
 
+    // Once the keytab exists, it takes precedence over the cache.
     fs::copy(&realm.keytab, &keytab).unwrap();
     assert_eq!(principal(connect_with_jaas(adapter, realm, &options).await).await, BOB);
 }

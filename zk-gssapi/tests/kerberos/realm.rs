@@ -1,4 +1,5 @@
-//! The realm that all scenarios share, and the process of each scenario.
+//! Starts the KDC and the ZooKeeper servers that all scenarios share, and runs each scenario in a
+//! child process. Also has helpers that make the KDC unreachable for one scenario.
 
 use std::{
     env, fs,
@@ -14,12 +15,16 @@ use std::{
 
 use zk_testing::ensemble::{Builder, Kdc, Server};
 
-/// Principals: two users, three with short-lived tickets, the server, and a service without a
-/// server.
+/// Users whose tickets last an hour.
 const USERS: [&str; 2] = ["bob", "ann"];
 const SHORT_LIVED_USER: &str = "short";
-const ONE_MINUTE_USERS: [&str; 2] = ["minute", "keyed"];
+/// A user whose tickets last a minute.
+const ONE_MINUTE_USER: &str = "minute";
+/// Like `ONE_MINUTE_USER`, but with a keytab of its own, which can serve as the default keytab.
+const DEFAULT_KEYTAB_USER: &str = "keyed";
+/// The principal of the ZooKeeper server.
 pub(crate) const SERVICE: &str = "zookeeper/localhost";
+/// A principal that the KDC knows, but that no server uses.
 const OTHER_SERVICE: &str = "zookeeper/elsewhere";
 
 const USERS_CACHE: &str = "users-cache";
@@ -37,8 +42,8 @@ pub(crate) enum Tickets {
     Cache,
     /// A keytab with all users, and an empty cache.
     Keytab,
-    /// The files that the scenario names. No variable names any, and the scenario has its own
-    /// `krb5.conf`, which puts the defaults into its directory.
+    /// The files that the scenario names. `KRB5CCNAME` and `KRB5_CLIENT_KTNAME` are unset. The
+    /// scenario's `krb5.conf` puts the default cache and keytab into the scenario's directory.
     Named,
 }
 
@@ -46,10 +51,11 @@ pub(crate) enum Tickets {
 pub(crate) struct Realm {
     pub(crate) adapter: String,
     pub(crate) scenario: String,
-    /// The address of the server with Kerberos, and of one without.
+    /// The address of the server that requires Kerberos.
     pub(crate) servers: String,
+    /// The address of a server without SASL.
     pub(crate) without_sasl: String,
-    /// The keys of all users.
+    /// The keys of all users but `DEFAULT_KEYTAB_USER`.
     pub(crate) keytab: PathBuf,
     /// The directory for the scenario's files.
     pub(crate) directory: PathBuf,
@@ -79,7 +85,7 @@ impl Realm {
         assert!(status.success(), "kinit {user}");
     }
 
-    /// Puts the key of `keyed` alone into the default keytab of [`Tickets::Named`].
+    /// Creates the scenario's default keytab, with only the key of `DEFAULT_KEYTAB_USER`.
     pub(crate) fn fill_default_keytab(&self) {
         fs::copy(self.keytab.with_file_name("keyed.keytab"), self.directory.join(DEFAULT_KEYTAB)).unwrap();
     }
@@ -92,8 +98,9 @@ impl Realm {
 
 /// A port that refuses TCP and UDP, and that no other process can take.
 pub(crate) struct ClosedPort {
-    /// Each is connected to another address than the library's, so it receives nothing from there.
+    /// Holds the UDP port. It is connected to itself, so datagrams from other senders are refused.
     udp: UdpSocket,
+    /// Holds the TCP port as the local end of an outgoing connection, so nothing listens on it.
     _tcp: (TcpStream, TcpListener),
 }
 
@@ -103,6 +110,7 @@ impl ClosedPort {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let address = stream.local_addr().unwrap();
+            // Try another port if this one is taken for UDP.
             let Ok(udp) = UdpSocket::bind(address) else { continue };
             udp.connect(address).unwrap();
             return Self { udp, _tcp: (stream, listener) };
@@ -138,10 +146,11 @@ fn shared() -> &'static Shared {
         let kdc = Kdc::start().unwrap();
         USERS.into_iter().chain([SERVICE, OTHER_SERVICE]).for_each(|principal| kdc.add(principal, HOUR).unwrap());
         kdc.add(SHORT_LIVED_USER, SHORT_LIFETIME).unwrap();
-        ONE_MINUTE_USERS.into_iter().for_each(|principal| kdc.add(principal, MINUTE).unwrap());
-        kdc.keytab("keyed.keytab", &ONE_MINUTE_USERS[1..]).unwrap();
+        kdc.add(ONE_MINUTE_USER, MINUTE).unwrap();
+        kdc.add(DEFAULT_KEYTAB_USER, MINUTE).unwrap();
+        kdc.keytab("keyed.keytab", &[DEFAULT_KEYTAB_USER]).unwrap();
         let server_keys = kdc.keytab("server.keytab", &[SERVICE]).unwrap();
-        let keytab = kdc.keytab("client.keytab", &[USERS[0], USERS[1], SHORT_LIVED_USER, ONE_MINUTE_USERS[0]]).unwrap();
+        let keytab = kdc.keytab("client.keytab", &[USERS[0], USERS[1], SHORT_LIVED_USER, ONE_MINUTE_USER]).unwrap();
         let server = Builder::new().kerberos(&kdc, SERVICE, &server_keys).required_sasl().start().unwrap();
         Shared { kdc, server, plain: Server::start().unwrap(), keytab }
     })

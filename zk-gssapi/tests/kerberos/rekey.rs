@@ -25,6 +25,8 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
     let server = ensemble::Builder::new().kerberos(&kdc, SERVICE, &server_keytab).required_sasl().start().unwrap();
     let servers = server.connect_string();
     let login = || Gssapi::new().host("localhost").keytab(&keytab);
+
+    // Four logins get tickets for the server's old key. Two of the clients stay connected.
     let running = adapter.connect(&servers, login()).await.unwrap();
     let with_users_cache = adapter.connect(&servers, login().ticket_cache(realm.users_cache())).await.unwrap();
     let users_tickets = fs::read(realm.users_cache()).unwrap();
@@ -39,14 +41,17 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_the_clients_ow
     change_server_key(&kdc, &server_keytab);
     server.start_again().unwrap();
 
+    // The server refuses the old tickets. Logins with an in-memory cache replace them.
     running.exists("/").resend().timeout(MINUTE).await.unwrap();
     assert_eq!(running.metrics().sessions, 1);
     adapter.connect(&servers, reused).await.unwrap();
+    // The user's cache must not be changed, so this session ends.
     running.timeout(MINUTE, wait_for_auth_failure(&with_users_cache)).await.unwrap();
     assert!(fs::read(realm.users_cache()).unwrap() == users_tickets);
 
     // The server does not get this key, so it refuses new tickets too.
     change_server_key(&kdc, &realm.directory.join("undelivered.keytab"));
+    // A login with a cached ticket dials again with a new one. A fresh login gives up at once.
     for (gssapi, dials) in [(refused_twice, 2), (login(), 1)] {
         let client = Builder::new(&servers).unwrap().with_runtime(adapter).sasl(Arc::new(gssapi)).connect_lazy();
         running.timeout(MINUTE, wait_for_auth_failure(&client)).await.unwrap();

@@ -1,5 +1,8 @@
 //! The basic Kerberos scenarios, and helpers for all scenarios. Each scenario runs in a separate
 //! process with its own tickets.
+//!
+//! `main.rs` lists the scenarios, and gives each either an empty ticket cache or a default keytab.
+//! Tickets of the principal `short` expire after `SHORT_LIFETIME`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,6 +20,7 @@ use crate::{
     Adapter,
     realm::{ClosedPort, Realm, SHORT_LIFETIME},
 };
+// The macro in `main.rs` looks up every scenario in this module.
 pub(crate) use crate::{lifetimes::*, named::*, rekey::*};
 
 /// Waits until the client is connected again.
@@ -46,7 +50,8 @@ pub(crate) fn auth_failure_message(outcome: Result<Client, Error>) -> String {
     }
 }
 
-/// Starts a proxy in front of the server. It has the server's name, so the ticket is valid for it.
+/// Starts a proxy in front of the server. Returns it and its connect string. That has the server's
+/// host name, `localhost`, so the same ticket is valid for it.
 pub(crate) fn start_proxy(realm: &Realm) -> (Proxy, String) {
     let port: u16 = realm.servers.rsplit(':').next().and_then(|port| port.parse().ok()).unwrap();
     let proxy = Proxy::start(([127, 0, 0, 1], port).into()).unwrap();
@@ -63,6 +68,7 @@ pub(crate) async fn a_ticket_authenticates_every_connection(adapter: impl Adapte
     assert_eq!(client.get_acl(&path).await.unwrap().0, [Acl::sasl(Perms::ALL, "bob@EXAMPLE.COM")]);
     let mut states = client.states();
 
+    // Only Bob may use the node, so the write and the watch show that each new connection is his.
     for round in 0..3 {
         let (_, _, mut watcher) = client.get_data(&path).watch().await.unwrap();
         proxy.cut();
@@ -89,7 +95,7 @@ pub(crate) async fn a_keytab_outlives_its_tickets(adapter: impl Adapter, realm: 
     let client = adapter.connect(&servers, Gssapi::new().principal("short@EXAMPLE.COM")).await.unwrap();
     let mut states = client.states();
 
-    // The client continues to work while the library blocks.
+    // Let the ticket expire, and force a new login, which must get a new ticket with the keytab.
     client.sleep(SHORT_LIFETIME + Duration::from_secs(1)).await.unwrap();
     proxy.cut();
 
@@ -115,6 +121,7 @@ pub(crate) async fn an_expired_ticket_ends_only_a_first_login(adapter: impl Adap
     assert!(text.contains("expired"), "{text}");
 
     proxy.cut();
+    // This client has logged in before, so it retries until `kinit` provides a new ticket.
     wait_for_retries(&client).await;
     realm.kinit("short");
     client.exists("/").resend().await.unwrap();

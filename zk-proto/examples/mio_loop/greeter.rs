@@ -27,6 +27,7 @@ pub(crate) struct Greeter {
 
 struct Visitor {
     stream: TcpStream,
+    /// mio's events are edge-triggered, so this and `is_writable` stay set until `WouldBlock`.
     is_readable: bool,
     is_writable: bool,
     is_greeted: bool,
@@ -65,8 +66,9 @@ impl Greeter {
         }
     }
 
-    /// Sends a new greeting to all visitors, and echoes their messages. Visitors wait until there
-    /// is a greeting. Returns whether there may be more to do.
+    /// Sends a new greeting to all visitors, and echoes their messages. Serves no visitor while the
+    /// greeting is empty, and drops those that have disconnected. Returns true if the caller should
+    /// call again without waiting for an event.
     pub(crate) fn serve(&mut self, greeting: &Bytes) -> bool {
         if self.greeting != greeting {
             self.greeting = greeting.clone();

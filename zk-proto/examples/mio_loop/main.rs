@@ -2,8 +2,8 @@
 //! `docs/embedding/event-loops.md` explains it. It shows the steps for any readiness-based loop;
 //! with mio itself, `zk_blocking::MioDriver` does them for you.
 //!
-//! The service greets each visitor with the data of a node, sends changes of the node to all
-//! visitors, and echoes their messages.
+//! The service greets each *visitor* (a TCP peer) with the data of a node, sends changes of the
+//! node to all visitors, and echoes their messages.
 //!
 //! ```text
 //! # with an in-memory server:
@@ -68,8 +68,8 @@ fn run(servers: &str) -> Result<(), Box<dyn Error>> {
         let client = client.clone();
         move || {
             let visited = visit(address, &client);
-            // The call starts the closing, and the loop completes it. The server deletes the
-            // ephemeral node with the session.
+            // `close` takes effect without being awaited, and the loop in `serve` completes it. The
+            // server deletes the ephemeral node with the session.
             drop(client.close());
             visited
         }
@@ -95,13 +95,14 @@ pub(crate) fn serve(client: Client, driver: Driver, listener: TcpListener) -> Re
     let mut cx = Context::from_waker(&waker);
 
     let greeting = RefCell::new(Bytes::new());
+    // The future that keeps `greeting` equal to the node's data. The loop polls it by hand.
     let mut following = pin!(follow(client, &greeting));
     let mut is_following = true;
     loop {
         for event in &events {
             match event.token() {
                 WAKER => {}
-                // The next turn checks the client's sockets itself.
+                // `zookeeper.turn` below checks the client's sockets itself.
                 ZOOKEEPER => {}
                 LISTENER => greeter.accept(poll.registry())?,
                 Token(_) => greeter.handle_event(event),

@@ -68,12 +68,14 @@ async fn count_together(executor: &Executor, client: &Client) -> Outcome<i32> {
         move || block_on(count(&client, &path))
     });
 
+    // The thread counts as often as each task does.
     let goal = (TASKS + 1) * INCREMENTS_PER_TASK;
     loop {
         let (data, stat, mut watcher) = client.get_data(&path).watch().resend().await?;
         let counted = from_utf8(&data)?.parse::<i32>()?;
         assert_eq!(stat.version, counted, "each write was one step");
         if counted == goal {
+            // The thread has made all of its increments, so it is about to end.
             let conflicts = thread.join().expect("it does not panic")?;
             println!("thread    {conflicts} conflicts");
             return Ok(counted);

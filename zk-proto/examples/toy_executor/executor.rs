@@ -27,7 +27,7 @@ pub(crate) struct Executor {
     tasks: RefCell<BTreeMap<usize, Task>>,
     next_key: Cell<usize>,
     queue: Arc<Queue>,
-    /// The reading end of the queue's socket.
+    /// The other end of `Queue::wake_socket`. It becomes readable when a task is woken.
     wake_socket: UnixStream,
     sockets: RefCell<Vec<SocketWaiter>>,
     timers: RefCell<Vec<Weak<Timer>>>,
@@ -95,6 +95,7 @@ impl Executor {
     pub(crate) fn await_socket(&self, socket: &Rc<TcpStream>, readiness: PollFlags, waker: &Waker) {
         let socket = Rc::downgrade(socket);
         let mut sockets = self.sockets.borrow_mut();
+        // Replace an earlier waiter for the same socket and readiness.
         sockets.retain(|other| !(other.socket.ptr_eq(&socket) && other.readiness == readiness));
         sockets.push(SocketWaiter { socket, readiness, waker: waker.clone() });
     }
@@ -113,6 +114,8 @@ impl Executor {
         let next_deadline = timers.iter().filter_map(|timer| timer.time()).min();
         let timeout = next_deadline.map(|time| timespec(time.saturating_duration_since(Instant::now())));
 
+        // Forget the waiters whose sockets were dropped. `sockets`, `waiting` and `fds` share their
+        // indices. Each waiter is in an `Option`, so that it can be taken out when it is woken.
         let (sockets, mut waiting): (Vec<_>, Vec<_>) = self
             .sockets
             .take()
@@ -128,6 +131,7 @@ impl Executor {
             Err(error) => return Err(error.into()),
         }
 
+        // Wake the waiters whose sockets are ready, and keep the rest for the next call.
         for (waiting, fd) in waiting.iter_mut().zip(&fds) {
             if !fd.revents().is_empty() {
                 if let Some(ready) = waiting.take() {
@@ -178,7 +182,7 @@ impl Wake for TaskWaker {
 }
 
 impl Timer {
-    /// Sets the timer, in place of an earlier time.
+    /// Sets the deadline and the waker, replacing the previous ones.
     pub(crate) fn set(&self, time: Instant, waker: &Waker) {
         self.0.set(Some((time, waker.clone())));
     }
@@ -190,6 +194,7 @@ impl Timer {
         time
     }
 
+    /// Wakes the task and clears the timer, if the deadline has passed.
     fn fire(&self, now: Instant) {
         match self.0.take() {
             Some((time, waker)) if time <= now => waker.wake(),

@@ -75,12 +75,12 @@ impl Io for ToyIo {
         poll_fn(|cx| {
             let found = thread.get_or_insert_with(|| {
                 let (sender, found) = mpsc::channel();
-                // This executor always uses an equal waker for a task, so the first one stays
-                // valid.
+                // All wakers of a task are equivalent in this executor, so the thread can keep the
+                // waker of the first poll.
                 let host = host.to_owned();
                 let waker = cx.waker().clone();
                 thread::spawn(move || {
-                    // This fails when the attempt was dropped.
+                    // Sending fails if the `resolve` future was dropped.
                     _ = sender.send((&*host, port).to_socket_addrs().map(Vec::from_iter));
                     waker.wake();
                 });
@@ -103,7 +103,8 @@ impl Io for ToyIo {
         match connect(&socket, &address) {
             Ok(()) => {}
             Err(Errno::INPROGRESS) => {
-                // The socket becomes writable when the attempt has succeeded or failed.
+                // The socket becomes writable when the attempt has succeeded or failed. With
+                // neither a peer address nor a socket error, it is still connecting.
                 poll_fn(|cx| {
                     self.attempt(&socket, PollFlags::OUT, cx, |socket| match socket.peer_addr() {
                         Ok(_) => Ok(()),

@@ -45,8 +45,12 @@ pub(super) fn normalize(subject: &str) -> Option<String> {
         names.reverse();
     }
     // One name can consist of several attributes, joined by `+`, as in `OU=a+OU=b`.
-    let name = |name| Some(split(name, &['+']).into_iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
-    Some(names.into_iter().map(name).collect::<Option<Vec<_>>>()?.join(","))
+    let mut normalized = Vec::new();
+    for name in names {
+        let attributes: Vec<String> = split(name, &['+']).into_iter().map(attribute).collect::<Option<_>>()?;
+        normalized.push(attributes.join("+"));
+    }
+    Some(normalized.join(","))
 }
 
 /// Splits `text` at each separator that is neither inside double quotes nor escaped by a backslash.
@@ -92,7 +96,10 @@ fn attribute(text: &str) -> Option<String> {
 /// Returns `None` for a missing closing quote, an invalid hex escape, or invalid UTF-8.
 fn unescape(value: &str) -> Option<String> {
     let value = value.trim_matches(' ');
-    let mut rest = value.strip_prefix('"').map_or(Some(value), |quoted| quoted.strip_suffix('"'))?.as_bytes();
+    let mut rest = match value.strip_prefix('"') {
+        Some(quoted) => quoted.strip_suffix('"')?.as_bytes(),
+        None => value.as_bytes(),
+    };
     let digit = |digit: &u8| char::from(*digit).to_digit(16);
     let mut bytes = Vec::new();
     loop {

@@ -19,7 +19,7 @@ pub struct Status {
     pub version: String,
     /// Whether the server has no quorum and only serves read-only clients.
     pub is_read_only: bool,
-    /// The connections. Only `stat` returns them.
+    /// The connections, with fewer values than `cons` reports. Only `stat` returns them.
     pub connections_in_short: Vec<Connection>,
     /// How long requests took.
     pub latency: Option<Latency>,
@@ -35,7 +35,7 @@ pub struct Status {
     pub zxid: Option<Zxid>,
     /// The server's role in the ensemble.
     pub mode: Option<Mode>,
-    /// How many nodes there are, the root counted twice.
+    /// The number of nodes, as the server reports it. ZooKeeper counts the root twice.
     pub node_count: Option<u64>,
     /// Unknown fields: names and values.
     pub others: Vec<(String, String)>,
@@ -99,6 +99,7 @@ impl Status {
             "Zxid" => self.zxid = zxid(value),
             "Mode" => self.mode = Some(Mode::from(value)),
             "Node count" => self.node_count = value.parse().ok(),
+            // The heading above the connection lines of `stat`.
             "Clients" => {}
             name => self.others.push((name.to_string(), value.to_string())),
         }

@@ -53,6 +53,7 @@ pub(super) fn sessions_by_path(text: &str) -> Option<Vec<(String, Vec<SessionId>
 /// Parses the part of `dump` that lists ephemeral nodes by session.
 pub(super) fn ephemerals(text: &str) -> Option<Vec<(SessionId, Vec<String>)>> {
     let mut lines = text.lines().skip_while(|line| !line.starts_with("Sessions with Ephemerals ("));
+    // Skip the heading, or return `None` if there is none.
     lines.next()?;
     paths_by_session(lines.take_while(|line| !line.starts_with("Connections dump:")))
 }

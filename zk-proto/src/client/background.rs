@@ -58,6 +58,7 @@ impl Client {
             SessionRef { shared: self.session_ref.shared.clone(), by: RefKind::Background, request_timeout };
         let background =
             Background(Self { session_ref: Arc::new(session_ref), root: self.root.clone(), caller, ..*self });
+        // The closure only borrows the `Option`, so a rejected future is dropped outside the lock.
         let mut future: Option<BoxedTask> = Some(Box::pin(work(background)));
         self.session_ref.shared.with(|inner, wakes| {
             if inner.final_end().is_none() {

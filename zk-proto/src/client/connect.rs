@@ -1,4 +1,6 @@
 //! The builder, which creates a client from a connect string or a configuration.
+//!
+//! The `Client` methods at the end build the errors that explain why a client has no connection.
 
 use core::{
     future::poll_fn,
@@ -39,7 +41,7 @@ use crate::{
 #[must_use = "a builder does nothing until `connect`"]
 pub struct Builder<R = ()> {
     runtime: R,
-    /// How to start the driver, if it gets a thread of its own.
+    /// The function that starts the driver in a dedicated thread. `None` means `Runtime::start`.
     pub(crate) start: Option<fn(&R, Driver)>,
     options: ClientOptions,
 }
@@ -205,9 +207,9 @@ impl<R> Builder<R> {
         self
     }
 
-    /// Sets the time limit for each of the two stages of [`Client::close`]. The default is 2 s,
-    /// extended while there is still work to do; a value that you set is never extended. See
-    /// [`Config::close_timeout`].
+    /// Sets the time limit for each of the two stages of [`Client::close`]: finishing background
+    /// work, and closing the session. The default is 2 s, extended while there is still work to do;
+    /// a value that you set is never extended. See [`Config::close_timeout`].
     pub fn close_timeout(mut self, timeout: Duration) -> Self {
         self.config().close_timeout = timeout;
         self
@@ -281,8 +283,9 @@ impl<R> Builder<R> {
         self
     }
 
-    /// Sets how long calls wait for a lost write that a stalled server may still deliver. Default:
-    /// 12 s. See [`Config::late_write_wait`].
+    /// A write whose connection was lost can still be applied later, if its server was only
+    /// stalled. This sets how long calls wait for such a write. Default: 12 s. See
+    /// [`Config::late_write_wait`].
     pub fn late_write_wait(mut self, wait: Duration) -> Self {
         self.config().late_write_wait = wait;
         self
@@ -409,9 +412,9 @@ impl<R: Runtime> Builder<R> {
     /// * [`Error::Connect`], with the last failure of each server, in these cases:
     ///   * The [`connect_timeout`](Self::connect_timeout) has passed.
     ///   * [`fail_fast`](Self::fail_fast) is set, and each server has failed.
-    ///   * Every server is marked `tls://`, but the client has no TLS configuration. This case and
-    ///     the next fail at once.
-    ///   * The system has no thread or file descriptor for the driver, or the driver stops.
+    ///   * Every server is marked `tls://`, but the client has no TLS configuration. Fails at once.
+    ///   * The system has no thread or file descriptor for the driver, or the driver stops. Fails
+    ///     at once.
     /// * [`Error::AuthFailed`] if a server refuses the credentials, if SASL fails, or if the server
     ///   requires authentication that was not configured.
     /// * [`Error::Ended`] if the session has ended for another reason.
@@ -428,10 +431,13 @@ impl<R: Runtime> Builder<R> {
         let limit = self.options.connect_timeout;
         let fails_fast = self.options.fails_fast;
         let client = self.connect_lazy();
-        let served = async {
+        let ready = async {
+            // Wait for the server's first reply: a handshake alone does not show that the server
+            // accepts this client's requests.
             let mut confirmed = pin!(client.confirmed());
             poll_fn(|cx| match confirmed.as_mut().poll(cx) {
-                // If it has failed, the session has ended, and its state says why.
+                // Ignore the result. An error means that the session has ended, and `connected`
+                // below reports why.
                 Poll::Ready(_) => Poll::Ready(Ok(())),
                 Poll::Pending if fails_fast => client.poll_failed_round(cx).map(Err),
                 Poll::Pending => Poll::Pending,
@@ -439,9 +445,10 @@ impl<R: Runtime> Builder<R> {
             .await?;
             client.connected().await
         };
-        match client.timeout(limit, served).await {
+        match client.timeout(limit, ready).await {
             Ok(Ok(())) => Ok(client),
             Err(Error::TimedOut { .. }) => Err(client.connect_failure(limit).into()),
+            // If the driver could not start or has stopped, report that instead of `error`.
             Ok(Err(error)) | Err(error) => match (client.start_failure(), client.last_loss().map(|loss| loss.cause)) {
                 (Some(failure), _) => Err(failure),
                 (None, cause @ Some(LossCause::DriverStopped { .. })) => {
@@ -497,11 +504,13 @@ impl Client {
         is_dialling.then(|| self.connect_failure(self.metrics().disconnected))
     }
 
+    /// Collects each server's last error, and the session's diagnosis of why it has had no
+    /// connection for `waited`.
     fn connect_failure(&self, waited: Duration) -> ConnectFailure {
         let inner = self.session_ref.shared.lock();
-        let cause = |server| inner.failures.iter().find(|(known, _)| known.same_place(server)).map(|(_, text)| text);
+        let last_error = |server| inner.failures.iter().find(|(known, _)| known.same_place(server)).map(|(_, text)| text);
         let servers =
-            inner.session.config().servers.iter().map(|server| (server.clone(), cause(server).cloned())).collect();
+            inner.session.config().servers.iter().map(|server| (server.clone(), last_error(server).cloned())).collect();
         let (cause, is_certain) = inner.session.cause_of_no_connection(waited).unzip();
         ConnectFailure { waited, servers, cause, is_certain: is_certain.unwrap_or_default() }
     }

@@ -2,6 +2,9 @@
 //!
 //! No request sets a counter. A *step* raises it by one: it creates and deletes a child in one
 //! transaction, so no client ever lists that child, and no interruption leaves it behind.
+//!
+//! The `WritePlan` methods here predict each counter and the steps that it lacks.
+//! `advance_counters` then takes these steps.
 
 use std::{collections::HashMap, ops::Range};
 
@@ -25,10 +28,10 @@ use crate::{
     },
 };
 
-/// The size of a transaction in the servers' log, unless one step is larger.
+/// The target size of a transaction in the servers' log. A transaction has at least one step.
 const TRANSACTION_BYTES: usize = 32 << 10;
-/// Makes a transaction count as larger in the pipeline's byte limit, so that at most eight full
-/// ones are in flight.
+/// The factor by which a transaction's size is overstated to `pipelined_by_size`. That function
+/// allows 4 MiB in flight, which makes eight full transactions of 16 × 32 KiB.
 const WINDOW_WEIGHT: usize = 16;
 /// From so many steps on, other clients notice the load, so the command announces it.
 const MANY_STEPS: u64 = 100_000;
@@ -38,7 +41,8 @@ pub(super) type CounterGap = (String, Range<u32>);
 
 impl WritePlan<'_> {
     /// Predicts each node's counter after the plan's creates, but before any steps. Returns `None`
-    /// for reserved and missing nodes. Takes client paths.
+    /// for missing nodes and for the servers' own, such as `/zookeeper`. `paths` are relative to
+    /// the chroot.
     pub(crate) fn next_numbers(&mut self, paths: &[&str]) -> Result<Vec<Option<u32>>, Failure> {
         let parents = self.resolve_pending().and_then(|()| self.parents()).map_err(with_nothing_changed_note)?;
         let on_server =
@@ -50,7 +54,8 @@ impl WritePlan<'_> {
         Ok(paths.iter().map(|path| predicted.get(path.as_deref()?).copied()).collect())
     }
 
-    /// Like [`next_numbers`](Self::next_numbers), by server paths.
+    /// Like [`next_numbers`](Self::next_numbers), but takes server paths, which include the chroot.
+    /// The result omits missing nodes.
     fn predict_counters<'p>(
         &self,
         paths: impl Iterator<Item = &'p str>,
@@ -59,9 +64,12 @@ impl WritePlan<'_> {
         let created = |path: &str| parents.get(path).map_or(0, |changes| changes.created);
         let (new, existing): (Vec<_>, Vec<_>) = paths.partition(|path| self.is_new(path));
         let mut predicted: HashMap<_, _> = new.into_iter().map(|path| (path, created(path))).collect();
+        // The last zxid if the server is ClickHouse Keeper, else `None`. `Counter::read` needs it
+        // to be taken before the `Stat`.
         let keeper_zxid = if existing.is_empty() { None } else { keeper_zxid(self.session)? };
         let Session { without_chroot: client, request_timeout, .. } = self.session;
-        // Unlike `exists`, this also works with only the `ADMIN` permission.
+        // Only the `Stat` is needed. Unlike `exists`, `getACL` also works with only the `ADMIN`
+        // permission.
         for (path, read) in pipelined(existing, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
             let now = match read {
                 Ok((_, stat)) => Counter::read(self.session, path, &stat, keeper_zxid)?.next_number(),
@@ -75,8 +83,9 @@ impl WritePlan<'_> {
         Ok(predicted)
     }
 
-    /// Returns the numbers that are left to skip once the plan's nodes exist. Refuses more than
-    /// `max_steps` in all.
+    /// Returns a gap for each counter that is still too low once the plan's nodes exist, and sets
+    /// `advances_counter` for its node in `parents`. Fails if all gaps together take more than
+    /// `max_steps`; the message names the largest gap.
     pub(super) fn counter_gaps(&self, parents: &mut Parents, max_steps: u64) -> Result<Vec<CounterGap>, Failure> {
         let predicted = self.predict_counters(self.counters.iter().map(|(path, _)| path.as_str()), parents)?;
         let gap = |(path, wanted): &(String, u32)| Some((path.clone(), *predicted.get(path.as_str())?..*wanted));
@@ -104,12 +113,13 @@ fn total_steps(counter_gaps: &[CounterGap]) -> u64 {
     counter_gaps.iter().map(|(_, numbers)| numbers.len() as u64).sum()
 }
 
-/// Returns the size of a step in the servers' log, with a margin.
+/// Estimates the size of a step in the servers' log. The create and the delete each contain the
+/// path. 128 bytes cover their other fields, with a margin.
 pub(super) fn step_bytes(parent: &str) -> usize {
     128 + 2 * parent.len()
 }
 
-/// Returns the operations that skip these numbers.
+/// Returns one step, a create and a delete below `parent`, for each of `numbers`.
 pub(super) fn steps(parent: &str, numbers: Range<u32>) -> impl Iterator<Item = Op<'_>> {
     let children = numbers.map(move |number| path::join(parent, &format!("zk-skip-{number}")));
     children.flat_map(|child| [trial::create(&child), Op::delete(child, None)])
@@ -128,10 +138,11 @@ pub(super) fn advance_counters(session: &Session, counter_gaps: &[CounterGap]) -
         let multi = session.without_chroot.multi().ops(steps(parent, numbers.clone()));
         (numbers.len() * step_bytes(parent) * WINDOW_WEIGHT, multi.timeout(session.request_timeout).send())
     };
-    if let steps @ MANY_STEPS.. = total_steps(counter_gaps) {
-        note(format_args!("zk: advancing counters by {steps} steps (--max-counter-steps); {STEP_COST}"));
+    let step_count = total_steps(counter_gaps);
+    if step_count >= MANY_STEPS {
+        note(format_args!("zk: advancing counters by {step_count} steps (--max-counter-steps); {STEP_COST}"));
     }
-    let mut progress = Progress::with_total("advancing counters", total_steps(counter_gaps));
+    let mut progress = Progress::with_total("advancing counters", step_count);
     for ((parent, numbers), result) in pipelined_by_size(transactions, send) {
         interrupt::check()?;
         result.map_err(|error| {

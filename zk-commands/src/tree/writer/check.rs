@@ -27,9 +27,12 @@ pub(super) const NODES_PER_TRIAL: usize = 250;
 pub(super) struct ChildChanges {
     pub(super) created: u32,
     deleted: u32,
+    /// Whether the plan raises the number that the next sequential child gets. Each *step* raises
+    /// it by one, by creating and deleting a temporary child.
     pub(super) advances_counter: bool,
-    /// A child that is created, and one that is deleted.
+    /// The path of the first child to create, for error messages.
     first_created: Option<String>,
+    /// The path of the first child to delete, on which a trial tests `DELETE`.
     first_deleted: Option<String>,
 }
 
@@ -39,8 +42,9 @@ pub(super) type Parents = BTreeMap<String, ChildChanges>;
 impl ChildChanges {
     /// Returns the permissions that the command needs on the node for these writes.
     pub(super) fn needed_perms(&self) -> Perms {
-        let only_if = |is_needed: bool, perms| if is_needed || self.advances_counter { perms } else { Perms::NONE };
-        only_if(self.created > 0, Perms::CREATE) | only_if(self.deleted > 0, Perms::DELETE)
+        let create = if self.created > 0 || self.advances_counter { Perms::CREATE } else { Perms::NONE };
+        let delete = if self.deleted > 0 || self.advances_counter { Perms::DELETE } else { Perms::NONE };
+        create | delete
     }
 }
 
@@ -62,7 +66,7 @@ impl<'a> WritePlan<'a> {
         Ok(CheckedPlan { plan: self, counter_gaps, acls })
     }
 
-    /// Refuses to delete a node with children that stay.
+    /// Fails if the plan deletes a node, but not all of its children.
     pub(crate) fn check_deletions(&self) -> Result<(), Failure> {
         let parents = self.parents().map_err(with_nothing_changed_note)?;
         let deleted = |path: &str| i64::from(parents.get(path).map_or(0, |changes| changes.deleted));
@@ -94,15 +98,19 @@ impl<'a> WritePlan<'a> {
         Ok(parents)
     }
 
+    /// Fails if the writes, or the temporary child of a counter step, would exceed a hard quota.
     fn check_quotas(&self, parents: &Parents) -> Result<(), Failure> {
         let size = |len: i32| usize::try_from(len).unwrap_or(0);
         let mut growth = Growth::new(self.session, self.quotas.iter().cloned());
         for write in self.writes.iter().filter(|write| write.old.is_none() || write.replaces_data()) {
             growth.add(&write.path, write.old.as_ref().map(|old| size(old.stat.data_length)), Some(write.size()));
         }
-        for (path, stat) in self.deletions.iter().filter(|_| self.deletes_first()) {
-            growth.add(path, Some(size(stat.data_length)), None);
+        if self.deletes_first() {
+            for (path, stat) in &self.deletions {
+                growth.add(path, Some(size(stat.data_length)), None);
+            }
         }
+        // Only `zk mirror` and `zk mv` plan deletions.
         let is_move = !self.options.is_mirror && !self.deletions.is_empty();
         growth.check().map_err(|mut failure| {
             if is_move {
@@ -118,8 +126,8 @@ impl<'a> WritePlan<'a> {
         Err(self.refusal(path, Exit::Other, message))
     }
 
-    /// Returns whether deletions have to make room in a quota. Otherwise they come last, so that a
-    /// node that has moved is never missing in both places.
+    /// Returns whether the deletions run before the writes, to make room in a quota. Otherwise they
+    /// come last, so that a node that has moved is never missing in both places.
     pub(super) fn deletes_first(&self) -> bool {
         self.options.is_mirror && !self.quotas.is_empty()
     }
@@ -137,25 +145,12 @@ impl<'a> WritePlan<'a> {
         let mut paths: BTreeSet<&str> = replaced.chain(parents.keys().map(String::as_str)).collect();
         // New nodes need no trial, nor do those that grant the permissions to all clients.
         paths.retain(|path| {
-            self.write_at(path).is_none_or(|write| {
-                write.old.as_ref().is_some_and(|old| !grants_anyone(&old.acl, self.needed_perms(path, parents)))
-            })
+            let Some(write) = self.write_at(path) else { return true };
+            let Some(old) = &write.old else { return false };
+            !grants_anyone(&old.acl, self.needed_perms(path, parents))
         });
-        // Tests `DELETE` on `existing_child`, or else on a child that the trial creates.
-        let ops = |path: &str, existing_child: Option<String>| {
-            let needs = self.needed_perms(path, parents);
-            let mut ops = Vec::new();
-            if needs.contains(Perms::WRITE) {
-                ops.push(Op::set_data(path, b"", None).into_owned());
-            }
-            if needs.contains(Perms::CREATE) || (needs.contains(Perms::DELETE) && existing_child.is_none()) {
-                ops.push(trial::create(&trial::child_of(path)));
-            }
-            if needs.contains(Perms::DELETE) {
-                ops.push(Op::delete(existing_child.unwrap_or_else(|| trial::child_of(path)), None));
-            }
-            ops
-        };
+        let ops = |path: &str, child: Option<String>| trial_ops(path, self.needed_perms(path, parents), child);
+
         // First test in batches. These delete no existing child, because `NotEmpty` would abort the
         // whole batch.
         let paths = Vec::from_iter(paths);
@@ -196,8 +191,8 @@ impl<'a> WritePlan<'a> {
         if bytes <= Limits::default().send_frame_bytes {
             return Ok(());
         }
-        // A server does not publish its limit, but disconnects after a larger request. So send one
-        // of this size, with a version that no node has.
+        // A server does not publish its limit, but disconnects after a larger request. So send a
+        // request of this size. Its version, `i32::MIN`, matches no node, so it changes nothing.
         let path = trial::child_of("/");
         let op = Op::set_data(&*path, vec![0; bytes - MULTI_OVERHEAD_BYTES - path.len()], i32::MIN);
         match self.session.without_chroot.multi().op(op).timeout(self.session.request_timeout).wait() {
@@ -211,6 +206,22 @@ impl<'a> WritePlan<'a> {
     }
 }
 
+/// Returns operations that test the permissions `needs` on the node at `path`. They test `DELETE`
+/// on `existing_child`, or else on a child that they create.
+fn trial_ops(path: &str, needs: Perms, existing_child: Option<String>) -> Vec<Op<'static>> {
+    let mut ops = Vec::new();
+    if needs.contains(Perms::WRITE) {
+        ops.push(Op::set_data(path, b"", None).into_owned());
+    }
+    if needs.contains(Perms::CREATE) || (needs.contains(Perms::DELETE) && existing_child.is_none()) {
+        ops.push(trial::create(&trial::child_of(path)));
+    }
+    if needs.contains(Perms::DELETE) {
+        ops.push(Op::delete(existing_child.unwrap_or_else(|| trial::child_of(path)), None));
+    }
+    ops
+}
+
 /// The size of a `multi` with one `setData`, without path and data: the request's header (8), the
 /// operation's (9), two lengths and the version (12), and the end (9). A create has the mode in
 /// place of the version.
@@ -221,6 +232,7 @@ pub(super) fn request_bytes(write: &NodeWrite) -> usize {
     let acl = write.acl.as_deref();
     match write.old {
         None => create_bytes(&write.path, write.size(), acl),
+        // An existing node gets its data and its ACL in separate requests. The larger one counts.
         Some(_) => MULTI_OVERHEAD_BYTES + write.path.len() + write.size().max(acl.map_or(0, acl_bytes)),
     }
 }

@@ -41,6 +41,8 @@ type InheritableAcls = HashMap<Rc<str>, Rc<[Acl]>>;
 
 impl WritePlan<'_> {
     /// Fills in the ACLs of new nodes that have none. A node that is left without one is open.
+    ///
+    /// The keys of `parents` include every node below which the plan creates children.
     pub(super) fn assign_default_acls(&mut self, parents: &Parents) -> Result<(), Failure> {
         if self.has_acl_of_kafka {
             self.protect_private_nodes(parents)?;
@@ -69,6 +71,7 @@ impl WritePlan<'_> {
     /// Restricts private new nodes to their creator. Kafka's default ACL lets all clients read.
     fn protect_private_nodes(&mut self, parents: &Parents) -> Result<(), Failure> {
         let new_paths = self.writes.iter().filter(|write| write.old.is_none()).map(|write| &*write.path);
+        // The topmost new nodes: those whose parents exist already.
         let new_subtrees = new_paths.filter(|path| !path::parent(path).is_some_and(|parent| self.is_new(parent)));
         let mut private = PrivateNodes::above(self.session, new_subtrees)?;
         let creator_only: Rc<[Acl]> = Acl::creator_all().into();
@@ -99,7 +102,8 @@ impl WritePlan<'_> {
         Ok(())
     }
 
-    /// Reads the ACLs of the existing parents of new nodes that have none. Leaves out open ACLs.
+    /// For each new node without an ACL, reads the ACL of its parent, if the parent exists and the
+    /// plan leaves its ACL unchanged. Leaves out open ACLs.
     fn read_inheritable_acls(&self) -> Result<InheritableAcls, Failure> {
         let children = self.writes.iter().filter(|write| is_new_without_acl(write));
         let mut parents: BTreeSet<_> = children.filter_map(|write| path::parent(&write.path)).collect();
@@ -110,7 +114,9 @@ impl WritePlan<'_> {
         for (path, read) in pipelined(parents, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
             let is_above_target = relative_path(path, &self.root).is_none();
             match read {
+                // The parent is open. ClickHouse Keeper reports that as an empty ACL.
                 Ok((acl, _)) if acl.is_empty() || grants_anyone(&acl, Perms::ALL) => {}
+                // The parent is protected, but ACLs are inherited only within the target tree.
                 Ok(_) | Err(Error::Server(ErrorCode::NoAuth)) if is_above_target => {
                     warn_of_open_nodes_below(path);
                 }

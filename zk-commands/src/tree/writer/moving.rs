@@ -1,4 +1,6 @@
-//! Carries out the plan of `mv`. A source node is deleted only if it is the one that was copied.
+//! Executes the plan of `zk mv`, which copies a tree and deletes the source. A small tree moves in
+//! one transaction; a large one is copied first and then deleted in batches. A source node must not
+//! be deleted if it has changed since it was copied.
 //!
 //! A `multi` can check only data versions, which restart when a node is recreated, and do not cover
 //! ACLs or [sequence counters](crate::tree::counters). So there are two more checks:
@@ -36,18 +38,20 @@ use crate::{
 
 const CHANGED_LATE: &str = "another client has replaced the node, changed its list or created a child just before its \
                             deletion; the copy does not have that change";
-/// What an operation may take in the servers' log or in the reply, besides its path and data.
+/// The most bytes that an operation takes in the servers' log or in the reply, besides its path and
+/// data.
 const OP_OVERHEAD_BYTES: usize = 44;
-/// The size of a transaction that deletes a part of the source. Servers keep their last 500.
+/// The maximum size of a transaction that deletes a part of the source. It is small because servers
+/// keep their last 500 transactions in memory.
 const DELETE_BATCH_BYTES: usize = 64 << 10;
 
 /// A source node's server path, and its `Stat` when it was copied.
 type SourceNode = (String, Stat);
 
-/// A checked plan whose deletions are the source of its other nodes.
+/// A move: the plan's `writes` are the copies, and its `deletions` are the source nodes.
 pub(crate) struct Move<'a> {
     checked: &'a CheckedPlan<'a>,
-    /// The nodes of the source that the command may delete, but not empty.
+    /// The source nodes on which the command lacks `WRITE`. They are deleted without being emptied.
     read_only: HashSet<&'a str>,
     is_keeper: bool,
     /// How many children of each node were emptied. ClickHouse Keeper adds them to `cversion`.
@@ -55,8 +59,8 @@ pub(crate) struct Move<'a> {
 }
 
 impl<'a> Move<'a> {
-    /// Finds the source nodes that the command may not write. Runs [`trial`]s in batches, and then
-    /// for each node of a refused batch.
+    /// Finds the source nodes that the command may not write. Uses [`trial`]s, which are
+    /// transactions that change nothing: first one per batch, then one per node of a refused batch.
     pub(crate) fn new(checked: &'a CheckedPlan<'a>) -> Result<Self, Failure> {
         let session = checked.plan.session;
         let empty = |(path, _): &SourceNode| Op::set_data(path.as_str(), b"", None).into_owned();
@@ -72,14 +76,14 @@ impl<'a> Move<'a> {
     /// Returns whether one transaction can write and delete all nodes.
     pub(crate) fn fits_one_transaction(&self) -> bool {
         let CheckedPlan { plan, counter_gaps, acls } = self.checked;
-        let bytes = (plan.writes.iter().map(|write| request_bytes(write) + OP_OVERHEAD_BYTES))
-            .chain(plan.deletions.iter().map(deletion_bytes))
-            .chain(
-                counter_gaps.iter().map(|(path, numbers)| numbers.len().saturating_mul(advancing::step_bytes(path))),
-            );
+        let writes = plan.writes.iter().map(|write| request_bytes(write) + OP_OVERHEAD_BYTES);
+        let deletions = plan.deletions.iter().map(deletion_bytes);
+        let counter_steps =
+            counter_gaps.iter().map(|(path, numbers)| numbers.len().saturating_mul(advancing::step_bytes(path)));
+        let bytes = writes.chain(deletions).chain(counter_steps).fold(0, usize::saturating_add);
         let limit = Limits::default().send_frame_bytes.min(plan.max_request_bytes);
         // No transaction can set an ACL.
-        acls.before.is_empty() && acls.after.is_empty() && bytes.fold(0, usize::saturating_add) <= limit
+        acls.before.is_empty() && acls.after.is_empty() && bytes <= limit
     }
 
     /// Writes and deletes all nodes in one transaction.
@@ -97,7 +101,8 @@ impl<'a> Move<'a> {
         Ok(())
     }
 
-    /// Writes all nodes, calls `verify`, and then deletes the source until a node has changed.
+    /// Writes all nodes, calls `verify`, and then deletes the source in batches, children first.
+    /// Stops with an error at a source node that has changed.
     pub(crate) fn copy_then_delete(
         &mut self,
         totals: &SharedCounts,
@@ -108,7 +113,9 @@ impl<'a> Move<'a> {
         verify()?;
         self.check_unchanged(&plan.deletions).map_err(|failure| failure.with_note("both trees stay"))?;
         let largest = plan.deletions.iter().map(deletion_bytes).max().unwrap_or(1);
-        let batch_len = (DELETE_BATCH_BYTES.min(plan.max_request_bytes / 2) / largest).clamp(1, bulk::OPERATIONS / 2);
+        let batch_bytes = DELETE_BATCH_BYTES.min(plan.max_request_bytes / 2);
+        // Each node takes two operations: `setData` and `delete`.
+        let batch_len = (batch_bytes / largest).clamp(1, bulk::OPERATIONS / 2);
         let mut progress = Progress::with_total("deleting", plan.deletions.len() as u64);
         for nodes in plan.deletions.rchunks(batch_len) {
             interrupt::check()?;
@@ -119,7 +126,8 @@ impl<'a> Move<'a> {
         Ok(())
     }
 
-    /// Deletes nodes in one transaction with `ops`. Reports the changes that it finds too late.
+    /// Runs one transaction that applies `ops`, and then empties and deletes `nodes`. A change that
+    /// only the second check finds (see the module docs) is reported, but the node is gone by then.
     fn delete(&mut self, nodes: &'a [SourceNode], mut ops: Vec<Op<'a>>) -> Result<(), Failure> {
         let plan = &self.checked.plan;
         let session @ Session { without_chroot: client, request_timeout, .. } = plan.session;
@@ -129,6 +137,7 @@ impl<'a> Move<'a> {
         // Parents first, so that no `Stat` shows what this transaction does below the node.
         ops.extend(writable.iter().map(|(path, stat)| Op::set_data(path.as_str(), b"", stat.version)));
         for (path, stat) in nodes.iter().rev() {
+            // Emptying a node raises its version by one.
             let version = if is_writable(path) { stat.version.wrapping_add(1) } else { stat.version };
             ops.push(Op::delete(path.as_str(), version));
         }
@@ -145,8 +154,10 @@ impl<'a> Move<'a> {
                 session.failures.report(plan.refusal(&node.0, Exit::Conflict, CHANGED_LATE));
             }
         }
-        for parent in writable.into_iter().filter(|_| self.is_keeper).filter_map(|(path, _)| path::parent(path)) {
-            *self.emptied.entry(parent).or_default() += 1;
+        if self.is_keeper {
+            for parent in writable.into_iter().filter_map(|(path, _)| path::parent(path)) {
+                *self.emptied.entry(parent).or_default() += 1;
+            }
         }
         Ok(())
     }
@@ -172,14 +183,17 @@ impl<'a> Move<'a> {
 
     /// Returns whether this is the copied node, with the same ACL and the same counter.
     fn has_same_acl_and_counter(&self, (path, copied): &SourceNode, now: &Stat) -> bool {
-        // Deleting a child leaves this sum as it is, and creating one adds two.
+        // `cversion` is creates plus deletes of children, and `num_children` is creates minus
+        // deletes. So their sum is twice the creates, and the move's own deletes do not change it.
         let doubled_counter = |stat: &Stat| stat.cversion.wrapping_add(stat.num_children);
         let emptied_children = self.emptied.get(path.as_str()).copied().unwrap_or(0);
-        has_same_acl(copied, now)
-            && (0..=emptied_children).contains(&doubled_counter(now).wrapping_sub(doubled_counter(copied)))
+        let increase = doubled_counter(now).wrapping_sub(doubled_counter(copied));
+        // On Keeper, each child that the move has emptied may have added one.
+        has_same_acl(copied, now) && (0..=emptied_children).contains(&increase)
     }
 }
 
+/// Returns the size of the two operations, `setData` and `delete`, that remove a source node.
 fn deletion_bytes((path, _): &SourceNode) -> usize {
     2 * (path.len() + OP_OVERHEAD_BYTES)
 }

@@ -47,21 +47,25 @@ pub(crate) struct WritePlan<'a> {
     pub(super) options: WriteOptions,
     pub(super) max_request_bytes: usize,
     pub(super) default_acl: Option<Rc<[Acl]>>,
+    /// Whether `default_acl` comes from Kafka's setting `zookeeper.set.acl`.
     pub(super) has_acl_of_kafka: bool,
+    /// The server path of the target tree.
     pub(super) root: String,
     /// The quotas above and in the target, with the limits that hold while the command writes.
     pub(crate) quotas: Vec<Quota>,
-    /// Parents first.
+    /// The nodes to create or overwrite, parents first.
     pub(super) writes: Vec<NodeWrite>,
     /// The index in `writes` for each path.
     pub(super) positions: HashMap<Rc<str>, usize>,
     /// Stores the data of `writes`.
     pub(super) spool: Spool,
-    /// Parents first.
+    /// The nodes to delete, parents first, each with the `Stat` that the command has read.
     pub(super) deletions: Vec<(String, Stat)>,
     /// The least number that the next sequential child of each node must get.
     pub(super) counters: Vec<(String, u32)>,
+    /// Recognizes the servers' own nodes, such as `/zookeeper`.
     reserved: Reserved,
+    /// Whether the user has been told that reserved nodes are skipped.
     has_noted_reserved: bool,
     /// Nodes whose target paths have not been read yet.
     pending: Vec<Node>,
@@ -148,7 +152,7 @@ impl<'a> WritePlan<'a> {
 
     /// Adds a node, after its parent.
     pub(crate) fn add(&mut self, node: Node) -> Result<(), Failure> {
-        // The root always exists.
+        // `/` always exists, so it is skipped and not treated as a conflict.
         if node.path == "/" && !self.options.overwrite {
             let is_protected = node.acl.is_some_and(|acl| !self.options.no_acl && !grants_anyone(&acl, Perms::ALL));
             if is_protected || node.data.is_some_and(|data| !data.is_empty()) {
@@ -157,7 +161,7 @@ impl<'a> WritePlan<'a> {
             return Ok(());
         }
         let node = self.to_server_node(node)?;
-        // If the root is new, no node below it has to be read.
+        // Resolve the target's root at once: if it is new, no node below it has to be read.
         let is_root = node.path == self.root;
         self.pending_bytes += node.data.as_ref().map_or(0, |data| data.len());
         self.pending.push(node);
@@ -173,13 +177,15 @@ impl<'a> WritePlan<'a> {
         if !self.is_reserved(&node.path) {
             return self.add(node);
         }
-        if !mem::replace(&mut self.has_noted_reserved, true) {
+        if !self.has_noted_reserved {
+            self.has_noted_reserved = true;
             note(format_args!("zk: {}: {RESERVED}", node.path));
         }
         Ok(())
     }
 
-    /// Like [`add`](Self::add), if the command has read what the target has there.
+    /// Like [`add`](Self::add), for a caller that has already read the target node. `old` is its
+    /// content, or `None` if it does not exist.
     pub(crate) fn add_compared(&mut self, node: Node, old: Option<Content>) -> Result<(), Failure> {
         let node = self.to_server_node(node)?;
         let old = old.map(|Content { node: old, acl }| ExistingNode {
@@ -190,8 +196,8 @@ impl<'a> WritePlan<'a> {
         self.resolve_pending().and_then(|()| self.push(node, old)).map_err(with_nothing_changed_note)
     }
 
-    /// Adds the deletion of a node, after that of its parent. It is deleted only if it still has
-    /// this `Stat`'s data.
+    /// Plans to delete a node, provided that its data has not changed since `stat` was read. Call
+    /// this for parents first; the deletions run in reverse order.
     pub(crate) fn delete(&mut self, path: &str, stat: Stat) {
         self.deletions.push((self.session.client.root().to_server(path).into(), stat));
     }
@@ -228,6 +234,7 @@ impl<'a> WritePlan<'a> {
         failure_at(self.session, path, Failure::new(exit, message))
     }
 
+    /// Adds the chroot to the node's path, and applies `--no-acl`. Fails for a reserved node.
     fn to_server_node(&self, node: Node) -> Result<Node, Failure> {
         let path: String = self.session.client.root().to_server(&node.path).into();
         if self.is_reserved(&node.path) {
@@ -241,20 +248,28 @@ impl<'a> WritePlan<'a> {
         interrupt::check()?;
         let nodes = mem::take(&mut self.pending);
         self.pending_bytes = 0;
+        let existing = self.read_existing(&nodes)?;
+        nodes.into_iter().zip(existing).try_for_each(|(node, old)| self.push(node, old))
+    }
+
+    /// Returns what the target has at the path of each node, or `None` where it has no node.
+    fn read_existing(&self, nodes: &[Node]) -> Result<Vec<Option<ExistingNode>>, Failure> {
         let Session { without_chroot: client, request_timeout: timeout, .. } = self.session;
         let fail = |node: &Node, error| failure_at(self.session, &node.path, ReadError(error));
         let mut found: Vec<Option<ExistingNode>> = nodes.iter().map(|_| None).collect();
         let may_exist = |node: &Node| !path::parent(&node.path).is_some_and(|parent| self.is_new(parent));
         let mut needs_get_acl = Vec::new();
-        // The client can batch `getData`, but not `exists`.
-        let read = |(_, node): &(_, &Node)| client.request(GetData::new(&node.path)).resend().timeout(*timeout).send();
-        for ((index, node), read) in pipelined(nodes.iter().enumerate().filter(|(_, node)| may_exist(node)), read) {
+
+        // First find out which nodes exist. The client can batch `getData`, but not `exists`.
+        let get_data = |(_, node): &(_, &Node)| client.request(GetData::new(&node.path)).resend().timeout(*timeout).send();
+        for ((index, node), read) in pipelined(nodes.iter().enumerate().filter(|(_, node)| may_exist(node)), get_data) {
             let is_read = read.is_ok();
             found[index] = match read {
                 Ok(read) => {
                     Some(ExistingNode { stat: read.stat, acl: Vec::new(), has_same_data: read.data == node.data })
                 }
                 Err(error) if error.code() == Some(ErrorCode::NoNode) => continue,
+                // The node exists, but its data and `Stat` are unknown.
                 Err(Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. }) => Some(ExistingNode::default()),
                 Err(error) => return Err(fail(node, error)),
             };
@@ -264,15 +279,17 @@ impl<'a> WritePlan<'a> {
                 needs_get_acl.push((index, node));
             }
         }
-        let read = |(_, node): &(_, &Node)| client.get_acl(&node.path).resend().timeout(*timeout).send();
-        for ((index, node), read) in pipelined(needs_get_acl, read) {
+
+        // Then read the ACLs and the missing `Stat`s of the nodes to overwrite.
+        let get_acl = |(_, node): &(_, &Node)| client.get_acl(&node.path).resend().timeout(*timeout).send();
+        for ((index, node), read) in pipelined(needs_get_acl, get_acl) {
             found[index] = match (read, found[index].take()) {
                 (Ok((acl, stat)), old) => {
                     let has_same_data = old.is_some_and(|old| old.has_same_data && old.stat.mzxid == stat.mzxid);
                     Some(ExistingNode { stat, acl: effective(acl), has_same_data })
                 }
                 (Err(Error::Server(ErrorCode::NoNode)), _) => None,
-                // Before 3.8.4, `exists` needs no permission.
+                // Only the `Stat` is needed, and before 3.8.4, `exists` needs no permission.
                 (Err(Error::Server(ErrorCode::NoAuth)), _) if node.acl.is_none() => {
                     let stat = self.session.read(client.exists(&node.path)).map_err(|error| fail(node, error.0))?;
                     stat.map(|stat| ExistingNode { stat, ..ExistingNode::default() })
@@ -280,7 +297,7 @@ impl<'a> WritePlan<'a> {
                 (Err(error), _) => return Err(fail(node, error)),
             };
         }
-        nodes.into_iter().zip(found).try_for_each(|(node, old)| self.push(node, old))
+        Ok(found)
     }
 
     /// Adds the write for a node, unless there is nothing to do. Fails on a conflict.
@@ -299,6 +316,8 @@ impl<'a> WritePlan<'a> {
             let message = format!("the node is ephemeral, and belongs to session {owner}");
             return Err(self.refusal(&node.path, Exit::Conflict, message));
         }
+        // A server masks password hashes for readers without `ADMIN`. Fill them in from the
+        // target's current ACL, and refuse the node if one is still missing.
         let acl = node.acl.map(|acl| unmasked(&acl, old.as_ref().map_or(&[], |old| &old.acl)));
         if node.hides_hashes && acl.as_deref().is_some_and(has_masked_users) {
             return Err(self.refusal(
@@ -317,7 +336,7 @@ impl<'a> WritePlan<'a> {
         };
         let write = NodeWrite { path: node.path.into(), data, acl, old: old.map(Box::new) };
         match earlier {
-            // A file may have a node twice.
+            // An import file may list a path twice. The later entry wins.
             Some(earlier) => self.writes[earlier] = write,
             None => {
                 self.positions.insert(write.path.clone(), self.writes.len());

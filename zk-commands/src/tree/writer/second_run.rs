@@ -1,6 +1,7 @@
 //! Predicts whether a second `zk import` could advance the counters that the first one skips.
 //!
-//! An import skips a [counter](crate::tree::counters) that needs more steps than
+//! A node's [counter](crate::tree::counters) numbers its sequential children. A *step* raises it by
+//! one, by creating and deleting a child. An import skips a counter that needs more steps than
 //! `--max-counter-steps` allows, and advises a second run with a higher limit. But by then, the
 //! nodes have their imported ACLs. If `/queue` has got `world:anyone:r`, the second run may not
 //! create and delete the children that advance its counter.
@@ -34,7 +35,7 @@ impl ImportedNode<'_> {
     /// Returns whether a second run has the permissions that it needs on this node. `has` tells
     /// whether the run has the given permissions.
     fn permits_second_run(&self, has: impl Fn(Perms) -> bool) -> bool {
-        // With `ADMIN`, the run can give itself a temporary entry.
+        // With `ADMIN`, the run can grant itself any permission with a temporary ACL entry.
         if has(Perms::ADMIN) {
             return true;
         }
@@ -105,8 +106,8 @@ impl CheckedPlan<'_> {
     /// Returns the nodes that get an ACL from the plan. Of consecutive nodes that differ only in
     /// their paths, it returns only the first.
     fn imported_nodes(&self, skipped: &BTreeSet<String>) -> Vec<ImportedNode<'_>> {
-        // The ACL in a planned write may have a temporary entry. The schedule has the final ACL
-        // then.
+        // `write.acl` may include a temporary entry for the command. For such a node, the final ACL
+        // is in `acls.after`, the `setACL` requests that end the import.
         let final_acls: HashMap<_, _> = self.acls.after.iter().map(|set| (&set.path, &set.acl)).collect();
         let mut nodes = Vec::new();
         for write in &self.plan.writes {

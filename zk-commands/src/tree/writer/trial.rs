@@ -27,7 +27,8 @@ use crate::{
 /// How often a harmless write is sent when the connection breaks or the server throttles it.
 pub(super) const ATTEMPTS: usize = 4;
 
-/// The index of the first operation that the server would refuse, and why.
+/// The index of the first operation that the server would refuse, and why. `None` if it would allow
+/// all of them.
 pub(crate) type Refused = Option<(usize, ErrorCode)>;
 
 /// Returns the path of a child that exists only during a trial.
@@ -41,8 +42,9 @@ pub(crate) fn create(path: &str) -> Op<'static> {
     Op::Create(Create2 { acl: Some(&Acl::open()), ..Create2::new(path, b"") }).into_owned()
 }
 
-/// Returns an ACL version that the node will not reach soon. A transaction cannot contain `setACL`,
-/// so the trial of a `setACL` is a single request that fails because of this version.
+/// Returns an ACL version that is 2^30 away from `version`, so the node will not reach it soon. A
+/// transaction cannot contain `setACL`, so the trial of a `setACL` is a single request that fails
+/// because of this version.
 pub(super) fn wrong_version(version: i32) -> i32 {
     version ^ (1 << 30)
 }
@@ -54,7 +56,7 @@ pub(crate) fn run_each<I>(
     ops: impl Fn(&I) -> Vec<Op<'static>>,
 ) -> Result<Vec<(I, Refused)>, Failure> {
     let send = |item: &I| -> ResponseFuture<Vec<OpResult>> {
-        // No node has both versions.
+        // `/` cannot have both version 0 and version 1, so one of the two checks fails.
         let multi = session.without_chroot.multi().ops(ops(item)).ops([0, 1].map(|version| Op::check("/", version)));
         multi.timeout(session.request_timeout).send()
     };
@@ -69,7 +71,9 @@ pub(crate) fn run_each<I>(
         let ops = ops(&item);
         let refused = match result {
             Ok(_) => None,
+            // An index beyond `ops` is one of the version checks, so all of `ops` have passed.
             Err(Error::Multi(failure)) => (failure.index < ops.len()).then_some((failure.index, failure.error)),
+            // The client has rejected the request unsent. Attribute that to the first operation.
             Err(Error::TooLarge { .. } | Error::Invalid(_)) => Some((0, ErrorCode::BadArguments)),
             Err(error) => return Err(failure_at(session, ops.first().map_or("/", Op::path), ReadError(error))),
         };

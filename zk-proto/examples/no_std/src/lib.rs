@@ -10,7 +10,7 @@ use zk_proto::{
     session::{End, Event},
 };
 
-/// The clock and the connection that the target must provide, besides an allocator.
+/// The clock and the connection that the embedded platform must provide, besides an allocator.
 pub trait Target {
     /// Why the connection failed. The session's events include this text.
     type Error: fmt::Display;

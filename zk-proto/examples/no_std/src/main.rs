@@ -107,6 +107,7 @@ impl Target for Stdio {
     type Error = &'static str;
 
     fn now(&self) -> Instant {
+        // A `timespec`: seconds and nanoseconds.
         let mut time = [0; 2];
         unsafe { clock_gettime(CLOCK_MONOTONIC, &mut time) };
         Instant::ORIGIN + Duration::new(time[0] as u64, time[1] as u32)
@@ -129,6 +130,7 @@ impl Target for Stdio {
 
     fn read(&mut self, buffer: &mut [u8], timeout: Option<Duration>) -> Result<usize, &'static str> {
         let mut poll_fd = PollFd { fd: STDIN, events: POLLIN, revents: 0 };
+        // -1 waits forever. The extra millisecond rounds up, so that `poll` does not return early.
         let timeout_ms = timeout.map_or(-1, |timeout| timeout.as_millis() as c_int + 1);
         if unsafe { poll(&mut poll_fd, 1, timeout_ms) } == 0 {
             return Ok(0);
@@ -141,17 +143,19 @@ impl Target for Stdio {
     }
 }
 
+/// The tag of a request, which is returned with the reply.
 #[derive(Clone, Copy)]
 enum Step {
     Create,
     Read,
 }
 
-/// Creates a node, reads it and closes the session. Fails when the connection does, which the
+/// Creates a node, reads it and closes the session. Fails if the connection breaks, which the
 /// session notices within its timeout.
 fn run() -> Result<End, String> {
     let mut seed = [0; 32];
     unsafe { getrandom(seed.as_mut_ptr().cast(), seed.len(), 0) };
+    // The name is a placeholder: `Stdio::open` ignores it.
     let servers: ConnectString = "wire:2181".parse().map_err(|error| alloc::format!("{error}"))?;
     let mut session: Session<Step> = Session::new(Config::from(servers), seed);
     let create = Create2::new("/no-std", b"hello").mode(CreateMode::Ephemeral);
@@ -164,6 +168,7 @@ fn run() -> Result<End, String> {
             let options = SubmitOptions { resend: true, ..SubmitOptions::default() };
             _ = session.submit(&GetData::new("/no-std"), Step::Read, options);
         }
+        // The reply to the read, or a failed create.
         Event::Reply { result, .. } => {
             let read = result.map(|reply| reply.decode::<GetData>().map(|read| read.data));
             _ = writeln!(Log, "read      {read:?}");

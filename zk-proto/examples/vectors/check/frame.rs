@@ -1,5 +1,9 @@
 //! Checks a test vector with a single frame: its bytes must decode to its JSON fields, and both
 //! must encode to the same bytes again.
+//!
+//! A vector is a JSON object with three keys. `hex` has the frame. `record` names the records in
+//! it, such as `RequestHeader+GetDataRequest`. `fields` has the expected values, under `len`,
+//! `header` and `body`.
 
 use serde_json::Map;
 use zk_proto::record::{RecordType, Value, record_type};
@@ -29,6 +33,7 @@ fn try_check(vector: &Map<String, Json>) -> Result<(), Vec<String>> {
     let (values, rest) = decode(&frame, &records).map_err(single_failure)?;
     let json_paths = json_paths(&records, fields);
 
+    // Compare the decoded records with the expected fields.
     let mut failures = Vec::new();
     compare_length(fields, frame.len(), &mut failures);
     for (json_path, value) in json_paths.iter().zip(&values) {
@@ -43,9 +48,11 @@ fn try_check(vector: &Map<String, Json>) -> Result<(), Vec<String>> {
         return Err(failures);
     }
 
+    // The decoded records must encode to the original bytes.
     let record_bytes = &frame[..frame.len() - rest.len()];
     check_encoding(records.iter().copied().zip(&values), record_bytes)
         .map_err(|error| vec![format!("decoded, {error}")])?;
+    // So must records that are built from the JSON. The decoded ones only supply the field types.
     let described =
         json_paths.iter().zip(&values).map(|(json_path, template)| to_value(find(fields, json_path)?, template));
     let described: Vec<Value> = described.collect::<Option<_>>().ok_or_else(|| vec!["fields: no record".to_owned()])?;
@@ -61,14 +68,16 @@ fn records(names: &str) -> Result<Vec<&'static RecordType>, String> {
         .collect()
 }
 
-/// Returns an error if a handshake record has the wrong name. It decodes with and without its last
-/// field, `readOnly`, but the form without it is named `…Pre34`.
+/// Returns an error if a handshake record has the wrong name. The decoder accepts a handshake with
+/// or without its last field, `readOnly`. But a vector must name the form without it `…Pre34`, for
+/// "before ZooKeeper 3.4".
 fn handshake_mismatch(record: &RecordType, value: &Value) -> Option<String> {
     let has_no_flag = match record.name {
         "ConnectRequest" | "ConnectResponse" => false,
         "ConnectRequestPre34" | "ConnectResponsePre34" => true,
         _ => return None,
     };
+    // Wrong if the name says that `readOnly` is absent and it is present, or the reverse.
     let is_wrong = has_no_flag == value.get("readOnly").is_some();
     is_wrong.then(|| {
         format!(
@@ -88,7 +97,7 @@ fn json_paths(records: &[&RecordType], fields: &Map<String, Json>) -> Vec<String
         _ => (0..count).map(|index| format!("body[{index}]")).collect(),
     };
     match records {
-        // A single record may be in either place.
+        // A single record may be under either `header` or `body`.
         [record] => {
             let (usual, other) = if is_header(record) { ("header", "body") } else { ("body", "header") };
             let moved = !fields.contains_key(usual) && fields.contains_key(other);
@@ -126,7 +135,7 @@ fn compare_rest(fields: &Map<String, Json>, json_paths: &[String], rest: &[u8], 
     };
     let mut described = false;
     for (key, value) in fields.iter().filter(|(key, _)| !is_known(key)) {
-        // Null means the same as a missing key when there is no record.
+        // A vector may write `null` for a header or body that the frame does not have.
         if value.is_null() && (key == "header" || key == "body") {
             continue;
         }

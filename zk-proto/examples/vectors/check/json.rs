@@ -1,4 +1,5 @@
-//! Compares records with their JSON: null is null, buffers are hex strings, records are objects.
+//! Parses the JSON of test vectors, compares it with decoded records, and converts between the two.
+//! In the JSON, buffers are hex strings and records are objects.
 
 use std::str;
 
@@ -14,8 +15,8 @@ pub(super) fn parse(text: &[u8]) -> Result<Json, String> {
     serde_json::from_str(&replace_lone_surrogates(text)).map_err(|error| format!("not JSON: {error}"))
 }
 
-/// Replaces each escape of half a surrogate pair by `\ufffd`. Backslashes only occur in JSON
-/// strings.
+/// Replaces each escape of half a surrogate pair by `\ufffd`. `serde_json` would reject it. JSON
+/// has backslashes only inside strings, so there is no need to track quotes.
 fn replace_lone_surrogates(text: &str) -> String {
     let mut replaced = String::with_capacity(text.len());
     let mut rest = text;
@@ -23,15 +24,15 @@ fn replace_lone_surrogates(text: &str) -> String {
         let (before, escape) = rest.split_at(at);
         replaced.push_str(before);
         let taken = match (surrogate(escape), escape.get(6..).and_then(surrogate)) {
-            // A complete pair: two escapes of six characters each.
+            // A high and a low surrogate form a complete pair: two escapes of six characters each.
             (Some(0xD800..0xDC00), Some(0xDC00..)) => 12,
             (Some(_), _) => {
                 replaced.push_str("\\ufffd");
                 rest = &escape[6..];
                 continue;
             }
-            // The escaped character may itself be a backslash, and may have several bytes in a
-            // malformed text.
+            // Any other escape: copy the backslash and the next character. That character may be a
+            // second backslash, or, in malformed JSON, take several bytes.
             (None, _) => escape.chars().take(2).map(char::len_utf8).sum(),
         };
         replaced.push_str(&escape[..taken]);

@@ -75,7 +75,8 @@ pub(crate) fn check_text(text: &[u8]) -> Vec<Outcome> {
 fn check_vector(json: &Json) -> Outcome {
     let Some(vector) = json.as_object() else { return Outcome::Other };
     let has = |key| vector.contains_key(key);
-    // One key of a vector is enough. Otherwise an incomplete vector would not be checked at all.
+    // Any one of these keys marks the object as a vector. If all keys were required, an incomplete
+    // vector would be skipped instead of failing.
     let failures = if has("frames") {
         transcript::check(vector)
     } else if has("hex") || has("record") {
@@ -118,7 +119,8 @@ fn find_files(path: &Path, files: &mut Vec<PathBuf>) -> Result<(), (PathBuf, io:
     Ok(())
 }
 
-/// Returns a required value, or an error if it is missing or has another type.
+/// Returns the value of `key`, converted by `read`. Fails if it is missing or has another type.
+/// `kind` names the expected type in the message.
 fn required<'a, T>(
     vector: &'a serde_json::Map<String, Json>,
     key: &str,

@@ -20,7 +20,8 @@ use super::{
     required,
 };
 
-/// A server that refuses a client sends only a reply header instead of a connect response.
+/// The size of a reply header. A server that refuses a client sends only a reply header instead of
+/// a connect response.
 const REPLY_HEADER_BYTES: usize = 16;
 
 const NOTIFICATION_XID: i32 = -1;
@@ -48,7 +49,9 @@ pub(super) fn check(transcript: &Map<String, Json>) -> Vec<String> {
     failures
 }
 
-/// Checks a step. Returns false if it is the end of the connection instead of a frame.
+/// Checks one entry of the transcript's `frames` list. Returns `Ok(true)` for a valid frame, and
+/// `Ok(false)` for an entry that records the closing of the connection. Such an entry has no `hex`,
+/// and its `direction` ends with `_closes`.
 fn check_frame(step: &Json, connection: &mut Connection) -> Result<bool, String> {
     let step = step.as_object().ok_or("expected an object")?;
     let direction = required(step, "direction", "a string", Json::as_str)?;
@@ -56,6 +59,7 @@ fn check_frame(step: &Json, connection: &mut Connection) -> Result<bool, String>
         if !direction.ends_with("_closes") {
             return Err(format!("hex: missing in a frame {direction}"));
         }
+        // Reset the state: later frames belong to a new connection.
         let unexplained = std::mem::take(connection).end();
         return if unexplained.is_empty() { Ok(false) } else { Err(unexplained.join("; ")) };
     }
@@ -128,7 +132,9 @@ impl Connection {
         round_trip(frame, &names("ReplyHeader", op.response_record()))
     }
 
-    /// Removes the request of a reply from the list.
+    /// Removes the request that this reply answers from `in_flight`, and returns its operation.
+    /// Fails if the reply is out of order, or if a malformed request did not get
+    /// `MarshallingError`.
     fn take_request(&mut self, header: &ReplyHeader) -> Result<OpCode, String> {
         let index = self.in_flight.iter().position(|request| request.xid == header.xid);
         let index = index.ok_or_else(|| format!("reply to xid {}, but there is no such request", header.xid))?;
@@ -145,17 +151,19 @@ impl Connection {
         }
     }
 
-    /// Returns the errors of requests that do not decode, although the server has not refused them.
+    /// Ends the connection. Returns the decode errors of unanswered requests: a malformed request
+    /// passes only if the server's reply confirms that it is malformed.
     fn end(self) -> Vec<String> {
         self.in_flight.into_iter().filter_map(|request| request.decode_error).collect()
     }
 }
 
-/// Returns whether there is a reply to an operation, in the order of the requests.
+/// Returns whether the server always answers this operation, and does so in request order.
 fn is_in_order(op: OpCode) -> bool {
     !matches!(op, OpCode::Auth | OpCode::Sasl | OpCode::Check | OpCode::Unknown(_))
 }
 
+/// Returns the names of a frame's records: the header, and the body if the operation has one.
 fn names(header: &'static str, body: Option<&'static str>) -> Vec<&'static str> {
     [Some(header), body].into_iter().flatten().collect()
 }

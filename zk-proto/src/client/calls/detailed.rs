@@ -29,6 +29,7 @@ pub struct CallError {
     pub root: Chroot,
     /// What went wrong.
     pub error: Error,
+    /// Why the client had no connection, if the call timed out while it was disconnected.
     no_connection: Option<Box<ConnectFailure>>,
 }
 
@@ -53,7 +54,10 @@ impl fmt::Display for CallError {
         if self.lacks_parent() {
             f.write_str("; its parent is missing, which a create with `.parents()` adds")?;
         }
-        self.no_connection.iter().try_for_each(|failure| write!(f, "; not connected: {}", failure.causes()))
+        if let Some(failure) = &self.no_connection {
+            write!(f, "; not connected: {}", failure.causes())?;
+        }
+        Ok(())
     }
 }
 
@@ -92,6 +96,7 @@ impl<'a, R: Request, T> Call<'a, R, T> {
 pub(crate) struct Subject {
     operation: OpCode,
     root: Chroot,
+    /// Each path that the request names, with its operation. A `multi` has one per operation.
     nodes: Vec<(OpCode, String)>,
 }
 
@@ -125,7 +130,10 @@ impl Subject {
         }
     }
 
+    /// Adds the operation and the path to `error`.
     pub(super) fn failed(self, error: Error) -> CallError {
+        // The entry of `nodes` to report: the refused operation of a `multi`, none if a `multi`
+        // failed as a whole, and the first entry for any other request.
         let index = match &error {
             Error::Multi(failure) if self.operation == OpCode::Multi => Some(failure.index),
             _ => (self.operation != OpCode::Multi).then_some(0),

@@ -56,9 +56,9 @@ impl<'a, T> Call<'a, Multi<'a>, T> {
     /// # }
     /// ```
     pub fn ops(mut self, ops: impl IntoIterator<Item = Op<'a>>) -> Self {
-        let known = self.request.ops.len();
+        let first_added = self.request.ops.len();
         self.request.ops.extend(ops);
-        self.fill_acl_from(known)
+        self.fill_acl_from(first_added)
     }
 
     /// Sets the ACL for every create in this transaction that has no ACL of its own, whether it is
@@ -71,6 +71,7 @@ impl<'a, T> Call<'a, Multi<'a>, T> {
         self.fill_acl_from(0)
     }
 
+    /// Gives the transaction's ACL to the creates from `index` on that have none of their own.
     fn fill_acl_from(mut self, index: usize) -> Self {
         if let Some(acl) = self.acl {
             self.request.ops[index..].iter_mut().for_each(|op| op.fill_acl(acl));

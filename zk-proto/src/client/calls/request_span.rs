@@ -50,7 +50,7 @@ mod on {
 
     struct Traced {
         span: Span,
-        /// Only for the request of a recipe.
+        /// The operation and the paths, for the event. Set only for a recipe's request.
         subject: Option<Subject>,
         caller: Caller,
     }
@@ -82,6 +82,8 @@ mod on {
         debug_span!(target: "zk::request", "request", operation = %op, error = field::Empty)
     }
 
+    /// Returns whether a failure of this caller's request could be logged, so that its paths must
+    /// be copied.
     fn wants_subject(caller: Caller) -> bool {
         match caller {
             Caller::User => false,
@@ -103,8 +105,9 @@ mod on {
             let Some(subject) = self.subject else { return };
             let CallError { operation, path, root, error, .. } = subject.failed(error.clone());
             let path = path.as_deref().map(|path| field::debug(root.to_server(path)));
-            // Recipes expect missing nodes and conflicts. Background tasks retry a refusal for as
-            // long as it lasts, and report it themselves.
+            // Warn only of a refusal in a call that the user awaits. Other errors, such as missing
+            // nodes and conflicts, are routine for recipes. A background task (`RecipeTask`) keeps
+            // retrying after a refusal, and reports it itself.
             if self.caller == Caller::Recipe && is_refusal(&error) {
                 warn!(target: RECIPES, %operation, path, %error, "request refused");
             } else {

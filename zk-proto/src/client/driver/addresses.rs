@@ -1,5 +1,7 @@
-//! What the driver remembers from one dial to the next: the addresses of names, and the addresses
-//! that did not answer.
+//! What the driver remembers between *dials*, its attempts to connect to a server.
+//!
+//! `Names` caches the DNS lookups of host names. `SilentAddresses` records the IP addresses that
+//! did not answer, so that later dials try them last.
 
 use core::{
     future::Future,
@@ -14,11 +16,11 @@ use std::{io, sync::Arc};
 use super::dial::HEAD_START;
 use crate::{Instant, Server};
 
-/// How many names are kept. When another one comes, the oldest is forgotten.
+/// The maximum number of cached host names. A further one evicts the oldest.
 const MAX_NAMES: usize = 32;
 
-/// How long an answer may be used that arrived after its dial was given up. A name's addresses may
-/// change.
+/// How long an unused lookup result stays valid. A result is unused if it arrived after its dial
+/// was abandoned. It expires because a name's addresses may change.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(60);
 
 /// How long a dial waits for a lookup before it uses the addresses found earlier.
@@ -28,12 +30,13 @@ const LOOKUP_HEAD_START: Duration = Duration::from_millis(100);
 const MAX_SILENT: usize = 16;
 const SILENCE_LIFETIME: Duration = Duration::from_secs(600);
 
-/// The addresses of names, as last looked up.
+/// The addresses of host names, as last looked up. `F` is the future of a lookup.
 ///
 /// A lookup that outlasts its dial goes on, and the next dial uses its answer. Otherwise a slow
 /// name server would be asked again and again, and its answers never used. While a name server is
-/// slow or fails, dials use the addresses found earlier, if there are any. They may belong to
-/// another ensemble by now, so they are forgotten for a new session, or if the name is gone.
+/// slow or fails, dials use the addresses found earlier, if there are any. Those addresses may
+/// belong to another ensemble by now, which would grant a new session just as well. So they are
+/// forgotten before a dial for a new session, and when the name no longer exists.
 pub(crate) struct Names<F> {
     names: Vec<Name<F>>,
     /// Whether a dial waits for an address, or a lookup is in progress.
@@ -53,7 +56,7 @@ struct Name<F> {
 }
 
 impl<F> Name<F> {
-    fn is_of(&self, server: &Server) -> bool {
+    fn matches_server(&self, server: &Server) -> bool {
         self.port == server.port && self.host == server.host
     }
 }
@@ -80,12 +83,13 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
     /// was answered since the last dial.
     pub(crate) fn look_up(&mut self, server: &Server, now: Instant, look_up: impl FnOnce() -> F) {
         self.is_busy = true;
-        let index = self.names.iter().position(|name| name.is_of(server)).unwrap_or_else(|| self.add(server));
+        let index = self.names.iter().position(|name| name.matches_server(server)).unwrap_or_else(|| self.add(server));
         let name = &mut self.names[index];
         if server.starts_session {
             name.known.clear();
         }
         name.fallback_at = now + LOOKUP_HEAD_START;
+        // Discard an unused answer if it is an error or has expired.
         name.answer.take_if(|(answer, at)| answer.is_err() || now.saturating_since(*at) >= ANSWER_LIFETIME);
         if name.answer.is_none() && name.lookup.is_none() {
             name.lookup = Some(look_up());
@@ -116,7 +120,11 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
                 Poll::Pending => self.is_busy = true,
                 Poll::Ready(answer) => {
                     name.lookup = None;
-                    if answer.as_ref().map_or_else(is_no_such_name, Vec::is_empty) {
+                    let has_no_address = match &answer {
+                        Ok(addresses) => addresses.is_empty(),
+                        Err(error) => is_no_such_name(error),
+                    };
+                    if has_no_address {
                         name.known.clear();
                     }
                     name.answer = Some((answer, now));
@@ -125,10 +133,15 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
         }
     }
 
-    /// Returns the addresses of a server that is being dialled. Returns `None` while the dial has
-    /// to wait for them, and the time at which the wait ends, if it has a limit.
+    /// Takes the lookup result for a server that is being dialled. Returns one of:
+    ///
+    /// * `(Some(result), None)`: the dial has its addresses, or the lookup has failed.
+    ///
+    /// * `(None, Some(time))`: wait for the lookup. From `time` on, the known addresses are used.
+    ///
+    /// * `(None, None)`: wait for the lookup, because no addresses are known.
     pub(crate) fn take(&mut self, server: &Server, now: Instant) -> (Option<io::Result<Resolved>>, Option<Instant>) {
-        let Some(name) = self.names.iter_mut().find(|name| name.is_of(server)) else { return (None, None) };
+        let Some(name) = self.names.iter_mut().find(|name| name.matches_server(server)) else { return (None, None) };
         let error = match name.answer.take() {
             Some((Ok(addresses), _)) => {
                 name.known.clone_from(&addresses);
@@ -147,8 +160,8 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
     }
 }
 
-/// Returns whether the resolver says that the name has no address, and not that it cannot tell.
-/// On Unix, `std` gives only the text of `gai_strerror`.
+/// Returns whether the resolver says that the name has no address, as opposed to a temporary
+/// failure. On Unix, `std` gives only the text of `gai_strerror`.
 fn is_no_such_name(error: &io::Error) -> bool {
     // `EAI_NONAME` and `EAI_NODATA` of glibc, musl and macOS; `WSAHOST_NOT_FOUND` and `WSANO_DATA`.
     const ENDINGS: [&str; 6] = [
@@ -174,6 +187,7 @@ pub(crate) fn order_for_attempt(addresses: &mut [SocketAddr], server: &Server) {
 #[derive(Clone, Debug)]
 pub(crate) struct DialOrder {
     pub(crate) addresses: Vec<SocketAddr>,
+    /// When the dial started.
     pub(crate) since: Instant,
 }
 
@@ -182,6 +196,7 @@ pub(crate) struct DialOrder {
 pub(crate) struct SilentAddresses(Vec<(SocketAddr, Instant)>);
 
 impl SilentAddresses {
+    /// Records that `address`, tried at `now`, has not answered.
     pub(crate) fn note(&mut self, address: SocketAddr, now: Instant) {
         self.forget(address);
         if self.0.len() == MAX_SILENT {
@@ -190,8 +205,11 @@ impl SilentAddresses {
         self.0.push((address, now));
     }
 
-    /// Notes the addresses of a dial that was given up: the first one, and those that had most of
-    /// their head start too. The next dial then begins with the one that has waited longest.
+    /// Records as silent the addresses that an abandoned dial has given time to answer.
+    ///
+    /// A dial starts one address every `HEAD_START`. The first address always counts as silent. A
+    /// later one counts if it has had at least three quarters of `HEAD_START`. Each is recorded
+    /// with its start time, so the next dial begins with the least recently tried address.
     pub(crate) fn note_dial(&mut self, dial: &DialOrder, now: Instant) {
         let mut began = dial.since;
         for address in &dial.addresses {
@@ -207,12 +225,14 @@ impl SilentAddresses {
     pub(crate) fn forget(&mut self, address: SocketAddr) {
         self.0.retain(|(known, _)| *known != address);
         if self.0.is_empty() {
+            // Free the vector's allocation.
             drop(mem::take(&mut self.0));
         }
     }
 
     /// Moves silent addresses behind the others, and the most recently tried one to the end.
     pub(crate) fn sort(&self, addresses: &mut [SocketAddr], now: Instant) {
+        // The key of an address that is not silent is `None`, which sorts first.
         addresses.sort_by_key(|address| {
             let silent = self.0.iter().find(|(known, _)| known == address);
             silent.map(|(_, at)| *at).filter(|at| now.saturating_since(*at) < SILENCE_LIFETIME)
@@ -245,8 +265,8 @@ mod tests {
     where
         F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin,
     {
-        let (found, again) = names.take(server, now);
-        found.map(|found| found.unwrap().addresses).ok_or(again)
+        let (found, fallback_at) = names.take(server, now);
+        found.map(|found| found.unwrap().addresses).ok_or(fallback_at)
     }
 
     fn poll<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin>(names: &mut Names<F>, now: Instant) {
@@ -255,6 +275,7 @@ mod tests {
 
     #[test]
     fn the_next_dial_uses_a_late_answer_for_a_minute() {
+        // The first answer, address 1, is never taken. After 60 s, a new lookup finds address 2.
         for (seconds, expected) in [(59, 1), (60, 2)] {
             let mut names = Names::new();
             let server = Server::new("h", 1);
@@ -373,6 +394,7 @@ mod tests {
 
     #[test]
     fn the_next_dial_begins_with_the_address_that_has_waited_longest() {
+        // Abandons a dial of addresses 1 and 2 after `millis`. Address 2 starts at 250 ms.
         let next_order = |millis| {
             let mut silent = SilentAddresses::default();
             let now = at(1) + Duration::from_millis(millis);

@@ -1,4 +1,7 @@
-//! A connection of a driver: dials it, and moves bytes between its stream and the machine.
+//! One connection of the driver: completes its dial, and moves bytes between its stream and the
+//! `Machine`, the sans-IO state machine that speaks the protocol.
+//!
+//! An address is *silent* until its server has sent a byte. Later dials try silent addresses last.
 
 use core::{
     fmt,
@@ -22,9 +25,9 @@ use crate::{Instant, LinkId, Machine, Server, Transmit, client::Io};
 const MAX_READS_PER_TURN: usize = 8;
 const MAX_WRITES_PER_TURN: usize = 8;
 
-/// A read of this size has probably brought several replies. For a single reply, yielding is not
-/// worth it: the task that waits for it wakes this one sooner than a multi-threaded runtime comes
-/// back to it.
+/// A read of this size probably contains several replies, so the driver yields to their callers:
+/// see `should_yield`. It does not yield for a single reply, because a multi-threaded runtime takes
+/// longer to resume a yielded task than the caller takes to wake it.
 const LARGE_READ_BYTES: usize = 1024;
 
 /// How many chunks one write takes at most.
@@ -46,12 +49,12 @@ pub(super) enum Stage<S, F> {
     Dialing {
         dial: F,
         order: DialOrder,
-        unresolved: Option<Box<DialError>>,
+        lookup_error: Option<Box<DialError>>,
     },
     Open(Open<S>),
     /// The stream to this address was passed to a [`Pump`](crate::Pump).
     InPump(SocketAddr),
-    /// The connection failed, and the machine knows.
+    /// The connection failed, and the failure was reported to the machine.
     Gone,
 }
 
@@ -62,19 +65,21 @@ pub(super) struct Open<S> {
     has_answered: bool,
     input: BytesMut,
     sizer: ReadBufferSizer,
-    /// `input` holds whole frames that the machine has not taken yet.
+    /// The machine has stopped accepting input, so `input` may hold complete frames. They are
+    /// passed to it before the next read.
     is_stalled: bool,
-    /// One read has brought many bytes.
+    /// Whether a read has returned `LARGE_READ_BYTES` or more since the last `should_yield`.
     had_large_read: bool,
-    /// This turn has already yielded to other tasks.
+    /// Whether the last call of `should_yield` returned true.
     has_yielded: bool,
     /// The unwritten rest of a transmit. Boxed, because it is rare.
     output: Option<Box<Transmit>>,
 }
 
 impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S, F> {
-    /// Polls the dial, if there is one. Returns the stream, after which the caller sets the next
-    /// stage, or `None` after it has reported a failure.
+    /// Polls the dial, if there is one. On success, returns the stream and its address, and the
+    /// caller sets the next stage. On failure, reports the error to the machine and returns
+    /// `Ready(None)`.
     #[cold]
     pub(super) fn poll_dial(
         &mut self,
@@ -83,7 +88,7 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
         cx: &mut Context<'_>,
         now: Instant,
     ) -> Poll<Option<(S, SocketAddr)>> {
-        let Stage::Dialing { dial, unresolved, .. } = &mut self.stage else { return Poll::Pending };
+        let Stage::Dialing { dial, lookup_error, .. } = &mut self.stage else { return Poll::Pending };
         match ready!(Pin::new(dial).poll(cx)) {
             Ok(dialled) => {
                 // The address counts as silent until the server has sent something.
@@ -91,7 +96,7 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
                 Poll::Ready(Some((dialled.stream, dialled.address)))
             }
             Err(error) => {
-                match unresolved.take() {
+                match lookup_error.take() {
                     Some(lookup) => {
                         self.fail(machine, &format_args!("{lookup}; at its earlier addresses: {error}"), now)
                     }
@@ -128,8 +133,8 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
             }
             Stage::Open(open) => {
                 let received = open.receive(self.link, machine, io, cx, now);
-                // Also after an error: a server closes the connection right after it has answered a
-                // probe.
+                // Do this even if the read ended with an error: a server closes the connection
+                // right after it has answered a four-letter word.
                 if open.has_answered {
                     open.unconfirmed_address.take().into_iter().for_each(|address| silent.forget(address));
                 }
@@ -152,21 +157,24 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
         }
     }
 
-    /// Returns whether many bytes have arrived since the last call, unless that call returned true.
+    /// Returns whether the driver should yield before it writes, so that the callers that just got
+    /// replies can queue their next requests. Clears `had_large_read`.
+    ///
+    /// Never returns true twice in a row, or a steady stream of replies would starve the writes.
     pub(super) fn should_yield(&mut self) -> bool {
         let Stage::Open(open) = &mut self.stage else { return false };
         open.has_yielded = core::mem::take(&mut open.had_large_read) && !open.has_yielded;
         open.has_yielded
     }
 
-    /// Releases memory if little has arrived since the last deadline.
+    /// Shrinks the read buffer if little has arrived since the driver's timer last fired.
     pub(super) fn shrink_if_quiet(&mut self) {
         if let Stage::Open(open) = &mut self.stage {
             open.sizer.shrink_if_quiet(&mut open.input);
         }
     }
 
-    /// Returns the addresses of a dial that none has answered yet.
+    /// Returns the addresses that are being dialled, if the dial is still in progress.
     pub(super) fn unanswered_dial(&self) -> Option<DialOrder> {
         match &self.stage {
             Stage::Dialing { order, .. } => Some(order.clone()),
@@ -174,6 +182,7 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
         }
     }
 
+    /// Returns whether the connection waits for a lookup of DNS SRV records.
     pub(super) fn waits_for_service(&self) -> bool {
         matches!(&self.stage, Stage::Resolving(server) if server.is_service())
     }
@@ -203,6 +212,7 @@ impl<S> Open<S> {
         }
     }
 
+    /// Passes received bytes to the machine. Returns true if it stopped at `MAX_READS_PER_TURN`.
     #[inline]
     fn receive<M, I>(
         &mut self,
@@ -245,6 +255,7 @@ impl<S> Open<S> {
         Ok(true)
     }
 
+    /// Writes the machine's output. Returns true if it stopped at `MAX_WRITES_PER_TURN`.
     #[inline]
     fn send<M, I>(
         &mut self,
@@ -271,12 +282,13 @@ impl<S> Open<S> {
                 Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::Interrupted => false,
                 Poll::Ready(Err(error)) => return Err(error),
             };
+            // `is_last` means that the machine had no further bytes to send after this transmit.
             let is_last = transmit.is_last;
             let is_written = !transmit.has_remaining();
             if !is_written {
                 self.output = Some(Box::new(transmit));
             }
-            if is_blocked || is_written && is_last {
+            if is_blocked || (is_written && is_last) {
                 return Ok(false);
             }
         }

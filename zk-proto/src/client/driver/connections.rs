@@ -1,8 +1,8 @@
 //! Keeps the connections that a machine wants: looks up names and services, and dials addresses.
 //!
-//! A [`Machine`] wants at most two connections: the *link*, which carries the session, and a
-//! short-lived *probe*, which sends a four-letter word to a server. A *service* is a DNS name whose
-//! SRV records list the servers.
+//! A [`Machine`], the sans-IO state machine, wants at most two connections: the *link*, on which
+//! the session runs, and a short-lived *probe*, which sends a four-letter word to a server. A
+//! *service* is a DNS name whose SRV records list the servers.
 
 use core::{
     borrow::Borrow,
@@ -17,7 +17,7 @@ use super::{
     service::Service,
 };
 use crate::{
-    Instant, LinkId, Machine, Server, Stage as Step, Wants,
+    Instant, LinkId, Machine, Server, Stage as ReportedStage, Wants,
     session::{End, earliest},
 };
 
@@ -25,8 +25,9 @@ use crate::{
 pub(super) struct Connections<D: Dialer> {
     pub(super) dialer: D,
     names: Names<D::LookUp>,
-    /// Boxed, because it is rare.
+    /// The state of SRV lookups. Boxed, because few clients use them.
     service: Option<Box<Service<D::LookUpService>>>,
+    /// Addresses that did not answer recently. The link's dials try them last.
     pub(super) silent: SilentAddresses,
     pub(super) link: Option<Connection<D::Stream, D::Dial>>,
     /// Boxed, because a probe is rare and a process may have a thousand drivers.
@@ -38,8 +39,9 @@ impl<D: Dialer> Connections<D> {
         Self { dialer, names: Names::new(), service: None, silent: SilentAddresses::default(), link: None, probe: None }
     }
 
-    /// Polls the lookups of names and services. Returns whether there is more to do, and when a
-    /// dial stops waiting for its lookup.
+    /// Polls the lookups of names and services. Returns `(is_busy, lookup_deadline)`: whether the
+    /// driver should poll again at once, and the time at which a dial stops waiting for its lookup
+    /// and uses the addresses found earlier.
     #[inline]
     pub(super) fn poll_lookups(
         &mut self,
@@ -49,7 +51,7 @@ impl<D: Dialer> Connections<D> {
     ) -> (bool, Option<Instant>) {
         let (mut is_busy, lookup_deadline) =
             if self.names.is_busy() { self.resolve(machine, cx, now) } else { (false, None) };
-        is_busy |= self.service.is_some() && self.follow_service(machine, cx, now);
+        is_busy |= self.service.is_some() && self.poll_service(machine, cx, now);
         (is_busy, lookup_deadline)
     }
 
@@ -59,7 +61,7 @@ impl<D: Dialer> Connections<D> {
     }
 
     /// Closes connections that the machine no longer wants, and begins to open those that it wants.
-    /// Returns whether there is one to open.
+    /// Returns whether it has begun to open one. Calls `on_new_link` before it opens a new link.
     ///
     /// # Errors
     ///
@@ -79,7 +81,8 @@ impl<D: Dialer> Connections<D> {
         self.replace_connections(machine, now, on_new_link)
     }
 
-    /// The part of [`follow_wants`](Self::follow_wants) that most turns do not need.
+    /// The part of [`follow_wants`](Self::follow_wants) that runs only when the wanted connections
+    /// have changed.
     #[cold]
     fn replace_connections<M: Machine>(
         &mut self,
@@ -88,22 +91,23 @@ impl<D: Dialer> Connections<D> {
         on_new_link: impl FnOnce(&mut M),
     ) -> Result<bool, End> {
         let mut is_opening = false;
-        // A dial that is given up may have been too short for some of its addresses. The next one
-        // must begin with those.
+        // Save the link's unfinished dial before the link is replaced.
         let unanswered =
             self.link.as_ref().and_then(|connection| Some((connection.link, connection.unanswered_dial()?)));
         match machine.wants() {
             Wants::Nothing(end) => return Err(end),
             Wants::Offline => self.link = None,
             Wants::Link { id, server } => {
-                if adopt(&mut self.link, id, &server) {
+                if replace_unless_current(&mut self.link, id, &server) {
                     on_new_link(machine);
-                    machine.handle_stage(id, Step::Lookup, now);
+                    machine.handle_stage(id, ReportedStage::Lookup, now);
                     self.look_up(&server, now);
                     is_opening = true;
                 }
             }
         }
+        // If that dial was just abandoned, mark the addresses that it has tried as silent. The next
+        // dial then begins with those that it did not get to.
         if let Some((dialled, order)) = unanswered {
             if self.link.as_ref().is_none_or(|connection| connection.link != dialled) {
                 self.silent.note_dial(&order, now);
@@ -112,7 +116,7 @@ impl<D: Dialer> Connections<D> {
         match machine.wants_probe() {
             None => self.probe = None,
             Some((id, server)) => {
-                if adopt(&mut self.probe, id, &server) {
+                if replace_unless_current(&mut self.probe, id, &server) {
                     self.look_up(&server, now);
                     is_opening = true;
                 }
@@ -128,6 +132,7 @@ impl<D: Dialer> Connections<D> {
             service.look_up(server, || self.dialer.look_up_service(server.clone()));
         } else {
             if let Some(service) = &mut self.service {
+                // Schedules a refresh of the SRV records if they are old.
                 service.handle_dial(now);
             }
             self.names.look_up(server, now, || self.dialer.look_up(server.clone()));
@@ -136,7 +141,7 @@ impl<D: Dialer> Connections<D> {
 
     /// Passes the servers of a service to the machine when they were looked up, and looks them up
     /// again from time to time. Returns whether there is more to do.
-    fn follow_service(&mut self, machine: &mut impl Machine, cx: &mut Context<'_>, now: Instant) -> bool {
+    fn poll_service(&mut self, machine: &mut impl Machine, cx: &mut Context<'_>, now: Instant) -> bool {
         let Some(service) = &mut self.service else { return false };
         if service.due().is_some_and(|due| due <= now) {
             let Some(server) = machine.service() else {
@@ -158,8 +163,8 @@ impl<D: Dialer> Connections<D> {
         true
     }
 
-    /// Polls the lookups, and dials the addresses that were found. Returns whether there is more to
-    /// do, and when a dial stops waiting for its lookup.
+    /// Polls the lookups, and dials the addresses that were found. Returns the same pair as
+    /// `poll_lookups`.
     #[cold]
     fn resolve(&mut self, machine: &mut impl Machine, cx: &mut Context<'_>, now: Instant) -> (bool, Option<Instant>) {
         self.names.poll(cx, now);
@@ -168,8 +173,8 @@ impl<D: Dialer> Connections<D> {
         let probe = self.probe.as_ref().map(|connection| connection.link);
         for connection in self.link.iter_mut().chain(self.probe.as_deref_mut()) {
             let Stage::Resolving(server) = &connection.stage else { continue };
-            let (found, again) = self.names.take(server, now);
-            lookup_deadline = earliest([lookup_deadline, again]);
+            let (found, fallback_at) = self.names.take(server, now);
+            lookup_deadline = earliest([lookup_deadline, fallback_at]);
             match found {
                 None => continue,
                 Some(Ok(Resolved { addresses, .. })) if addresses.is_empty() => {
@@ -177,15 +182,16 @@ impl<D: Dialer> Connections<D> {
                 }
                 Some(Ok(Resolved { mut addresses, error })) => {
                     order_for_attempt(&mut addresses, server);
-                    // Probes ask each address in turn, because they look for a server that is back.
+                    // A probe looks for a server that has come back, so it does not avoid silent
+                    // addresses.
                     if Some(connection.link) != probe {
                         self.silent.sort(&mut addresses, now);
                     }
-                    machine.handle_stage(connection.link, Step::Connect { addresses: addresses.len() }, now);
-                    let error = error.map(|error| Box::new(DialError::Resolve(error)));
+                    machine.handle_stage(connection.link, ReportedStage::Connect { addresses: addresses.len() }, now);
+                    let lookup_error = error.map(|error| Box::new(DialError::Resolve(error)));
                     let order = DialOrder { addresses: addresses.clone(), since: now };
                     let dial = self.dialer.dial(server.clone(), addresses);
-                    connection.stage = Stage::Dialing { dial, order, unresolved: error };
+                    connection.stage = Stage::Dialing { dial, order, lookup_error };
                 }
                 Some(Err(error)) => _ = connection.fail(machine, &DialError::Resolve(error), now),
             }
@@ -195,9 +201,11 @@ impl<D: Dialer> Connections<D> {
     }
 }
 
-/// Replaces the connection with one for this link. The next step looks up the server's name.
-/// Returns false if the connection already belongs to this link.
-fn adopt<S, F, T>(connection: &mut Option<T>, link: LinkId, server: &Server) -> bool
+/// Replaces `connection` with a new one for `link`, and returns true. The caller then starts the
+/// name lookup. Returns false if `connection` already has this id.
+///
+/// `T` is a `Connection` or, for the probe, a boxed one.
+fn replace_unless_current<S, F, T>(connection: &mut Option<T>, link: LinkId, server: &Server) -> bool
 where
     T: Borrow<Connection<S, F>> + From<Connection<S, F>>,
 {

@@ -1,4 +1,7 @@
-//! The [`Io`] behind the `Connector` of each asynchronous adapter.
+//! Lets a program open the client's connections itself, for example through a proxy.
+//!
+//! The crates for asynchronous runtimes (the *adapters*) offer this as `Connector`, and implement
+//! it with the [`Io`] in this module.
 
 use core::{
     any::Any,
@@ -25,8 +28,8 @@ pub trait StreamIo<S>: Io {
     fn poll_flush_stream(stream: &mut S, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
 }
 
-/// An [`Io`] that opens connections by a function of the caller, and leaves all else to an
-/// adapter's.
+/// An [`Io`] that opens connections with the program's function `connect`, and delegates everything
+/// else to the adapter's `Io`, `inner`.
 #[derive(Debug)]
 pub struct ConnectorIo<I, C> {
     inner: I,
@@ -48,7 +51,8 @@ pub struct BufferingStream<S> {
 }
 
 impl<S> BufferingStream<S> {
-    /// Flushes the stream as far as possible without waiting. Continues when the task is woken.
+    /// Flushes the stream as far as possible without waiting. An unfinished flush wakes the task
+    /// later, and the next `poll_read` or `poll_write` continues it.
     fn flush<I: StreamIo<S>>(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.needs_flush {
             if let Poll::Ready(flushed) = I::poll_flush_stream(&mut self.stream, cx) {
@@ -83,7 +87,8 @@ where
         self.inner.wall_clock()
     }
 
-    /// Known only if the function returns the adapter's own kind of socket.
+    /// Returns `None` unless `connect` returns the adapter's own socket type, the only one that
+    /// `inner` can inspect.
     fn delivery(&self, connection: &Self::Stream) -> Option<Delivery> {
         let stream: &dyn Any = &connection.stream;
         self.inner.delivery(stream.downcast_ref()?)
@@ -97,6 +102,7 @@ where
         self.inner.resolve_service(name)
     }
 
+    /// The driver never calls this, because `CONNECTS_BY_NAME` is set.
     async fn connect(&self, _: SocketAddr) -> io::Result<Self::Stream> {
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -18,10 +18,10 @@ pub(super) const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Opens a connection to a server.
 ///
-/// Resolves the name, and tries all of its addresses, beginning with the [one that is
-/// due](Server::first_address). The next address is tried as soon as one fails or has taken 250 ms.
-/// The first connection that opens wins, and the other attempts are dropped. There is no time
-/// limit; to give up, drop the future.
+/// Resolves the name, and tries all of its addresses, beginning with the one that
+/// [`Server::first_address`] selects. The next address is tried as soon as one fails or has taken
+/// 250 ms. The first connection that opens wins, and the other attempts are dropped. There is no
+/// time limit; to give up, drop the future.
 ///
 /// # Errors
 ///
@@ -67,20 +67,22 @@ pub(crate) struct Dialled<S> {
     pub(crate) silent: Vec<SocketAddr>,
 }
 
-/// Opens a connection to one of these addresses. Each has a head start on the next.
+/// Opens a connection to one of these addresses. Starts them in order: the next one when an attempt
+/// fails, or `HEAD_START` after the previous one. The first to connect wins.
 pub(super) async fn race<S, F: Future<Output = io::Result<S>>>(
     addresses: Vec<SocketAddr>,
     connect: impl Fn(SocketAddr) -> F,
     now: impl Fn() -> Instant,
     mut poll_timer: impl FnMut(&mut Context<'_>, Instant) -> Poll<()>,
 ) -> Result<Dialled<S>, DialError> {
-    let mut waiting = addresses.into_iter();
+    let mut untried = addresses.into_iter();
     let start = |address| (address, Box::pin(connect(address)));
-    let mut attempts = vec![start(waiting.next().ok_or(DialError::NoAddress)?)];
+    let mut attempts = vec![start(untried.next().ok_or(DialError::NoAddress)?)];
     let mut failures = Vec::new();
     let mut next_start = now() + HEAD_START;
     poll_fn(|cx| {
         loop {
+            // Poll the running attempts, oldest first, and remove those that have failed.
             let mut index = 0;
             let failures_before = failures.len();
             while let Some((address, attempt)) = attempts.get_mut(index) {
@@ -97,9 +99,12 @@ pub(super) async fn race<S, F: Future<Output = io::Result<S>>>(
                     }
                 }
             }
-            let is_next_due = !waiting.as_slice().is_empty()
+
+            // Start the next address if it is due, and loop to poll the new attempt.
+            let is_next_due = !untried.as_slice().is_empty()
                 && (failures.len() > failures_before || poll_timer(cx, next_start).is_ready());
-            match if is_next_due { waiting.next() } else { None } {
+            let next_address = if is_next_due { untried.next() } else { None };
+            match next_address {
                 Some(address) => {
                     attempts.push(start(address));
                     next_start = now() + HEAD_START;
@@ -130,6 +135,7 @@ pub enum DialError {
     ByName(io::Error),
 }
 
+/// Formats each address with its error.
 struct Reasons<'a>(&'a [(SocketAddr, io::Error)]);
 
 impl fmt::Display for Reasons<'_> {

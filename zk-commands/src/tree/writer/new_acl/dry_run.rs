@@ -52,6 +52,7 @@ impl NewAcl<'_> {
                 }
                 self.print_change(output, path, &node.acl)
             }
+            // The command would skip the node, or may not even read its ACL (`None`).
             Some(_) | None => {
                 self.session.failures.report(Failure::from(Error::Server(ErrorCode::NoAuth)).about(path));
                 Ok(())
@@ -74,6 +75,7 @@ impl NewAcl<'_> {
         if !has_admin {
             return Ok(false);
         }
+        // A node hides its children if its current ACL keeps the command from listing them.
         Ok(!node.hides_children() || self.should_change_unreadable_node(path))
     }
 

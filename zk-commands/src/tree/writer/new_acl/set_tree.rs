@@ -85,6 +85,7 @@ impl TreeUpdate<'_> {
         let mut in_flight = Window::new();
         for walked in walked_nodes(self.start_walk(top_path)?, top_path) {
             let (Position { path, depth, .. }, read) = walked?;
+            // An earlier walk has set this node. Only report if it is still unreadable.
             if depth == 0 && top == Top::AlreadySet {
                 if let Err(failure) = read {
                     failures.report(failure);
