@@ -84,6 +84,8 @@ pub fn check(records: &[&str], data: &[u8]) {
     let mut input = Decoder::new(bytes.clone());
     let decoded = record.decode(&mut input);
     reply::check(name, &bytes, decoded.as_ref().ok());
+
+    // `describe` accepts the same bytes as `decode`, and prints them as one line.
     let described = record.describe(&mut Decoder::new(bytes.clone()));
     assert_eq!(described.is_ok(), decoded.is_ok(), "{name}: {described:?}");
     assert!(!described.is_ok_and(|text| text.is_empty() || text.contains('\n')), "{name} is not one line");
@@ -96,6 +98,7 @@ pub fn check(records: &[&str], data: &[u8]) {
     };
     let consumed = &bytes[..bytes.len() - input.remaining()];
 
+    // Encoding the value gives back the consumed bytes, which decode to the same value again.
     let encoded = encode(record, &value);
     assert!(
         encoded.len() == consumed.len() && equal_except_booleans(&encoded, consumed),

@@ -71,12 +71,14 @@ fn split<'a>(reads: impl IntoIterator<Item = &'a [u8]>, limit: usize) -> Frames 
             }
         }
         reserve_frame(&mut input, limit).expect("split_frame accepted this length");
-        allowed_capacity = allowed_capacity.max(if input.len() < FULL_RESERVE_THRESHOLD_BYTES {
+        let allowed_for_this_frame = if input.len() < FULL_RESERVE_THRESHOLD_BYTES {
             input.len() + FULL_RESERVE_THRESHOLD_BYTES
         } else {
+            // The largest valid frame, with its length prefix.
             limit + 4
-        });
-        // Buffers grow by doubling.
+        };
+        allowed_capacity = allowed_capacity.max(allowed_for_this_frame);
+        // Buffers grow by doubling, so allow twice as much, and some slack for small ones.
         assert!(
             input.capacity() <= 2 * allowed_capacity + 1024,
             "capacity {} for {allowed_capacity}",

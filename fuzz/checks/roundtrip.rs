@@ -96,6 +96,7 @@ fn check_roundtrip<T: Jute + PartialEq + Debug>(name: &str, record: &T, cut: u16
     assert_eq!(encode(&decoded), bytes, "{record:?}");
     assert!(bytes.len() >= T::MIN_BYTES, "{record:?}");
 
+    // The generic codec looks a record type up by name, and represents its fields as a `Value`.
     let by_name = record_type(name).expect("every name is in the table");
     let value = by_name.decode(&mut Decoder::new(bytes.clone())).expect("the typed decoder accepted these bytes");
     let mut out = BytesMut::new();
@@ -150,8 +151,11 @@ fn mutate(value: &mut Value, u: &mut Unstructured<'_>) -> Result<()> {
     }
 }
 
+/// Returns a value with at most `depth` levels of vectors and records.
 fn arbitrary_value(u: &mut Unstructured<'_>, depth: usize) -> Result<Value> {
-    Ok(match u.int_in_range(0..=if depth == 0 { 4 } else { 6 })? {
+    // Kinds 5 and 6 contain further values.
+    let last_kind = if depth == 0 { 4 } else { 6 };
+    Ok(match u.int_in_range(0..=last_kind)? {
         0 => Value::Null,
         1 => Value::Boolean(u.arbitrary()?),
         2 => Value::Number(u.arbitrary()?),

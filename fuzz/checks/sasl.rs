@@ -13,7 +13,8 @@ const PASSWORD: &str = "correct horse battery staple";
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
-    // The client echoes parts of the challenge, so skip inputs that contain the password.
+    // The client echoes parts of the challenge, so skip inputs that contain the password, even if
+    // backslash escapes interrupt it.
     let unquoted: Vec<u8> = data.iter().copied().filter(|byte| *byte != b'\\').collect();
     if contains(&unquoted, PASSWORD.as_bytes()) {
         return;
@@ -28,6 +29,7 @@ pub fn check(data: &[u8]) {
         }
         let continues = check_step(mechanism.step(Some(token)));
         rounds += 1;
+        // A server sends two tokens: the challenge, and its proof that it knows the password.
         assert!(!continues || rounds < 2, "the exchange does not terminate");
     }
 }
@@ -54,7 +56,7 @@ fn tokens(mut data: &[u8]) -> Vec<Bytes> {
     let mut tokens = Vec::new();
     while let Some((&first, mut rest)) = data.split_first() {
         let mut len = usize::from(first);
-        while let (255, Some((&more, after))) = (data[0], rest.split_first()) {
+        while let (255, Some((&more, after))) = (first, rest.split_first()) {
             len += usize::from(more);
             rest = after;
             if more < 255 {

@@ -19,7 +19,7 @@ use crate::{
     stores::FILES,
 };
 
-/// The folder `fuzz`, also for the tests of `zk-proto`.
+/// The folder `fuzz`. The path goes through `..`, because the tests of `zk-proto` compile this too.
 pub const FUZZ: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fuzz");
 
 /// The targets in a crate of their own, because their dependencies take minutes to build.
@@ -65,6 +65,19 @@ pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
     let mut add = |target: &str, name: &str, data: Vec<u8>| {
         seeds.insert(corpus_folder(target).join(name).with_extension("generated"), data);
     };
+    add_wire_seeds(&mut add);
+    add_text_seeds(&mut add);
+    add_document_seeds(&mut add);
+    add_storage_seeds(&mut add);
+    add_random_seeds(&mut add);
+    seeds
+}
+
+/// Adds a seed, given its fuzz target, its name and its bytes.
+type AddSeed<'a> = &'a mut dyn FnMut(&str, &str, Vec<u8>);
+
+/// Adds seeds for the targets that read records, frames or TLS from a connection.
+fn add_wire_seeds(add: AddSeed<'_>) {
     for (target, records) in [("decode_request", CLIENT), ("decode_reply", SERVER)] {
         for (name, data) in decode_seeds(records) {
             add(target, &name, data);
@@ -73,9 +86,16 @@ pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
     for (name, data) in frame_seeds() {
         add("frame", name, data);
     }
-    for (index, (name, _)) in roundtrip::RECORDS.iter().enumerate() {
-        add("roundtrip", name, [vec![index_byte(index)], small_random_bytes(index, 160)].concat());
+    for (name, data) in server_seeds() {
+        add("server", &name, data);
     }
+    for (name, data) in tls_seeds() {
+        add("tls_link", name, data);
+    }
+}
+
+/// Adds seeds for the parsers of four-letter word responses, paths, SASL tokens and other text.
+fn add_text_seeds(add: AddSeed<'_>) {
     for (index, answer) in ADMIN.iter().enumerate() {
         let (word, text) = answer.split_once(' ').expect("a word and its answer");
         let choice = Word::ALL.iter().position(|known| known.as_str() == word).expect("a word");
@@ -91,15 +111,19 @@ pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
             tokens.iter().flat_map(|token| length_prefixed(&[], token.as_bytes())).collect(),
         );
     }
-    for (index, len) in [40, 100, 200, 400, 800, 1600].into_iter().enumerate() {
-        add("session", &format!("chance-{len}"), random_bytes(index, len));
-        add("client_server", &format!("chance-{len}"), random_bytes(index + 100, len));
+    for (index, text) in TEXTS.iter().enumerate() {
+        add("text", &format!("{index:02}"), text.as_bytes().to_vec());
     }
+}
+
+/// Adds documents, key stores and settings.
+fn add_document_seeds(add: AddSeed<'_>) {
     for (index, (choice, text)) in DOCUMENTS.iter().enumerate() {
         add("documents", &format!("{index:02}"), [&[*choice], text.as_bytes()].concat());
     }
     // `printf '[1,1,1,1,1,1]' | gzip -n`
     let gzip = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03\x8b\x36\xd4\x81\xc3\x58\x00\x27\x2d\xe3\x21\x0d\x00\x00\x00";
+    // The first byte, 2, selects JSON and the value codecs.
     add("documents", "gzip", [&[2], &gzip[..]].concat());
     for name in KEY_STORES {
         add("key_stores", &name.replace('.', "-"), FILES[name].clone());
@@ -108,16 +132,37 @@ pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
         add("settings", &format!("{index:02}"), [&[*choice], text.as_bytes()].concat());
     }
     let utf_16 = "\u{feff}zookeeper.client.secure=true\r\n".encode_utf16().flat_map(u16::to_le_bytes);
+    // The first byte, 1, selects Java properties.
     add("settings", "utf-16", [1].into_iter().chain(utf_16).collect());
+}
+
+/// Adds transaction logs and snapshots.
+fn add_storage_seeds(add: AddSeed<'_>) {
     for (index, (name, len)) in STORAGE.into_iter().enumerate() {
         let path = format!("{}/../zk-proto/tests/data/storage/{name}", env!("CARGO_MANIFEST_DIR"));
         add("storage", &format!("{index:02}"), fs::read(path).expect("the file is committed")[..len].to_vec());
     }
-    // A header and a checksum or a count, then a length of 64 MiB with three bytes behind it.
+    // Two truncated files, in which a length prefix announces 64 MiB but only three bytes follow.
+    // Each starts with a header: magic, version 2 and database id. `one` fills the fields before
+    // that prefix: a checksum in the log, and counts in the snapshot.
     let one = &1_u64.to_be_bytes()[..];
     let claim = &b"\x03\xff\xff\xffabc"[..];
     add("storage", "log-claims-much", [b"ZKLG\0\0\0\x02".as_slice(), &[0; 8], one, claim].concat());
     add("storage", "snapshot-claims-many", [b"ZKSN\0\0\0\x02".as_slice(), &[0xff; 8], one, one, claim].concat());
+}
+
+/// Adds seeds for the targets that use their input as a source of random choices.
+///
+/// The offsets 100 and 200 only select different pseudo-random sequences.
+fn add_random_seeds(add: AddSeed<'_>) {
+    for (index, (name, _)) in roundtrip::RECORDS.iter().enumerate() {
+        add("roundtrip", name, [vec![index_byte(index)], small_random_bytes(index, 160)].concat());
+    }
+    for (index, len) in [40, 100, 200, 400, 800, 1600].into_iter().enumerate() {
+        add("session", &format!("chance-{len}"), random_bytes(index, len));
+        add("client_server", &format!("chance-{len}"), random_bytes(index + 100, len));
+    }
+    // The first byte selects a recipe: one of 8 in `recipe_values`, and one of 28 in `recipes`.
     for recipe in 0..8 {
         add(
             "recipe_values",
@@ -128,19 +173,9 @@ pub fn seeds() -> BTreeMap<PathBuf, Vec<u8>> {
     for recipe in 0..28 {
         add("recipes", &format!("{recipe:02}"), [vec![index_byte(recipe)], random_bytes(recipe + 200, 160)].concat());
     }
-    for (name, data) in server_seeds() {
-        add("server", &name, data);
-    }
-    for (name, data) in tls_seeds() {
-        add("tls_link", name, data);
-    }
-    for (index, text) in TEXTS.iter().enumerate() {
-        add("text", &format!("{index:02}"), text.as_bytes().to_vec());
-    }
     for (index, len) in [20, 40, 80, 160, 320].into_iter().enumerate() {
         add("request", &format!("noise-{len}"), small_random_bytes(index + 200, len));
     }
-    seeds
 }
 
 /// Files of real servers, and how many of their bytes to take. The third ends within a record.
@@ -152,7 +187,8 @@ const STORAGE: [(&str, usize); 5] = [
     ("3.9.3/snapshot.20", 775),
 ];
 
-/// Settings, each with the byte that selects its format.
+/// Settings, each with the byte that selects its format: 0 TOML, 1 Java properties, 2 JAAS,
+/// 3 environment variables, 4 JSON, 5 a password to escape.
 const SETTINGS: &[(u8, &str)] = &[
     (
         2,
@@ -225,7 +261,7 @@ const ADMIN: &[&str] = &[
     "mntr This ZooKeeper instance is not currently serving requests\n",
 ];
 
-/// Paths and chroots.
+/// Pairs of a path and a chroot, separated by a zero byte.
 const PATHS: &[&str] = &[
     "/\0/app",
     "/a/b\0/app",
@@ -283,7 +319,7 @@ XDWciVCJRJS529sCuRiEtpqhGCe9/AjEhw==
     ),
 ];
 
-/// Tokens that a server sends during an exchange.
+/// Tokens that a server sends during a DIGEST-MD5 exchange.
 const TOKENS: &[&[&str]] = &[
     &[
         "realm=\"zk-sasl-md5\",nonce=\"q0/gl8C2aFpXVQ4d\",charset=utf-8,algorithm=md5-sess",
@@ -309,6 +345,7 @@ fn decode_seeds(records: &[&str]) -> Vec<(String, Vec<u8>)> {
             seeds.push((format!("{name}-{number}"), [&choice, &sample.bytes[..]].concat()));
         }
         let longest = &found.first().expect("every record was captured").bytes;
+        // The records take turns at three lengths: null, invalid, and far too large.
         let (kind, length) = [("null", -1), ("negative", -2), ("claim", i32::MAX)][index % 3];
         // The first field that looks like a short length.
         let place = longest.windows(4).position(|field| field[..3] == [0; 3] && field[3] > 0).unwrap_or(0);
@@ -322,6 +359,8 @@ fn decode_seeds(records: &[&str]) -> Vec<(String, Vec<u8>)> {
     seeds
 }
 
+/// Makes seeds that consist of a frame size limit and a series of reads. A bare byte of 0x80 or
+/// more stands for a read of filler: 1 KiB for 0x80, 32 KiB for 0x9F, 128 KiB for 0xFF.
 fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
     let limit = |bytes: u32| bytes.to_be_bytes().to_vec();
     let read = |bytes: &[u8]| [&[index_byte(bytes.len())], bytes].concat();
@@ -337,14 +376,20 @@ fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
         ("empty-frames", [limit(0), read(&[0; 13])].concat()),
         ("negative", [limit(100), read(&[0, 0, 0, 1, 9, 0xFF, 0xFF, 0xFF, 0xFF, 0])].concat()),
         ("above-limit", [limit(100), read(&[0, 0, 0, 101, 9])].concat()),
+        // Announces almost 512 KiB, but sends only 2 KiB.
         ("claim", [limit(1 << 19), read(&[0, 7, 0xFF, 0xFF]), vec![0x80, 0x80]].concat()),
         ("giant", [limit(10 << 16), read(&[0, 10, 0, 0]), vec![0xFF; 5]].concat()),
         ("giant-then-small", [limit(1 << 19), read(&[0, 8, 0, 0]), vec![0xFF; 4], read(&[0, 0, 0, 1, 7])].concat()),
+        // Sends enough of a large frame for the reader to reserve memory for all of it.
         ("earned", [limit(1 << 19), read(&[0, 8, 0, 0]), vec![0x9F; 3], read(b"x")].concat()),
     ]
 }
 
-/// Captured conversations, as frames and in pieces, and four-letter words.
+/// Makes seeds from captured requests, split or invalid frames, and a four-letter word.
+///
+/// The first byte selects the server version. Each payload then has a control byte: 0 sends it as a
+/// frame, 0x80 sends it raw, and 0x84 sends it raw without a handshake. With an empty payload, 0
+/// disconnects and 0xFF advances time.
 fn server_seeds() -> Vec<(String, Vec<u8>)> {
     let requests: Vec<_> = frames().into_iter().filter(|frame| frame.name.ends_with("_request")).collect();
     let mut seeds = Vec::new();
@@ -363,24 +408,28 @@ fn server_seeds() -> Vec<(String, Vec<u8>)> {
 }
 
 /// Plain text instead of TLS, invalid TLS, and TLS with changed bytes.
+///
+/// The first byte is 0 if the server speaks TLS, and 1 if it sends its bytes raw. Later, 0x88
+/// disconnects, 0x89 and 0xF9 advance time, and 0x8A and 0x93 flip a bit in transit.
 fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
     const DELIVER_ALL: u8 = 0x86;
     // A framed connect response: length, protocol version, timeout, session id and password.
     let handshake =
         [&[0, 0, 0, 37, 0, 0, 0, 0, 0, 0, 0x13, 0x88, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 16][..], &[7; 17]].concat();
-    let honest = [&[0, DELIVER_ALL, DELIVER_ALL][..], &length_prefixed(&[], &handshake), &[DELIVER_ALL]].concat();
+    let send_handshake = [&length_prefixed(&[], &handshake)[..], &[DELIVER_ALL]].concat();
     // A TLS record with the fatal alert `handshake_failure`.
     let alert = length_prefixed(&[], &[21, 3, 3, 0, 2, 2, 40]);
     vec![
-        ("honest", honest.clone()),
+        ("honest", [&[0, DELIVER_ALL, DELIVER_ALL][..], &send_handshake[..]].concat()),
         (
             "nonsense",
             [&[0, DELIVER_ALL, DELIVER_ALL][..], &length_prefixed(&[], &random_bytes(1, 100)), &[DELIVER_ALL]].concat(),
         ),
-        ("spoilt", [&[0, 0x8A, DELIVER_ALL, DELIVER_ALL][..], &honest[3..], &[0x93, DELIVER_ALL]].concat()),
-        ("slow", [&[0, 0x89, 0x89, 0xF9, DELIVER_ALL][..], &honest[3..]].concat()),
+        ("spoilt", [&[0, 0x8A, DELIVER_ALL, DELIVER_ALL][..], &send_handshake[..], &[0x93, DELIVER_ALL]].concat()),
+        ("slow", [&[0, 0x89, 0x89, 0xF9, DELIVER_ALL][..], &send_handshake[..]].concat()),
         ("plain", [&[1][..], &length_prefixed(&[], &handshake)].concat()),
         ("alert", [&[1][..], &alert, &[0x88], &alert].concat()),
+        // TLS handshake records: an empty `ServerHello`, and a header that announces 65,535 bytes.
         ("handshake", [&[1][..], &length_prefixed(&[], &[22, 3, 3, 0, 4, 2, 0, 0, 0])].concat()),
         ("claim", [&[1][..], &length_prefixed(&[], &[22, 3, 3, 0xFF, 0xFF])].concat()),
     ]

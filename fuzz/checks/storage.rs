@@ -22,6 +22,8 @@ pub fn check(data: &[u8]) {
         assert_eq!(decode_snapshot(data, chunk_len), (nodes.clone(), end.clone()), "in chunks of {chunk_len}");
     }
 
+    // Replays the log on three trees: the snapshot's, one with unknown contents, and a new
+    // server's.
     let mut restored = Tree::of_snapshot(Scope::All);
     nodes.into_iter().for_each(|item| _ = restored.add(item));
     for mut tree in [restored, Tree::unknown(Scope::Below("/a".into())), Tree::fresh(Scope::All)] {
@@ -30,6 +32,7 @@ pub fn check(data: &[u8]) {
                 tree.apply(record);
             }
         }
+        // Computes version 2 of ZooKeeper's tree digest, only to check that it does not panic.
         tree.digest(2);
         assert!(tree.nodes().all(|(path, node)| node.client_stat().data_length >= 0 && tree.get(path) == Some(node)));
     }

@@ -113,8 +113,8 @@ async fn tour(client: &Client) -> Result<(), Error> {
         }
     }
 
-    // Only one client of all processes holds the lock at a time. Its transactions fail when it has
-    // lost the lock.
+    // Only one client at a time holds the lock, across all processes. A transaction made through
+    // the guard fails if the lock has been lost.
     let lock = Lock::new(client, "/locks/report")?;
     let guard = lock.acquire().await?;
     guard.transaction().set_data("/greeting", b"written by the holder", None).await?;

@@ -38,8 +38,10 @@ thread_local! {
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Runs a lookup that blocks. When no thread can be started, `spawn_blocking` would queue the
-/// lookup until the program starts another blocking task.
+/// Runs a blocking lookup in a new thread, and fails if none can be started.
+///
+/// async-std's `spawn_blocking` would not fail then. It would leave the lookup queued until the
+/// program starts another blocking task.
 async fn in_thread<T: Send + 'static>(look_up: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     let (sender, receiver) = async_std::channel::bounded(1);
     std::thread::Builder::new().name("zk-lookup".into()).spawn(move || _ = sender.try_send(look_up()))?;
@@ -98,6 +100,7 @@ impl Io for AsyncStdIo {
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok()
     }
 
+    /// Asks the kernel, over netlink, how many sent bytes the peer has not acknowledged.
     #[cfg(target_os = "linux")]
     fn delivery(&self, stream: &TcpStream) -> Option<Delivery> {
         let local = stream.local_addr().ok()?;
@@ -236,19 +239,20 @@ mod tests {
             let capacity = input.capacity();
             let pointer = input.as_ptr();
 
-            assert_eq!(read(&io, &mut stream, &mut input).await.unwrap(), capacity - 3);
+            assert_eq!(read(&io, &mut stream, &mut input).await.unwrap(), capacity - "...".len());
             assert_eq!(&input[..7], &b"...abcd"[..]);
             assert_eq!(input.capacity(), capacity);
             assert_eq!(input.as_ptr(), pointer);
 
             input.reserve(100);
-            assert_eq!(read(&io, &mut stream, &mut input).await.unwrap(), 13 - capacity);
+            assert_eq!(read(&io, &mut stream, &mut input).await.unwrap(), "...abcdefghij".len() - capacity);
             assert_eq!(input, "...abcdefghij");
             assert_eq!(read(&io, &mut stream, &mut input).await.unwrap(), 0, "the end of the stream");
         });
     }
 
-    /// Sends ten times the minimum length of a large frame, and reads it to the end of `input`.
+    /// Sends 640 KiB, appends them to `input`, and returns what was sent. After the first 64 KiB,
+    /// the frame counts as large, and reads bypass `SCRATCH`.
     async fn receive_large(input: &mut BytesMut) -> Vec<u8> {
         let io = AsyncStdIo::new();
         let (mut peer, mut stream) = connection(&io).await;
@@ -265,6 +269,7 @@ mod tests {
 
     #[test]
     fn a_large_frame_is_read_into_the_input_buffer() {
+        // The extra byte leaves room for the read that finds the end of the stream.
         let mut input = BytesMut::with_capacity(10 * 64 * 1024 + 1);
         let pointer = input.as_ptr();
         let capacity = input.capacity();
@@ -303,7 +308,7 @@ mod tests {
             let (_peer, mut stream) = connection(&io).await;
             poll_fn(|cx| io.poll_write(&mut stream, cx, &[IoSlice::new(b"heartbeat")])).await.unwrap();
 
-            // An acknowledgement may wait for some milliseconds.
+            // TCP may delay the acknowledgement. The test passes when this loop ends.
             while io.delivery(&stream).unwrap().unacknowledged > 0 {}
         });
     }
@@ -330,20 +335,20 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_fires_at_the_latest_deadline_that_was_set() {
+    fn a_timer_can_be_moved_to_an_earlier_deadline() {
         task::block_on(async {
             let io = AsyncStdIo::new();
             let mut timer = io.timer();
             let soon = io.now() + Duration::from_millis(20);
             let late = io.now() + Duration::from_secs(3600);
 
-            let early = poll_fn(|cx| Poll::Ready(io.poll_timer(&mut timer, cx, late))).await;
+            let first_poll = poll_fn(|cx| Poll::Ready(io.poll_timer(&mut timer, cx, late))).await;
             wait(&io, &mut timer, soon).await;
             let fired = io.now();
             // A passed deadline is ready at every poll.
             wait(&io, &mut timer, soon).await;
 
-            assert!(early.is_pending() && soon <= fired && fired < late);
+            assert!(first_poll.is_pending() && soon <= fired && fired < late);
         });
     }
 

@@ -80,7 +80,7 @@ pub use crate::{
 };
 
 zk_proto::adapter_exports! {
-    /// The guide of `zk-tokio` has a chapter about it, `embedding`.
+    /// The guide of `zk-tokio` explains these items in its chapter `embedding`.
     embedding: AsyncStdIo
 }
 
@@ -176,8 +176,8 @@ impl Runtime for AsyncStd {
 }
 
 impl DedicatedThread for AsyncStd {
-    /// This thread or async-std's IO thread polls the sockets and timers. Neither runs tasks of the
-    /// program.
+    /// Drives the client on the calling thread. That thread or async-std's IO thread polls the
+    /// sockets and timers. Neither runs the program's tasks, so those cannot delay the client.
     fn drive_here(mut driver: Driver) {
         let io = AsyncStdIo::for_driver(&mut driver);
         async_std::task::block_on(zk_proto::client::drive(driver, OwnThread(io)));
@@ -196,11 +196,11 @@ mod tests {
     #[test]
     fn futures_and_handles_can_move_between_threads() {
         fn assert_send<T: Send>(_: &T) {}
-        fn assert_both<T: Send + Sync>() {}
+        fn assert_send_and_sync<T: Send + Sync>() {}
         assert_send(&connect("localhost"));
-        assert_both::<Client>();
-        assert_both::<Watcher>();
-        assert_both::<ResponseFuture<()>>();
+        assert_send_and_sync::<Client>();
+        assert_send_and_sync::<Watcher>();
+        assert_send_and_sync::<ResponseFuture<()>>();
     }
 
     #[test]

@@ -25,6 +25,7 @@ impl Adapter for OnAsyncStd {
 }
 
 impl AdapterWithIo for OnAsyncStd {
+    /// Starts the driver on an `Io` that injects `fault`.
     fn start_bent(&self, driver: Driver, fault: IoFault) {
         task::spawn(drive(driver, FaultyIo::new(AsyncStdIo::new(), fault)));
     }

@@ -34,7 +34,7 @@ use zk_testing::TestServer;
 const WAKER: Token = Token(0);
 const LISTENER: Token = Token(1);
 const FIRST_VISITOR: usize = 2;
-/// The tokens of the client's sockets, which visitors do not use.
+/// The tokens of the client's sockets. Any range works that the visitors' tokens never reach.
 const CLIENT: std::ops::Range<usize> = usize::MAX - 17..usize::MAX - 1;
 
 /// How long the visitor waits for a write, and for its effect. The service itself waits through any
@@ -58,7 +58,8 @@ pub(crate) fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     visited
 }
 
-/// Visits the service from another thread, which may block, and changes its answers.
+/// Writes two greetings, and checks that the service answers with each. This runs outside the
+/// loop's thread, so it may block.
 fn visit(address: SocketAddr, client: &Client) -> Result<(), Box<dyn Error>> {
     let mut stream = std::net::TcpStream::connect(address)?;
     let mut answers = BufReader::new(stream.try_clone()?).lines();
@@ -92,10 +93,12 @@ struct Service {
     poll: Poll,
     waker: Waker,
     driver: MioDriver,
-    /// The future that follows the node. `None` when it has ended.
+    /// The future that watches `/greeting` and copies its data to `greeting`. `None` once it has
+    /// ended.
     following: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     greeting: Greeting,
     listener: TcpListener,
+    /// Indexed by token, counted from `FIRST_VISITOR`. `None` for a closed connection.
     visitors: Vec<Option<TcpStream>>,
 }
 
@@ -146,6 +149,8 @@ impl Service {
             }
             for event in &events {
                 match event.token() {
+                    // `handle` consumes the events of the client's sockets, and returns true for
+                    // them.
                     _ if self.driver.handle(event) => {}
                     WAKER => {}
                     LISTENER => self.accept()?,

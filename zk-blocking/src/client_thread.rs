@@ -3,17 +3,19 @@
 //! One thread at a time *leads*: it owns the driver and its mio poll, [turns](MioDriver::turn) the
 //! driver (lets it do all pending work), and sleeps in the poll. Each client has a background
 //! thread that leads while the program does other things, so heartbeats and watches never depend on
-//! the program. But if a thread [waits](crate::Wait) for the only outstanding reply, the background
-//! thread would have to wake it for each of its requests, and two switches between threads cost
-//! several times as much as a request. So such a thread leads itself: it writes, sleeps and reads
-//! like a program with a single thread.
+//! the program. (This has nothing to do with the leader of a ZooKeeper ensemble.)
 //!
-//! When that thread has its reply, it probably sends another request soon. So the background thread
+//! A *caller* is a thread that [waits](crate::Wait) for a reply. Going through the background
+//! thread takes two thread switches, which cost several times as much as the request. So a caller
+//! that waits for the only outstanding reply takes the lead: it writes, sleeps and reads like a
+//! single-threaded program.
+//!
+//! When the caller has its reply, it probably sends another request soon. So the background thread
 //! takes over again only after [`TAKEOVER_DELAY`], or at once when other replies are outstanding.
 //!
-//! A thread that has had the client to itself for a while sleeps in a read instead of the poll,
-//! which saves a system call. Other threads cannot interrupt that read, so the thread goes back to
-//! the poll when one has tried.
+//! A caller that has been the client's only user for a while sleeps in a blocking socket read
+//! instead of the poll, which saves a system call. That read cannot be interrupted. So once another
+//! thread has tried to wake the caller, the caller uses the poll again.
 
 use std::{
     cell::Cell,
@@ -102,8 +104,8 @@ enum Leader {
 }
 
 impl ClientThread {
-    /// Starts the thread of a client, which `drive` drives. If the system refuses, the client fails
-    /// with its error.
+    /// Starts the background thread. `drive` creates the future that runs the driver. If the thread
+    /// or the poll cannot be created, the client fails with the OS error.
     pub(crate) fn start(driver: Driver, drive: impl FnOnce(Driver, MioIo) -> Driving) {
         let report = driver.failure_reporter();
         Self::try_start(driver, drive).unwrap_or_else(report);
@@ -134,13 +136,15 @@ impl ClientThread {
         self.event_loop.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the lead for the background thread. If a caller has it, that caller unparks the
-    /// background thread when it is done.
+    /// Takes the lead for the background thread. Returns `None` if a caller leads; that caller
+    /// unparks the background thread when it is done.
     ///
-    /// Waiting for the lock would cost a busy caller a system call for each request, because it
-    /// takes the lock again before the background thread has woken up.
+    /// This does not block on the mutex. A busy caller would then pay a system call for each
+    /// unlock, only to lock again before the background thread has woken up.
     fn lead_in_background(&self) -> Option<MutexGuard<'_, Option<EventLoop>>> {
-        // A swap, so that this thread sees the unlocking of a caller that has missed the flag.
+        // A caller unlocks, and then swaps this flag. Either it sees `true` and unparks this
+        // thread, or this swap reads its write, and so `try_lock` sees the unlock. A plain store
+        // would not guarantee the latter.
         self.is_background_parked.swap(true, SeqCst);
         let event_loop = match self.event_loop.try_lock() {
             Ok(event_loop) => event_loop,
@@ -156,6 +160,7 @@ impl ClientThread {
         _ = self.background.set(thread::current());
         *self.lead() = Some(event_loop);
         loop {
+            // Stays out of the way while callers keep taking the lead.
             while self.has_caller_led.swap(false, SeqCst) || self.waiting.load(SeqCst) > 0 {
                 thread::park_timeout(TAKEOVER_DELAY);
             }
@@ -170,14 +175,19 @@ impl ClientThread {
         }
     }
 
-    /// Leads until `is_done` returns true, or replies for other callers are outstanding. Another
-    /// leader gives up the lead if the caller waits for the only outstanding reply.
+    /// Lets a caller lead until `is_done` returns true, or its reply is no longer the only
+    /// outstanding one.
+    ///
+    /// If another thread leads, the caller takes over only if its request seems to be the only one.
     pub(crate) fn lead_until(&self, is_done: impl Fn() -> bool, deadline: Option<Instant>) {
-        // The leader will send the request, because it was notified or has started to lead since.
-        if self.leader.load(SeqCst) != leader::NONE && (is_done() || !self.seems_alone()) {
+        // Returning is safe: the current leader will send the caller's request. It was either
+        // notified of the request, or began to lead after the request was queued.
+        if self.leader.load(SeqCst) != leader::NONE && (is_done() || !self.is_probably_only_request()) {
             return;
         }
         let should_stop = || is_done() || (self.unanswered)() != 1;
+
+        // Asks the current leader to stop, and takes over.
         self.waiting.fetch_add(1, SeqCst);
         self.interrupt();
         let mut event_loop = self.lead();
@@ -187,6 +197,9 @@ impl ClientThread {
         // The background thread may have cleared the flag meanwhile.
         self.has_caller_led.store(true, SeqCst);
         drop(event_loop);
+
+        // If work remains, the background thread takes over at once. Otherwise it only has to
+        // resume its periodic check, and takes over after `TAKEOVER_DELAY`.
         let is_parked = self.is_background_parked.swap(false, SeqCst);
         if !is_done() || (self.unanswered)() > 0 {
             self.hand_over_to_background();
@@ -195,9 +208,11 @@ impl ClientThread {
         }
     }
 
-    /// Returns whether a caller's request is probably the only one. It is usually not sent yet: on
-    /// another core, the leader takes longer to wake up than the caller to get here.
-    fn seems_alone(&self) -> bool {
+    /// Returns whether the caller's request is probably the only outstanding one.
+    ///
+    /// `unanswered` counts only sent requests, and the caller usually gets here before the leader
+    /// has woken up to send this one. So zero qualifies too, unless another caller wants the lead.
+    fn is_probably_only_request(&self) -> bool {
         match (self.unanswered)() {
             0 => self.waiting.load(SeqCst) == 0,
             count => count == 1,
@@ -214,7 +229,7 @@ impl ClientThread {
         let mut turns = 0;
         while let Some(EventLoop { poll, events, driver }) = event_loop {
             self.leader.store(leader::AWAKE, SeqCst);
-            // Only a caller's waker can panic here. The panic ends the client, but not the thread
+            // Only a user's waker can panic here. The panic ends the client, but not the thread
             // that happens to lead.
             let end = catch_unwind(AssertUnwindSafe(|| driver.turn())).unwrap_or(Some(End::Closed));
             if end.is_some() {
@@ -232,9 +247,14 @@ impl ClientThread {
             if should_stop && self.leader.compare_exchange(leader::ASLEEP, leader::NONE, SeqCst, SeqCst).is_ok() {
                 return;
             }
+
+            // Sleeps until the driver's or the caller's deadline. If the driver has more to do,
+            // only collects the events that are ready.
             let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
             let timeout = [driver.timeout(), left, is_notified.then_some(Duration::ZERO)].into_iter().flatten().min();
-            if is_caller && timeout.is_none_or(|timeout| timeout > LONGEST_READ_AHEAD) && self.is_undisturbed() {
+            let has_time_for_read = timeout.is_none_or(|timeout| timeout > LONGEST_READ_AHEAD);
+            if is_caller && has_time_for_read && self.count_undisturbed_sleep() {
+                // Sleeps in a blocking read. If nothing arrives, the next sleeps use the poll.
                 if !driver.read_ahead() {
                     self.undisturbed_sleeps.store(0, Relaxed);
                 }
@@ -246,8 +266,9 @@ impl ClientThread {
         }
     }
 
-    /// Counts a caller's sleep. Returns whether another thread is unlikely to interrupt it.
-    fn is_undisturbed(&self) -> bool {
+    /// Counts a caller's sleep. Returns true once the count has reached `UNDISTURBED_SLEEPS`, when
+    /// another thread is unlikely to interrupt the sleep.
+    fn count_undisturbed_sleep(&self) -> bool {
         let is_undisturbed = self.undisturbed_sleeps.load(Relaxed) >= UNDISTURBED_SLEEPS;
         if !is_undisturbed {
             self.undisturbed_sleeps.fetch_add(1, Relaxed);
@@ -291,12 +312,12 @@ impl ClientThread {
 }
 
 thread_local! {
-    /// The client that the polled future of a waiting thread has woken, by queueing a request, for
-    /// example.
+    /// The client whose driver was woken while this thread polled a future in `wait`, for example
+    /// because the future queued a request. This is how `wait` learns which client to lead.
     static WOKEN_CLIENT: Cell<Option<Arc<ClientThread>>> = const { Cell::new(None) };
 }
 
-/// Returns the client that the future has woken, which this thread now drives itself.
+/// Takes `WOKEN_CLIENT`. The calling thread must then lead that client or notify it.
 pub(crate) fn take_woken_client() -> Option<Arc<ClientThread>> {
     WOKEN_CLIENT.try_with(Cell::take).unwrap_or(None)
 }
@@ -304,13 +325,14 @@ pub(crate) fn take_woken_client() -> Option<Arc<ClientThread>> {
 impl Wake for ClientThread {
     fn wake(self: Arc<Self>) {
         let is_waiting = Role::current() == Role::Waits;
-        // When no thread leads, the one that waits will. If its future prevents that, the
-        // background thread soon does.
+        // If this thread is in `wait` and there is no leader, no notification is needed: this
+        // thread leads after polling its future. Should that future block, the background thread
+        // takes over after `TAKEOVER_DELAY`.
         if !is_waiting || self.leader.load(SeqCst) != leader::NONE {
             self.notify();
         }
         if is_waiting {
-            // A thread can only drive one client.
+            // A thread can lead only one client, so one that it woke earlier is notified instead.
             let other = WOKEN_CLIENT.try_with(|woken| woken.replace(Some(self))).unwrap_or(None);
             if let Some(other) = other {
                 other.notify();

@@ -18,20 +18,23 @@ use crate::threads::{in_thread, resolve};
 /// [`turn`](Self::turn) instead of the pump's, always with the same pump and machine. For a client
 /// in a mio loop, [`MioDriver`](crate::MioDriver) is simpler.
 ///
-/// It dials as the adapters do:
+/// A *machine* is a sans-IO session or client driver, and the pump moves bytes between it and its
+/// streams. The dialer opens those streams as `zk-tokio` and the other runtime adapters do:
 ///
-/// * It looks up the name for each dial, and keeps a slow lookup for the next dial. A session that
-///   reconnects waits 100 ms for the lookup, and then uses the addresses found earlier.
-/// * It sorts the addresses, tries another one every 250 ms, and puts silent ones last.
-/// * It reports stages and failures to the machine, and sets `TCP_NODELAY`.
-/// * With the feature `dns-srv`, it follows SRV records.
+/// * It resolves the host name for each dial. An unfinished lookup is reused by the next dial. A
+///   session that reconnects waits 100 ms for the lookup, and then uses the earlier addresses.
+/// * It sorts the addresses, and tries another one every 250 ms. Addresses that did not respond
+///   before come last.
+/// * It reports progress and failures to the machine, and sets `TCP_NODELAY`.
+/// * With the feature `dns-srv`, it finds servers through SRV records.
 ///
 /// A link to a `tls://` server fails before it is opened, unless the machine [has a TLS
 /// layer](Machine::has_tls_layer), as a client's driver does, or the loop has [its
 /// own](Self::own_tls).
 ///
 /// Each lookup and each attempt to connect runs in a short-lived thread, which calls the pump's
-/// waker. If the pump has none, waits last at most 10 ms while a connection is being opened.
+/// waker. If the pump has no waker, the timeout of `Next::Wait` is at most 10 ms while a connection
+/// is being opened.
 ///
 /// ```
 /// use std::{thread, time::Duration};
@@ -97,6 +100,7 @@ impl Dialer {
     /// As [`Pump::turn`], but opens the streams too, so it never returns [`Next::Dial`]. The
     /// timeout of [`Next::Wait`] includes the dialer's deadlines.
     pub fn turn(&mut self, pump: &mut Pump<TcpStream>, machine: &mut impl Machine, now: Instant) -> Next {
+        // These streams stay unencrypted, so `own_tls` must not apply.
         self.inner.has_own_tls = false;
         self.inner.turn(pump, machine, now, |_, _, stream| Ok(stream))
     }
@@ -161,7 +165,7 @@ mod tests {
 
     use super::*;
 
-    /// A connection that breaks as soon as the pump has found it open.
+    /// A connection whose first read shuts down its write half, so that the next write fails.
     struct Breaking(TcpStream);
 
     impl Read for Breaking {

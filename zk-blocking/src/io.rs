@@ -1,6 +1,7 @@
 //! The driver's [`Io`] on mio: sockets, the system's resolver, and a timer that the loop waits for.
 //!
 //! A *turn* is one call of [`MioDriver::turn`](crate::MioDriver::turn), which polls the driver.
+//! The loop turns the driver after every mio event, so the `poll_*` methods register no wakers.
 
 use std::{
     future::poll_fn,
@@ -49,10 +50,11 @@ pub(crate) struct Reactor {
 
 #[derive(Debug, Default)]
 struct State {
-    /// How many events there were so far. A long pause counts as one.
+    /// Counts the reasons to read the sockets again: mio events, long pauses, and read-aheads that
+    /// did not drain the socket. A drained connection is not read until this number changes.
     events: u64,
-    /// The number of the last event that announced the end of a stream. The poll announces it only
-    /// once, perhaps together with the last bytes.
+    /// The value of `events` when mio last reported a closed or failed stream. mio reports that
+    /// only once, perhaps in the same event as the last bytes.
     last_close_event: u64,
     /// The time at which the driver's turn began.
     now: Instant,
@@ -80,7 +82,9 @@ impl Reactor {
     /// Begins a turn of the driver at this time.
     fn begin_turn(&self, now: Instant) {
         let mut state = self.state();
-        state.events += u64::from(state.now + LONG_PAUSE <= now);
+        if state.now + LONG_PAUSE <= now {
+            state.events += 1;
+        }
         state.now = now;
     }
 
@@ -97,15 +101,20 @@ impl Reactor {
         is_own
     }
 
-    /// Waits a short time in a read instead of the poll, if the driver waits for nothing but the
-    /// bytes of one socket. Returns whether there is something for the driver's next turn.
+    /// Blocks briefly in a socket read, which saves the system call of a poll. Returns whether it
+    /// got bytes, an error or the end of the stream for the driver's next turn.
+    ///
+    /// Does nothing unless there is exactly one socket and no write is blocked.
     pub(crate) fn read_ahead(&self) -> bool {
         let mut state = self.state();
         let read = match &state.sockets[..] {
             [socket] if !state.is_write_blocked => socket.read_ahead(),
             _ => ReadAhead::Nothing,
         };
-        state.events += u64::from(read == ReadAhead::Part);
+        if read == ReadAhead::Part {
+            // The socket has more bytes or has ended, so the driver must read it again.
+            state.events += 1;
+        }
         read != ReadAhead::Nothing
     }
 
@@ -143,7 +152,8 @@ impl Drop for Connection {
     }
 }
 
-/// The [`Io`] of a reactor. It may open connections by name, with a function.
+/// The [`Io`] of a reactor. With `BY_NAME`, it passes unresolved host names to the user's `connect`
+/// function, instead of resolving them and connecting itself.
 pub(crate) struct MioIo<const BY_NAME: bool = false> {
     reactor: Arc<Reactor>,
     connect: Option<Arc<Connect>>,
@@ -201,11 +211,13 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
 
     /// Callers run in their own threads.
     const SHARES_EXECUTOR: bool = false;
+    /// The deprecated name of `SHARES_EXECUTOR`.
     const HAS_NEIGHBOURS: bool = Self::SHARES_EXECUTOR;
     const CONNECTS_BY_NAME: bool = BY_NAME;
 
     fn now(&self) -> Instant {
         let now = self.reactor.now();
+        // The driver reads the clock when its turn begins, so the reactor records that time here.
         self.reactor.begin_turn(now);
         now
     }
@@ -214,6 +226,7 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).ok()
     }
 
+    /// Asks the kernel, over netlink, how many sent bytes the peer has not acknowledged.
     #[cfg(target_os = "linux")]
     fn delivery(&self, connection: &Connection) -> Option<Delivery> {
         let stream = &connection.socket.stream;
@@ -260,7 +273,9 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         if connection.drained_at == events {
             return Poll::Pending;
         }
-        // A large frame is read into all spare capacity, which `Socket::read` need not zero.
+
+        // A large frame is expected if much of it has arrived, or the previous frame was large. It
+        // is read into all spare capacity, which `Socket::read` can do on Unix without zeroing.
         let is_large = cfg!(unix) && (input.len() >= READ_BYTES || (input.is_empty() && connection.has_filled_buffer));
         let spare = input.capacity() - input.len();
         let room = if is_large { spare } else { spare.min(READ_BYTES) };
@@ -268,14 +283,17 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
         if polled.is_ready() {
             connection.has_filled_buffer = input.len() > READ_BYTES && input.len() == input.capacity();
         }
-        let is_empty = match polled {
+
+        let is_drained = match polled {
             Poll::Ready(Ok(count)) => {
-                SHORT_READ_DRAINS_SOCKET && count < room && last_close_event <= connection.drained_at
+                // No event follows a close event, so reading must continue to the stream's end.
+                let may_be_closed = last_close_event > connection.drained_at;
+                SHORT_READ_DRAINS_SOCKET && count < room && !may_be_closed
             }
             Poll::Ready(Err(_)) => false,
             Poll::Pending => true,
         };
-        if is_empty {
+        if is_drained {
             connection.drained_at = events;
         }
         polled
@@ -361,7 +379,8 @@ mod tests {
             events.iter().for_each(|event| assert!(self.io.reactor.handle(event)));
         }
 
-        /// Reads in a turn that begins at this time.
+        /// Reads in a turn that begins at `time_ms`. Returns `None` if the read is pending, and no
+        /// bytes at the end of the stream.
         fn read_at(&self, connection: &mut Connection, time_ms: u64) -> Option<Vec<u8>> {
             self.io.reactor.begin_turn(Instant::ORIGIN + Duration::from_millis(time_ms));
             let mut input = BytesMut::with_capacity(1024);
@@ -429,6 +448,7 @@ mod tests {
         for is_reset in [false, true] {
             let mut harness = Harness::new();
             let (mut connection, peer) = harness.connect();
+            // With a linger time of zero, closing the socket sends a reset.
             rustix::net::sockopt::set_socket_linger(&peer, is_reset.then_some(Duration::ZERO)).unwrap();
             drop(peer);
 
@@ -509,7 +529,7 @@ mod tests {
         let mut cx = Context::from_waker(Waker::noop());
         assert!(harness.io.poll_write(&mut connection, &mut cx, &[IoSlice::new(b"heartbeat")]).is_ready());
 
-        // An acknowledgement may wait for some milliseconds.
+        // TCP may delay the acknowledgement. The test passes when this loop ends.
         while harness.io.delivery(&connection).unwrap().unacknowledged > 0 {}
     }
 }

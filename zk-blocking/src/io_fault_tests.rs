@@ -27,6 +27,7 @@ impl Adapter for OnThreads {
 }
 
 impl AdapterWithIo for OnThreads {
+    /// Starts the driver on an `Io` that injects `fault`.
     fn start_bent(&self, driver: Driver, fault: IoFault) {
         ClientThread::start(driver, |driver, io| Box::pin(drive(driver, FaultyIo::new(io, fault))));
     }

@@ -93,7 +93,7 @@ pub use crate::{
 };
 
 zk_proto::adapter_exports! {
-    /// The guide of `zk-tokio` has a chapter about it, `embedding`.
+    /// The guide of `zk-tokio` explains these items in its chapter `embedding`.
     embedding: Dialer, MioDriver, mio_waker
 }
 

@@ -1,4 +1,7 @@
 //! Drives a client on the program's own mio loop.
+//!
+//! The thread-local `Role` records whether a thread is inside a driver, where a blocking `wait`
+//! would deadlock.
 
 use std::{
     cell::Cell,
@@ -62,6 +65,7 @@ use crate::io::{MioIo, Reactor};
 /// Dropping the driver ends its clients, without closing the session on the server.
 pub struct MioDriver {
     reactor: Arc<Reactor>,
+    /// `None` once the future has completed or panicked.
     driving: Option<Driving>,
     waker: Waker,
     end: Option<End>,
@@ -116,7 +120,9 @@ impl MioDriver {
     /// has passed. Further calls are harmless.
     pub fn turn(&mut self) -> Option<End> {
         self.reactor.clear_deadline();
-        // If a waker panics here, the driver is dropped, and its clients end.
+        // The future is taken out while it is polled. If a waker panics, unwinding drops it, which
+        // ends the clients. Later turns then find neither a future nor an `end`, and report
+        // `Closed`.
         let Some(mut driving) = self.driving.take() else { return self.end.or(Some(End::Closed)) };
         let _role = Role::Drives.begin();
         match driving.as_mut().poll(&mut Context::from_waker(&self.waker)) {
@@ -126,7 +132,7 @@ impl MioDriver {
         self.end
     }
 
-    /// Returns the maximum time for which the poll may wait.
+    /// Returns the maximum time for which the poll may wait, or `None` for no limit.
     pub fn timeout(&self) -> Option<Duration> {
         self.driving.as_ref()?;
         self.reactor.timeout()
@@ -146,9 +152,9 @@ thread_local! {
 /// What a thread does at the moment.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// It polls a future that it waits for.
+    /// The thread polls a future inside `Wait::wait`.
     Waits,
-    /// It turns a driver. If it waited for a client, it would wait for itself.
+    /// The thread is inside `MioDriver::turn`. Waiting for a reply there would deadlock.
     Drives,
     Other,
 }

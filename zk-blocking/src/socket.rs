@@ -1,7 +1,9 @@
 //! The system calls on a connection's socket.
 //!
-//! Only [`Socket::read_ahead`] waits. To allow that, sockets on Linux are in blocking mode, and
-//! every other call has the flag `MSG_DONTWAIT`. Not all systems honour that flag for writes.
+//! Only [`Socket::read_ahead`] blocks: it waits briefly for bytes, and buffers them until the
+//! driver asks. To allow that, sockets on Linux are in blocking mode, and every other call passes
+//! `MSG_DONTWAIT`. Elsewhere, sockets stay non-blocking and nothing is read ahead, because not all
+//! systems honour that flag for writes.
 
 use std::{
     io::{self, ErrorKind, IoSlice},
@@ -17,14 +19,14 @@ use rustix::{buffer::spare_capacity, net::RecvFlags};
 /// The maximum number of bytes that are zeroed for a read.
 pub(crate) const READ_BYTES: usize = 64 * 1024;
 
-/// The most bytes that [`Socket::read_ahead`] takes. They are copied once more than others.
+/// The most bytes that [`Socket::read_ahead`] takes. Small, because they cost an extra copy.
 const AHEAD_BYTES: usize = 4096;
 
 /// How long [`Socket::read_ahead`] waits. The kernel rounds it up to its ticks.
 #[cfg(target_os = "linux")]
 const AHEAD_TIMEOUT: Duration = Duration::from_millis(2);
 
-/// The longest time for which [`Socket::read_ahead`] waits, with ticks of 10 ms.
+/// The longest time that [`Socket::read_ahead`] really blocks, if a kernel tick is 10 ms.
 pub(crate) const LONGEST_READ_AHEAD: Duration = Duration::from_millis(20);
 
 /// A socket, and what was read from it before the driver asked.
@@ -36,10 +38,12 @@ pub(crate) struct Socket {
 
 #[derive(Debug, Default)]
 struct ReadAheadBuffer {
-    /// Until the socket has connected, a read would take the error of the attempt.
+    /// Whether the socket has connected. An earlier read would consume the error of a failed
+    /// connect.
     is_open: bool,
     bytes: Vec<u8>,
-    /// The system reports an error only once.
+    /// The error of a read-ahead. It is kept for the driver, because the system reports it only
+    /// once.
     error: Option<io::Error>,
 }
 
@@ -69,6 +73,7 @@ impl Socket {
         {
             use rustix::net::sockopt::{Timeout, set_socket_timeout};
             set_socket_timeout(&self.stream, Timeout::Recv, Some(AHEAD_TIMEOUT))?;
+            // Switches the socket to blocking mode.
             rustix::io::ioctl_fionbio(&self.stream, false)?;
         }
         self.ahead().is_open = true;
@@ -85,6 +90,7 @@ impl Socket {
         ahead.bytes.reserve_exact(AHEAD_BYTES);
         match receive_blocking(&self.stream, &mut ahead.bytes) {
             Ok(1..AHEAD_BYTES) => ReadAhead::All,
+            // The end of the stream, or a full buffer.
             Ok(_) => ReadAhead::Part,
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => ReadAhead::Nothing,
             Err(error) => {

@@ -55,8 +55,8 @@ pub trait Wait: IntoFuture + Sized {
     /// then withdrawn. One that was sent may be applied or not, as with
     /// [`timeout`](crate::Call::timeout).
     ///
-    /// If another thread has had the client to itself until now, and its reply is late, this call
-    /// can return some milliseconds after the limit: 2 ms and up to two ticks of the kernel.
+    /// This call can overrun `limit` by 2 ms plus up to two kernel ticks. That happens if another
+    /// thread, until now the client's only user, is blocked in a socket read for a late reply.
     ///
     /// # Errors
     ///
@@ -197,7 +197,8 @@ impl Wake for Parker {
 fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output, Elapsed> {
     let is_driving = Role::current() == Role::Drives;
     assert!(!is_driving, "a thread cannot wait for a client while it drives one: it would wait for itself");
-    // If a future waits inside of another one, it may depend on a request of that one.
+    // This call may be nested in an outer `wait`, whose future has just queued a request. This
+    // future may depend on that request, so another thread must send it now.
     if let Some(client_thread) = take_woken_client() {
         client_thread.notify();
     }
@@ -215,6 +216,8 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
             let _role = Role::Waits.begin();
             future.as_mut().poll(&mut Context::from_waker(&waker))
         };
+        // If the future has queued a request, this is its client. To get the request sent, this
+        // thread must either drive that client or notify it.
         let woken = take_woken_client();
         if let Poll::Ready(output) = polled {
             if let Some(client_thread) = woken {
@@ -225,7 +228,8 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
         if let Some(client_thread) = woken {
             parker.lead(client_thread, deadline);
         }
-        // A future that wakes itself never lets the thread park.
+        // `park` does not check the deadline if the thread is already notified. Without this check,
+        // a future that keeps waking itself would never time out.
         if has_timed_out {
             return Err(Elapsed);
         }

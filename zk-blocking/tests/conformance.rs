@@ -9,7 +9,7 @@ use zk_testing::conformance::{Adapter, Suite};
 /// sends and receives itself when no other thread does.
 #[derive(Clone, Default)]
 struct OnThreads {
-    /// Each running task has a weak reference.
+    /// Counts the running tasks: each holds a weak reference to this.
     spawned: Arc<()>,
 }
 

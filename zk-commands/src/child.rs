@@ -1,6 +1,6 @@
 //! Runs a command while a lock or a leadership is held.
 //!
-//! `zk` forwards the signals that end it to the command and its children. At a terminal, the
+//! `zk` forwards termination signals to the command and its children. At a terminal, the
 //! command stays in the process group of `zk`, so that it can read from the terminal, and Ctrl-C
 //! and Ctrl-Z reach both. Otherwise it gets its own group.
 //!
@@ -36,10 +36,11 @@ use crate::{
 /// How often to check whether the descendants of a command have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long killed processes may take to end. Those of another user never do.
+/// How long to wait for killed processes. The wait needs a limit, because `zk` cannot kill the
+/// processes of another user.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the client may take to report a loss after this process was stopped.
+/// How long the client may take to report a lost lock after `zk` resumes from a suspension.
 const LOSS_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The command to run, and what to do with it when the lock or leadership is lost.
@@ -121,12 +122,16 @@ impl Run {
         let path = held_node.path;
 
         let mut lost = pin!(lost);
-        match running.exited_or(lost.as_mut()).wait().or_else(|| late_loss(client, lost)) {
+        // `None` if the command has exited while the lock was still held.
+        let loss = running.exited_or(lost.as_mut()).wait().or_else(|| late_loss(client, lost));
+        match loss {
             Some(reason) if self.is_ended_by_loss() => {
                 note(format_args!("zk: {path}: {reason}; telling the command to end"));
-                // First, because the command's end would hide which processes are its children.
+                // Signals the descendants that a signal to the command would not reach. They come
+                // first, because its exit would hide which processes are its children.
                 descendants.send_to_others(running.target, self.signal);
-                if !signal_running(self.signal) {
+                if !signal_command(self.signal) {
+                    // The command has exited, but its process group may still have members.
                     descendants.send_to_group(running.target, self.signal);
                 }
                 self.kill_after_grace(&running, &mut descendants, path);
@@ -138,9 +143,11 @@ impl Run {
         }
         let status = running.exit_status()?;
         let is_interrupted = forwarded().is_some();
-        // A command has no exit code if a signal has ended it.
+        // If the command was interrupted, or killed by a signal (it then has no exit code), its
+        // descendants are stopped too. After a normal exit, they only cause a warning.
         if is_interrupted || status.code().is_none() {
             descendants.send_to_others(running.target, self.signal);
+            // A forwarded signal has already been sent to the command's process group.
             if !is_interrupted {
                 descendants.send_to_group(running.target, self.signal);
             }
@@ -160,7 +167,7 @@ impl Run {
         }
         if !has_exited {
             note(format_args!("zk: {path}: the command has not ended; killing it"));
-            signal_running(StopSignal::Kill);
+            signal_command(StopSignal::Kill);
         } else if descendants.are_running(running.target) {
             note(format_args!("zk: {path}: processes that the command started have not ended; killing them"));
         }
@@ -175,8 +182,12 @@ impl Run {
         }
     }
 
-    /// Makes lock guards report a presumed loss `--grace` earlier, because a failing server can use
-    /// up their usual margin. Warns if the session timeout is too short for that.
+    /// Leaves the command `--grace` to exit before another client can get the lock. Warns if the
+    /// session timeout is too short for that.
+    ///
+    /// A lock guard reports a loss some time before its session can expire: the *validity margin*,
+    /// usually a quarter of the session timeout. A failing server can use up that margin, so this
+    /// adds `--grace` to it, up to another quarter.
     pub(crate) fn reserve_grace(&self, client: &Client, path: &str) {
         let State::Connected { timeout, .. } = client.state() else { return };
         if !self.is_ended_by_loss() || self.signal == StopSignal::Kill {
@@ -245,7 +256,7 @@ fn slot() -> MutexGuard<'static, CommandSlot> {
 }
 
 /// Sends a signal to the command. Returns false if the command has ended.
-fn signal_running(signal: StopSignal) -> bool {
+fn signal_command(signal: StopSignal) -> bool {
     let slot = slot();
     let CommandSlot::Running(target) = *slot else { return false };
     target.send(signal);
@@ -268,7 +279,8 @@ pub(crate) fn set_forwarded(interrupt: Option<Interrupt>) {
 pub(crate) fn forward(interrupt: Interrupt, ends_process: bool) -> bool {
     let mut slot = slot();
     match *slot {
-        // Closing the session would pass the lock on at once, while the command continues.
+        // The command does not get this signal, so it keeps running. `zk` exits without closing the
+        // session, because closing it would pass the lock on at once.
         CommandSlot::Running(_) | CommandSlot::Exited if !interrupt.is_forwarded() => {
             interrupt.end_process();
             true
@@ -377,7 +389,8 @@ impl Drop for Running {
 /// Waits until a process has ended, and publishes its exit status.
 fn wait_until_exited(mut child: Child, exit_state: &Mutex<ExitState>) {
     platform::wait_until_exited(&mut child);
-    // After this, another process may get its id.
+    // `child.wait()` reaps the process, after which its id may be reused. Holding the slot's mutex
+    // keeps other threads from signalling that id.
     let mut slot = slot();
     let status = child.wait();
     *slot = CommandSlot::Exited;

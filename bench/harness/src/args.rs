@@ -15,8 +15,8 @@ macro_rules! workloads {
             /// All workloads.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// Returns the argument that selects it in a client program. These must not change,
-            /// because `bench/beside` also runs the programs of earlier commits.
+            /// Returns the argument that selects this workload. The names must not change, because
+            /// the script `bench/beside` also runs the programs of earlier commits.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
@@ -87,7 +87,8 @@ pub struct Args {
     pub server: String,
     /// How many operations to measure; for some workloads, how many watches or sessions.
     pub operations: usize,
-    /// The variant of the program, such as `ct` or `mt`. Empty if it has only one.
+    /// The variant of the program, such as `ct` or `mt` for tokio's current-thread or multi-thread
+    /// runtime. Empty if the program has no variants.
     pub flavour: String,
 }
 

@@ -4,8 +4,10 @@ use std::time::{Duration, Instant};
 
 use crate::{Args, Client, Latencies, SMALL_DATA, client::reads, next_node, print_metric};
 
-/// The session timeout: this project's default. Its client sizes the in-flight window by the
-/// replies of the last sixteenth of that time, so the window shrinks during an idle second.
+/// The session timeout, which is this project's default.
+///
+/// This project's client sizes its in-flight window by the replies that it received in the last
+/// sixteenth of the timeout (625 ms). So the window shrinks during the idle second before a burst.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 const IDLE: Duration = Duration::from_secs(1);

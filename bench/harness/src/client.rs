@@ -47,7 +47,7 @@ pub trait Client: Clone + Send + Sync + 'static {
     }
 }
 
-/// Returns tokio's runtime for the flavour: two workers for `mt`, else the current thread.
+/// Builds a tokio runtime: with two workers if `args.flavour` is `mt`, otherwise current-thread.
 pub fn tokio_runtime(args: &Args) -> tokio::runtime::Runtime {
     let mut builder = match args.flavour.as_str() {
         "mt" => tokio::runtime::Builder::new_multi_thread(),
@@ -85,7 +85,8 @@ pub async fn run<C: Client>(args: Args) {
     }
 }
 
-/// Makes `count` calls of a workload. Returns their latencies, if the workload measures them.
+/// Makes `count` calls of a workload. Returns their latencies, which are empty for the pipelined
+/// workloads.
 async fn calls<C: Client>(client: &C, args: &Args, count: usize) -> Latencies {
     match args.workload {
         Workload::OneByOne => return one_by_one(client, count).await,
@@ -149,8 +150,10 @@ async fn writes<C: Client>(client: &C, path: &str, data: &'static [u8], count: u
     windowed::<C, _, _>(count, window, || client.start_write(path, data), drop).await;
 }
 
-/// Makes a call for each item, at most `window` of them in flight, and passes on the items with
-/// their results. For calls that are sent before they are awaited.
+/// Calls `send` for each item, with at most `window` requests in flight, and passes each item and
+/// its result to `on_result`.
+///
+/// Only the oldest future is polled, so `send` must queue its request before it returns.
 pub async fn pipeline<I: Copy, F: Future>(
     items: impl IntoIterator<Item = I>,
     window: usize,
@@ -166,6 +169,8 @@ pub async fn pipeline<I: Copy, F: Future>(
 }
 
 /// Makes `count` calls, at most `window` of them in flight, and passes each result to `on_result`.
+///
+/// Unlike `pipeline`, this also supports clients that send a request only when it is polled.
 pub(crate) async fn windowed<C: Client, F: Future<Output = T>, T>(
     count: usize,
     window: usize,

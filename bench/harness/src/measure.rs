@@ -34,7 +34,8 @@ impl Measurement {
         (cpu_time() - self.cpu, self.began.elapsed())
     }
 
-    /// Ends the measurement, and prints the cost of an operation, or of a megabyte of large ones.
+    /// Ends the measurement, and prints processor time and throughput. Workloads with large nodes
+    /// count megabytes, and all others count operations.
     pub fn print(self, args: &Args) {
         let (cpu, wall) = self.end();
         if args.workload.is_large() {

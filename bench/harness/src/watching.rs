@@ -1,4 +1,7 @@
 //! The workloads `watches` and `rewatch`, which need the control nodes of `bench-server`.
+//!
+//! A write to `FIRE` triggers all watches, and a write to `DROP` closes the connection. A read of
+//! `REWATCHED` returns how many milliseconds the client then took to set its watches again.
 
 use std::{
     io::Write,
@@ -42,6 +45,8 @@ pub(crate) async fn rewatch<C: Client>(client: &C, args: &Args) {
     let watchers = set_watches(client, &paths).await;
     // Some clients reconnect at once only after a connection that has lasted for a while.
     C::sleep(CONNECTION_AGE).await;
+    // The loop below checks `REWATCH_TIMEOUT` itself. This later deadline catches a call that
+    // hangs.
     give_up_after(REWATCH_TIMEOUT + REWATCH_TIMEOUT / 2, || {
         print_metric("rewatch_ms", f64::NAN);
         print_metric("events", 0);

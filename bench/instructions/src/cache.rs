@@ -71,6 +71,7 @@ impl Server {
         Self { root: node(count), child: node(0), names: names.freeze(), names_and_stat }
     }
 
+    /// Returns a reply frame for each request frame in `sent`.
     fn replies(&self, mut sent: &[u8]) -> BytesMut {
         let mut replies = BytesMut::new();
         while sent.has_remaining() {
@@ -80,11 +81,12 @@ impl Server {
             let xid = request.get_i32();
             let mut reply = Vec::new();
             match OpCode::from(request.get_i32()) {
+                // The body of this reply is an error code, 0 for success.
                 OpCode::AddWatch => reply.put_i32(0),
                 OpCode::MultiRead => {
                     while let Some(op) = next_multi_op(&mut request) {
                         reply.put_i32(op);
-                        // Not done, and no error.
+                        // The rest of the multi header: `done` (1 byte) and `err` (4 bytes).
                         reply.put_slice(&[0; 5]);
                         reply.put_slice(self.read(OpCode::from(op), &mut request));
                     }

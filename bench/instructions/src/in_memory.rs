@@ -86,8 +86,8 @@ fn session<R: Request>(iterations: usize, window: usize, request: &R, reply: &[u
     }
 }
 
-/// The prepared replies need all requests in flight at once. The session still does
-/// the bookkeeping for its window, so that is counted.
+/// Returns settings that allow `WINDOW` requests in flight from the start, because `Server` answers
+/// a whole batch at once. The session's flow control still runs, so its instructions are counted.
 fn config() -> Config {
     let mut config = Config::from("server".parse::<ConnectString>().expect("the host name is valid"));
     config.limits.min_in_flight_requests = WINDOW;
@@ -113,7 +113,8 @@ pub(crate) fn client_writes(iterations: usize) {
     client(iterations, WINDOW, &set_data_reply(1), |client| client.set_data(PATH, &DATA).send());
 }
 
-/// Runs the client as a task on an executor that does nothing.
+/// Makes `call` in batches of `window`. Polls the futures and the driver by hand, without an
+/// executor.
 fn client<T>(iterations: usize, window: usize, reply: &[u8], call: impl Fn(&Client) -> ResponseFuture<T>) {
     struct NoopWaker;
 
@@ -135,7 +136,7 @@ fn client<T>(iterations: usize, window: usize, reply: &[u8], call: impl Fn(&Clie
         let first = calls.front_mut().expect("the window is not empty");
         assert!(Pin::new(first).poll(cx).is_pending(), "nothing was sent yet");
         server.exchange(&mut driver, link, window, &mut input);
-        // Runs background work, as a loop does before it waits.
+        // Runs background work, as a real I/O loop does before it waits.
         while driver.poll_work(cx, Instant::ORIGIN).is_ready() {}
         for mut call in calls.drain(..) {
             let Poll::Ready(Ok(reply)) = Pin::new(&mut call).poll(cx) else { panic!("expected a successful reply") };
@@ -166,7 +167,7 @@ impl Server {
         Self { replies: reply.repeat(WINDOW), reply_bytes: reply.len(), next_xid: 1 }
     }
 
-    /// Takes the output of the machine, and passes in the replies.
+    /// Discards what `machine` (a session or a driver) has to send, and feeds it `count` replies.
     fn exchange(&mut self, machine: &mut impl Machine, link: LinkId, count: usize, input: &mut BytesMut) {
         while let Some(sent) = machine.poll_transmit(link, Instant::ORIGIN) {
             assert!(black_box(sent).has_remaining());

@@ -48,6 +48,7 @@ impl Client {
     }
 }
 
+/// The program that sends pre-encoded requests without a client library.
 pub(crate) const BASELINE: &str = "baseline";
 
 pub(crate) struct Clients {
@@ -116,7 +117,8 @@ impl Candidate {
     }
 }
 
-/// Returns all clients, in the order of the tables.
+/// Returns all clients, in the order of the result tables. `ct` and `mt` stand for tokio's
+/// current-thread and multi-thread runtimes.
 fn candidates() -> Vec<Candidate> {
     let zk_tokio = Candidate::rust("zk-tokio", Speed::Fast, ALL);
     let zookeeper_client = Candidate::rust("zookeeper-client", Speed::Medium, EXTENDED);
@@ -156,6 +158,8 @@ fn candidates() -> Vec<Candidate> {
 /// When an unknown client is selected.
 pub(crate) fn find(options: &Options) -> Result<Clients> {
     let mut candidates = candidates();
+    // `Variant::Plain` is a valid selection but no candidate: only the workload `contention` runs
+    // it.
     let known: Vec<&str> = candidates.iter().map(|candidate| candidate.name).chain([Variant::Plain.client()]).collect();
     if let Some(unknown) = options.clients.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(format!("no client {unknown:?}; there are {}", known.join(", ")).into());
@@ -181,7 +185,7 @@ fn sources() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients")
 }
 
-/// Runs a build command. The error contains its output.
+/// Runs a build command. On failure, returns the first line of stderr that mentions an error.
 fn run_build(command: &mut Command) -> Result<(), String> {
     let name = command.get_program().display().to_string();
     let output = command.output().map_err(|error| format!("{name}: {error}"))?;
@@ -215,7 +219,8 @@ fn c() -> Result<Vec<String>, String> {
     Ok(vec![program.display().to_string()])
 }
 
-/// Builds the Java class of a client, which needs these libraries.
+/// Compiles a Java client, and returns its command. `libraries` are the jars that it needs in
+/// addition to ZooKeeper's.
 pub(crate) fn java(class: &str, libraries: &[&str]) -> Result<Vec<String>, String> {
     let jars = [
         "zookeeper",
@@ -243,6 +248,7 @@ pub(crate) fn java(class: &str, libraries: &[&str]) -> Result<Vec<String>, Strin
     Ok(["java", "-Xmx2g", "-cp", &path, class].map(str::to_owned).into())
 }
 
+/// Returns the command of the Python client, if kazoo is installed.
 fn kazoo() -> Result<Vec<String>, String> {
     let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/foreign/bin/python");
     let python = if python.exists() { python } else { PathBuf::from("python3") };

@@ -20,7 +20,7 @@ pub(crate) struct Plan {
     /// take most of the time.
     slow_operations: usize,
     pub(crate) placement: Placement,
-    /// The metric by which clients are ranked, and the others that are shown.
+    /// The columns of the result table. Clients are ranked by the first.
     pub(crate) metrics: &'static [Metric],
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Metric {
 /// The processor cores of client and server.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Placement {
-    /// Both on one core, because waking another one costs many times as much as a client.
+    /// Both on one core, because waking a second core takes far longer than the client's own work.
     Together,
     /// The server has a core of its own, and so has the client, unless it uses several threads.
     Apart,
@@ -242,8 +242,8 @@ impl Plan {
         }
     }
 
-    /// Returns what a proxy adds to each round trip, which takes about 0.1 ms without one. It is
-    /// the suffix of the plan's name, as in `tree-5ms`.
+    /// Returns the delay that a proxy adds to each round trip, parsed from the plan's name: 5 ms
+    /// for `tree-5ms`. `None` means no proxy, and a round trip of about 0.1 ms.
     pub(crate) fn delay(&self) -> Option<Duration> {
         let (_, suffix) = self.name.rsplit_once('-')?;
         suffix.strip_suffix("ms")?.parse().ok().map(Duration::from_millis)
@@ -251,16 +251,17 @@ impl Plan {
 
     /// Returns how many operations a client of this speed performs.
     pub(crate) fn operations(&self, speed: Speed, options: &Options) -> usize {
-        // The result per watch depends on the number of watches, so all but the slowest clients use
-        // the same number.
-        let is_fixed = matches!(self.workload, Workload::Watches | Workload::Rewatch | Workload::Idle);
         if self.workload.needs_real_server() {
+            // The smallest tree is one parent with its children.
             return ((self.operations as f64 * options.scale) as usize).max(TREE_CHILDREN + 1);
         }
+        // The cost per watch or session depends on how many there are. So these workloads ignore
+        // `--scale`, and all but the slowest clients use the same number.
+        let is_fixed = matches!(self.workload, Workload::Watches | Workload::Rewatch | Workload::Idle);
         let operations = match (speed, options.is_real) {
             (Speed::Fast, false) => self.operations,
             (Speed::Medium, _) if is_fixed => self.operations,
-            // A real server is slower than the clients.
+            // A medium client does a fifth, as does a fast one that a real server slows down.
             (Speed::Fast | Speed::Medium, _) => (self.operations / 5).max(self.slow_operations),
             (Speed::Slow, _) => self.slow_operations,
         };
@@ -274,6 +275,8 @@ impl Plan {
 ///
 /// When an unknown workload is selected.
 pub(crate) fn plans(options: &Options) -> Result<Vec<&'static Plan>> {
+    // `--real` selects a real ZooKeeper instead of the mock `bench-server`. Most plans run on only
+    // one of the two.
     let is_possible = |plan: &&Plan| {
         let runs_on_both_servers = matches!(plan.name, "latency" | "reads" | "writes" | "tasks");
         runs_on_both_servers || plan.workload.needs_real_server() == options.is_real

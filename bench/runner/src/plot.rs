@@ -41,8 +41,8 @@ pub(crate) fn draw(results: &Results, folder: &Path, is_real: bool) -> Result<()
     Ok(())
 }
 
-/// Returns bars of a workload's first metric on a logarithmic scale, the best on top, with lines
-/// from the lowest to the highest value.
+/// Returns a logarithmic bar chart of a workload's first metric, with the best client on top. A bar
+/// shows the median, and a line the range. Returns `None` if fewer than two clients have results.
 fn bars(results: &Results, name: &str) -> Option<String> {
     let plan = find(name)?;
     let metric = plan.metrics[0];
@@ -57,7 +57,8 @@ fn bars(results: &Results, name: &str) -> Option<String> {
     bars.sort_by(|(_, a), (_, b)| a.median.total_cmp(&b.median));
     let min = bars.iter().map(|(_, spread)| spread.min).reduce(f64::min)?.max(f64::MIN_POSITIVE);
     let max = bars.iter().map(|(_, spread)| spread.max).fold(min, f64::max);
-    // The axis has whole decades, and the smallest bar must be visible.
+    // The axis starts and ends at a power of ten. Dividing by 1.5 keeps its start below `min`, so
+    // that the shortest bar is visible.
     let first_decade = (min / 1.5).log10().floor();
     let last_decade = max.log10().ceil();
     let axis_width = WIDTH - LABEL_WIDTH - VALUE_WIDTH;
@@ -73,6 +74,7 @@ fn bars(results: &Results, name: &str) -> Option<String> {
     _ = write!(svg, "<text class=\"title\" x=\"8\" y=\"22\">{}</text>", plan.title);
     _ = write!(svg, "<text class=\"note\" x=\"8\" y=\"44\">{}, logarithmic: less is better</text>", metric.title);
     let bottom = height - 26.0;
+    // A labelled grid line at each power of ten.
     for decade in first_decade as i32..=last_decade as i32 {
         let value = 10_f64.powi(decade);
         let x = x_of(value);
@@ -87,6 +89,8 @@ fn bars(results: &Results, name: &str) -> Option<String> {
             bottom + 16.0
         );
     }
+
+    // A row per client: its name, the bar, the range line, and the median as text.
     for (index, (client, spread)) in bars.iter().enumerate() {
         let y = HEADER_HEIGHT + ROW_HEIGHT * index as f64;
         let class = match *client {

@@ -56,7 +56,8 @@ pub(crate) fn start(server: SocketAddr, round_trip: Duration, traffic: Arc<Traff
             delay_replies(server.try_clone()?, client.try_clone()?, round_trip, Arc::clone(&traffic));
         }
         let mut input = BufReader::with_capacity(READ_BYTES, ForwardingReader { client, server, traffic: &traffic });
-        // A four-letter word in place of the handshake is never a complete frame.
+        // Counts the first message as soon as any of it arrives. It may be a four-letter word
+        // instead of a handshake, and then `read_frame` never succeeds.
         traffic.frames.fetch_add(u64::from(!input.fill_buf()?.is_empty()), Ordering::Relaxed);
         let _handshake = read_frame(&mut input)?;
         loop {
@@ -135,6 +136,7 @@ mod tests {
     fn a_four_letter_word_is_not_allocated_as_a_length() {
         let mut eof = Eof { buffer_len: 0 };
 
+        // Read as a length prefix, `srvr` announces a frame of almost 2 GB.
         let error = read_frame(b"srvr".chain(&mut eof)).unwrap_err();
 
         assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);

@@ -37,9 +37,10 @@ impl Spread {
 }
 
 impl Results {
-    /// Replaces all results of a workload, also those of clients that did not run: tables and
-    /// diagrams compare its clients, which only figures of one run allow. A run without any figure
-    /// replaces nothing.
+    /// Replaces all results of a workload, unless `measured` has no samples at all.
+    ///
+    /// Old results of clients that did not run are removed too, because only figures from the same
+    /// run are comparable.
     pub(crate) fn replace(&mut self, workload: &str, measured: Vec<(String, Samples)>) {
         if measured.iter().all(|(_, reported)| reported.is_empty()) {
             return;

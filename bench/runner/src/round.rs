@@ -51,8 +51,8 @@ pub(crate) fn rotation(count: usize, round: usize) -> impl Iterator<Item = usize
     (0..count).map(move |position| (position + round) % count)
 }
 
-/// Runs a client, and reads the numbers that it prints. A client that fails, or whose result is
-/// incomplete, has none.
+/// Runs a client once, and returns the metrics that it prints. Returns no metrics if the client
+/// fails, or misses nodes or events.
 fn run(plan: &Plan, client: &Client, server: &Server, options: &Options) -> Result<Vec<(String, f64)>> {
     let cores = match (plan.placement, client.threads) {
         (Placement::Together, _) | (Placement::Apart, Threads::One) => "0",
@@ -80,14 +80,15 @@ fn run(plan: &Plan, client: &Client, server: &Server, options: &Options) -> Resu
     Ok(figures)
 }
 
-/// Checks that a client has got all nodes or events. In the other workloads, a client ends at its
-/// first failed call.
+/// Checks that a client has received all nodes of a tree, or all watch events. Other workloads need
+/// no check, because a client exits with an error at its first failed call.
 fn check_result(workload: Workload, operations: usize, figures: &[(String, f64)]) -> Result<(), String> {
     let figure = |wanted| figures.iter().find(|(name, _)| name == wanted).map(|(_, value)| *value);
     let (name, expected) = match workload {
         Workload::Tree => ("nodes", tree_paths(operations).count()),
         Workload::Watches => ("events", operations),
-        // A client that does not set its watches again reports no time, and its table shows that.
+        // A client that never restores its watches reports NaN. That is a valid result, which the
+        // table shows, so the events are checked only with a finite time.
         Workload::Rewatch if figure("rewatch_ms").is_some_and(f64::is_finite) => ("events", operations),
         _ => return Ok(()),
     };
@@ -113,13 +114,14 @@ mod tests {
 
     #[test]
     fn a_cache_that_is_ready_without_all_nodes_has_no_figures() {
+        // A tree of about 100,000 nodes has a root, and 990 parents with 100 children each.
         assert_eq!(check(Workload::Tree, &[("nodes", 99_991.0)]), Ok(()));
         assert_eq!(check(Workload::Tree, &[("nodes", 66_525.0)]), Err("it has 66525 of 99991 nodes".into()));
         assert!(check(Workload::Tree, &[("cache_ms", 1.0)]).is_err());
     }
 
     #[test]
-    fn a_time_counts_only_with_all_events() {
+    fn a_watch_measurement_is_rejected_if_events_are_missing() {
         assert_eq!(check(Workload::Watches, &[("events", 100_000.0)]), Ok(()));
         assert!(check(Workload::Watches, &[("events", 99_999.0)]).is_err());
         assert!(check(Workload::Rewatch, &[("rewatch_ms", 12.0), ("events", 0.0)]).is_err());

@@ -26,7 +26,9 @@ use crate::{
 
 /// A server process, which is stopped on drop.
 pub(crate) enum Server {
+    /// `bench-server`, with its plain and its TLS address.
     Fake { process: Child, plain: String, tls: String },
+    /// ZooKeeper, optionally behind a proxy that delays replies.
     Real(Box<ensemble::Server>, Option<ensemble::Proxy>),
 }
 
@@ -55,7 +57,7 @@ impl Server {
         client.create(LARGE_NODE, &vec![b'y'; LARGE_BYTES][..]).wait()?;
         let paths = NODES.iter().cloned().chain(tree_paths(tree_nodes));
         write_in_bulk(&client, paths.map(|path| Op::create(path, &SMALL_DATA)))?;
-        // Warms up the server's JIT compiler.
+        // Warms up the server's JIT compiler, with single and then with batched reads.
         walk(&client)?;
         walk(&client.with_small_nodes(4096))?;
         client.close().wait();
@@ -120,8 +122,8 @@ fn walk(client: &Client) -> Result<()> {
 
 /// Starts a real ZooKeeper without nodes.
 pub(crate) fn real_server() -> Result<ensemble::Server> {
-    // Servers for tests have a small heap and no optimizing compiler. The watches of other clients'
-    // caches do not fit that heap. These options override the command line's.
+    // By default, a test server has no optimizing JIT compiler, and a heap that is too small for
+    // the watches that other libraries' caches set. `_JAVA_OPTIONS` overrides both defaults.
     Ok(ensemble::Builder::new().env("_JAVA_OPTIONS", "-Xmx2g -XX:TieredStopAtLevel=4").start()?)
 }
 

@@ -25,31 +25,32 @@ pub(crate) fn render(results: &Results) -> String {
 /// Appends a workload's table. Its first metric also gets a range, and ratios to the baseline and
 /// to the best client of another project, if those were measured.
 fn append_table(results: &Results, plan: &Plan, text: &mut String) {
-    let (primary, others) = plan.metrics.split_first().expect("a workload has a metric");
+    let (primary, secondary) = plan.metrics.split_first().expect("a workload has a metric");
     let spread = |client, key| results.spread(plan.name, client, key);
     let is_measured = |key| results.clients(plan.name).any(|client| spread(client, key).is_some());
-    let others: Vec<_> = others.iter().filter(|metric| is_measured(metric.key)).collect();
+    let secondary: Vec<_> = secondary.iter().filter(|metric| is_measured(metric.key)).collect();
     let baseline = spread(BASELINE, primary.key).map(|spread| spread.median);
     let best = results.best_peer(plan.name, primary.key);
 
     let mut titles = vec![primary.title];
     titles.extend(baseline.map(|_| "× baseline"));
     titles.extend(best.map(|_| "× best peer"));
-    titles.extend(others.iter().map(|metric| metric.title));
+    titles.extend(secondary.iter().map(|metric| metric.title));
     _ = writeln!(text, "\n### {}\n\n| client | {} |", plan.title, titles.join(" | "));
     _ = writeln!(text, "|---|{}", "---:|".repeat(titles.len()));
     for client in results.clients(plan.name) {
-        let own = spread(client, primary.key);
+        let measured = spread(client, primary.key);
         let decimals = primary.decimals;
+        // A cell that is `None` is shown as a dash.
         let mut cells =
-            vec![own.map(|own| format!("{:.decimals$} ({:.decimals$}–{:.decimals$})", own.median, own.min, own.max))];
+            vec![measured.map(|measured| format!("{:.decimals$} ({:.decimals$}–{:.decimals$})", measured.median, measured.min, measured.max))];
         if let Some(baseline) = baseline {
-            cells.push(own.filter(|_| client != BASELINE).map(|own| ratio(own.median / baseline)));
+            cells.push(measured.filter(|_| client != BASELINE).map(|measured| ratio(measured.median / baseline)));
         }
         if let Some(best) = best {
-            cells.push(own.map(|own| ratio(own.median / best)));
+            cells.push(measured.map(|measured| ratio(measured.median / best)));
         }
-        for metric in &others {
+        for metric in &secondary {
             cells.push(spread(client, metric.key).map(|spread| format!("{:.*}", metric.decimals, spread.median)));
         }
         let cells: Vec<_> = cells.iter().map(|cell| cell.as_deref().unwrap_or("–")).collect();
@@ -66,6 +67,7 @@ mod tests {
     use super::*;
     use crate::round::Samples;
 
+    /// Returns the results of a run, given each client's processor time per operation.
     fn run(figures: &[(&str, f64)]) -> Vec<(String, Samples)> {
         let samples = |figure| Samples::from([("cpu_us_per_op".to_owned(), vec![figure])]);
         figures.iter().map(|&(client, figure)| (client.to_owned(), samples(figure))).collect()

@@ -88,6 +88,7 @@ impl<'a> Responder<'a> {
             }
             op::SET_WATCHES | op::SET_WATCHES_2 => {
                 input.skip(8); // relative zxid
+                // The rest is one list of paths for each kind of watch.
                 while !input.0.is_empty() {
                     for _ in 0..input.int() {
                         self.watches.push(input.buffer().to_vec());
@@ -116,7 +117,7 @@ impl<'a> Responder<'a> {
         output.extend([0; 4]); // protocol version
         output.extend(timeout.to_be_bytes());
         output.extend(session.to_be_bytes());
-        output.extend(16_i32.to_be_bytes());
+        output.extend(16_i32.to_be_bytes()); // password length
         output.extend([1; 16]); // password
         output.push(0); // not read-only
         Next::Continue
@@ -127,8 +128,8 @@ impl<'a> Responder<'a> {
         let mut results = Vec::new();
         while input.int() == op::GET_DATA {
             input.skip(5); // rest of the multi header
-            let read = input;
-            self.get_data(read, |data, stat| {
+            // `get_data` parses a copy of `input`, so the same fields are skipped below.
+            self.get_data(input, |data, stat| {
                 results.extend_from_slice(&MULTI_GET_DATA);
                 results.extend_from_slice(&length(data));
                 results.extend_from_slice(data);
@@ -164,6 +165,8 @@ impl<'a> Responder<'a> {
         answer(data, &self.stat);
     }
 
+    /// Acknowledges a write without storing it. A write to `FIRE` then triggers all watches, and a
+    /// write to `DROP` closes the connection.
     fn set_data(&mut self, xid: i32, mut input: Input<'_>, output: &mut Vec<u8>) -> Next {
         let path = input.buffer();
         reply(output, xid, OK, &[&self.stat]);

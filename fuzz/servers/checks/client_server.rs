@@ -28,8 +28,8 @@ pub fn check(data: &[u8]) {
     check_one_path(data);
 }
 
-/// Checks one input in which all watches are on one path, where one watch on the server may replace
-/// another, or serve several.
+/// Checks one input with all watches on the same path. There, one server-side watch may replace
+/// another, or serve several of the session's watches.
 pub fn check_one_path(data: &[u8]) {
     run(data, SessionAndServer::step_on_one_path);
 }
@@ -49,8 +49,10 @@ struct SessionAndServer {
     session: Session<u32, u32>,
     server: Server,
     link: Option<Link>,
+    /// Records the requests and watches, and checks each event of the session against them.
     ledger: Ledger,
     now: Instant,
+    /// Numbers the requests. The session returns a request's tag with its reply and watch events.
     next_tag: u32,
 }
 
@@ -70,24 +72,29 @@ impl SessionAndServer {
     fn new(mut rng: Rng) -> Self {
         let mut config = Config::from("a,b".parse::<ConnectString>().expect("two servers"));
         config.session_timeout = Duration::from_secs(9);
+        // Tiny limits make short inputs reach the code that handles a full queue or batch.
         config.limits.events = rng.choose(&[1, 4096]);
         config.limits.bundled_reads = rng.choose(&[1, 2, 128]);
+        // The size of a write batch.
         config.limits.helping_bytes = rng.choose(&[1, 100_000]);
         config.limits.in_flight_requests = rng.choose(&[1, 3, 1000]);
         config.limits.watch_chunk_bytes = rng.choose(&[1, 60, 100_000]);
         let mut options = Options::default();
         options.version = rng.choose(&[server::Version::V3_8, server::Version::V3_9]);
+        let server_seed = 7;
+        let is_server_honest = true;
         Self {
             session: Session::new(config, rng.seed()),
-            server: Server::new(options, 7),
+            server: Server::new(options, server_seed),
             rng,
             link: None,
-            ledger: Ledger::new(true),
+            ledger: Ledger::new(is_server_honest),
             now: Instant::ORIGIN,
             next_tag: 0,
         }
     }
 
+    /// Performs one random action of the caller, the network, the clock or another client.
     fn step(&mut self) {
         match self.rng.below(16) {
             0..5 => self.submit_random(),
@@ -154,9 +161,12 @@ impl SessionAndServer {
         }
     }
 
+    /// Submits a request. For a read, `read` tells the ledger its kind and path.
     fn submit<R: Request>(&mut self, request: &R, read: Option<(Read, &str)>) {
         let tag = self.new_tag();
         let read = read.map(|(read, path)| (read, path.to_owned()));
+        // About half of the reads are resent after a disconnect. Those also declare their node
+        // small, which lets the session batch them.
         let options = SubmitOptions { resend: read.is_some() && tag % 2 == 0, ..SubmitOptions::default() };
         let max_node_bytes = if options.resend { 100 } else { usize::MAX };
         if let Ok(id) = self.session.submit_small(request, max_node_bytes, tag, options) {
@@ -191,6 +201,7 @@ impl SessionAndServer {
         }
     }
 
+    /// Cancels a random pending request, which succeeds only if it has not been sent.
     fn withdraw(&mut self) {
         let requests: Vec<_> = self.ledger.pending.values().filter_map(|open| open.id).collect();
         if requests.is_empty() {
@@ -221,6 +232,7 @@ impl SessionAndServer {
         }
     }
 
+    /// Puts the session's output in transit, without delivering it.
     fn write(&mut self) {
         let Some(link) = &mut self.link else { return };
         while let Some(transmit) = self.session.poll_transmit(link.id, self.now) {
@@ -257,6 +269,7 @@ impl SessionAndServer {
                 self.server.handle_disconnected(id);
             }
         }
+        // The session notices a close only after it has received all that the server sent before.
         let is_gone = |link: &Link| !self.server.connections().contains(&link.connection);
         if self.link.as_ref().is_some_and(|link| is_gone(link) && link.to_client.is_empty()) {
             self.break_link();
@@ -375,7 +388,8 @@ impl SessionAndServer {
                 assert!(self.session.renew(), "an expired session is renewed");
                 self.drain_events();
             }
-            // The session's own requests count too: one may remove a watch.
+            // The ledger does not know the requests that the session sends by itself, such as the
+            // removal of a watch, so the session's queues must be empty too.
             let is_idle = self.session.in_flight_len() + self.session.backlog_len() == 0;
             if self.ledger.pending.is_empty() && is_idle && self.has_session() {
                 return;
@@ -391,6 +405,7 @@ impl SessionAndServer {
     /// Asserts that the watches reported every change, and that client and server agree on which
     /// paths are watched.
     fn assert_nothing_was_missed(&mut self) {
+        // The ledger compares the results of these reads with what the watches have reported.
         for path in PATHS {
             self.submit(&Exists::new(path), Some((Read::Exists, path)));
             self.submit(&GetChildren2::new(path), Some((Read::Children, path)));

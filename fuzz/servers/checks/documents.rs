@@ -19,8 +19,8 @@ use zk_proto::{
     wire::Text,
 };
 
-/// The longest run of letters and digits that a message may repeat from a PEM text: names of
-/// objects are shorter, and secrets are longer.
+/// An error message counts as quoting its PEM input if both share this many consecutive base64
+/// characters. The names of PEM objects are shorter, and secrets are longer.
 const REPEATED_BYTES: usize = 24;
 
 /// A limit for gzip that short inputs can exceed.
@@ -61,12 +61,15 @@ fn check_template(text: &[u8]) {
 
 /// Checks that a template builds the same URI after it is printed and parsed again.
 fn check_template_roundtrip(spec: &UriSpec) {
-    // Another program may have written names that no template can contain.
+    // A spec that was read from JSON can have variable names that the template syntax cannot
+    // express. Such a spec cannot round-trip.
     let is_name = |name: &str| !name.is_empty() && name.trim() == name && !name.contains(['{', '}']);
     if spec.parts().iter().any(|part| part.variable && !is_name(&part.value)) {
         return;
     }
     let again: UriSpec = spec.to_string().parse().expect("a template is printed as one");
+    // Replaces each variable with `<name>`. One-byte names get no value, and so stay unknown or
+    // take their built-in value.
     let build = |spec: &UriSpec| spec.build(None, |name| Some(format!("<{name}>")).filter(|_| name.len() > 1));
     assert_eq!(build(&again), build(spec));
 }
@@ -86,7 +89,7 @@ fn check_json(text: &[u8]) {
     check_serde_roundtrip::<ConnectString>(text);
     check_serde_roundtrip::<Servers>(text);
     check_serde_roundtrip::<Server>(text);
-    // Credentials are read, and never written.
+    // `AuthInfo` holds credentials and is only deserialized, so it has no round trip.
     if let Ok(auth) = serde_json::from_slice::<AuthInfo>(text) {
         assert!(!format!("{auth:?}").is_empty());
     }
@@ -117,7 +120,10 @@ fn check_codec_roundtrip<C: ValueCodec<Value: PartialEq + Debug>>(codec: &C, dat
 }
 
 fn check_pem(text: &[u8]) {
-    assert!(subject_id(text).map_or_else(|why| !why.is_empty(), |id| !id.is_empty()));
+    match subject_id(text) {
+        Ok(id) => assert!(!id.is_empty()),
+        Err(reason) => assert!(!reason.is_empty()),
+    }
     #[allow(deprecated, reason = "nothing here needs post-quantum algorithms")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let new = || -> TlsBuilder { Tls::builder().provider(provider.clone()) };

@@ -21,9 +21,11 @@ use super::recipes::ClientAndServer;
 #[derive(Arbitrary, Debug)]
 struct Parts {
     text: String,
+    /// A second string, for recipes that need two.
     other: String,
     data: Vec<u8>,
     number: i64,
+    /// Selects the node format, such as Curator's or kazoo's.
     layout: u8,
     port: Option<u16>,
 }
@@ -41,91 +43,127 @@ pub fn check(data: &[u8]) {
     let _ = pair.block_on(choice, write_and_read(&client, choice, &parts));
 }
 
+/// Panics if the second argument is false, and then prints the first: the value that was read.
+type AssertRead<'a> = &'a dyn Fn(&dyn Debug, bool);
+
+/// Runs the check that `choice` selects. A check ends early if its write was not confirmed.
 async fn write_and_read(client: &Client, choice: u8, parts: &Parts) -> Result<(), Error> {
-    let Parts { text, other, data, number, layout, port } = parts;
     let assert_read = |read: &dyn Debug, is_same: bool| assert!(is_same, "{choice}: {read:?} of {parts:?}");
     match choice % 8 {
-        0 => {
-            let value = SharedValue::new(client, "/r", Utf8)?;
-            let Outcome::Applied(_) = value.set(text).await? else { return Ok(()) };
-            let mut seen = value.ready().await?;
-            while seen.value().is_none() {
-                seen = value.changed(&seen).await?;
-            }
-            assert_read(&seen, seen.value() == Some(text));
-        }
-        1 => {
-            let layouts = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
-            let queue = Queue::new(client, "/r")?.layout(layouts[usize::from(layout % 4)]);
-            let Put::Done = queue.put(data).await? else { return Ok(()) };
-            let taken = queue.try_take().await?.map(|taken| taken.into_item());
-            assert_read(&taken, taken.as_ref().is_some_and(|item| item.data() == *data && item.parts().len() == 1));
-        }
-        2 => {
-            let (layout, range) = [
-                (PriorityLayout::Native, i32::MIN..=i32::MAX),
-                (PriorityLayout::Curator, i32::MIN..=i32::MAX),
-                (PriorityLayout::Kazoo, 0..=999),
-            ][usize::from(layout % 3)]
-            .clone();
-            let queue = PriorityQueue::new(client, "/r")?.layout(layout);
-            let [first, second] = [*number as i32, (*number >> 32) as i32];
-            for priority in [first, second] {
-                let Put::Done = queue.put(priority, data).await? else { return Ok(()) };
-            }
-            let expected = first.min(second).clamp(*range.start(), *range.end());
-            let taken = queue.try_take().await?.map(|taken| taken.into_item());
-            let is_expected =
-                |item: &zk_proto::recipes::Item| item.data() == *data && item.priority() == Some(expected);
-            assert_read(&taken, taken.as_ref().is_some_and(is_expected));
-        }
-        3 => {
-            let queue = IdQueue::new(client, "/r")?;
-            let Put::Done = queue.put(text, data).await? else { return Ok(()) };
-            let removed = queue.remove(text).await?;
-            assert_read(&removed, removed == 1);
-        }
-        4 => {
-            let layouts = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
-            let counter = AtomicNumber::new(client, "/r")?.layout(layouts[usize::from(layout % 3)]);
-            let Outcome::Applied(()) = counter.set(*number).await? else { return Ok(()) };
-            let read = counter.get().await?;
-            assert_read(&read, read == *number);
-        }
-        5 => {
-            let group = Group::new(client, "/r")?.layout(GroupLayout::Curator);
-            let membership = group.join(text, data)?;
-            membership.joined().await?;
-            let view = group.members()?.synced().await?;
-            assert_read(&view, view.by_id(text).any(|member| member.payload == *data));
-        }
-        6 => {
-            let mut instance = ServiceInstance::new("svc", text).address(other).registered_at_ms(*number);
-            instance.port = *port;
-            instance.uri_spec = other.parse().ok();
-            let discovery = Discovery::new(client, "/r")?;
-            let registration = discovery.register(&instance)?;
-            registration.registered().await?;
-            let view = discovery.directory("svc")?.synced().await?;
-            assert_read(&view, view.iter().any(|found| found.instance == instance));
-        }
-        _ => {
-            let settings = Settings::from([(text.clone(), Bytes::from(data.clone())), (other.clone(), Bytes::new())]);
-            let releases = ConfigReleases::new(client, "/r", RawSettings)?;
-            let Outcome::Applied(_) = releases.publish(&settings).await? else { return Ok(()) };
-            let seen = releases.follow()?.ready().await?;
-            assert_read(&seen, seen.value() == Some(&settings));
-
-            let map = SharedMap::new(client, "/map", Utf8)?;
-            let Outcome::Applied(_) = map.set(text, other).await? else { return Ok(()) };
-            let mut seen = map.ready().await?;
-            // A node without data is no entry.
-            let expected = Some(other).filter(|value| !value.is_empty());
-            while seen.get(text).is_none() && expected.is_some() {
-                seen = map.changed(&seen).await?;
-            }
-            assert_read(&seen, seen.get(text) == expected);
-        }
+        0 => check_shared_value(client, parts, &assert_read).await,
+        1 => check_queue(client, parts, &assert_read).await,
+        2 => check_priority_queue(client, parts, &assert_read).await,
+        3 => check_id_queue(client, parts, &assert_read).await,
+        4 => check_atomic_number(client, parts, &assert_read).await,
+        5 => check_group(client, parts, &assert_read).await,
+        6 => check_discovery(client, parts, &assert_read).await,
+        _ => check_releases_and_map(client, parts, &assert_read).await,
     }
+}
+
+async fn check_shared_value(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+    let Parts { text, .. } = parts;
+    let value = SharedValue::new(client, "/r", Utf8)?;
+    let Outcome::Applied(_) = value.set(text).await? else { return Ok(()) };
+    let mut seen = value.ready().await?;
+    while seen.value().is_none() {
+        seen = value.changed(&seen).await?;
+    }
+    assert_read(&seen, seen.value() == Some(text));
+    Ok(())
+}
+
+async fn check_queue(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+    let Parts { data, layout, .. } = parts;
+    let layouts = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
+    let queue = Queue::new(client, "/r")?.layout(layouts[usize::from(layout % 4)]);
+    let Put::Done = queue.put(data).await? else { return Ok(()) };
+    let taken = queue.try_take().await?.map(|taken| taken.into_item());
+    assert_read(&taken, taken.as_ref().is_some_and(|item| item.data() == *data && item.parts().len() == 1));
+    Ok(())
+}
+
+async fn check_priority_queue(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+    let Parts { data, number, layout, .. } = parts;
+    let (layout, range) = [
+        (PriorityLayout::Native, i32::MIN..=i32::MAX),
+        (PriorityLayout::Curator, i32::MIN..=i32::MAX),
+        (PriorityLayout::Kazoo, 0..=999),
+    ][usize::from(layout % 3)]
+    .clone();
+    let queue = PriorityQueue::new(client, "/r")?.layout(layout);
+    // The two halves of `number` are the priorities of two items.
+    let [first, second] = [*number as i32, (*number >> 32) as i32];
+    for priority in [first, second] {
+        let Put::Done = queue.put(priority, data).await? else { return Ok(()) };
+    }
+    // The lower priority is taken first. A layout clamps priorities to the range that it can store.
+    let expected = first.min(second).clamp(*range.start(), *range.end());
+    let taken = queue.try_take().await?.map(|taken| taken.into_item());
+    let is_expected =
+        |item: &zk_proto::recipes::Item| item.data() == *data && item.priority() == Some(expected);
+    assert_read(&taken, taken.as_ref().is_some_and(is_expected));
+    Ok(())
+}
+
+async fn check_id_queue(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+    let Parts { text, data, .. } = parts;
+    let queue = IdQueue::new(client, "/r")?;
+    let Put::Done = queue.put(text, data).await? else { return Ok(()) };
+    let removed = queue.remove(text).await?;
+    assert_read(&removed, removed == 1);
+    Ok(())
+}
+
+async fn check_atomic_number(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+    let Parts { number, layout, .. } = parts;
+    let layouts = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
+    let counter = AtomicNumber::new(client, "/r")?.layout(layouts[usize::from(layout % 3)]);
+    let Outcome::Applied(()) = counter.set(*number).await? else { return Ok(()) };
+    let read = counter.get().await?;
+    assert_read(&read, read == *number);
+    Ok(())
+}
+
+async fn check_group(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+    let Parts { text, data, .. } = parts;
+    let group = Group::new(client, "/r")?.layout(GroupLayout::Curator);
+    let membership = group.join(text, data)?;
+    membership.joined().await?;
+    let view = group.members()?.synced().await?;
+    assert_read(&view, view.by_id(text).any(|member| member.payload == *data));
+    Ok(())
+}
+
+async fn check_discovery(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+    let Parts { text, other, number, port, .. } = parts;
+    let mut instance = ServiceInstance::new("svc", text).address(other).registered_at_ms(*number);
+    instance.port = *port;
+    instance.uri_spec = other.parse().ok();
+    let discovery = Discovery::new(client, "/r")?;
+    let registration = discovery.register(&instance)?;
+    registration.registered().await?;
+    let view = discovery.directory("svc")?.synced().await?;
+    assert_read(&view, view.iter().any(|found| found.instance == instance));
+    Ok(())
+}
+
+async fn check_releases_and_map(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
+    let Parts { text, other, data, .. } = parts;
+    let settings = Settings::from([(text.clone(), Bytes::from(data.clone())), (other.clone(), Bytes::new())]);
+    let releases = ConfigReleases::new(client, "/r", RawSettings)?;
+    let Outcome::Applied(_) = releases.publish(&settings).await? else { return Ok(()) };
+    let seen = releases.follow()?.ready().await?;
+    assert_read(&seen, seen.value() == Some(&settings));
+
+    let map = SharedMap::new(client, "/map", Utf8)?;
+    let Outcome::Applied(_) = map.set(text, other).await? else { return Ok(()) };
+    let mut seen = map.ready().await?;
+    // `SharedMap` ignores nodes without data, so an empty value reads back as missing.
+    let expected = Some(other).filter(|value| !value.is_empty());
+    while seen.get(text).is_none() && expected.is_some() {
+        seen = map.changed(&seen).await?;
+    }
+    assert_read(&seen, seen.get(text) == expected);
     Ok(())
 }

@@ -28,7 +28,8 @@ use zk_testing::server::{ConnectionId, Options, Server};
 
 use super::client_server::put_frame;
 
-/// Where recipes keep nodes. `/r` is the path that each of them is given.
+/// The parents under which recipes keep nodes. Each recipe is given the path `/r`, which is listed
+/// three times so that it is chosen more often.
 const PARENTS: &[&str] = &[
     "/r",
     "/r",
@@ -93,7 +94,7 @@ const DATA: &[&[u8]] = &[
     b"host\n=1",
 ];
 
-/// Longer than any limit of a recipe below.
+/// A call that takes this much virtual time counts as hanging. All timeouts below are shorter.
 const TIME_LIMIT: Duration = Duration::from_secs(600);
 
 /// Checks one input.
@@ -118,9 +119,11 @@ async fn call_with_timeout(client: &Client, choice: u8) {
 async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Box<dyn std::error::Error>> {
     let clock = || SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
     let timeout = Duration::from_secs(1);
-    // The high bit selects a recipe's second layout or policy.
+    // Besides the recipe, `choice` selects its policy or layout (the node format, such as Curator's
+    // or kazoo's): the high bit picks one of two, `% 3` one of three, and `/ 64` one of four.
     let use_alternative = choice >= 0x80;
     match choice % 28 {
+        // Locks, elections and barriers.
         0 => {
             let layout = if use_alternative { LockLayout::Kazoo } else { LockLayout::Curator };
             let lock = Lock::new(client, "/r")?.layout(layout);
@@ -152,6 +155,7 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
             let layout = if use_alternative { DoubleBarrierLayout::Kazoo } else { DoubleBarrierLayout::Curator };
             drop(DoubleBarrier::new(client, "/r", 2)?.layout(layout).enter_timeout(timeout).await?);
         }
+        // Queues.
         5 => {
             let layout = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
             let queue = Queue::new(client, "/r")?.layout(layout[usize::from(choice / 64)]);
@@ -175,6 +179,7 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
             queue.remove("my_id").await?;
             drop(queue.try_take().await?);
         }
+        // Membership and shared data.
         10 => {
             let layout = [GroupLayout::Curator, GroupLayout::KazooParty, GroupLayout::KazooShallowParty];
             Group::new(client, "/r")?.layout(layout[usize::from(choice % 3)]).members()?.synced().await?;
@@ -199,6 +204,7 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
             discovery.directory("svc")?.synced().await?;
         }
         16 => drop(TimeLease::new(client, "/r", "me", clock)?.try_obtain(timeout).await?),
+        // Caches, tree operations and the remaining recipes.
         17 => drop(ChildrenCache::new(client, "/r")?.synced().await?),
         18 => drop(TreeCache::new(client, "/")?.synced().await?),
         19 => {
@@ -258,10 +264,11 @@ impl ClientAndServer {
             put_frame(&mut input, Some(OpCode::Create), &CreateRequest { path, data, acl, mode });
         };
         create("/r", NodeData::arbitrary(u)?.0, CreateMode::Persistent);
-        let mut left = 30;
-        while !u.is_empty() && left > 0 {
-            left -= 1;
+        let mut nodes_left = 30;
+        while !u.is_empty() && nodes_left > 0 {
+            nodes_left -= 1;
             let parent = *u.choose(PARENTS)?;
+            // Creates `parent` and its ancestors from the top down, skipping `/`.
             let above: Vec<&str> = path::ancestors(parent).collect();
             above.iter().rev().skip(1).for_each(|path| create(path, Vec::new(), CreateMode::Persistent));
             let mode = if u.ratio(1, 4)? { CreateMode::Ephemeral } else { CreateMode::Persistent };
@@ -290,8 +297,8 @@ impl ClientAndServer {
         panic!("recipe {choice} does not terminate");
     }
 
-    /// Runs one iteration of the event loop. Advances time if there was nothing to do.
-    fn run_once(&mut self, cx: &mut Context<'_>) {
+    /// Opens the connection that the driver wants, and closes any other.
+    fn sync_link(&mut self) {
         let wanted = match self.driver.wants() {
             Wants::Link { id, .. } => Some(id),
             Wants::Offline | Wants::Nothing(_) => None,
@@ -305,6 +312,11 @@ impl ClientAndServer {
                 self.driver.handle_connected(id, self.now);
             }
         }
+    }
+
+    /// Runs one iteration of the event loop. Advances time if there was nothing to do.
+    fn run_once(&mut self, cx: &mut Context<'_>) {
+        self.sync_link();
         let mut made_progress = false;
         if let Some((id, connection)) = self.link {
             let mut to_server = BytesMut::new();
@@ -335,6 +347,7 @@ impl ClientAndServer {
     }
 }
 
+/// The data of a node: usually one of `DATA`, otherwise arbitrary bytes.
 struct NodeData(Vec<u8>);
 
 impl<'a> Arbitrary<'a> for NodeData {

@@ -47,6 +47,7 @@ pub fn check(data: &[u8]) {
 struct Connections {
     server: Server,
     now: Instant,
+    /// Each open connection, with the input that the server has not consumed yet.
     slots: [Option<(ConnectionId, BytesMut)>; 4],
 }
 
@@ -55,9 +56,11 @@ impl Connections {
         let mut options = Options::default();
         options.version = version;
         options.output_limit_bytes = 1 << 20;
-        Self { server: Server::new(options, 7), now: Instant::ORIGIN, slots: Default::default() }
+        let seed = 7;
+        Self { server: Server::new(options, seed), now: Instant::ORIGIN, slots: Default::default() }
     }
 
+    /// Sends `bytes` on the connection that `control` selects, and opens it first if necessary.
     fn send(&mut self, control: u8, bytes: &[u8]) {
         let (id, mut input) = self.slots[usize::from(control % 4)].take().unwrap_or_else(|| {
             if control & SKIP_HANDSHAKE == 0 { self.connect_with_session() } else { self.connect() }

@@ -47,6 +47,7 @@ fn check_password_roundtrip(text: &str) {
     // The outer letters prevent trimming. The removed characters are special in JAAS files.
     let password = format!("a{}z", text.replace(['$', char::REPLACEMENT_CHARACTER], ""));
 
+    // Properties: each UTF-16 unit becomes a `\uXXXX` escape on a continuation line of its own.
     let escaped: Vec<_> = password.encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect();
     let properties = format!("zookeeper.ssl.keyStore.password={}", escaped.join("\\\n "));
     if properties.len() > zk_settings::MAX_FILE_BYTES {
@@ -55,6 +56,7 @@ fn check_password_roundtrip(text: &str) {
     let read = Settings::from_properties(properties.as_bytes()).map(|settings| settings.tls.key_store_password);
     assert_eq!(read, Ok(Some(Password::Text(password.clone()))));
 
+    // JAAS: quotes, backslashes and control characters become octal escapes.
     let escape = |character| match character {
         '"' | '\\' | '\0'..' ' => format!("\\{:03o}", u32::from(character)),
         _ => String::from(character),

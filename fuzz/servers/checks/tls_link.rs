@@ -53,6 +53,7 @@ pub fn check(data: &[u8]) {
                 _ => pair.deliver_to_client(usize::MAX),
             }
         }
+        // Every step also delivers from 1 byte to about 4 KiB, so that records arrive in pieces.
         pair.deliver_to_client(usize::from(op) * 16 + 1);
         pair.check_events();
     }
@@ -63,12 +64,14 @@ struct TlsPair {
     machine: Secured<Session<u32>>,
     /// Whether the server has a certificate and speaks TLS.
     has_certificate: bool,
+    /// The open connection, and the server's TLS state if it has a certificate.
     link: Option<(LinkId, Option<ServerConnection>)>,
     /// Bytes in transit.
     to_client: BytesMut,
+    /// Delivered to the client, and not yet consumed.
     input: BytesMut,
     now: Instant,
-    is_connected: bool,
+    has_ever_connected: bool,
 }
 
 impl TlsPair {
@@ -83,10 +86,11 @@ impl TlsPair {
             to_client: BytesMut::new(),
             input: BytesMut::new(),
             now: Instant::ORIGIN,
-            is_connected: false,
+            has_ever_connected: false,
         }
     }
 
+    /// Opens the connection that the client wants, and drops any other.
     fn sync_link(&mut self) {
         match self.machine.wants() {
             Wants::Link { id, .. } if self.link.as_ref().is_none_or(|(link, _)| *link != id) => {
@@ -115,7 +119,7 @@ impl TlsPair {
         self.deliver_to_server();
     }
 
-    /// Corrupts the bytes in transit to the client.
+    /// Flips one bit in transit to the client. Its position is an arbitrary function of `op`.
     fn flip_bit(&mut self, op: u8) {
         let len = self.to_client.len();
         if len > 0 {
@@ -173,9 +177,9 @@ impl TlsPair {
 
     fn check_events(&mut self) {
         while let Some(event) = self.machine.get_mut().poll_event() {
-            self.is_connected |= matches!(event, Event::State(State::Connected { .. }));
+            self.has_ever_connected |= matches!(event, Event::State(State::Connected { .. }));
         }
-        assert!(!self.is_connected || self.has_certificate, "a server without a certificate was accepted");
+        assert!(!self.has_ever_connected || self.has_certificate, "a server without a certificate was accepted");
     }
 }
 

@@ -22,6 +22,7 @@ fn a_client_with_its_own_thread_keeps_its_session_while_all_workers_are_blocked(
         let on_runtime = builder().on_expiry(OnExpiry::End).connect().await.unwrap();
         let session = dedicated.session();
 
+        // Blocks every worker thread of async-std for twice the session timeout.
         let end = Instant::now() + 2 * SESSION_TIMEOUT;
         let block = move || thread::sleep(end.saturating_duration_since(Instant::now()));
         let workers = thread::available_parallelism().map_or(1, usize::from);

@@ -52,8 +52,9 @@ fn assert_no_leak(what: &str, server: &TestServer, act: impl FnOnce()) {
 
 #[test]
 fn clients_that_are_dropped_leave_nothing() {
-    // The test counts the resources of a whole process.
-    if !crate::is_own_process("dropped_leave_nothing", "true") {
+    // The test counts the resources of a whole process, so it reruns itself in a child process.
+    // That needs no set-up, hence the shell command `true`.
+    if !crate::enter_own_process("dropped_leave_nothing", "true") {
         return;
     }
     let server = TestServer::start().unwrap();
@@ -79,9 +80,9 @@ fn clients_that_are_dropped_leave_nothing() {
     assert_no_leak("a client that is dropped by a background task", &server, || {
         let client = connect(&server);
         let last = client.clone();
-        let kept = connect(&server);
-        kept.spawn(|_| async move { drop(last) });
-        drop((client, kept));
+        let task_owner = connect(&server);
+        task_owner.spawn(|_| async move { drop(last) });
+        drop((client, task_owner));
     });
     assert_no_leak("a client that is dropped by a thread while another one waits", &server, || {
         let client = connect(&server);

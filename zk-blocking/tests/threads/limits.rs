@@ -15,7 +15,7 @@ fn assert_elapsed(begin: Instant, limit: Duration) {
 #[test]
 fn a_timeout_fires_while_the_caller_blocks_on_the_socket() {
     let (server, client) = connected();
-    // By now this thread sends and receives itself.
+    // After this many requests, this thread reads the socket instead of the background thread.
     send_requests(&client, 100);
     server.pause();
 
@@ -93,6 +93,7 @@ fn a_timeout_fires_when_the_server_reads_nothing() {
     assert_elapsed(begin, LIMIT);
 
     server.resume();
+    // The blocked writes are still applied, in order.
     for (written, version) in stuck.into_iter().zip(1..) {
         assert_eq!(in_time(written).unwrap().version, version);
     }
@@ -102,7 +103,7 @@ fn a_timeout_fires_when_the_server_reads_nothing() {
 #[cfg(unix)]
 #[test]
 fn connect_reports_the_os_error_without_file_descriptors() {
-    if !crate::is_own_process("without_file_descriptors", "ulimit -n 64") {
+    if !crate::enter_own_process("without_file_descriptors", "ulimit -n 64") {
         return;
     }
     let server = TestServer::start().unwrap();

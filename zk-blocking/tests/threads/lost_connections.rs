@@ -12,7 +12,8 @@ fn a_thread_blocked_on_the_socket_notices_a_disconnect() {
     let (server, client) = connected();
 
     for round in 0..50 {
-        // In some rounds the poll watches the socket, and in others it does not.
+        // A caller waits in the mio poll at first, and in a blocking read after many uninterrupted
+        // requests. So the number of requests before the disconnect varies.
         send_requests(&client, round);
         server.pause();
         thread::scope(|scope| {

@@ -44,7 +44,8 @@ fn connected() -> (TestServer, Client) {
     (server, client)
 }
 
-/// Makes requests one by one. After enough of them, this thread sends and receives itself.
+/// Makes requests one by one. After enough of them, this thread does the socket I/O instead of the
+/// client's background thread.
 fn send_requests(client: &Client, times: usize) {
     for _ in 0..times {
         in_time(client.exists("/")).unwrap();
@@ -76,10 +77,13 @@ fn eventually(condition: impl Fn() -> bool) {
     }
 }
 
-/// Returns true in the child process. In the parent, runs the shell command `prepare` and then the
-/// test in a child process, asserts that it passes, and returns false.
+/// Reruns the test whose name contains `test` in a child process, after the shell command
+/// `prepare`.
+///
+/// Returns true in the child, which then runs the test's body. Returns false in the parent, after
+/// asserting that the child has passed.
 #[cfg(unix)]
-fn is_own_process(test: &str, prepare: &str) -> bool {
+fn enter_own_process(test: &str, prepare: &str) -> bool {
     const CHILD: &str = "ZK_TEST_OWN_PROCESS";
     if std::env::var_os(CHILD).is_some() {
         return true;

@@ -32,13 +32,15 @@ impl Loop {
         (server, Self { poll, waker, driver }, client)
     }
 
-    /// Runs the client, then waits for events and passes them on.
+    /// Runs the client, then waits for events and passes them on. Returns how the client has ended,
+    /// or `None` while it runs.
     fn step(&mut self) -> Option<End> {
         let end = self.driver.turn();
         if end.is_none() {
             let mut events = Events::with_capacity(8);
             self.poll.poll(&mut events, self.driver.timeout()).unwrap();
             for event in &events {
+                // Every event belongs to the driver, except those of the waker's token 0.
                 assert_eq!(self.driver.handle(event), event.token() != Token(0));
             }
         }
@@ -81,6 +83,7 @@ fn other_threads_wait_for_a_client_that_one_thread_drives() {
     while service.step().is_none() {}
 
     waiting.join().unwrap();
+    // The created nodes, and `/zookeeper`.
     assert_eq!(server.children("/").unwrap().len(), 101);
 }
 

@@ -1,4 +1,7 @@
 //! Blocking waits inside futures, background tasks and thread-local destructors.
+//!
+//! `in_time` is a blocking wait that panics on timeout. A thread in such a wait may *drive* the
+//! client: it does the socket I/O in place of the client's background thread.
 
 use std::{future::poll_fn, sync::Mutex, task::Poll};
 
@@ -8,7 +11,7 @@ use crate::{PanickingWaker, connect, connected, eventually, in_time, prelude::*,
 fn waits_can_be_nested() {
     let (_server, client) = connected();
 
-    // Also when it has queued a request before, which no thread has sent yet.
+    // The inner wait begins while the outer future's create is queued, but not sent yet.
     for round in 0..100 {
         let path = format!("/{round}");
         let (created, found) = in_time(async {
@@ -42,17 +45,17 @@ fn requests_of_a_future_are_sent_while_it_does_other_work() {
 #[test]
 fn a_future_that_blocks_delays_no_other_thread() {
     let (_server, client) = connected();
-    let (is_busy, busy) = mpsc::channel();
-    let (is_done, done) = mpsc::channel();
+    let (busy_sender, busy) = mpsc::channel();
+    let (done_sender, done) = mpsc::channel();
 
     thread::scope(|scope| {
         let client = &client;
         scope.spawn(move || {
             send_requests(client, 20);
             in_time(async {
-                // This call takes over the driver.
+                // This thread would send the request itself after the poll, but blocks first.
                 let sent = client.exists("/").send();
-                is_busy.send(()).unwrap();
+                busy_sender.send(()).unwrap();
                 done.recv().unwrap();
                 sent.await
             })
@@ -60,7 +63,7 @@ fn a_future_that_blocks_delays_no_other_thread() {
         });
         busy.recv().unwrap();
         assert!(in_time(client.exists("/")).is_ok());
-        is_done.send(()).unwrap();
+        done_sender.send(()).unwrap();
     });
 }
 
@@ -71,9 +74,13 @@ fn one_thread_can_wait_for_two_clients_at_once() {
 
     for round in 0..500 {
         let path = format!("/{round}");
-        let mut creates: Vec<_> = clients.iter().map(|one| Box::pin(one.create(&path, b"").into_future())).collect();
+        let mut creates: Vec<_> = clients.iter().map(|client| Box::pin(client.create(&path, b"").into_future())).collect();
         in_time(poll_fn(|cx| {
-            creates.retain_mut(|one| one.as_mut().poll(cx).map(|made| assert_eq!(made.unwrap().0, path)).is_pending());
+            creates.retain_mut(|create| {
+                let Poll::Ready(created) = create.as_mut().poll(cx) else { return true };
+                assert_eq!(created.unwrap().0, path);
+                false
+            });
             if creates.is_empty() { Poll::Ready(()) } else { Poll::Pending }
         }));
     }
@@ -135,6 +142,7 @@ fn background_tasks_run_while_a_caller_drives_the_client() {
         in_time(client.exists("/")).unwrap();
     }
 
+    // The created nodes, and `/zookeeper`.
     assert_eq!(server.children("/").unwrap().len(), 201);
 }
 
@@ -156,7 +164,7 @@ fn a_background_task_that_keeps_yielding_holds_up_no_caller() {
 }
 
 #[test]
-fn a_waker_that_panics_ends_its_client_and_no_thread() {
+fn a_panicking_waker_ends_the_client_but_not_the_waiting_thread() {
     let (server, client) = connected();
     let mut states = client.states();
     server.pause();
@@ -189,7 +197,8 @@ fn a_thread_local_destructor_can_wait_and_drop_clients() {
 
     let kept = client.clone();
     let ending = thread::spawn(move || {
-        // Destroyed after the thread-local state of waiting, because it was created before.
+        // Thread-locals are destroyed in reverse order of first use. `KEPT` is set before the first
+        // wait, so its destructor runs when the thread-locals of `wait` are already gone.
         KEPT.set(Some(CreateOnDrop(kept.clone())));
         in_time(kept.exists("/")).unwrap();
     });

@@ -1,4 +1,7 @@
 //! One client, used by many threads.
+//!
+//! `in_time` is a blocking wait that panics on timeout. A thread that waits for the only
+//! outstanding reply *drives* the client: it does the socket I/O in place of the background thread.
 
 use std::sync::{
     Barrier,
@@ -44,10 +47,10 @@ fn a_busy_thread_and_an_occasional_one_do_not_block_each_other() {
     in_time(client.create("/a", b"")).unwrap();
     let is_done = AtomicBool::new(false);
 
-    // One thread drives the client nearly all the time. The other one meets it while it does, and
-    // in the moments between.
-    let alone = thread::scope(|scope| {
-        let alone = scope.spawn(|| {
+    // The busy thread drives the client nearly all the time. This thread's requests arrive both
+    // during and between the busy thread's requests.
+    let busy_requests = thread::scope(|scope| {
+        let busy_thread = scope.spawn(|| {
             let mut count = 0;
             while !is_done.load(SeqCst) {
                 in_time(client.exists("/")).unwrap();
@@ -65,14 +68,14 @@ fn a_busy_thread_and_an_occasional_one_do_not_block_each_other() {
             assert_eq!(in_time(read).unwrap().1.version, round + 1);
         }
         is_done.store(true, SeqCst);
-        alone.join().unwrap()
+        busy_thread.join().unwrap()
     });
 
-    assert!(alone > 0);
+    assert!(busy_requests > 0);
 }
 
 #[test]
-fn events_reach_a_thread_that_listens_while_another_one_receives() {
+fn events_reach_a_watching_thread_while_another_thread_drives_the_client() {
     let (_server, client) = connected();
     let mut tree = in_time(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
     let received = AtomicUsize::new(0);
@@ -87,7 +90,7 @@ fn events_reach_a_thread_that_listens_while_another_one_receives() {
         });
         for round in 0..500 {
             in_time(client.create(&format!("/{round}"), b"")).unwrap();
-            // The thread that receives stops, and no other thread makes a request.
+            // Pauses now and then: the last event must arrive without a further request.
             if round % 100 == 0 {
                 eventually(|| received.load(SeqCst) == round + 1);
             }
@@ -103,7 +106,7 @@ fn an_event_after_the_last_reply_is_delivered() {
     in_time(client.create("/a", b"")).unwrap();
 
     for _ in 0..20 {
-        // By now, this thread sleeps in its reads instead of the poll.
+        // After this many requests, this thread blocks in socket reads instead of the mio poll.
         send_requests(&client, 100);
         let (_, _, mut watcher) = in_time(client.get_data("/a").watch()).unwrap();
         in_time(other.set_data("/a", b"")).unwrap();
@@ -115,12 +118,13 @@ fn an_event_after_the_last_reply_is_delivered() {
 fn the_background_thread_takes_over_again_after_a_slow_reply() {
     let (server, client) = connected();
     send_requests(&client, 10);
-    // Meanwhile, the background thread finds that this thread drives the client, and parks.
+    // This thread drives the client for so long that the background thread parks.
     server.delay_replies(Duration::from_millis(50));
     in_time(client.exists("/")).unwrap();
 
     server.cut_connections();
 
+    // No caller drives the client now, so only the background thread can notice the disconnect.
     eventually(|| client.last_loss().is_some());
 }
 
@@ -156,8 +160,8 @@ fn blocking_and_async_callers_share_a_client() {
     let (server, client) = connected();
     let is_done = AtomicBool::new(false);
 
-    // An executor's thread does not drive the client. The background thread does, beside the thread
-    // that waits.
+    // An executor's thread does not drive the client. Its requests are sent by the background
+    // thread or by the blocking caller.
     thread::scope(|scope| {
         let awaiting = scope.spawn(|| {
             executor::block_on(async {
@@ -173,6 +177,7 @@ fn blocking_and_async_callers_share_a_client() {
             count += 1;
         }
         awaiting.join().unwrap();
+        // `/zookeeper`, and the nodes of both threads.
         assert_eq!(server.children("/").unwrap().len(), 1 + 500 + count);
     });
 }

@@ -47,7 +47,8 @@ fn large_data_round_trips() {
     let data: Vec<u8> = (0..1_000_000_u32).map(|index| index.to_le_bytes()[index as usize % 4]).collect();
     in_time(client.create("/large", &data)).unwrap();
 
-    // One by one, so that this thread receives the replies itself, and then all at once.
+    // This thread reads the replies to single requests itself. The background thread reads those to
+    // the pipelined requests below.
     for _ in 0..20 {
         assert!(in_time(client.get_data("/large")).unwrap().0 == data, "byte for byte");
     }

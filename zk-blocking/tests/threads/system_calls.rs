@@ -40,22 +40,26 @@ fn a_request_of_a_lone_thread_is_one_write_and_one_read() {
     if skip::without_program("strace") {
         return;
     }
-    let attempts: Vec<_> =
+    // Stops at the first measurement without overhead.
+    let failed_attempts: Vec<_> =
         (0..ATTEMPTS).map(|_| trace_ping_pong()).take_while(|calls| !has_no_overhead(calls)).collect();
 
-    assert!(attempts.len() < ATTEMPTS, "{REQUESTS} requests cost {attempts:?}");
+    assert!(failed_attempts.len() < ATTEMPTS, "{REQUESTS} requests cost {failed_attempts:?}");
 }
 
-/// Returns whether nearly all calls were for writing requests, waiting for replies and reading
-/// them, so that no thread had to wake another, and whether most requests needed no poll.
+/// Returns whether a typical request cost only one write and one read: it needed no poll, and no
+/// thread had to wake another.
 fn has_no_overhead(calls: &Calls) -> bool {
     let [writes, polls, reads] =
         ["sendto", "epoll_wait", "recvfrom"].map(|name| calls.counts.get(name).copied().unwrap_or_default());
-    let others = calls.counts.values().sum::<usize>().saturating_sub(2 * REQUESTS + polls);
+    let extra_calls = calls.counts.values().sum::<usize>().saturating_sub(2 * REQUESTS + polls);
     // On a slower machine, there are more of these checks for each request.
     let takeover_checks = (calls.seconds / TAKEOVER_CHECK_SECONDS) as usize;
-    // The thread polls for a while after each reply that was late. There may be a few heartbeats.
-    writes >= REQUESTS && reads >= REQUESTS && polls <= REQUESTS / 2 && others <= takeover_checks + REQUESTS / 50
+    // After each late reply, the thread uses the poll for a while instead of a blocking read.
+    let max_polls = REQUESTS / 2;
+    // A slack of 2 % allows for heartbeats.
+    let max_extra_calls = takeover_checks + REQUESTS / 50;
+    writes >= REQUESTS && reads >= REQUESTS && polls <= max_polls && extra_calls <= max_extra_calls
 }
 
 #[test]
@@ -90,7 +94,7 @@ fn trace_ping_pong() -> Calls {
     let mut began = None;
     for line in marked {
         // A line contains the thread's number, the time, and the call. A call that another thread
-        // has interrupted has a second line when it continues.
+        // has interrupted has a second line, `<... NAME resumed>`, which is not counted.
         let (_, timed) = line.split_once(' ').unwrap();
         let (time, call) = timed.trim_start().split_once(' ').unwrap();
         let time: f64 = time.parse().unwrap_or_else(|_| panic!("{line:?}"));

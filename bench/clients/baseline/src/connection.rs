@@ -89,13 +89,15 @@ impl<S: Read + Write> Connection<S> {
         Ok(())
     }
 
-    /// Makes `count` requests, at most `window` of them in flight. Takes them in turn from
-    /// `requests`, which have equal lengths.
+    /// Makes `count` requests, at most `window` of them in flight.
+    ///
+    /// `requests` holds one or more encoded requests of equal length. They are sent in a cycle.
     pub(crate) fn pipeline(&mut self, requests: &[u8], count: usize, window: usize) -> io::Result<()> {
         let request_len = requests::first_len(requests);
         let repeated;
         let batch = if window > 1 && request_len * window < MAX_BATCH_BYTES {
-            // With one extra copy, a full window can start at any of the requests.
+            // Repeats the requests so that a whole window is one contiguous slice. That slice can
+            // start anywhere in the first copy, hence the extra copy at the end.
             repeated = requests.repeat((request_len * window).div_ceil(requests.len()) + 1);
             &repeated[..]
         } else {
@@ -139,6 +141,7 @@ impl<S: Read + Write> Connection<S> {
         let mut end = 0;
         loop {
             end += self.stream.read(&mut reply[end..])?;
+            // Reads the length field at `offset`, or returns `None` if it has not arrived yet.
             let length = |offset: usize| {
                 reply[..end]
                     .get(offset..offset + 4)
@@ -162,23 +165,25 @@ impl<S: Read + Write> Connection<S> {
 }
 
 impl FrameCounter {
-    /// Returns how many replies end in these bytes, which follow the earlier ones.
+    /// Consumes the next bytes of the stream, and returns how many replies end in them.
     fn count(&mut self, bytes: &[u8]) -> usize {
         let mut frames = 0;
         let mut offset = 0;
         while offset < bytes.len() {
             if self.missing > 0 {
-                let step = self.missing.min(bytes.len() - offset);
-                self.missing -= step;
-                offset += step;
+                let skipped = self.missing.min(bytes.len() - offset);
+                self.missing -= skipped;
+                offset += skipped;
                 frames += usize::from(self.missing == 0);
                 continue;
             }
+            // The usual case: the next length field is complete in `bytes`.
             if let (true, Some(prefix)) = (self.prefix.is_empty(), bytes[offset..].first_chunk()) {
                 self.missing = u32::from_be_bytes(*prefix) as usize;
                 offset += 4;
                 continue;
             }
+            // The length field is split between two reads, so it is collected byte by byte.
             self.prefix.push(bytes[offset]);
             offset += 1;
             if let Some(prefix) = self.prefix.first_chunk() {

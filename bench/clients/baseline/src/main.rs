@@ -17,7 +17,8 @@ use bench_harness::{
 
 use crate::connection::Connection;
 
-/// The number of paths in a frame that sets watches again. Other clients use frames of 128 kB.
+/// The number of paths in one `SetWatches` request. At 22 bytes per encoded path, this is about the
+/// 128 kB at which other clients split the request.
 const PATHS_PER_FRAME: usize = 5900;
 
 /// How many pings each idle session sends, one every third of the session timeout.
@@ -52,7 +53,8 @@ fn calls<S: Read + Write>(mut connection: Connection<S>, args: &Args) {
     if window == 1 { blocking::one_by_one(args, || run(1)) } else { blocking::measure(args, run) }
 }
 
-/// Measures setting one-shot watches, and then receiving an event for each.
+/// Measures setting one-shot watches, and then receiving an event for each. A write to `FIRE`
+/// makes the benchmark's server trigger all watches.
 fn watches(args: &Args) -> io::Result<()> {
     let mut connection = Connection::connect(&args.server)?;
     let watched_reads: Vec<u8> =
@@ -103,6 +105,7 @@ fn rewatch(args: &Args) -> io::Result<()> {
     connection.send_in_batches(&watched_reads, args.operations, WINDOW)?;
     let set_watches: Vec<Vec<u8>> = paths.chunks(PATHS_PER_FRAME).map(requests::set_watches).collect();
     let measurement = Measurement::begin();
+    // This write makes the benchmark's server close the connection.
     connection.pipeline(&requests::set_data(DROP, b""), 1, 1)?;
     let mut connection = Connection::connect(&args.server)?;
     connection.send_in_batches(&set_watches.concat(), set_watches.len(), set_watches.len())?;

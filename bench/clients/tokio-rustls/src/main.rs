@@ -1,5 +1,5 @@
-//! Prepared frames through tokio-rustls, on a current-thread runtime: the cost of TLS for any
-//! client on tokio. It only knows that a frame begins with its length.
+//! Measures what TLS costs any client on tokio. The program sends pre-encoded requests through
+//! tokio-rustls on a current-thread runtime, and reads the replies without decoding them.
 
 use std::{env, fs::File, io, io::BufReader, sync::Arc};
 

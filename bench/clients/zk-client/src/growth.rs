@@ -23,7 +23,8 @@ const OPERATIONS: usize = 200;
 /// An arbitrary entry that exists at both sizes.
 const CHANGED_ENTRY: &str = "n77";
 
-/// Measures taking from queues, and the time from a write until a view shows it.
+/// Measures each recipe. For a queue, the operation takes an item. For a cache, map or group, it
+/// writes a node and waits until the recipe's local view shows the write.
 ///
 /// [`run`](crate::run) leaves this workload out, because its future is not `Send`.
 pub async fn run<R: Runtime>(args: Args) {
@@ -40,6 +41,7 @@ pub async fn run<R: Runtime>(args: Args) {
     comparison.run("group", child, |path| group(client, path)).await;
 }
 
+/// Compares a recipe that has `FEW` entries with one that has `many`.
 struct Comparison<'a> {
     client: &'a Client,
     many: usize,
@@ -49,7 +51,8 @@ impl Comparison<'_> {
     /// Runs an operation alternately at both sizes, and prints the medians and their ratio.
     ///
     /// `entry` names the nodes to create. `open` starts the recipe at a path, and returns the
-    /// operation to time. That gets a unique string each time, to use as data or as a name.
+    /// operation to time. Each call of the operation gets a unique string, to use as node data or
+    /// as a node name.
     async fn run<O: AsyncFn(&str)>(&self, name: &str, entry: fn(usize) -> String, open: impl AsyncFn(String) -> O) {
         let few = open(self.fill("few", FEW, entry).await).await;
         let many = open(self.fill("many", self.many, entry).await).await;
@@ -63,12 +66,12 @@ impl Comparison<'_> {
             }
         }
         let [_, (_, many_times)] = &series;
-        // A queue lists its entries at the first take.
+        // The first operation has its own metric, because a queue lists all its entries then.
         print_metric(&format!("{name}_first_ms"), many_times[0].as_secs_f64() * 1e3);
-        let [few, many] = series.map(|(_, times)| median_us(times));
-        print_metric(&format!("{name}_few_us"), few);
-        print_metric(&format!("{name}_many_us"), many);
-        print_metric(name, many / few);
+        let [few_us, many_us] = series.map(|(_, times)| median_us(times));
+        print_metric(&format!("{name}_few_us"), few_us);
+        print_metric(&format!("{name}_many_us"), many_us);
+        print_metric(name, many_us / few_us);
         delete_recursive(self.client, ROOT).await.expect("the request succeeds");
     }
 

@@ -12,7 +12,7 @@ use zk_proto::{
 /// The node size declared to `with_small_nodes`, which lets the client batch reads.
 const MAX_NODE_BYTES: usize = 4096;
 
-/// Measures reads of different nodes, single and batched.
+/// Measures reads of different nodes, single and batched ("bundled" in the metric names).
 pub(crate) async fn bundles(client: &Client, args: &Args) {
     let paths: Vec<String> = tree_paths(args.operations).collect();
     let first_half = &paths[..paths.len() / 2];
@@ -27,8 +27,11 @@ pub(crate) async fn bundles(client: &Client, args: &Args) {
     print_metric("bundled_ratio", batched / single);
 }
 
-/// Measures reading a whole tree into a cache. The flavour `small-nodes` batches the reads; `walk`
-/// batches them too, but uses a `TreeWalk` and keeps nothing.
+/// Measures reading a whole tree. The command line's `flavour` selects how:
+///
+/// * by default, a `TreeCache` reads the tree;
+/// * with `small-nodes`, the cache's reads are batched;
+/// * with `walk`, a `TreeWalk` makes batched reads and keeps nothing.
 pub(crate) async fn cache(client: &Client, args: &Args) {
     let batching = client.with_small_nodes(MAX_NODE_BYTES);
     match args.flavour.as_str() {
@@ -60,6 +63,7 @@ async fn walk(client: &Client) {
 pub(crate) async fn bulk(client: &Client, args: &Args) {
     client.create("/bulk", b"").await.expect("the node is new");
     let paths: Vec<String> = (0..args.operations).map(|number| format!("/bulk/{number}")).collect();
+    // The first pass only warms up. No table shows the metric `warm_up`.
     for (create_metric, delete_metric) in [("warm_up", "warm_up"), ("create_ms", "delete_ms")] {
         let began = Instant::now();
         write_in_bulk(client, paths.iter().map(|path| Op::create(path.as_str(), &SMALL_DATA)).collect()).await;

@@ -12,8 +12,11 @@ use zk_tokio::{
 
 use crate::{Result, Worker, count_operations};
 
-/// Acquires and releases a lock. A waiter watches the two nodes ahead of its own. It lists the
-/// children while its predecessor holds the lock, so that the handover needs no further request.
+/// Acquires and releases a lock in a loop.
+///
+/// A waiter watches the two nodes ahead of its own. When the earlier one is deleted, the waiter
+/// lists the children to confirm that only its predecessor is left. So it holds the lock as soon as
+/// the predecessor's node is deleted, without another request.
 pub(crate) async fn lock(Worker { client, path, .. }: Worker) -> Result {
     let prefix = format!("{path}/lock-");
     loop {
@@ -22,6 +25,7 @@ pub(crate) async fn lock(Worker { client, path, .. }: Worker) -> Result {
         let (own, _) = created?;
         let mut names = names?;
         let mut predecessor = None;
+        // Waits until at most one node is ahead of `own`.
         loop {
             names.retain(|name| name.as_str() < path::name(&own));
             let Some(nearest) = names.pop() else { break };
@@ -88,8 +92,10 @@ fn ephemeral(path: &str) -> Op<'_> {
     Op::Create(create)
 }
 
-/// Claims the first free item: sends an attempt for as many items as there are workers. Each also
-/// creates the worker's marker, so only one succeeds.
+/// Takes the items in order, always claiming the first free one.
+///
+/// The worker pipelines a claim transaction for each of the next `worker.total` items. Every
+/// transaction also creates the same `marker` node, so all after the first successful one fail.
 pub(crate) async fn work_in_order(worker: Worker) -> Result {
     let client = &worker.client;
     let items = items(&worker).await?;
@@ -109,8 +115,13 @@ pub(crate) async fn work_in_order(worker: Worker) -> Result {
                 claimed = Some(index);
             }
         }
-        rest = &rest[claimed.map_or(candidates.len(), |index| index + 1)..];
-        let Some(Item { entry, claim }) = claimed.map(|index| &candidates[index]) else { continue };
+        let Some(index) = claimed else {
+            // Other workers have taken all candidates.
+            rest = &rest[candidates.len()..];
+            continue;
+        };
+        rest = &rest[index + 1..];
+        let Item { entry, claim } = &candidates[index];
         early_read.unwrap_or_else(|| client.get_data(entry).send()).await?;
         client.multi().delete(entry, None).delete(claim, None).delete(&marker, None).await?;
         count_operations(1);

@@ -2,7 +2,10 @@
 //!
 //! `client-contention VARIANT ROW HOST:PORT PATH WORKERS` prints `ready` when its workers run. Then
 //! it answers each line of stdin with the number of operations so far, until stdin closes.
-//! `ROW` names the recipe, and `VARIANT` its implementation: `recipe`, `baseline` or `plain`.
+//!
+//! `ROW` is a row of the result table: a recipe with its options. `VARIANT` selects the code:
+//! `recipe` (this project's), `baseline` (minimal, without failure handling) or `plain` (one
+//! request per write).
 
 mod baselines;
 mod recipes;
@@ -78,6 +81,7 @@ async fn main() -> Result {
     while let Some(ended) = running.join_next().await {
         ended??;
     }
+    // The workers have run out of items. `report` ends the process when stdin closes.
     std::future::pending().await
 }
 

@@ -24,6 +24,7 @@ pub(crate) async fn semaphore(worker: Worker) -> Result {
     }
 }
 
+/// Takes items in order, or with `among: Some(n)` any of the first `n`.
 pub(crate) async fn work_queue(worker: Worker, among: Option<usize>) -> Result {
     let mut queue = WorkQueue::new(&worker.client, &worker.path)?;
     if let Some(first) = among {

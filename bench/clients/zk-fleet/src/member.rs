@@ -44,6 +44,7 @@ pub(crate) struct Member {
     /// The XOR of the hashes of all nodes, according to the cache's events.
     view_digest: AtomicU64,
     is_holder: AtomicBool,
+    /// When the pending call began, or `None` between calls.
     call_began: Mutex<Option<Instant>>,
     counts: Arc<Counts>,
 }
@@ -58,7 +59,7 @@ impl Member {
             call_began: Mutex::new(None),
             counts,
         });
-        tokio::spawn(Arc::clone(&member).follow_cache());
+        tokio::spawn(Arc::clone(&member).track_view_digest());
         tokio::spawn(Arc::clone(&member).hold_lock(Lock::new(&client, &format!("{LOCKS}/{number}"))?));
         tokio::spawn(Arc::clone(&member).call_each_second(client, format!("{STATES}/{number}")));
         Ok(member)
@@ -73,6 +74,7 @@ impl Member {
         self.cache.snapshot().iter().fold(0, |digest, (path, node)| digest ^ hash(path, &node.data))
     }
 
+    /// Returns whether the member holds its lock, and no call has been pending for a second.
     pub(crate) fn is_working(&self) -> bool {
         self.is_holder.load(Relaxed) && self.call_time() < SECOND
     }
@@ -86,7 +88,8 @@ impl Member {
         self.call_began.lock().expect("the mutex is not poisoned").map_or(Duration::ZERO, |began| began.elapsed())
     }
 
-    async fn follow_cache(self: Arc<Self>) {
+    /// Applies each cache event to `view_digest`. The same XOR adds a hash and removes it.
+    async fn track_view_digest(self: Arc<Self>) {
         let mut events = self.cache.events();
         while let Some(event) = events.next().await {
             let difference = match event {
@@ -126,7 +129,8 @@ impl Member {
             self.counts.failed_calls.fetch_add(u64::from(has_failed), Relaxed);
             self.record_call_time();
             *self.call_began.lock().expect("the mutex is not poisoned") = None;
-            // Each member keeps its offset in the second, so that outages do not align the calls.
+            // Sleeps until the next whole second since `start`. With a fixed sleep, all members
+            // would call at the same moment after an outage.
             sleep(SECOND - Duration::new(0, start.elapsed().subsec_nanos())).await;
         }
     }

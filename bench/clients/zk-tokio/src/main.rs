@@ -39,7 +39,7 @@ impl Runtime for Tokio {
     }
 }
 
-/// Measures bursts that fit into the minimum window.
+/// Measures bursts with the minimum in-flight window raised, so that a whole burst is sent at once.
 async fn burst_in_wide_window(args: &Args) {
     let mut limits = Limits::default();
     limits.min_in_flight_requests = args.operations;

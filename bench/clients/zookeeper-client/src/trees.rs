@@ -1,12 +1,12 @@
-//! The workloads on many nodes, written with plain calls, because the crate has no recipes for
-//! them.
+//! The workloads on many nodes, written with plain calls, because the crate `zookeeper-client`
+//! has no recipes for them.
 
 use std::{collections::HashMap, time::Instant};
 
 use bench_harness::{Args, BATCH, Measurement, SMALL_DATA, TREE, WINDOW, pipeline, print_metric, tree_paths};
 use zookeeper_client::{Acls, AddWatchMode, Client, CreateMode, MultiReadResult};
 
-/// Measures reads of different nodes, single and batched.
+/// Measures reads of different nodes, single and batched ("bundled" in the metric names).
 pub(crate) async fn bundles(client: &Client, args: &Args) {
     let paths: Vec<String> = tree_paths(args.operations).collect();
     let first_half = &paths[..paths.len() / 2];
@@ -92,6 +92,7 @@ pub(crate) async fn bulk(client: &Client, args: &Args) {
         batch.iter().for_each(|path| writer.add_delete(path, None).expect("the path is valid"));
         writer.commit()
     };
+    // The first pass only warms up. No table shows the metric `warm_up`.
     for (create_metric, delete_metric) in [("warm_up", "warm_up"), ("create_ms", "delete_ms")] {
         time_writes(create_metric, paths.chunks(BATCH), WINDOW / BATCH, create_batch).await;
         time_writes(delete_metric, paths.chunks(BATCH), WINDOW / BATCH, delete_batch).await;

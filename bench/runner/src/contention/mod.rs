@@ -1,9 +1,10 @@
 //! The workload `contention`: workers that compete for a recipe on a real server, a round trip of
 //! 10 ms away.
 //!
-//! Each of the [`rows`] is measured once for each client and number of workers, in a new process
-//! and below a new node. The runner asks that process for its operations, and the proxy for its
-//! requests. [`report`] writes the table and the diagram.
+//! Each of the [`rows`] is a recipe with one set of options. Its *variants* are the implementations
+//! to compare, such as ours and Curator's. Each variant runs once per number of workers, in a new
+//! process and below a new node. That process counts the completed operations, and a proxy adds the
+//! delay and counts the requests. [`report`] writes the table and the diagram.
 
 pub(crate) mod report;
 pub(crate) mod rows;
@@ -81,7 +82,7 @@ impl Bench {
         })
     }
 
-    /// Measures a row for each selected client. One that fails has no figures at that point.
+    /// Measures each selected variant of a row. A failed run is logged and left out of the samples.
     pub(crate) fn measure(&self, row: &Row, options: &Options) -> Result<Vec<(String, Samples)>> {
         let mut measured = Vec::new();
         for &variant in row.variants.iter().filter(|variant| variant.is_selected(options)) {
@@ -117,8 +118,8 @@ impl Bench {
         Ok(measured)
     }
 
-    /// Runs a row without the proxy, and measures nothing. Otherwise Java's compiler takes a third
-    /// of the processor time during the first measurements.
+    /// Runs a row without the proxy, and measures nothing. Otherwise the server's JIT compiler
+    /// takes a third of the processor time during the first measurements.
     fn warm_server_up(&self, row: &Row, variant: Variant, program: &[String]) -> Result<()> {
         const WORKERS: usize = 5;
         let path = format!("/{}-warm-up", row.name);
@@ -141,8 +142,9 @@ impl Bench {
         Ok(program)
     }
 
-    /// Runs `count` workers whose queue, if any, has `items` entries. Returns the operations per
-    /// second, and the requests per operation.
+    /// Runs `count` workers, and returns the operations per second and the requests per operation.
+    ///
+    /// `items` is the initial length of their queue, or `u64::MAX` if the recipe is not a queue.
     fn run(&self, command: &mut Command, count: usize, items: u64, time: Duration) -> Result<(f64, f64)> {
         let mut workers = Workers::start(command)?;
         self.wait(&mut workers, START_TIMEOUT, count as u64)?;
@@ -198,6 +200,7 @@ impl Workers {
         Ok(Self(process))
     }
 
+    /// Returns the number of completed operations, which the process prints for any line of input.
     fn operations(&mut self) -> Result<u64> {
         Ok(*self.0.ask("")?.first().ok_or("the client did not answer with a number")?)
     }

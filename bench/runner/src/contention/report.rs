@@ -1,4 +1,6 @@
 //! Shows the results of `contention` as a table and as a diagram.
+//!
+//! A `Row` is a recipe with one set of options. A `Variant` is a client that implements it.
 
 use std::{collections::BTreeSet, fmt::Write};
 
@@ -38,16 +40,23 @@ struct Point {
     requests: f64,
 }
 
-/// Returns the figures of each client of a row that has any.
+/// Returns the points of each variant of `row`. Omits variants without results.
 fn series(results: &Results, row: &Row) -> Vec<(Variant, Vec<Point>)> {
-    let points = |variant: Variant| {
-        let figure = |key: String| Some(results.spread(row.name, variant.client(), &key)?.median);
-        let point = |&workers| {
-            Some(Point { workers, rate: figure(rate_key(workers))?, requests: figure(requests_key(workers))? })
-        };
-        (variant, row.workers.iter().filter_map(point).collect::<Vec<_>>())
-    };
-    row.variants.iter().copied().map(points).filter(|(_, points)| !points.is_empty()).collect()
+    let mut series = Vec::new();
+    for &variant in row.variants {
+        let points: Vec<Point> = row.workers.iter().filter_map(|&workers| point(results, row, variant, workers)).collect();
+        if !points.is_empty() {
+            series.push((variant, points));
+        }
+    }
+    series
+}
+
+/// Returns the figures of one run, or `None` if it was not measured.
+fn point(results: &Results, row: &Row, variant: Variant, workers: usize) -> Option<Point> {
+    let rate = results.spread(row.name, variant.client(), &rate_key(workers))?.median;
+    let requests = results.spread(row.name, variant.client(), &requests_key(workers))?.median;
+    Some(Point { workers, rate, requests })
 }
 
 fn measured_rows(results: &Results) -> Vec<&'static Row> {
@@ -135,7 +144,8 @@ pub(crate) fn picture(results: &Results) -> Option<String> {
     Some(svg)
 }
 
-/// Draws a line for each client of a row. The vertical axis has whole decades.
+/// Draws a line for each variant of a row. Both axes are logarithmic, and the vertical one starts
+/// and ends at a power of ten.
 fn panel(row: &Row, series: &[(Variant, Vec<Point>)], svg: &mut String) {
     let left = 56.0;
     let right = PANEL_WIDTH - 20.0;
@@ -149,6 +159,7 @@ fn panel(row: &Row, series: &[(Variant, Vec<Point>)], svg: &mut String) {
     let y_of = |rate: f64| bottom - (bottom - top) * (rate.log10() - first_decade) / (last_decade - first_decade);
 
     _ = write!(svg, "<text x=\"{left}\" y=\"18\">{}</text>", row.title);
+    // A labelled grid line at each power of ten.
     for decade in first_decade as i32..=last_decade as i32 {
         let rate = 10_f64.powi(decade);
         let y = y_of(rate);
@@ -165,7 +176,7 @@ fn panel(row: &Row, series: &[(Variant, Vec<Point>)], svg: &mut String) {
         let y = bottom + 18.0;
         _ = write!(svg, "<text class=\"note\" x=\"{x:.1}\" y=\"{y}\" text-anchor=\"middle\">{workers}</text>");
     }
-    // This client comes first in a row, and is drawn on top.
+    // This project's recipe is the first variant. Drawing in reverse order puts its line on top.
     for (variant, points) in series.iter().rev() {
         let class = class(*variant);
         let coordinates: Vec<_> = points.iter().map(|point| (x_of(point.workers), y_of(point.rate))).collect();

@@ -35,7 +35,7 @@ pub(crate) enum Variant {
     Recipe,
     /// A few plain calls that handle no fault.
     Baseline,
-    /// A request for each write.
+    /// One request per write, for comparison with `WriteBatcher`.
     Plain,
     Curator,
 }
@@ -75,7 +75,7 @@ pub(crate) const ROWS: &[Row] = &[
 impl Variant {
     pub(crate) const ALL: [Self; 4] = [Recipe, Baseline, Curator, Plain];
 
-    /// Returns its name in results and arguments.
+    /// Returns the client name that stands for this variant in the results and in `--clients`.
     pub(crate) fn client(self) -> &'static str {
         match self {
             Recipe => "zk-tokio-ct",
@@ -102,7 +102,8 @@ impl Row {
         &self.name[WORKLOAD.len() + 1..]
     }
 
-    /// Creates the nodes of a run. Returns how many operations they are enough for.
+    /// Creates the nodes of a run. Returns the number of queued items, or `u64::MAX` if the recipe
+    /// is not a queue and so never runs out of work.
     ///
     /// A queue is no longer than its workers need, because some clients list it for each take.
     pub(super) fn prepare(&self, client: &Client, path: &str, variant: Variant, workers: usize) -> Result<u64> {
@@ -115,6 +116,7 @@ impl Row {
                 return Ok(u64::MAX);
             }
             Nodes::Queue => {
+                // Names the items as each queue does: `qn-` for Curator, `e-<UUID>-` for ours.
                 let prefix = |item: usize| match variant {
                     Curator => format!("{path}/qn-"),
                     Recipe | Baseline | Plain => format!("{path}/e-00000000-0000-4000-8000-{item:012x}-"),
@@ -124,7 +126,7 @@ impl Row {
                 write_in_bulk(client, creates.map(|create| Op::Create(create.mode(CreateMode::PersistentSequential))))?;
             }
             Nodes::WorkQueue => {
-                // The baselines need the parent of the claims.
+                // The baselines claim items by creating nodes below `taken`, so it must exist.
                 client.create(&format!("{path}/taken"), b"").wait()?;
                 let queue = WorkQueue::new(client, path)?;
                 for chunk in vec![&SMALL_DATA[..]; items].chunks(500) {

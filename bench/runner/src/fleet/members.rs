@@ -1,4 +1,4 @@
-//! Starts the clients of one library, and observes them during an event.
+//! Starts the clients of one library, and observes them during an event such as an outage.
 //!
 //! A client's *view* is the tree according to its cache's events. [`bench_harness::fleet`] lists
 //! the commands with which the runner queries the clients.
@@ -73,6 +73,7 @@ impl Fleet {
 
     /// Causes an event, and counts until the fleet has recovered.
     pub(super) fn measure(&mut self, event: fn(&mut Self) -> Result<Views>) -> Result<Figures> {
+        // Reading the counters resets them.
         self.process.ask("counts")?;
         let requests_before = self.servers.traffic.frames();
         let bytes_before = self.servers.traffic.bytes();
@@ -86,7 +87,8 @@ impl Fleet {
             return Err("the client did not answer with four counts".into());
         };
         let wrong = self.count_wrong("caches")?;
-        // Hashing the caches has held up calls, which must not count for the next event.
+        // Hashing all caches has delayed the clients' periodic calls. Lets those calls finish, so
+        // that they do not count as slow calls of the next event.
         thread::sleep(Duration::from_secs(1));
         Ok(Figures {
             locks_lost,
@@ -117,8 +119,9 @@ impl Fleet {
         Ok(self.size - self.process.ask(command)?.into_iter().filter(|digest| *digest == expected).count())
     }
 
-    /// Waits until the fleet is healthy and quiet: an up-to-date cache may still be reading.
-    /// Returns `false` on timeout.
+    /// Waits until the fleet is healthy and quiet. Returns `false` on timeout.
+    ///
+    /// Correct views are not enough, because a cache may still be rereading unchanged nodes.
     fn wait_for_recovery(&mut self) -> Result<bool> {
         let began = Instant::now();
         while began.elapsed() < RECOVERY_TIMEOUT {

@@ -30,6 +30,7 @@ pub(crate) fn run(options: &Options, machine: &str) -> Result<()> {
     let events = events::selected(options);
     let mut libraries = LIBRARIES.to_vec();
     libraries.retain(|library| options.selects_client(library));
+    // Selecting no library of this workload is an error only if `--workloads` asked for it.
     if events.is_empty() || (libraries.is_empty() && options.workloads.is_empty()) {
         return Ok(());
     }
@@ -76,16 +77,16 @@ fn program(library: &str) -> Result<Vec<String>, String> {
 /// Runs one round for one library. Returns the figures of each selected event.
 fn measure(library: &str, program: &[String], options: &Options) -> Result<Vec<Figures>> {
     let mut measured = Vec::new();
-    let mut healthy = None;
+    let mut reusable_fleet = None;
     for event in events::selected(options) {
-        let mut fleet = match healthy.take() {
+        let mut fleet = match reusable_fleet.take() {
             Some(fleet) => fleet,
             None => Fleet::start(program, options.fleet_size)?,
         };
         let figures = fleet.measure(event.run)?;
         eprintln!("{}", report::row(event.name, library, &[&figures]));
         // A fleet that has not recovered would distort the next event.
-        healthy = figures.has_recovered.then_some(fleet);
+        reusable_fleet = figures.has_recovered.then_some(fleet);
         measured.push(figures);
     }
     Ok(measured)

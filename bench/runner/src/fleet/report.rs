@@ -1,4 +1,7 @@
 //! Shows the results of `fleet` as a table.
+//!
+//! In each round, many clients of a library go through events such as a restart or an outage. Each
+//! client holds a lock, makes periodic calls, and has a *view*: its cached copy of a tree.
 
 use std::{fmt::Write, time::Duration};
 
@@ -207,6 +210,7 @@ mod tests {
             locks_lost: 5,
             presumed_lost: 4,
             failed_calls: 3,
+            // Also checks the order of `Views`: wrong views are worse than any delay.
             views: Views::UpToDateAfter(Duration::MAX).max(Views::Wrong(2)),
             has_recovered: false,
             ..recovered_after(0)

@@ -89,7 +89,7 @@ impl Servers {
         if let Some(writer) = self.writer.take_if(|_| index == self.leader) {
             writer.close().wait();
         }
-        // An open proxy would accept the connections that the server's host refuses.
+        // Clients must see refused connections, as they would without a proxy.
         self.proxies[index].refuse();
         terminate(self.server(index))?;
         self.leader = self.ensemble.wait_quorum(ELECTION_TIMEOUT)?;

@@ -19,6 +19,7 @@ const BURST_WRITES: usize = 3000;
 pub(super) struct Tree {
     /// The hash of each leaf, by its path.
     leaves: BTreeMap<String, u64>,
+    /// The number of leaf writes so far, which makes each new name and value unique.
     writes: usize,
 }
 
@@ -35,8 +36,8 @@ impl Tree {
         folders().map(|path| hash(&path, b"")).chain(self.leaves.values().copied()).fold(0, |a, b| a ^ b)
     }
 
-    /// Deletes a node, creates another, and sets the data of some. Those are spread evenly, so that
-    /// no order of reading finds them sooner.
+    /// Deletes a leaf, creates another, and updates `CHANGED_NODES` leaves. The updates are spread
+    /// evenly over the tree, so that no cache benefits from the order in which it rereads nodes.
     pub(super) fn change(&mut self, client: &Client) -> Result<()> {
         let (deleted, _) = self.leaves.pop_first().ok_or("the tree has leaves")?;
         let paths: Vec<_> = self.leaves.keys().rev().step_by(NODES / CHANGED_NODES).cloned().collect();

@@ -33,7 +33,8 @@ For instance:
   fish   zk completion fish > ~/.config/fish/completions/zk.fish
 The scripts also complete paths of nodes, from the servers in the command line or in ZK_SERVERS.";
 
-/// Bash replaces only `$2`, the part of the word after a colon or an open quote.
+/// Added to the generated bash script to complete node paths. It passes `$2` as `--replacing`,
+/// because bash replaces only that part of the word: what follows a colon or an open quote.
 const BASH: &str = r#"
 _zk_line() {
     local line=${COMP_LINE:0:COMP_POINT} node
@@ -52,8 +53,9 @@ _zk_line() {
 complete -F _zk_line -o bashdefault -o default zk
 "#;
 
-/// When a node is completed, `words` begins with the name of the subcommand, and `LBUFFER` lacks
-/// the opening quote.
+/// Added to the generated zsh script to complete node paths. It takes the line from `LBUFFER`,
+/// because zsh's `words` starts only at the subcommand. `LBUFFER` lacks the current word's opening
+/// quote, so the function restores it from `QIPREFIX`.
 const ZSH: &str = r#"
 _zk_nodes() {
     local -a nodes
@@ -100,9 +102,10 @@ impl Completion {
         let script = match self.shell {
             Shell::Bash => script(Bash, syntax) + BASH,
             Shell::Zsh => {
-                // The generator has no action for nodes. The one for host names is free, because no
-                // argument is just a host name.
+                // clap has no value hint for node paths. So `with_hints` marks them as host names,
+                // a hint that no real argument uses, and zsh's `_hosts` completer is replaced here.
                 let script = script(Zsh, with_hints(syntax)).replace(":_hosts", ":_zk_nodes");
+                // The `#compdef` line must stay first.
                 let (head, body) = script.split_once('\n').unwrap_or_default();
                 format!("{head}\n{ZSH}{body}")
             }
@@ -152,7 +155,9 @@ impl Complete {
         let before = &self.line[..last.start];
         let mut words = words(before).unwrap_or_else(|_| before.split_whitespace().map(Into::into).collect());
         words.push(last.text.clone().into());
-        // A variable may hide options such as the servers, and parsing ends at an unknown word.
+
+        // Completes nothing unless all options, such as the servers, are known. A shell variable
+        // may expand to options, and clap does not parse what follows an unknown word.
         let error = syntax.clone().try_get_matches_from(&words).err().map(|error| error.kind());
         let has_variable = words.iter().any(|word| word.as_encoded_bytes().starts_with(b"$"));
         if has_variable || matches!(error, Some(ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand)) {
@@ -178,12 +183,14 @@ impl Complete {
         })
     }
 
-    /// Returns a path as the script of the shell needs it.
+    /// Returns the text that the shell's script should insert for `path`, or `None` to omit the
+    /// path.
     fn insertion(&self, last: &LastWord, path: String) -> Option<String> {
         if let Some(replaced) = &self.replacing {
             return LastWord::of(self.line.strip_suffix(replaced)?).rest_for_bash(&path);
         }
-        // Installed scripts of earlier releases insert a path unchanged if the word has a quote.
+        // Scripts of earlier releases pass neither `--replacing` nor `--literal`, and insert a path
+        // into a quoted word without escaping it. There, only paths that need no escapes are safe.
         let is_quoted = self.line[last.start..].contains(['"', '\'']);
         (self.literal || !is_quoted || quoting::escaped(&path, last.open_quote) == path).then_some(path)
     }

@@ -38,7 +38,8 @@ impl LastWord {
     /// Returns what bash must insert after this word to make it `path`. Bash quotes nothing itself.
     pub(super) fn rest_for_bash(&self, path: &str) -> Option<String> {
         let mut rest = escaped(path.strip_prefix(&self.text)?, self.open_quote);
-        // Readline takes a quote at either end for the one that opens or closes the word.
+        // Readline treats a quote at either end of the completion as the word's own opening or
+        // closing quote. Doubling it keeps the one that `escaped` has added.
         if let Some(quote) = self.open_quote {
             if rest.starts_with(quote) {
                 rest.insert(0, quote);

@@ -1,4 +1,6 @@
 //! Runs a command while leading: `elect`.
+//!
+//! A *term* is one period in which this candidate is the leader.
 
 use std::time::Duration;
 
@@ -93,12 +95,14 @@ impl Elect {
                 let held_node = HeldNode { path: &self.path, node: term.path(), token: term.fencing_token() };
                 let term_ended = announce_term_and_wait_for_end(&session.client, &self.path, &candidacy, &term);
                 let ending = self.run.run(options, &session.client, &held_node, term_ended)?;
-                // Keep a term that a disconnect has only interrupted: it resumes on reconnect.
+                // Steps down, so that the next candidate leads. The exception is a term that is
+                // still lost: if a disconnect has only interrupted it, it resumes on reconnect.
                 if !matches!(ending, Ending::Lost(_)) || candidacy.is_leading() {
                     candidacy.relinquish(&term);
                 }
                 let may_repeat = matches!(ending, Ending::Exited(0) | Ending::Lost(_));
                 if !self.again || !may_repeat || child::forwarded().is_some() {
+                    // A `Failure` passes on any exit code of the command, including 0.
                     return Err(ending.into_failure(&self.path));
                 }
             }
@@ -119,7 +123,8 @@ impl Elect {
 
 /// Prints that the term has begun, waits until it has ended, and returns the reason.
 async fn announce_term_and_wait_for_end(client: &Client, path: &str, candidacy: &Candidate, term: &Term) -> String {
-    // Not before the command starts: the term could end while this note waits for standard error.
+    // This future is first polled after the command has started. Printing earlier could block on
+    // standard error, and the term could end before the command starts.
     note(format_args!("zk: {path}: elected"));
     let loss = candidacy.lost(term).await;
     if matches!(loss, LeadershipLoss::Suspended | LeadershipLoss::Presumed | LeadershipLoss::SessionOver) {
