@@ -1,4 +1,8 @@
-//! The calls of the loop that drives a session.
+//! Implements [`Machine`], the methods through which an event loop drives a session.
+//!
+//! A `LinkId` names a connection: either the session's main one, whose state is in `phase`, or a
+//! *probe*, which sends a four-letter word to a server. A *service* is a DNS name whose SRV records
+//! list the servers.
 
 use alloc::string::ToString;
 use core::{fmt, time::Duration};
@@ -35,13 +39,15 @@ impl<T, W: Clone> Machine for Session<T, W> {
             Stage::Connect { addresses } => {
                 let before = self.rotation.servers_per_name();
                 self.rotation.note_addresses(addresses);
-                // Servers that are behind are known by their position among the addresses.
+                // `rejections` identifies servers by their position among the addresses, so it is
+                // invalid once their number changes.
                 if self.rotation.servers_per_name() != before {
                     self.rejections = None;
                 }
                 attempt.addresses = addresses;
                 attempt.answer_by = None;
             }
+            // The TCP connection is open. If this address stays silent, try the next one soon.
             Stage::Tls => attempt.expect_answer(self.now, dials),
             _ => attempt.answer_by = None,
         }
@@ -125,7 +131,8 @@ impl<T, W: Clone> Machine for Session<T, W> {
             return;
         }
         if self.phase.attempt().is_some_and(|attempt| attempt.server.is_service()) {
-            // This was no attempt to reach a server. The first one follows.
+            // This attempt only looked up the SRV records. Dial a real server at once, without
+            // back-off.
             self.enter(Phase::Offline { until: None });
             self.dials = 0;
         }
@@ -152,8 +159,9 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// As [`handle_failure`](Machine::handle_failure), for a client. Its state says
-    /// [`Hangup`](DisconnectReason::Hangup), which programs match on, and the report has the error.
+    /// As [`handle_failure`](Machine::handle_failure), except that the loss of a ready link is
+    /// reported as [`Hangup`](DisconnectReason::Hangup), because programs match on that. `error`
+    /// then appears only in the loss report.
     #[cfg(feature = "client")]
     pub(crate) fn handle_hangup(&mut self, link: LinkId, error: &str, now: Instant) {
         if !matches!(&self.phase, Phase::Ready(ready) if ready.id == link) {

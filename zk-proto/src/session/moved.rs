@@ -7,7 +7,8 @@
 use super::error::DisconnectReason;
 use crate::code::{ErrorCode, OpCode};
 
-/// The result of an operation in a failed multi: its type, a flag, and twice its error.
+/// The size of one result in a failed multi: the type (4), the `done` flag (1) and the error (4) of
+/// its header, and the error again as its body (4).
 const FAILURE_BYTES: usize = 13;
 
 /// Returns why to drop the link, if the reply to a multi says that the session has moved.

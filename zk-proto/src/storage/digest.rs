@@ -46,9 +46,9 @@ impl Tree {
             let rest = sum(not_ascii.iter().map(|(path, node)| (encode(path), *node)));
             ascii_sum.wrapping_add(rest) == expected.tree_digest
         };
-        // The last characters of ASCII and of ISO 8859-1.
-        let is_builtin = [0x7F, 0xFF].into_iter().any(|last| matches(&|path| encode_single_byte(path, last)));
-        Some(is_builtin || other_charsets.iter().any(|encode| matches(encode)))
+        // Try ASCII and ISO 8859-1, whose highest characters are 0x7F and 0xFF.
+        let matches_builtin = [0x7F, 0xFF].into_iter().any(|last| matches(&|path| encode_single_byte(path, last)));
+        Some(matches_builtin || other_charsets.iter().any(|encode| matches(encode)))
     }
 
     /// Returns the nodes that count, with their paths as servers write them. Servers change the
@@ -72,6 +72,7 @@ fn node_crc(path: &[u8], node: &Node) -> u32 {
     let StatPersisted { czxid, mzxid, ctime, mtime, version, cversion, aversion, ephemeral_owner, pzxid } = node.stat;
     let mut stat = BytesMut::with_capacity(StatPersisted::MIN_BYTES);
     let mut out = Encoder::new(&mut stat);
+    // Servers hash the fields in this order, which is not that of `StatPersisted`.
     [czxid, mzxid, pzxid].iter().for_each(|zxid| out.put(zxid));
     [ctime, mtime].iter().for_each(|time| out.put(time));
     [version, cversion, aversion].iter().for_each(|version| out.put(version));

@@ -10,6 +10,9 @@ use crate::wire::{Decoder, Jute};
 
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKLG");
 
+/// The version in the file header of logs and snapshots, in every release from 3.0 to 3.9.
+const FORMAT_VERSION: i32 = 2;
+
 /// The length of a record's prefix: a checksum and a length.
 const PREFIX_BYTES: usize = 12;
 
@@ -110,13 +113,14 @@ impl LogDecoder {
                 return Ok(None);
             }
             // Only the prefix of this record was written.
+            let offset = self.offset;
             input.advance(PREFIX_BYTES);
             self.offset += PREFIX_BYTES as u64;
-            let offset = self.offset - PREFIX_BYTES as u64;
             return Ok(Some(LogItem::Damaged(StorageError { offset, kind: StorageErrorKind::EndMark })));
         }
         let len = usize::try_from(claimed_len).ok().filter(|len| *len <= LIMIT_BYTES);
         let len = len.ok_or_else(|| self.error(StorageErrorKind::Length { of: "record", length: claimed_len }))?;
+        // The last byte is the end mark.
         let total = PREFIX_BYTES + len + 1;
         if input.len() < total {
             return Ok(None);
@@ -157,6 +161,7 @@ impl LogDecoder {
 pub(super) fn take_header(input: &mut BytesMut, magic: i32, expected: &'static str) -> Result<bool, StorageError> {
     let error = |kind| StorageError { offset: 0, kind };
     let known = magic.to_be_bytes();
+    // Compare as much of the magic number as has arrived.
     let has_magic = known.iter().zip(input.iter()).all(|(known, found)| known == found);
     if !has_magic {
         return Err(error(StorageErrorKind::Magic { expected }));
@@ -166,7 +171,7 @@ pub(super) fn take_header(input: &mut BytesMut, magic: i32, expected: &'static s
     }
     let header = Decoder::new(input.split_to(FileHeader::MIN_BYTES).freeze()).get::<FileHeader>();
     match header.map_err(|problem| error(problem.into()))?.version {
-        2 => Ok(true),
+        FORMAT_VERSION => Ok(true),
         version => Err(error(StorageErrorKind::Version(version))),
     }
 }

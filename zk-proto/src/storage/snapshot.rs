@@ -44,6 +44,7 @@ pub struct SnapshotDecoder {
     offset: u64,
     checksum: Adler32,
     state: State,
+    /// The ACL table, by key.
     lists: BTreeMap<i64, AclList>,
 }
 
@@ -170,10 +171,11 @@ impl SnapshotDecoder {
         if !matches!(self.state, State::Trailer) || rest.len() < SEAL_BYTES {
             return Err(self.error(StorageErrorKind::Truncated { inside }));
         }
+        // The seal of the tree comes first.
         let mut rest = self.take_sealed(rest, 0).ok_or_else(|| self.error(StorageErrorKind::Checksum))?;
         let mut end = SnapshotEnd::default();
-        // The parts after the tree have no types. The position of their seals identifies them, and
-        // shows whether they are complete.
+        // The appended parts have no type tags. A valid seal after 8 bytes identifies the zxid.
+        // Anything else must be the digest.
         while !rest.is_empty() {
             if let Some(after) = self.take_sealed(rest, Zxid::MIN_BYTES) {
                 end.last_zxid = Decoder::new(Bytes::copy_from_slice(rest)).get().ok();
@@ -192,6 +194,7 @@ impl SnapshotDecoder {
     fn step(&mut self, input: &mut BytesMut) -> Result<Step, StorageError> {
         match &mut self.state {
             State::Header => {
+                // Check a copy, because `take` has to add the same bytes to the checksum.
                 let mut header = BytesMut::from(&input[..input.len().min(FileHeader::MIN_BYTES)]);
                 if !take_header(&mut header, MAGIC, "snapshot")? {
                     return Ok(Step::NeedMoreInput);
@@ -220,6 +223,7 @@ impl SnapshotDecoder {
             State::Acls { left: 0 } => self.state = State::Nodes,
             State::Acls { left } => {
                 let acls_left = *left - 1;
+                // The number of entries follows the 8-byte key.
                 let Some(count) = int_at(input, 8) else { return Ok(Step::NeedMoreInput) };
                 let left = self.length("ACL", count)?;
                 let key = self.take(input, ACL_HEADER_BYTES).long().map_err(|error| self.error(error.into()))?;
@@ -229,8 +233,8 @@ impl SnapshotDecoder {
                 self.lists.insert(*key, entries.as_slice().into());
                 self.state = State::Acls { left: *acls_left };
             }
-            State::AclEntries { .. } => return self.entry(input),
-            State::Nodes => return self.node(input),
+            State::AclEntries { .. } => return self.decode_acl_entry(input),
+            State::Nodes => return self.decode_node(input),
             State::Trailer if input.len() > TRAILER_LIMIT_BYTES => {
                 return Err(self.error(StorageErrorKind::BehindEnd));
             }
@@ -240,7 +244,8 @@ impl SnapshotDecoder {
     }
 
     /// Decodes an entry of an access control list: permissions, scheme and id.
-    fn entry(&mut self, input: &mut BytesMut) -> Result<Step, StorageError> {
+    fn decode_acl_entry(&mut self, input: &mut BytesMut) -> Result<Step, StorageError> {
+        // The layout: permissions (4), length (4) and scheme, length (4) and id.
         let Some(scheme_len) = self.length_at(input, 4, "scheme")? else { return Ok(Step::NeedMoreInput) };
         let Some(id_len) = self.length_at(input, 8 + scheme_len, "id")? else { return Ok(Step::NeedMoreInput) };
         let total = 12 + scheme_len + id_len;
@@ -257,8 +262,9 @@ impl SnapshotDecoder {
 
     /// Decodes a node: path, data, the number of its access control list, and metadata. The path
     /// `/` ends the tree; the root's own path is empty.
-    fn node(&mut self, input: &mut BytesMut) -> Result<Step, StorageError> {
+    fn decode_node(&mut self, input: &mut BytesMut) -> Result<Step, StorageError> {
         let Some(path_len) = self.length_at(input, 0, "path")? else { return Ok(Step::NeedMoreInput) };
+        // Check for the end marker: a length (4) and `/` (1).
         if path_len == 1 {
             match input.get(4) {
                 None => return Ok(Step::NeedMoreInput),
@@ -273,6 +279,7 @@ impl SnapshotDecoder {
         let Some(data_len) = self.length_at(input, 4 + path_len, "node's data")? else {
             return Ok(Step::NeedMoreInput);
         };
+        // The layout: length (4) and path, length (4) and data, ACL key (8), metadata.
         let total = 4 + path_len + 4 + data_len + 8 + StatPersisted::MIN_BYTES;
         if input.len() < total {
             return Ok(Step::NeedMoreInput);

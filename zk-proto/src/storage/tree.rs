@@ -1,4 +1,7 @@
 //! The tree of nodes, from a snapshot and the transactions of logs.
+//!
+//! A server keeps applying transactions while it writes a snapshot. So a snapshot may already
+//! contain the effects of some transactions that are applied to it here.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -33,6 +36,7 @@ pub struct Tree {
     is_whole: bool,
     nodes: BTreeMap<Arc<str>, Node>,
     ephemerals: BTreeMap<SessionId, BTreeSet<Arc<str>>>,
+    /// The open sessions, with their timeouts in milliseconds.
     sessions: BTreeMap<SessionId, i32>,
     /// The ACL of the last node. Most nodes have the same ACL as the one before.
     last_list: Option<AclList>,
@@ -134,17 +138,17 @@ impl Scope {
 }
 
 impl Owner {
-    /// Decodes the number that servers store.
+    /// Decodes the number that servers store: a session id, or a special value.
     ///
-    /// The number is a session id or a special value. 16 bits distinguish them: they are zero in a
-    /// time to live, and part of a timestamp in a session id.
+    /// A time to live has a marker byte, two zero bytes, and 40 bits of milliseconds. In a session
+    /// id, those two bytes are part of a timestamp.
     pub fn from_stored(owner: i64) -> Self {
         const CONTAINER: i64 = i64::MIN;
         const TTL_BITS: i64 = (1 << 40) - 1;
         match (owner, owner.to_be_bytes()) {
             (0, _) => Self::None,
             (CONTAINER, _) => Self::Container,
-            // 3.5.3 writes the second form.
+            // The marker is 0xFF, or 0x80 in ZooKeeper 3.5.3.
             (_, [0xFF | 0x80, 0, 0, ..]) => Self::Ttl(owner & TTL_BITS),
             _ => Self::Session(SessionId(owner)),
         }
@@ -176,7 +180,8 @@ impl Node {
             ctime: stat.ctime,
             mtime: stat.mtime,
             version: stat.version,
-            // The stored value counts only creates, but clients see creates plus deletes.
+            // The stored value counts only creates, but clients see creates plus deletes. The
+            // number of deletes is creates minus children.
             cversion: stat.cversion.wrapping_mul(2).wrapping_sub(num_children),
             aversion: stat.aversion,
             ephemeral_owner: match self.owner() {
@@ -211,6 +216,7 @@ impl Tree {
     /// Creates the tree of a new server, before its first transaction.
     pub fn fresh(scope: Scope) -> Self {
         let mut tree = Self::of_snapshot(scope);
+        // Only `/zookeeper/config` is read-only, and servers give it the ACL version -1.
         let node = |aversion| Node {
             data: Some(Bytes::new()),
             acl: Some(if aversion == 0 { Acl::open() } else { Acl::read_only() }.into()),
@@ -319,11 +325,13 @@ impl Tree {
             }
             Txn::CreateSession(txn) => _ = self.sessions.insert(session, txn.timeout_ms),
             Txn::CloseSession(txn) => {
-                let named = txn.iter().flat_map(|txn| txn.paths.iter().flatten().flatten());
-                let named: Vec<Arc<str>> = named.map(|path| path.as_str().into()).collect();
+                // Delete the ephemeral nodes that the transaction lists (since 3.6), and then any
+                // others that the tree knows for the session.
+                let logged = txn.iter().flat_map(|txn| txn.paths.iter().flatten().flatten());
+                let logged: Vec<Arc<str>> = logged.map(|path| path.as_str().into()).collect();
                 let known = self.ephemerals.remove(&session).unwrap_or_default();
-                let others = known.into_iter().filter(|path| !named.contains(path)).collect::<Vec<_>>();
-                for path in named.iter().chain(&others) {
+                let unlogged = known.into_iter().filter(|path| !logged.contains(path)).collect::<Vec<_>>();
+                for path in logged.iter().chain(&unlogged) {
                     changes.extend(self.delete(record.header.zxid, path));
                 }
                 self.sessions.remove(&session);
@@ -337,7 +345,8 @@ impl Tree {
         let exists = self.nodes.contains_key(path);
         let parent = parent(path)?;
         match self.nodes.get_mut(parent) {
-            // The snapshot may already contain the node, and the parent's counter after it.
+            // Only ever raise the parent's `cversion`: the snapshot may already contain this
+            // create.
             Some(parent) => {
                 let cversion = match creation.parent_cversion {
                     // Logs from before 3.4 do not have the parent's `cversion`.
@@ -350,6 +359,7 @@ impl Tree {
                     parent.stat.pzxid = zxid;
                 }
             }
+            // The parent is known not to exist.
             None if self.is_whole && self.scope.contains(parent) => return None,
             None => {}
         }
@@ -396,6 +406,8 @@ impl Tree {
         let zxid = record.header.zxid;
         let path = txn.path.as_deref()?;
         let node = self.node_to_change(path)?;
+        // The stored node is the state before this transaction only if the transaction is its very
+        // next change.
         let directly_follows = match op {
             // A reconfig does not increment the version.
             OpCode::Reconfig => node.stat.mzxid < zxid,
@@ -418,8 +430,7 @@ impl Tree {
         self.change(path, ChangeKind::AclSet, before)
     }
 
-    /// Returns a node to change. Adds a node that is missing but may exist, with what the change
-    /// shows.
+    /// Returns a node to change. If the tree is incomplete and lacks the node, adds a blank one.
     fn node_to_change(&mut self, path: &str) -> Option<&mut Node> {
         if !self.scope.contains(path) {
             return None;
@@ -486,7 +497,7 @@ impl Tree {
 }
 
 impl Node {
-    /// Returns whether the node's state is known. Every transaction sets some of its metadata.
+    /// Returns false for a blank node that `node_to_change` has just added.
     fn is_known(&self) -> bool {
         self.stat != StatPersisted::default() || self.data.is_some()
     }

@@ -81,6 +81,8 @@ impl LogRecord {
         match &self.txn {
             Txn::Error(error) => Some(error.err),
             Txn::Multi(parts) => parts.iter().find_map(|part| match &part.txn {
+                // The parts before the failed one have `Ok`, and those after it
+                // `RuntimeInconsistency`.
                 Txn::Error(error) if !matches!(error.err, ErrorCode::Ok | ErrorCode::RuntimeInconsistency) => {
                     Some(error.err)
                 }
@@ -101,7 +103,7 @@ impl Txn {
     fn decode(op: OpCode, input: &mut Decoder, nesting: Nesting) -> Result<Self, DecodeError> {
         let is_top_level = nesting == Nesting::TopLevel;
         Ok(match op {
-            OpCode::Create | OpCode::Create2 => Self::Create(create(input)?),
+            OpCode::Create | OpCode::Create2 => Self::Create(decode_create(input)?),
             OpCode::CreateTtl => Self::CreateTtl(input.get()?),
             OpCode::CreateContainer => Self::CreateContainer(input.get()?),
             OpCode::Delete | OpCode::DeleteContainer => Self::Delete(input.get()?),
@@ -110,16 +112,16 @@ impl Txn {
             OpCode::Check => Self::Check(input.get()?),
             OpCode::Error => Self::Error(input.get()?),
             OpCode::CreateSession if is_top_level => Self::CreateSession(input.get()?),
-            OpCode::CloseSession if is_top_level => Self::CloseSession(close_session(input)),
-            OpCode::Multi if is_top_level => Self::Multi(multi(input)?),
+            OpCode::CloseSession if is_top_level => Self::CloseSession(decode_close_session(input)),
+            OpCode::Multi if is_top_level => Self::Multi(decode_multi(input)?),
             _ => Self::Unknown(input.rest()),
         })
     }
 }
 
-/// Before 3.4, a create does not contain the parent's `cversion`, and is the last field of its
-/// record.
-fn create(input: &mut Decoder) -> Result<CreateTxn, DecodeError> {
+/// Decodes a create. Falls back to the format before 3.4, in which the record ends without the
+/// parent's `cversion`.
+fn decode_create(input: &mut Decoder) -> Result<CreateTxn, DecodeError> {
     let start = input.clone();
     match input.get() {
         Ok(create) => Ok(create),
@@ -142,9 +144,12 @@ fn create(input: &mut Decoder) -> Result<CreateTxn, DecodeError> {
     }
 }
 
-/// Servers write the list of nodes since 3.6, unless that is turned off. Then a digest follows, or
-/// nothing.
-fn close_session(input: &mut Decoder) -> Option<CloseSessionTxn> {
+/// Decodes the list of the session's ephemeral nodes. Returns `None`, and consumes nothing, if
+/// there is no list.
+///
+/// Servers write the list since 3.6, unless that is turned off, and no flag announces it. So the
+/// bytes count as a list only if they decode as absolute paths, followed by a digest or by nothing.
+fn decode_close_session(input: &mut Decoder) -> Option<CloseSessionTxn> {
     let mut attempt = input.clone();
     let close: CloseSessionTxn = attempt.get().ok()?;
     let are_paths = close.paths.iter().flatten().flatten().all(|path| path.starts_with('/'));
@@ -155,9 +160,9 @@ fn close_session(input: &mut Decoder) -> Option<CloseSessionTxn> {
     Some(close)
 }
 
-fn multi(input: &mut Decoder) -> Result<Vec<SubTxn>, DecodeError> {
+fn decode_multi(input: &mut Decoder) -> Result<Vec<SubTxn>, DecodeError> {
     let count = input.length()?.unwrap_or_default();
-    // Each part has at least a type and a length.
+    // Each part has at least a type (4 bytes) and a length (4).
     input.check_count(count, 8)?;
     let mut parts = Vec::new();
     for _ in 0..count {

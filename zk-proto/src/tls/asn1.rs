@@ -60,6 +60,7 @@ impl<'a> Der<'a> {
 
     /// Reads a time, and returns `YYYYMMDDHHMMSSZ`, which sorts by time (RFC 5280, 4.1.2.5).
     pub(super) fn time(&mut self) -> Result<Vec<u8>, Malformed> {
+        // A `UTCTime` has a two-digit year, from 1950 to 2049. A `GeneralizedTime` has four digits.
         match self.optional(UTC_TIME)? {
             Some(short @ [b'5'..=b'9', ..]) => Ok([b"19", short].concat()),
             Some(short) => Ok([b"20", short].concat()),
@@ -67,7 +68,8 @@ impl<'a> Der<'a> {
         }
     }
 
-    /// Skips to the optional field with this tag, and returns the extensions in it.
+    /// Skips to the optional field with this tag, and returns the extensions in it. The result is
+    /// empty if there is no such field.
     pub(super) fn extensions(mut self, tag: u8) -> Result<Self, Malformed> {
         while !self.is_empty() {
             if let Some(field) = self.optional(tag)? {

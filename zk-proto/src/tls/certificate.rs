@@ -5,11 +5,13 @@ use rustls::{CertificateError, Error, crypto::CryptoProvider};
 
 use super::asn1::{BIT_STRING, BOOLEAN, Der, EXPLICIT_0, INTEGER, Malformed, SEQUENCE, SET};
 
+// Object identifiers.
 const COMMON_NAME: &str = "2.5.4.3";
 const SUBJECT_ALT_NAME: &str = "2.5.29.17";
 const BASIC_CONSTRAINTS: &str = "2.5.29.19";
 const NAME_CONSTRAINTS: &str = "2.5.29.30";
 
+// Context-specific DER tags: `[2]` and `[7]` in a `GeneralName`, and `[3]` in a `TBSCertificate`.
 const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
 const EXTENSIONS: u8 = 0xA3;
@@ -59,7 +61,7 @@ impl<'a> Certificate<'a> {
     /// Returns the end of the validity, as [`Der::time`] does.
     pub(super) fn not_after(&self) -> Result<Vec<u8>, Malformed> {
         let mut times = self.validity;
-        times.any()?;
+        let _not_before = times.any()?;
         times.time()
     }
 

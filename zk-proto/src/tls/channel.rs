@@ -24,20 +24,20 @@ const MAX_RECORD_OVERHEAD: usize = 128;
 /// The most plaintext in one record.
 const MAX_FRAGMENT_BYTES: usize = 16 * 1024;
 
-/// How much to encrypt at a time. It still fits into the processor's cache when the transport takes
-/// it.
+/// How much to encrypt at a time. The ciphertext is then still in the processor's cache when the
+/// transport writes it.
 const ENCRYPT_BATCH_BYTES: usize = 4 * MAX_FRAGMENT_BYTES;
 
-/// How much room to make for plaintext when none is left over.
+/// The most capacity to reserve at once for an empty plaintext buffer.
 const PLAINTEXT_BUFFER_BYTES: usize = 4 * MAX_FRAGMENT_BYTES;
 
 /// TLS on one connection.
 pub(super) struct Channel {
     connection: UnbufferedClientConnection,
-    /// Ciphertext that is not a complete record yet. rustls may need all of it until a message is
-    /// complete.
+    /// Ciphertext that rustls has not consumed: a partial record, or the first records of a
+    /// handshake message that spans several.
     incoming: BytesMut,
-    /// Plaintext for the machine, and what the machine has not taken yet.
+    /// Decrypted bytes that the machine has not read yet.
     pub(super) plain: BytesMut,
     /// Messages of TLS itself: the handshake, and replies to key updates.
     outgoing: BytesMut,
@@ -65,6 +65,14 @@ pub(super) enum ChannelError {
     Exhausted,
 }
 
+/// Why rustls could not write into a buffer.
+enum WriteError {
+    /// A retry with a larger buffer can succeed.
+    BufferTooSmall(InsufficientSizeError),
+    /// No retry can succeed.
+    Fatal,
+}
+
 impl Channel {
     pub(super) fn new(tls: &Tls, server: &Server) -> Result<Self, ChannelError> {
         let (config, name) = tls.config_for(server)?;
@@ -87,18 +95,19 @@ impl Channel {
         self.is_established
     }
 
-    /// Takes all of the ciphertext, and decrypts the complete records.
+    /// Empties `input`, and appends the plaintext of all complete records to `self.plain`.
     ///
-    /// If the plaintext does not fit into `plain`, calls `consume` in between, which removes what
-    /// it can from the front and may make room for the rest.
+    /// Calls `consume` whenever `self.plain` is full, so that the machine can remove complete
+    /// frames from it, or reserve room for an incomplete one.
     pub(super) fn decrypt(
         &mut self,
         input: &mut BytesMut,
         consume: &mut dyn FnMut(&mut BytesMut),
     ) -> Result<(), ChannelError> {
+        // First complete the ciphertext that an earlier call has left in `incoming`.
         while !self.incoming.is_empty() && !input.is_empty() {
-            // Take only what is missing from the current record, or everything if records depend on
-            // each other.
+            // Copy only the rest of the first record. If that record is already complete, rustls is
+            // waiting for more records of the same message, so copy all of `input`.
             let missing_bytes = missing_bytes(&self.incoming).unwrap_or(input.len()).min(input.len());
             self.incoming.extend_from_slice(&input[..missing_bytes]);
             input.advance(missing_bytes);
@@ -106,8 +115,9 @@ impl Channel {
         }
         let mut result = Ok(());
         if !input.is_empty() {
-            // Decrypt in place: nearly everything arrives like this. The reader keeps its buffer,
-            // and what is left is usually part of one record.
+            // The common case: `incoming` is empty. Swap `input` in to decrypt it without a copy,
+            // and swap back so that the caller keeps its buffer. Only the unconsumed rest is
+            // copied, which is usually part of one record.
             mem::swap(&mut self.incoming, input);
             result = self.process_or_queue_alert(consume);
             mem::swap(&mut self.incoming, input);
@@ -125,7 +135,7 @@ impl Channel {
     fn process_or_queue_alert(&mut self, consume: &mut dyn FnMut(&mut BytesMut)) -> Result<(), ChannelError> {
         let result = self.process_records(consume);
         if result.is_err() {
-            // Only once: this is the alert that explains the error, if there is one.
+            // Poll rustls once more, for the alert that tells the server about the error.
             if let Ok(ConnectionState::EncodeTlsData(alert)) =
                 self.connection.process_tls_records(&mut self.incoming).state
             {
@@ -135,10 +145,11 @@ impl Channel {
         result
     }
 
+    /// Drives rustls until it needs more ciphertext.
     fn process_records(&mut self, consume: &mut dyn FnMut(&mut BytesMut)) -> Result<(), ChannelError> {
         loop {
             let Self { connection, incoming, plain, outgoing, is_established, .. } = self;
-            let arrived = incoming.len();
+            let ciphertext_bytes = incoming.len();
             let status = connection.process_tls_records(incoming);
             let mut discard = status.discard;
             let is_done = match status.state {
@@ -149,7 +160,7 @@ impl Channel {
                 Ok(ConnectionState::ReadTraffic(mut traffic)) => {
                     while let Some(record) = traffic.next_record() {
                         let record = record.map_err(ChannelError::Rustls)?;
-                        append(plain, record.payload, arrived, consume);
+                        append(plain, record.payload, ciphertext_bytes, consume);
                         discard += record.discard;
                     }
                     false
@@ -159,7 +170,8 @@ impl Channel {
                     false
                 }
                 Ok(ConnectionState::TransmitTlsData(data)) => {
-                    // The data is sent before anything else.
+                    // The data is in `outgoing`, which is sent before anything else. So rustls may
+                    // treat it as transmitted.
                     data.done();
                     false
                 }
@@ -169,7 +181,7 @@ impl Channel {
                 }
                 Ok(ConnectionState::BlockedHandshake) => true,
                 Ok(ConnectionState::PeerClosed | ConnectionState::Closed) => return Err(ChannelError::Closed),
-                // This client sends no early data, and cannot handle states of later versions.
+                // This client sends no early data, and cannot handle states that rustls adds later.
                 Ok(state) => {
                     return Err(ChannelError::Rustls(rustls::Error::General(format!("unexpected state {state:?}"))));
                 }
@@ -200,9 +212,10 @@ impl Channel {
     pub(super) fn encrypt(&mut self) -> Result<Transmit, ChannelError> {
         let Self { connection, incoming, unencrypted, .. } = self;
         let mut left = unencrypted.remaining().min(ENCRYPT_BATCH_BYTES);
-        // The memory was written before, so it need not be zeroed again.
+        // Reuse the previous buffer if the transport has dropped it. That saves zeroing a new one.
         let mut out = mem::take(&mut self.encrypt_buffer).try_into_mut().unwrap_or_default();
-        // Allow for three partial records, because a large payload is a chunk between two others.
+        // Each chunk of the `Transmit` can end in a partial record. Allow for three chunks: a large
+        // payload, and the bytes before and after it.
         let room = left + (left / MAX_FRAGMENT_BYTES + 3) * MAX_RECORD_OVERHEAD;
         if out.len() < room {
             out.resize(room, 0);
@@ -213,8 +226,8 @@ impl Channel {
             match connection.process_tls_records(incoming).state.map_err(ChannelError::Rustls)? {
                 ConnectionState::WriteTraffic(mut traffic) => {
                     written = write_growing(&mut out, written, |room| match traffic.encrypt(chunk, room) {
-                        Err(EncryptError::InsufficientSize(size)) => Err(Some(size)),
-                        Err(EncryptError::EncryptExhausted) => Err(None),
+                        Err(EncryptError::InsufficientSize(size)) => Err(WriteError::BufferTooSmall(size)),
+                        Err(EncryptError::EncryptExhausted) => Err(WriteError::Fatal),
                         Ok(written) => Ok(written),
                     })?;
                 }
@@ -237,10 +250,13 @@ impl Channel {
     }
 }
 
-/// Appends plaintext, which is not longer than the ciphertext that has arrived. If the buffer is
-/// full, first lets `consume` remove some of it: growing the buffer would move a large frame, just
-/// to add the beginning of another one from the same record.
-fn append(plain: &mut BytesMut, mut payload: &[u8], arrived: usize, consume: &mut dyn FnMut(&mut BytesMut)) {
+/// Appends the plaintext of one record to `plain`. `ciphertext_bytes` is the amount of pending
+/// ciphertext, and so an upper bound for the capacity that is worth reserving.
+///
+/// A record may hold the end of a large frame and the start of the next one. Growing `plain` for it
+/// would copy the large frame. So this fills `plain`, lets `consume` remove the complete frames,
+/// and only then appends the rest.
+fn append(plain: &mut BytesMut, mut payload: &[u8], ciphertext_bytes: usize, consume: &mut dyn FnMut(&mut BytesMut)) {
     let room = plain.capacity() - plain.len();
     if room < payload.len() && !plain.is_empty() {
         plain.extend_from_slice(&payload[..room]);
@@ -248,7 +264,7 @@ fn append(plain: &mut BytesMut, mut payload: &[u8], arrived: usize, consume: &mu
         consume(plain);
     }
     if plain.is_empty() {
-        plain.reserve(arrived.min(PLAINTEXT_BUFFER_BYTES));
+        plain.reserve(ciphertext_bytes.min(PLAINTEXT_BUFFER_BYTES));
     }
     plain.extend_from_slice(payload);
 }
@@ -256,8 +272,8 @@ fn append(plain: &mut BytesMut, mut payload: &[u8], arrived: usize, consume: &mu
 /// Encodes a message of TLS itself.
 fn encode(mut data: EncodeTlsData<'_, ClientConnectionData>, outgoing: &mut BytesMut) -> Result<(), ChannelError> {
     let end = write_growing(outgoing, outgoing.len(), |room| match data.encode(room) {
-        Err(EncodeError::InsufficientSize(size)) => Err(Some(size)),
-        Err(EncodeError::AlreadyEncoded) => Err(None),
+        Err(EncodeError::InsufficientSize(size)) => Err(WriteError::BufferTooSmall(size)),
+        Err(EncodeError::AlreadyEncoded) => Err(WriteError::Fatal),
         Ok(written) => Ok(written),
     })?;
     outgoing.truncate(end);
@@ -269,12 +285,12 @@ fn encode(mut data: EncodeTlsData<'_, ClientConnectionData>, outgoing: &mut Byte
 fn write_growing(
     buffer: &mut BytesMut,
     start: usize,
-    mut write: impl FnMut(&mut [u8]) -> Result<usize, Option<InsufficientSizeError>>,
+    mut write: impl FnMut(&mut [u8]) -> Result<usize, WriteError>,
 ) -> Result<usize, ChannelError> {
     loop {
         match write(&mut buffer[start..]) {
             Ok(written) => return Ok(start + written),
-            Err(Some(size)) if size.required_size > buffer.len() - start => {
+            Err(WriteError::BufferTooSmall(size)) if size.required_size > buffer.len() - start => {
                 buffer.resize(start + size.required_size, 0);
             }
             Err(_) => return Err(ChannelError::Exhausted),
@@ -284,6 +300,7 @@ fn write_growing(
 
 /// Returns how many bytes of the first record are missing. `None` if it is complete.
 fn missing_bytes(incoming: &[u8]) -> Option<usize> {
+    // The last two bytes of the header are the length of the body.
     let record = match incoming.get(HEADER_BYTES - 2..HEADER_BYTES) {
         None => HEADER_BYTES,
         Some(length) => HEADER_BYTES + usize::from(u16::from_be_bytes([length[0], length[1]])),
@@ -297,6 +314,7 @@ mod tests {
 
     #[test]
     fn missing_bytes_follow_from_the_record_header() {
+        // A header is the content type (23: application data), the version (3, 3) and the length.
         for (incoming, expected) in [
             (&[23][..], Some(4)),
             (&[23, 3, 3, 0][..], Some(1)),

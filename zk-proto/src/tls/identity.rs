@@ -15,7 +15,7 @@ use super::{
     pem,
 };
 
-/// Why there is no such pair.
+/// Why no private key could be paired with a certificate.
 pub(super) enum Mismatch {
     /// A key is damaged or unsupported.
     Key(String),
@@ -36,18 +36,20 @@ pub(super) fn pair(
     let parsed: Vec<_> = chain.iter().map(|der| Certificate::parse(der).ok()).collect();
     let mut key_error = None;
     for stored in &keys {
-        // If an EC key lacks its public key, try that of each certificate.
+        // An EC key without its public key is *bare*, and the provider may refuse it. So also try
+        // it with the public key of each certificate.
         let bare = BareEcKey::new(stored);
         let completed = bare.iter().flat_map(|bare| chain.iter().filter_map(|certificate| bare.complete(certificate)));
         let load = |key| provider.key_provider.load_private_key(key).ok();
         let Some(signer) = iter::once(stored.clone_key()).chain(completed).find_map(load) else {
-            // A bare key on a common curve fails because no certificate has its public key.
+            // Do not blame a bare key on a supported curve. It has failed only because no
+            // certificate has its public key, which is reported below.
             if bare.is_none() || pem::uncommon_key_type(stored).is_some() {
                 key_error.get_or_insert_with(|| unsupported(stored));
             }
             continue;
         };
-        // Some providers cannot tell the public key.
+        // Some providers cannot tell the public key. The first readable certificate is used then.
         let public_key = signer.public_key();
         let matches_key =
             |certificate: &Certificate<'_>| public_key.as_deref().is_none_or(|key| key == certificate.key_info);

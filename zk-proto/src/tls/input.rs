@@ -45,7 +45,7 @@ impl Input {
     /// Returns how messages name this input.
     pub(super) fn description(&self) -> String {
         match self {
-            Self::File(path) if is_text(path) => "the text given as the name of a file".into(),
+            Self::File(path) if is_file_contents(path) => "the text given as the name of a file".into(),
             Self::File(path) => without_password(path).display().to_string(),
             Self::Given(what, _) => format!("the {what} given"),
         }
@@ -95,9 +95,9 @@ impl LoadedFiles {
         }
         let contents = match self.read(path, limit) {
             Ok(contents) => contents,
-            // A variable that should contain the name of a file often contains its text. No message
-            // may show that as a path.
-            Err(_) if is_text(path) => path.as_os_str().as_encoded_bytes().into(),
+            // A setting that should name a file often has the file's text instead. Use it as the
+            // contents: an `Unreadable` error would print it, and it may be a private key.
+            Err(_) if is_file_contents(path) => path.as_os_str().as_encoded_bytes().into(),
             Err(error) => return Err(TlsError::Unreadable { path: without_password(path), error }),
         };
         self.contents.insert(path.clone(), contents);
@@ -130,8 +130,8 @@ fn read(path: &Path, limit: usize, timeout: Duration) -> io::Result<Vec<u8>> {
     Ok(contents)
 }
 
-/// Redacts a file name that accidentally includes the next setting, as in `a.jks
-/// -Dkey.password=secret`.
+/// Redacts a file name that accidentally includes the next setting, as in
+/// `a.jks -Dkey.password=secret`.
 fn without_password(path: &Path) -> PathBuf {
     let name = path.to_string_lossy();
     match name.to_ascii_lowercase().find("password=") {
@@ -140,6 +140,7 @@ fn without_password(path: &Path) -> PathBuf {
     }
 }
 
-fn is_text(path: &Path) -> bool {
+/// Returns whether a supposed file name is really PEM text, or a key or key store in Base64.
+fn is_file_contents(path: &Path) -> bool {
     pem::is_text(path.as_os_str().as_encoded_bytes())
 }

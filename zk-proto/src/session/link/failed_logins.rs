@@ -5,7 +5,7 @@
 //! dialling until the servers have expired it.
 //!
 //! The session does not declare the expiry itself. The client would start a new session at once,
-//! which would meet the nodes of the old one.
+//! while the old session's ephemeral nodes still exist.
 
 use alloc::boxed::Box;
 use core::time::Duration;
@@ -28,23 +28,28 @@ impl<T, W: Clone> Session<T, W> {
     pub(super) fn pause_after_failed_login(&mut self, cause: &DisconnectReason) -> Option<Duration> {
         let Phase::Sasl { outcome, .. } = &self.phase else { return None };
         let has_login_failed = matches!(cause, DisconnectReason::Sasl(_) | DisconnectReason::Deferred);
-        // Attempts in the first 1.5 timeouts have short limits. A slow login may fit into a later
-        // attempt.
-        let is_hurried = self.liveness.remainder(self.now).is_some();
+        // For 1.5 session timeouts after a disconnect, `remainder` is `Some` and connection
+        // attempts have short time limits. Ignore those failures: a slow login may succeed with
+        // more time.
+        let has_short_time_limit = self.liveness.remainder(self.now).is_some();
         // A read-only server renews no session.
-        if !has_login_failed || is_hurried || outcome.read_only || !self.may_block_others_forever() {
+        if !has_login_failed || has_short_time_limit || outcome.read_only || !self.may_block_others_forever() {
             return None;
         }
         let timeout = self.timeout();
-        // A longer gap was an outage, and begins a new series.
+        // A gap of more than a session timeout between two logins was an outage, and begins a new
+        // series.
         let series = self.failed_logins.take().filter(|series| outcome.sent < series.last + timeout);
         let first = series.map_or(self.now, |series| series.first);
         self.failed_logins = Some(Box::new(FailedLogins { first, last: self.now }));
+        // Servers expire sessions only at the end of a tick, so wait for one tick more.
         (self.now >= first + timeout).then(|| timeout + MAX_SERVER_TICK.of(timeout))
     }
 
+    /// Returns whether the session may own ephemeral nodes, and would never give up by itself.
     fn may_block_others_forever(&self) -> bool {
-        // A session that was never connected has only queued its creates.
+        // A session that was never connected owns no nodes, unless it resumes that of another
+        // process (`credentials`).
         let is_new = self.state == State::Connecting && self.config.credentials.is_none();
         !is_new && self.may_have_nodes() && self.config.give_up_after.is_none()
     }

@@ -18,6 +18,7 @@ pub(in crate::session) const LIMIT_BYTES: usize = 1024;
 /// Returns whether the first bytes of a server are a TLS alert or handshake record. Read as the
 /// length of a connect response, they would be far above the limit.
 pub(in crate::session) fn is_tls(input: &[u8]) -> bool {
+    // The content type (alert or handshake), and the major version of TLS.
     matches!(input, [0x15 | 0x16, 3, ..])
 }
 
@@ -37,7 +38,9 @@ pub(in crate::session) struct Identity {
     /// Whether a writable server knows the session. All other servers refuse a session that only a
     /// read-only server knows.
     pub(in crate::session) global: bool,
-    /// Whether the present server has resumed the session after another one had refused it.
+    /// Whether the session is local to the current server (`localSessionsEnabled`): that server has
+    /// resumed it after another one had refused it. Such a session is still `global` in the sense
+    /// above, because its server is writable.
     pub(in crate::session) is_local: bool,
 }
 
@@ -64,18 +67,19 @@ pub(in crate::session) enum HandshakeOutcome {
 
 /// Returns the first frame of a link.
 pub(in crate::session) fn request(config: &Config, identity: Option<&Identity>, last_zxid: Zxid) -> Bytes {
-    let asked = Identity::resumable(identity);
+    let to_resume = Identity::resumable(identity);
     let record = ConnectRequest {
         protocol_version: 0,
         last_zxid_seen: last_zxid,
         // Ask for the configured timeout and not for the one negotiated before: each server
         // negotiates anew.
         timeout_ms: i32::try_from(config.session_timeout.as_millis()).unwrap_or(i32::MAX),
-        session_id: asked.map_or(SessionId(0), |identity| identity.id),
+        session_id: to_resume.map_or(SessionId(0), |identity| identity.id),
         // Sixteen zero bytes and not an empty buffer: ClickHouse Keeper requires them.
-        passwd: asked.map_or_else(|| Bytes::from_static(&[0; 16]).into(), |identity| identity.password.clone()),
+        passwd: to_resume.map_or_else(|| Bytes::from_static(&[0; 16]).into(), |identity| identity.password.clone()),
         read_only: Some(config.read_only),
     };
+    // Reserve the length field, and fill it in after encoding.
     let mut frame = BytesMut::from(&[0; 4][..]);
     record.encode(&mut Encoder::new(&mut frame));
     let len = u32::try_from(frame.len() - 4).expect("a connect request is short");
@@ -104,33 +108,34 @@ pub(in crate::session) fn response(
     if response.protocol_version != 0 {
         return Ok(HandshakeOutcome::TurnedAway(TurnedAway::ProtocolVersion(response.protocol_version)));
     }
-    let asked = Identity::resumable(identity);
+    let to_resume = Identity::resumable(identity);
     let timeout_ms = u64::try_from(response.timeout_ms).unwrap_or(0);
     if timeout_ms == 0 || response.session_id == SessionId(0) {
-        return Ok(if asked.is_some() {
+        return Ok(if to_resume.is_some() {
             HandshakeOutcome::Expired
         } else {
             HandshakeOutcome::TurnedAway(TurnedAway::NoSession)
         });
     }
     // A server that does not keep sessions across connections returns another session.
-    if asked.is_some_and(|identity| identity.id != response.session_id) {
+    if to_resume.is_some_and(|identity| identity.id != response.session_id) {
         return Ok(HandshakeOutcome::Expired);
     }
     let read_only = response.read_only.unwrap_or(false);
     if read_only && !config.read_only {
         return Ok(HandshakeOutcome::TurnedAway(TurnedAway::ReadOnly));
     }
-    // A longer timeout is not logged, so the next leader goes by the one of the session's creation.
+    // Keep the shorter timeout. Servers log only the timeout of the session's creation, so a new
+    // leader would not know of a longer one that was granted later.
     let granted = Duration::from_millis(timeout_ms);
-    let timeout = asked.map_or(granted, |identity| granted.min(identity.timeout));
+    let timeout = to_resume.map_or(granted, |identity| granted.min(identity.timeout));
     Ok(HandshakeOutcome::Accepted {
         identity: Identity {
             id: response.session_id,
             password: response.passwd.detach(),
             timeout,
             // A read-only server may resume a session of the whole ensemble.
-            global: !read_only || asked.is_some(),
+            global: !read_only || to_resume.is_some(),
             is_local: false,
         },
         read_only,

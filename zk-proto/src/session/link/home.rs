@@ -22,7 +22,8 @@ const UNKNOWN_SESSION: DisconnectReason = DisconnectReason::TurnedAway(TurnedAwa
 #[derive(Debug)]
 pub(in crate::session) struct Home {
     server: Server,
-    /// Whether another server has refused the session, so that this one decides.
+    /// Whether another server has refused the session, and the session is now dialling this one as
+    /// its last chance.
     is_asked: bool,
 }
 
@@ -38,27 +39,32 @@ impl<T, W: Clone> Session<T, W> {
     /// that the session must end.
     pub(super) fn note_home(&mut self, cause: &DisconnectReason) -> bool {
         if let Phase::Ready(ready) = &self.phase {
-            // Waiting for a silent server would delay the detection of an expiry.
+            // A silent server does not become the home: waiting for it would delay the detection of
+            // an expiry.
             let home = || Box::new(Home { server: ready.server.clone(), is_asked: false });
             self.home = (*cause != DisconnectReason::Silence).then(home);
             return false;
         }
         let (Some(home), Some(attempt)) = (&self.home, self.phase.attempt()) else { return false };
         if home.is_asked {
+            // `UNKNOWN_SESSION` is the other server's refusal, which has started the return. Any
+            // other cause means that the attempt at the home server has failed.
             return *cause != UNKNOWN_SESSION;
         }
+        // An ordinary attempt at the home server has failed, so do not return to it later.
         if home.is_dialled_by(attempt) {
             self.home = None;
         }
         false
     }
 
-    /// Handles that a server does not know the session.
+    /// Handles a server that does not know the session. Dials the home server next if it may still
+    /// have the session, and otherwise ends the session as expired.
     pub(super) fn session_refused(&mut self) {
         let Some(attempt) = self.phase.attempt() else { return };
-        let is_in_time = self.liveness.earliest_expiry().is_some_and(|expiry| self.now < expiry);
+        let is_before_expiry = self.liveness.earliest_expiry().is_some_and(|expiry| self.now < expiry);
         let home = self.home.as_mut().filter(|home| !home.is_asked && !home.is_dialled_by(attempt));
-        if let Some(home) = home.filter(|_| is_in_time && self.closing.is_none()) {
+        if let Some(home) = home.filter(|_| is_before_expiry && self.closing.is_none()) {
             if self.rotation.override_next(&home.server) {
                 home.is_asked = true;
                 return self.drop_link(UNKNOWN_SESSION);

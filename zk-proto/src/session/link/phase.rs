@@ -1,4 +1,7 @@
 //! The phases of a session's link, and the transitions between them.
+//!
+//! A *link* is one connection to one server. The *loop* is the event loop that does the session's
+//! IO.
 
 use alloc::{boxed::Box, collections::VecDeque};
 
@@ -78,7 +81,7 @@ pub(in crate::session) struct Accepted {
     pub(in crate::session) sent: Instant,
     pub(in crate::session) read_only: bool,
     pub(in crate::session) resumed: bool,
-    /// See [`HandshakeOutcome::Accepted`](super::handshake::HandshakeOutcome::Accepted).
+    /// Whether the server is another implementation, such as ClickHouse Keeper, or older than 3.4.
     pub(super) foreign: bool,
 }
 
@@ -102,7 +105,7 @@ pub(in crate::session) struct Exchange {
     pub(in crate::session) outgoing: Option<Bytes>,
     /// Whether any next answer of the server completes the exchange.
     pub(in crate::session) last: bool,
-    /// Whether a step was deferred.
+    /// Whether the mechanism has deferred its next token, so that the session waits for it.
     pub(in crate::session) deferred: bool,
 }
 
@@ -114,9 +117,9 @@ pub(in crate::session) enum Inquiry {
     Due,
     /// The query was sent and not answered yet.
     Open,
-    /// Watches have to be set again first, after a pause.
+    /// The server has throttled a `setWatches`, which has to be resent first, after a back-off.
     PutOff,
-    /// The query was answered, or is not needed.
+    /// Nothing blocks requests.
     Over,
 }
 
@@ -130,7 +133,8 @@ pub(in crate::session) struct Ready<T> {
     pub(in crate::session) in_flight: VecDeque<Entry<T>>,
     /// Decides how many requests may be in flight.
     pub(in crate::session) window: Window,
-    /// Credentials that were sent and not answered yet. Their replies can overtake others.
+    /// The indices in `Session::auths` of unanswered credentials. Their replies can overtake
+    /// others.
     pub(in crate::session) auths: VecDeque<usize>,
     /// Watches that have to be set again.
     pub(in crate::session) replay: Option<Box<Replay>>,
@@ -148,9 +152,10 @@ pub(in crate::session) struct Ready<T> {
     pub(in crate::session) backpressured: bool,
     /// The number of bytes that the last call left in the input buffer.
     pub(in crate::session) unparsed_len: usize,
-    /// The number of parts of the incomplete frame that have arrived.
+    /// How many parts (of at least 16 KiB) of the incomplete frame have arrived. Each new part
+    /// counts as a sign of life.
     pub(in crate::session) parts: usize,
-    /// The reply above the limit that is being thrown away.
+    /// A reply larger than `Limits::receive_frame_bytes`, which is being discarded.
     pub(in crate::session) skipping: Option<Box<Skipping>>,
     /// Memory for large replies.
     pub(in crate::session) buffer_pool: BufferPool,
@@ -160,11 +165,11 @@ pub(in crate::session) struct Ready<T> {
     pub(in crate::session) unknown: UnsupportedOps,
     /// Decides which requests may be in flight together.
     pub(in crate::session) gate: Gate,
-    /// Whether reads can share frames on this link, as far as is known.
+    /// Whether reads may be *bundled*: combined into one `multiRead`.
     pub(in crate::session) bundles_reads: bool,
     /// Whether nothing more is sent until all that is in flight has been answered.
     pub(in crate::session) drains: bool,
-    /// Whether the server has to be asked for its features before anything else.
+    /// Requests are sent only while this is `Over`.
     pub(in crate::session) inquiry: Inquiry,
     /// Whether the server has answered anything since the handshake.
     pub(in crate::session) has_replied: bool,
@@ -201,7 +206,7 @@ impl<T> Ready<T> {
             buffer_pool: BufferPool::default(),
             unsupported: learnt.unsupported,
             unknown: UnsupportedOps::NOTHING,
-            // A server that is not ZooKeeper reports its features.
+            // A foreign server lists its features, so no operation has to be tried out.
             gate: Gate::new(if outcome.foreign { UnsupportedOps::NOTHING } else { learnt.unproven }),
             bundles_reads: true,
             drains: false,
@@ -237,6 +242,7 @@ impl<T> Ready<T> {
     /// Returns the position of a caller's request in flight.
     pub(in crate::session) fn position(&self, request: RequestId) -> Option<usize> {
         let index = self.in_flight.partition_point(|entry| entry.id < request);
+        // An entry that `overtakes` only borrows the id of the entry before it.
         self.in_flight.get(index).is_some_and(|entry| entry.id == request && !entry.overtakes).then_some(index)
     }
 
@@ -271,7 +277,7 @@ impl<T> Phase<T> {
     }
 
     /// Returns the attempt to open a link, if there is one.
-    // A link serves nearly every call.
+    // Cold, because the link is `Ready` in nearly every call.
     #[cold]
     pub(in crate::session) fn attempt(&self) -> Option<&ConnectAttempt> {
         match self {

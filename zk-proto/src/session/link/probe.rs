@@ -1,11 +1,6 @@
 //! A short second link on which the session sends a server a four-letter word.
 //!
-//! The session sends three kinds of probes. While it is connected to a read-only server, it sends
-//! `isro` to others, to find a writable one. And when every server closes the connection without a
-//! response, it sends `srvr`, to learn whether the server serves requests, and its last
-//! transaction. Servers without a quorum close connections in the same way as servers that are
-//! behind the session, and only the latter mean that the session has ended. Earlier in such an
-//! outage, it sends `srvr` to one server for the report on the loss.
+//! There are three kinds of probes, one for each [`Question`].
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -23,8 +18,16 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum Question {
+    /// Sends `isro`, to find a writable server while the session is on a read-only one.
     IsReadOnly,
+    /// Sends `srvr`, to learn a server's last transaction.
+    ///
+    /// A server closes a handshake without a response both if it has no quorum, and if it is behind
+    /// the session. Only the latter can end the session, so the session asks when all servers
+    /// close. It also asks a preferred server before it moves there.
     LastZxid,
+    /// Sends `srvr` early in an outage, to explain in the loss report why a server closes
+    /// connections.
     IsServing,
 }
 
@@ -116,7 +119,7 @@ impl Probe {
 
 /// Reads the zxid from an answer to `srvr`. Waits for the mode, which follows it.
 fn last_zxid(input: &[u8]) -> Option<Answer> {
-    const LONGEST: usize = 64 * 1024;
+    const MAX_ANSWER_BYTES: usize = 64 * 1024;
     let text = core::str::from_utf8(input).unwrap_or_default();
     let field = |name: &str| {
         let mut lines = text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
@@ -128,12 +131,12 @@ fn last_zxid(input: &[u8]) -> Option<Answer> {
         (Some(zxid), Some(_)) => {
             Some(i64::from_str_radix(zxid, 16).map_or(Answer::Useless, |zxid| Answer::Serving(Zxid(zxid))))
         }
-        _ if input.len() > LONGEST => Some(Answer::Useless),
+        _ if input.len() > MAX_ANSWER_BYTES => Some(Answer::Useless),
         _ => None,
     }
 }
 
-/// When to look for a writable server next: soon at first, then less and less often.
+/// When to probe for a writable or preferred server next: soon at first, then less and less often.
 #[derive(Debug)]
 pub(in crate::session) struct Search {
     pub(in crate::session) due: Instant,
@@ -145,7 +148,8 @@ impl Search {
         Self { due: now + FIRST_PAUSE, pause: FIRST_PAUSE }
     }
 
-    /// Begins later: there is a server that works, and the preferred one may be starting.
+    /// Starts the search for a preferred server. Its first pause is longer, because the current
+    /// server works, and the preferred one may still be starting.
     pub(super) fn for_preferred(now: Instant) -> Self {
         Self { due: now + FIRST_PAUSE_FOR_PREFERRED, pause: FIRST_PAUSE_FOR_PREFERRED }
     }

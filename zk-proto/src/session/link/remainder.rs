@@ -9,7 +9,9 @@
 //! Guards, such as held locks, expire before the session does. Until then, the dials share the
 //! guards' time in the same way.
 //!
-//! [`timeout_fractions`](super::timeout_fractions) defines the terms, and has a worked example.
+//! An *attempt* is one try to connect to one server, and a *round* is one attempt at each server. A
+//! server is *silent* if its last attempt got no answer at all.
+//! [`timeout_fractions`](super::timeout_fractions) explains the bounds, and has a worked example.
 
 use core::time::Duration;
 
@@ -32,8 +34,7 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) struct Remainder {
     timeout: Duration,
-    /// How long it is certain that no server has expired the session. Of a session that another
-    /// process had before, it is the longest possible time.
+    /// For how long no server can expire the session. If `is_taken_over`, only an upper bound.
     left: Duration,
     /// Whether another process had the session, so that it may end sooner.
     is_taken_over: bool,
@@ -89,13 +90,13 @@ impl Remainder {
         Self { guards_left, ..self }
     }
 
-    /// Returns the time that can be divided.
+    /// Returns the time that attempts and pauses can share: the time left, minus a safety reserve.
     fn budget(&self) -> Duration {
         self.left.saturating_sub(SAFETY_RESERVE.of(self.timeout))
     }
 
-    /// Returns how long to wait before the next dial: `ordinary`, or less if waiting could cost the
-    /// session.
+    /// Returns how long to wait before the next dial: the `ordinary` back-off, or less if the
+    /// session could expire meanwhile.
     pub(in crate::session) fn pause(&self, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
         // The longest time between two dials of the same server: half of the time left.
         let for_session = (self.budget() / 2)
@@ -106,7 +107,9 @@ impl Remainder {
             .map_or(Duration::MAX, |left| (left / 2).max(MIN_ROUND_INTERVAL_WITH_GUARDS.of(self.timeout)));
         let round_interval = for_session.min(for_guards);
         let longest = match round {
-            Round::Open { targets } => round_interval / 4 / count(targets),
+            // All pauses within a round share a quarter of the interval.
+            Round::Open { targets } => round_interval / 4 / divisor(targets),
+            // Wait for the rest of the interval. Even after a slow round, allow an eighth of it.
             Round::Over { took } => round_interval.saturating_sub(took).max(round_interval / 8),
         };
         cap_with_jitter(ordinary, longest.max(SHORTEST_PAUSE), rng)
@@ -120,7 +123,7 @@ impl Remainder {
     /// Returns the longest pause between two probes of this many servers, one of which can save the
     /// session.
     pub(super) fn pause_of_search(&self, servers: usize) -> Duration {
-        (WRITABLE_SEARCH_INTERVAL.of(self.timeout) / count(servers)).max(SHORTEST_ATTEMPT)
+        (WRITABLE_SEARCH_INTERVAL.of(self.timeout) / divisor(servers)).max(SHORTEST_ATTEMPT)
     }
 
     /// Returns how long an attempt may take, so that time is left for the other servers.
@@ -132,13 +135,14 @@ impl Remainder {
     pub(in crate::session) fn attempt(&self, candidate: Candidate, last_connect_time: Duration) -> Duration {
         let for_session = self.attempt_for_session(candidate, last_connect_time);
         let Some(left) = self.guards_left else { return for_session };
-        // A server may be slow just now, so hurry only where the time has a better use.
+        // A server may only be slow. So guards shorten an attempt only to leave time for a second
+        // dial of the only server, or to get from a silent server to one that is not silent.
         let for_guards = match candidate {
             Candidate { servers: 1, .. } => left
                 .saturating_sub(SINGLE_SERVER_GUARD_RESERVE.of(self.timeout))
                 .max(MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout)),
             Candidate { is_silent: true, silent, servers } if silent < servers => {
-                (left / count(servers)).max(MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout))
+                (left / divisor(servers)).max(MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS.of(self.timeout))
             }
             Candidate { .. } => return for_session,
         };
@@ -154,20 +158,23 @@ impl Remainder {
             return self.left.saturating_sub(last_dial * 3).max(last_dial).min(longest);
         }
         let left = self.budget().max(MIN_ATTEMPT_BUDGET.of(self.timeout));
+        // One part for each server that is not silent, one for all silent ones, and one in reserve.
         let parts = servers.saturating_sub(silent) + usize::from(silent > 0) + 1;
-        let part = left / count(parts);
-        let share = if is_silent { part / count(silent) } else { part.max(MIN_ATTEMPT.of(self.timeout)) };
+        let part = left / divisor(parts);
+        let share = if is_silent { part / divisor(silent) } else { part.max(MIN_ATTEMPT.of(self.timeout)) };
         share.max((last_connect_time * 2).min(MAX_EXTENDED_ATTEMPT.of(self.timeout))).max(SHORTEST_ATTEMPT)
     }
 }
 
 /// Returns how long an attempt may take if the server must have expired the session, unless the
 /// ensemble was restarted.
+///
+/// In each round, another server is *favoured* with a long attempt, in case it is slow.
 pub(super) fn attempt_after_expiry(timeout: Duration, servers: usize, is_favoured: bool) -> Duration {
     let share = if is_favoured {
         FAVOURED_ATTEMPT.of(timeout)
     } else {
-        ALL_OTHER_ATTEMPTS.of(timeout) / count(servers.saturating_sub(1))
+        ALL_OTHER_ATTEMPTS.of(timeout) / divisor(servers.saturating_sub(1))
     };
     share.max(SHORTEST_ATTEMPT)
 }
@@ -176,7 +183,7 @@ pub(super) fn attempt_after_expiry(timeout: Duration, servers: usize, is_favoure
 /// unless the ensemble was restarted.
 pub(super) fn pause_after_expiry(timeout: Duration, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
     let longest = match round {
-        Round::Open { targets } => ALL_BACKOFFS_IN_ROUND.of(timeout) / count(targets),
+        Round::Open { targets } => ALL_BACKOFFS_IN_ROUND.of(timeout) / divisor(targets),
         Round::Over { took } => {
             ROUND_INTERVAL_AFTER_EXPIRY.of(timeout).saturating_sub(took).max(BACKOFF_AFTER_SLOW_ROUND.of(timeout))
         }
@@ -190,7 +197,7 @@ pub(super) fn cap_with_jitter(pause: Duration, longest: Duration, rng: &mut Rng)
     if pause <= longest { pause } else { between(longest / 2, longest, rng) }
 }
 
-fn count(number: usize) -> u32 {
+fn divisor(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX).max(1)
 }
 
@@ -212,6 +219,8 @@ mod tests {
     fn a_session_may_be_alive_until_the_last_tick_in_which_a_server_can_expire_it() {
         let left = |now| Remainder::new(TIMEOUT, Some(at(100)), at(104), at(now)).map(|remainder| remainder.left);
 
+        // The session is safe until 100 + 16 s, and may be alive until 104 + 16 s plus a tick of 8
+        // s.
         assert_eq!(left(104), Some(Duration::from_secs(12)));
         assert_eq!(left(115), Some(Duration::from_secs(1)));
         assert_eq!(left(120), Some(Duration::ZERO));
@@ -265,6 +274,7 @@ mod tests {
         assert_eq!(attempt(13_000, false, 0, 3), 3_000, "the first of three");
         assert_eq!(attempt(13_000, false, 2, 3), 4_000, "one part each for it, the silent ones and the reserve");
         assert_eq!(attempt(13_000, true, 2, 3), 2_000);
+        // `MIN_ATTEMPT_BUDGET` is 1,600 ms, divided by 3 parts and by 2 silent servers.
         assert_eq!(attempt(0, true, 2, 3), 266, "in the end, parts of a tenth of the timeout");
         assert_eq!(attempt(0, true, 100, 101), 50, "no less than a server needs to answer");
     }
@@ -274,6 +284,7 @@ mod tests {
         for is_silent in [false, true] {
             let only = Candidate { is_silent, silent: usize::from(is_silent), servers: 1 };
             let attempt = |left| remainder(left).attempt(only, Duration::ZERO).as_millis();
+            // A short dial gets 800 ms (`MIN_ATTEMPT`), so 2,400 ms are held back.
             assert_eq!([12_000, 3_400, 900, 0].map(attempt), [9_600, 1_000, 800, 800]);
         }
     }
@@ -299,11 +310,11 @@ mod tests {
     #[test]
     fn a_session_of_another_process_is_not_left_to_one_long_attempt() {
         let only = Candidate { is_silent: true, silent: 1, servers: 1 };
-        let unknown = Remainder { is_taken_over: true, ..remainder(16_000) };
-        let attempt = unknown.attempt(only, Duration::ZERO);
+        let taken_over = Remainder { is_taken_over: true, ..remainder(16_000) };
+        let attempt = taken_over.attempt(only, Duration::ZERO);
         let round = Round::Over { took: attempt };
 
-        let pause = unknown.pause(Duration::from_secs(60), round, &mut Rng::new([1; 32]));
+        let pause = taken_over.pause(Duration::from_secs(60), round, &mut Rng::new([1; 32]));
 
         assert_eq!(attempt, TIMEOUT / 4);
         assert!(attempt + pause <= TIMEOUT / 2, "{pause:?}");
@@ -314,6 +325,7 @@ mod tests {
         let silent = Candidate { is_silent: true, silent: 4, servers: 4 };
         let attempt =
             |last_connect_time| remainder(0).attempt(silent, Duration::from_millis(last_connect_time)).as_millis();
+        // The ordinary share is 200 ms, and `MAX_EXTENDED_ATTEMPT` is 1,600 ms.
         assert_eq!([0, 300, 5_000].map(attempt), [200, 600, 1_600]);
     }
 

@@ -21,6 +21,10 @@ use crate::{
 /// How often in one outage a server is asked why it closes connections, while no answer comes.
 const MAX_STATUS_PROBES: u8 = 3;
 
+/// After this many *rounds* (one dial of each server) with only closed handshakes, the session
+/// checks whether the servers are behind it.
+const REJECTED_ROUNDS_TO_PROBE: u32 = 3;
+
 impl<T, W: Clone> Session<T, W> {
     /// Asks the next server whether it is writable, because the current one is not.
     pub(in crate::session) fn search_writable(&mut self) {
@@ -30,7 +34,7 @@ impl<T, W: Clone> Session<T, W> {
         if let Some(search) = &mut ready.writable_search {
             search.probed(now, longest_pause);
         }
-        // There may be another server in the list next time.
+        // Without a server to ask, the search stays scheduled, because the server list may change.
         let Some(server) = self.rotation.next_writable_probe() else { return };
         let id = self.new_link();
         let mut probe = Probe::new(id, server, Question::IsReadOnly, now);
@@ -55,17 +59,18 @@ impl<T, W: Clone> Session<T, W> {
     /// The connected read-only server does not keep a session of the ensemble alive, so a writable
     /// server must be found before the session expires.
     pub(super) fn longest_search_pause(&self) -> Duration {
-        let others = match self.rotation.servers_per_name() {
+        let other_servers = match self.rotation.servers_per_name() {
             1 => self.rotation.len() - 1,
             // The session does not know which address it is connected to, so it asks all of them.
             addresses => addresses,
         };
-        let at_stake = self.identity.as_ref().filter(|identity| identity.global && others > 0);
-        let Some(identity) = at_stake else { return Duration::MAX };
+        let session_to_save = self.identity.as_ref().filter(|identity| identity.global && other_servers > 0);
+        let Some(identity) = session_to_save else { return Duration::MAX };
         let last_heard = self.liveness.confirmed().unwrap_or_default();
         match Remainder::new(identity.timeout, self.liveness.confirmed(), last_heard, self.now) {
-            Some(remainder) => remainder.pause_of_search(others),
-            // See `pause_after_expiry`.
+            Some(remainder) => remainder.pause_of_search(other_servers),
+            // The session has expired, unless the ensemble was down. A restarted ensemble keeps it
+            // for one more timeout, so probe twice in that time.
             None => identity.timeout / 2,
         }
     }
@@ -74,6 +79,7 @@ impl<T, W: Clone> Session<T, W> {
     /// lack a quorum, or be behind what this session has seen. When all servers have done so for
     /// long enough, the session probes them to find out which is the case.
     pub(super) fn note_rejection(&mut self, server: Server) {
+        // No server can be behind a session that has seen no transaction.
         if self.last_zxid.0 <= 0 {
             return;
         }
@@ -83,22 +89,22 @@ impl<T, W: Clone> Session<T, W> {
         rejections.count += 1;
         let rounds = rejections.count / u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
         let addresses = self.rotation.servers_per_name();
-        let known = rejections.behind.iter().any(|behind| {
+        let is_known_behind = rejections.behind.iter().any(|behind| {
             behind.same_place(&server) && behind.first_address(addresses) == server.first_address(addresses)
         });
-        let long = now.saturating_since(rejections.since) >= self.timeout();
-        if rounds >= 3 && long && !known && self.probe.is_none() {
+        let has_lasted_a_timeout = now.saturating_since(rejections.since) >= self.timeout();
+        if rounds >= REJECTED_ROUNDS_TO_PROBE && has_lasted_a_timeout && !is_known_behind && self.probe.is_none() {
             let id = self.new_link();
             self.probe = Some(Box::new(Probe::new(id, server, Question::LastZxid, now)));
         }
     }
 
     /// Asks a server that keeps closing connections whether it serves clients, in the pause after a
-    /// round. Only that tells a missing leader from a balancer or a limit of connections.
+    /// round. The answer distinguishes a missing leader from a load balancer or a connection limit.
     ///
-    /// While a server is down, no [rejection](Self::note_rejection) can be confirmed. The session
-    /// then asks again whenever the number of rounds has doubled, because servers that had no
-    /// leader at first may turn out to be behind.
+    /// Servers that had no leader at first may later turn out to be behind the session.
+    /// `note_rejection` finds that out only if *all* servers close connections, and so not while
+    /// one is down. In that case, this asks again after 4, 8, 16, … rounds.
     pub(super) fn ask_why_closed(&mut self) {
         let servers = u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
         let all_close = self.rejections.as_ref().is_some_and(|rejections| rejections.count >= servers);
@@ -117,6 +123,7 @@ impl<T, W: Clone> Session<T, W> {
     /// Handles the end of a probe.
     pub(in crate::session) fn probed(&mut self, answer: Answer) {
         let Some(probe) = self.probe.take() else { return };
+        // Record the answer for the loss report. One answer ends the routine status probes.
         let status = match answer {
             Answer::ServerStatus(status) => Some(status),
             Answer::Serving(_) if matches!(self.phase, Phase::Ready(_)) => None,
@@ -128,6 +135,7 @@ impl<T, W: Clone> Session<T, W> {
             self.status_probes = MAX_STATUS_PROBES;
             self.history.asked(probe.server.clone(), status, self.now);
         }
+        // Act on the answer. An `IsServing` probe is only for the report.
         match answer {
             Answer::ServerStatus(_) => {}
             _ if probe.question == Question::IsServing => {}
@@ -137,6 +145,7 @@ impl<T, W: Clone> Session<T, W> {
                 self.leave_if_idle();
             }
             Answer::Serving(zxid) if zxid < self.last_zxid => {
+                // The session ends once every address of every server is known to be behind it.
                 let Some(rejections) = &mut self.rejections else { return };
                 rejections.behind.push(probe.server);
                 if rejections.behind.len() >= self.rotation.len() * self.rotation.servers_per_name() {
@@ -150,6 +159,7 @@ impl<T, W: Clone> Session<T, W> {
                     self.leave_if_idle();
                 }
                 Phase::Ready(_) => {}
+                // This server is not known to be behind, so start counting anew.
                 _ => self.rejections = None,
             },
         }

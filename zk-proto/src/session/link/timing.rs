@@ -11,6 +11,9 @@ const LONG_ATTEMPT: Duration = Duration::from_secs(5);
 /// addresses.
 const ADDRESS_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How often `ADDRESS_TIMEOUT` doubles at most.
+const MAX_DOUBLINGS: u32 = 10;
+
 /// Returns how long a link may take from dialling to being ready. `rounds` counts the rounds over
 /// all servers since a link was last ready.
 ///
@@ -18,9 +21,10 @@ const ADDRESS_TIMEOUT: Duration = Duration::from_millis(500);
 /// The other rounds stay short, so that dead servers do not delay the connection to one that has
 /// recovered.
 pub(super) fn link_timeout(config: &Config, timeout: Duration, servers: usize, rounds: usize) -> Duration {
-    // A lost session has a third of its timeout left. A server that accepts and then says nothing
-    // must not use all of it up.
+    // After leaving a silent server, a session has a third of its timeout left. So one attempt gets
+    // at most a quarter, in case the next server accepts and is silent too.
     let share = timeout / u32::try_from(servers).unwrap_or(u32::MAX).max(4);
+    // With many servers, still allow 1 s, within that quarter.
     let share = share.max(Duration::from_secs(1).min(timeout / 4));
     let default = match rounds % 4 {
         0 | 2 => share,
@@ -30,7 +34,8 @@ pub(super) fn link_timeout(config: &Config, timeout: Duration, servers: usize, r
     config.link_timeout.unwrap_or(default).max(Duration::from_millis(1))
 }
 
-/// Returns the first round that gives a slow server more time: the most, if no other server waits.
+/// Returns a value of `rounds` for which `link_timeout` gives a slow server extra time: 3 (four
+/// times the time) for a single server, and 1 (twice the time) if others wait for their turn.
 pub(super) fn long_round(servers: usize) -> usize {
     if servers == 1 { 3 } else { 1 }
 }
@@ -45,8 +50,9 @@ pub(super) fn is_longest_round(rounds: usize) -> bool {
 /// other address.
 pub(super) fn address_timeout(addresses: usize, dials: u32) -> Option<Duration> {
     let addresses = u32::try_from(addresses).unwrap_or(u32::MAX);
+    // `dials` includes the current attempt.
     let rounds = dials.saturating_sub(1).checked_div(addresses)?;
-    (addresses > 1).then(|| ADDRESS_TIMEOUT * (1 << rounds.min(10)))
+    (addresses > 1).then(|| ADDRESS_TIMEOUT * (1 << rounds.min(MAX_DOUBLINGS)))
 }
 
 #[cfg(test)]

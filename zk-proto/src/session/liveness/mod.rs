@@ -9,7 +9,18 @@
 //! can expire the session. It cannot answer a `sync`, and replies keep their order. So after a
 //! `sync` it is silent, and [`Liveness::valid_until`] stops advancing.
 //!
-//! Durations are nanoseconds, because every turn of the loop divides them.
+//! With a session timeout of 12 s and the default margin, the deadlines after the last answered
+//! message are:
+//!
+//! | time | deadline |
+//! |---|---|
+//! | 3 s | `ping_at`: send a heartbeat |
+//! | 8 s | `leave_at`: leave the silent server (a holder leaves at 7 s or earlier) |
+//! | 9 s | `valid_until`: guards are lost |
+//! | 12 s | `earliest_expiry`: the leader may expire the session |
+//!
+//! Durations are `u64` nanoseconds, which are cheaper to divide than a `Duration`. The event loop
+//! asks for the deadlines in every turn.
 
 mod contact;
 #[cfg(test)]
@@ -62,7 +73,7 @@ pub(super) struct Liveness {
     state: State,
     /// The session timeout.
     timeout: u64,
-    /// See [`Config::validity_margin`].
+    /// How much earlier than `earliest_expiry` guards end. See [`Config::validity_margin`].
     margin: u64,
     /// When the latest message was sent whose answer proves that the session was alive.
     confirmed: Option<Instant>,
@@ -93,8 +104,9 @@ impl Liveness {
 
     /// Sets the session timeout and the margin.
     ///
-    /// Followers forward heartbeats to the leader only every half tick, and may fail before. The
-    /// leader then counts from the previous one, so the default margin is the time between two.
+    /// A follower reports heartbeats to the leader only every half tick, and may fail before it has
+    /// reported the last one. The leader then counts the timeout from the heartbeat before. So the
+    /// default margin is one heartbeat interval: a quarter of the timeout.
     pub(super) fn set_timeout(&mut self, config: &Config, timeout: Duration) {
         self.timeout = nanos(timeout);
         self.margin = config.validity_margin.map_or(self.timeout / 4, nanos);
@@ -112,13 +124,15 @@ impl Liveness {
         self.state = State::Connected(contact);
     }
 
-    /// Notes how long it took to learn that the session has expired. The next one needs as long.
+    /// Records the duration of a handshake in which the server refused the session, as the estimate
+    /// for the next connection.
     pub(super) fn handle_refusal(&mut self, connect_time: Duration) {
         self.connect_time = nanos(connect_time);
     }
 
-    /// Returns whether the successful answer to a message that was sent at `sent` shows nothing
-    /// new. Often many were sent at the same time.
+    /// Returns whether the session is already confirmed as of `sent`, so that a successful reply
+    /// can skip `handle_reply`. That is common, because all requests of a batch have the same
+    /// `sent`.
     #[inline]
     pub(super) fn has_confirmed(&self, sent: Instant) -> bool {
         self.confirmed >= Some(sent) && self.contact().is_some_and(|contact| contact.proof != Proof::Throttled)
@@ -132,7 +146,7 @@ impl Liveness {
         }
     }
 
-    /// Notes that the session has no connection, unless that is known.
+    /// Records the start of an outage. Further calls in the same outage change nothing.
     pub(super) fn handle_disconnected(&mut self, now: Instant, was_silent: bool) {
         if self.suspended_at().is_none() {
             self.state = State::Suspended { since: now, was_silent };
@@ -144,8 +158,9 @@ impl Liveness {
         self.confirmed = None;
     }
 
-    /// Gives the server as much more time as the driver is late with a heartbeat, but at most half
-    /// of what the session has left. The other half is for reaching another server.
+    /// Postpones `leave_at` if the event loop is late with a heartbeat, because the server's answer
+    /// will be equally late. Uses at most half of the time that the session has left. The other
+    /// half is for reaching another server.
     #[cold]
     pub(super) fn handle_late_driver(&mut self, now: Instant) {
         let (Some(ping), Some(leave), Some(expiry)) = (self.ping_at(), self.leave_at(), self.earliest_expiry()) else {
@@ -157,16 +172,17 @@ impl Liveness {
         }
     }
 
-    /// Makes a heartbeat and a `sync` due if it is time. Returns whether the connection is idle.
+    /// Makes a heartbeat and a `sync` due if it is time. Returns whether a heartbeat became due,
+    /// which means that the connection is idle.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> bool {
-        let [pings, syncs] = [self.ping_at(), self.sync_at()].map(|at| at.is_some_and(|at| at <= now));
+        let [is_ping_due, is_sync_due] = [self.ping_at(), self.sync_at()].map(|at| at.is_some_and(|at| at <= now));
         let Some(contact) = self.contact_mut() else { return false };
-        contact.is_ping_due |= pings;
-        if syncs {
+        contact.is_ping_due |= is_ping_due;
+        if is_sync_due {
             contact.is_sync_due = true;
             contact.last_leader_check = now;
         }
-        pings
+        is_ping_due
     }
 
     #[inline]
@@ -201,8 +217,8 @@ impl Liveness {
         Some(self.confirmed?.plus_nanos(self.timeout.saturating_sub(self.margin)))
     }
 
-    /// Returns when holders give up on an open connection: at [`valid_until`](Self::valid_until),
-    /// but with time for a heartbeat's reply.
+    /// Returns when guards are lost while the connection is open. This is `valid_until`, but with a
+    /// margin of at most half the timeout, so that a heartbeat can be answered in time.
     pub(super) fn lapses_at(&self) -> Option<Instant> {
         Some(self.confirmed?.plus_nanos(self.timeout - self.margin.min(self.timeout / 2)))
     }
@@ -230,8 +246,11 @@ impl Liveness {
             .map(|contact| contact.last_sent.plus_nanos(self.timeout / 4))
     }
 
-    /// Returns when the next `sync` is due. The default margin covers two intervals: one that the
-    /// follower may not have reported, and one until it falls silent.
+    /// Returns when the next `sync` is due: every eighth of the timeout.
+    ///
+    /// The default margin (a quarter) has to cover two such intervals. A follower that is cut off
+    /// may not have reported the last interval to the leader, and keeps answering until the next
+    /// `sync`.
     #[inline]
     pub(super) fn sync_at(&self) -> Option<Instant> {
         #[cfg(feature = "test-hooks")]
@@ -243,23 +262,26 @@ impl Liveness {
         is_needed.then(|| contact.last_leader_check.plus_nanos(self.timeout / 8))
     }
 
-    /// Returns for how long a server may be silent: two thirds of the timeout, and as much less as
-    /// a larger margin makes guards give up earlier.
+    /// Returns for how long a server may be silent: two thirds of the timeout. A margin above the
+    /// default ends guards earlier, so its excess over the default is subtracted.
     #[inline]
     pub(super) fn silence_nanos(&self) -> u64 {
         self.timeout.saturating_mul(2) / 3 - self.margin.min(self.timeout / 2).saturating_sub(self.timeout / 4)
     }
 
-    /// Returns when to leave a silent server. A holder that knows another one leaves in time to
-    /// connect twice and have a sixth of the timeout left, but waits for a third in any case.
+    /// Returns when to leave a silent server: normally after `silence_nanos`.
+    ///
+    /// A holder that knows another server leaves earlier, to save its guards. It reserves twice the
+    /// last connect time plus a sixth of the timeout before `lapses_at`. But it always tolerates
+    /// silence for a third of the timeout.
     #[inline]
     pub(super) fn leave_at(&self) -> Option<Instant> {
         let contact = self.contact()?;
         let since = contact.silent_since();
         let mut at = since.plus_nanos(self.silence_nanos());
         if let Some(lapse) = (self.has_holders && contact.has_other_address).then(|| self.lapses_at()).flatten() {
-            let for_move = Duration::from_nanos(self.timeout / 6) + self.connect_time() * 2;
-            at = at.min((lapse - for_move).max(since.plus_nanos(self.timeout / 3)));
+            let time_to_move = Duration::from_nanos(self.timeout / 6) + self.connect_time() * 2;
+            at = at.min((lapse - time_to_move).max(since.plus_nanos(self.timeout / 3)));
         }
         Some(at.max(contact.grace_until))
     }

@@ -1,5 +1,8 @@
 //! Tests of [`Liveness`], for a session with a timeout of 12 s whose connect request was sent at
 //! time 0. Times are milliseconds.
+//!
+//! The default margin is 3 s, so the session is valid for 9 s after the last confirmed message. A
+//! *holder* is a client with a lock or another guard.
 
 use super::*;
 
@@ -7,6 +10,7 @@ fn at(millis: u64) -> Instant {
     Instant::ORIGIN + Duration::from_millis(millis)
 }
 
+/// Returns a connected session that has last heard from the server at `connect_time / 2`.
 fn connected(proof: Proof, margin: Option<u64>, connect_time: u64) -> Liveness {
     let mut config = Config::new("a".parse().unwrap());
     config.session_timeout = Duration::from_secs(12);
@@ -65,12 +69,16 @@ fn a_holder_leaves_a_silent_server_in_time_for_the_move() {
         leave_at: u64,
     }
     let table = [
+        // Two thirds of the timeout after the server was last heard.
         Case { has_holders: false, margin: None, connect_time: 0, leave_at: 8_000 },
         Case { has_holders: false, margin: None, connect_time: 600, leave_at: 8_300 },
+        // 9 s, minus a sixth of the timeout, minus twice the connect time.
         Case { has_holders: true, margin: None, connect_time: 0, leave_at: 7_000 },
         Case { has_holders: true, margin: None, connect_time: 600, leave_at: 5_800 },
+        // But at least a third of the timeout after the server was last heard.
         Case { has_holders: true, margin: None, connect_time: 3_000, leave_at: 5_500 },
         Case { has_holders: true, margin: Some(5_000), connect_time: 600, leave_at: 4_300 },
+        // The margin counts up to 6 s, and its excess over 3 s is subtracted from the 8 s.
         Case { has_holders: false, margin: Some(11_000), connect_time: 0, leave_at: 5_000 },
     ];
     for row @ Case { has_holders, margin, connect_time, leave_at } in table {

@@ -1,7 +1,7 @@
 //! Finds the cause of a loss in the recorded facts. All functions are pure.
 //!
 //! [`judge`] first checks for causes such as a stalled program or a restored ensemble.
-//! [`judge_others`] then weighs how the attempts to reconnect failed, each classified as an
+//! [`judge_attempts`] then weighs how the attempts to reconnect failed, each classified as an
 //! [`Obstacle`]. If they show nothing, [`judge_connection`] uses the way in which the lost
 //! connection ended. All three return the cause, and whether it is certain.
 
@@ -66,8 +66,9 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
         }
     }
     let unheard = until.saturating_since(lost.last_confirmed);
-    let others = share_of_others(late, unheard, timeout);
-    // The client also ends a session by itself, after `give_up_after`.
+    let remote = remote_share(late, unheard, timeout);
+    // `End::Expired` does not prove that a server has expired the session: the client also ends it
+    // after `give_up_after`. So check which servers have said that they do not know it.
     let mut unknown_to_last_server = false;
     let mut unknown_to_other_server = false;
     for attempts in Attempts::since(facts, lost).filter(|attempts| attempts.obstacle == Obstacle::UnknownSession) {
@@ -78,49 +79,54 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
         }
     }
     let is_expired = end == Some(End::Expired) && (unknown_to_last_server || unknown_to_other_server);
-    // Never certain: the server may only lag. It did, if another one has accepted the handshake.
+    // A server that is behind the session suggests a restored ensemble, but it may only lag. If
+    // some server has answered a handshake since, it did only lag.
     let was_accepted = is_expired || (end.is_none() && lost.is_outage_over);
     if !was_accepted && matches!(last_answer(facts), Some((_, ServerStatus::Behind, _))) {
         return (LossCause::Restored, false);
     }
     // The servers measure the session timeout with their own clocks, which differ slightly.
-    let could_expire = timeout * 9 / 10;
-    if is_expired && unheard + asleep < could_expire {
-        // Behind one name, a move leads to another server.
+    let min_time_to_expire = timeout * 9 / 10;
+    if is_expired && unheard + asleep < min_time_to_expire {
+        // The session expired too early. If only other servers have refused it, it was probably
+        // local to the last one. After a deliberate move, even the same name can be another server.
         let has_moved = !unknown_to_last_server || (lost.reason == DisconnectReason::Left && !unknown_to_other_server);
         return (if has_moved { LossCause::LocalSession } else { LossCause::EndedByServer }, false);
     }
-    // The wall clock may have been set. A session that expired too early proves that the time has
-    // passed.
-    let is_proven = is_expired && unheard < could_expire;
-    if asleep >= timeout / 4 && (is_proven || asleep > late.max(others)) {
+    // A jump of the wall clock may only mean that the clock was set. But if the session expired too
+    // early by the monotonic clock, the time has really passed.
+    let is_proven = is_expired && unheard < min_time_to_expire;
+    if asleep >= timeout / 4 && (is_proven || asleep > late.max(remote)) {
         return (LossCause::MachineSuspended { asleep }, is_proven);
     }
     if is_program_stalled(late, unheard, timeout) {
-        return (LossCause::ProgramStalled { late }, others <= late / 2);
+        // Certain if the stall is at least twice as long as the remote share.
+        return (LossCause::ProgramStalled { late }, remote <= late / 2);
     }
-    judge_others(facts, lost, end, until)
+    judge_attempts(facts, lost, end, until)
 }
 
 /// Returns whether a driver that ran `late` explains most of the time in which no server heard it.
 pub(in crate::session) fn is_program_stalled(late: Duration, unheard: Duration, timeout: Duration) -> bool {
-    late >= timeout / 4 && late >= share_of_others(late, unheard, timeout)
+    late >= timeout / 4 && late >= remote_share(late, unheard, timeout)
 }
 
 /// Returns the part of `unheard` that the servers or the network have caused.
-fn share_of_others(late: Duration, unheard: Duration, timeout: Duration) -> Duration {
-    // An idle client sends a heartbeat in every quarter of the timeout.
+fn remote_share(late: Duration, unheard: Duration, timeout: Duration) -> Duration {
+    // A quarter of the timeout is the heartbeat interval, so that much silence is normal.
     unheard.saturating_sub(late).saturating_sub(timeout / 4)
 }
 
-/// Judges a loss by how the attempts to connect failed.
-fn judge_others(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -> (LossCause, bool) {
+/// Judges a loss by how the attempts to connect failed. Sums up the attempts, and then tries five
+/// explanations in order. The first three apply only if most of the outage was not spent waiting
+/// for answers.
+fn judge_attempts(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -> (LossCause, bool) {
     let is_failure = |attempts: &Attempts<'_>| !matches!(attempts.obstacle, Obstacle::UnknownSession | Obstacle::Left);
     let attempts: Vec<_> = Attempts::since(facts, lost).filter(is_failure).collect();
     let is_connected = end.is_none() && lost.is_outage_over;
     // Failed attempts with one server prove nothing about the others.
-    let only_this = attempts.iter().all(|attempts| attempts.server.same_place(&lost.server));
-    if attempts.is_empty() || (is_connected && only_this && lost.servers > 1) {
+    let only_lost_server_failed = attempts.iter().all(|attempts| attempts.server.same_place(&lost.server));
+    if attempts.is_empty() || (is_connected && only_lost_server_failed && lost.servers > 1) {
         return judge_connection(&attempts, lost);
     }
     let spent = |fits: &dyn Fn(Obstacle) -> bool| -> Duration {
@@ -140,38 +146,44 @@ fn judge_others(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -
         DisconnectReason::Silence => lost.at.saturating_since(lost.heard),
         _ => Duration::ZERO,
     };
-    // A refused attempt fails at once, so most of the time passes between the attempts.
-    let is_waiting = (slow + unreachable + silent) * 2 > lasted + silent;
+    // Whether waiting for answers took more than half of the outage. If attempts fail at once, most
+    // of the time passes in back-offs instead.
+    let was_mostly_waiting = (slow + unreachable + silent) * 2 > lasted + silent;
     let closed = times(&|obstacle| matches!(obstacle, Obstacle::Closed | Obstacle::NoLeader));
     let refused = times(&|obstacle| obstacle == Obstacle::Refused);
-    // A fault that closes all connections also closes one that is being opened.
+    // A single closed handshake adds nothing: the fault that closed the lost connection may have
+    // closed it too.
     if is_connected && closed == 1 && attempts.len() == 1 {
         return (judge_connection(&attempts, lost).0, false);
     }
+    // 1. An explicit error, such as from TLS or the name lookup, is the most frequent failure.
     let errors = attempts.iter().filter(|attempts| matches!(attempts.obstacle, Obstacle::Error(_)));
-    let usual = errors.max_by_key(|attempts| times(&|obstacle| obstacle == attempts.obstacle));
-    if let Some(&Attempts { server, obstacle: usual @ Obstacle::Error(failed), .. }) = usual {
-        // The server at which the round stops has one attempt more than the next one.
-        let is_most = closed + refused == 0 || times(&|obstacle| obstacle == usual) > closed + refused + 1;
-        if is_most && !is_waiting {
+    let commonest = errors.max_by_key(|attempts| times(&|obstacle| obstacle == attempts.obstacle));
+    if let Some(&Attempts { server, obstacle: commonest @ Obstacle::Error(failed), .. }) = commonest {
+        // Servers are dialled in turn, so a lead of one attempt may only reflect their order.
+        let is_dominant = closed + refused == 0 || times(&|obstacle| obstacle == commonest) > closed + refused + 1;
+        if is_dominant && !was_mostly_waiting {
             if is_connected && !has_tried_all {
                 return judge_connection(&attempts, lost);
             }
-            return (failed.cause(server), all_prove(usual));
+            return (failed.cause(server), all_prove(commonest));
         }
     }
-    // One server may run and wait for the others, which are down. But a single closed connection,
-    // from the time when the server stopped, proves nothing.
-    if closed > 0 && closed * lost.servers >= refused && !is_waiting {
+    // 2. Servers close handshakes, as they do without a leader. One server may run while the rest
+    // are down and refuse. It must close about once per round over the servers, because a single
+    // close may only be from its shutdown.
+    if closed > 0 && closed * lost.servers >= refused && !was_mostly_waiting {
         if !fits_no_leader(facts, &attempts, lost) {
             return (LossCause::HandshakesClosed, false);
         }
-        // Never certain: servers that this client does not reach, or does not list, may have one.
+        // Never certain: servers that this client does not reach or list may have a leader. By
+        // default, guards such as locks are lost after three quarters of the timeout.
         let is_election = is_connected && lasted >= lost.timeout * 3 / 4;
         let cause = if is_election { LossCause::ElectionTooLong { lasted } } else { LossCause::NoQuorum { lasted } };
         return (cause, false);
     }
-    if refused > 0 && !is_waiting {
+    // 3. Servers refuse connections.
+    if refused > 0 && !was_mostly_waiting {
         let refusing = attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Refused);
         let down = count_servers(refusing.map(|attempts| attempts.server));
         if down >= lost.servers {
@@ -186,18 +198,21 @@ fn judge_others(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -
         }
         return (LossCause::ServersDown, false);
     }
-    // While a server hangs, its queue of new connections fills up. Then it seems out of reach.
+    // 4. Servers are unreachable. Exclude a hung server, which only seems unreachable once its
+    // accept queue is full.
     let is_queue_full = lost.is_server_silent && has(Obstacle::Slow(Stage::Handshake));
-    // Without a route, attempts fail at once.
+    // Without a route, attempts fail at once, so `unreachable` may be zero.
     if has(Obstacle::Unreachable) && (unreachable > slow || slow.is_zero()) && !is_queue_full {
-        let is_alone = all_prove(Obstacle::Unreachable) && has_tried_all && lost.servers > 1 && !lost.is_server_silent;
-        // Servers may be slow for a moment when the network works again.
+        let are_all_unreachable = all_prove(Obstacle::Unreachable) && has_tried_all && lost.servers > 1 && !lost.is_server_silent;
+        // Tolerate slow attempts for up to a quarter of the unreachable time: servers may be slow
+        // for a moment when the network works again.
         let is_cut_off = lost.delivery.is_some_and(|delivery| delivery.is_cut_off()) && unreachable >= slow * 4;
         let out_of_reach =
             attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Unreachable && attempts.is_proven);
         let cut_off = count_servers(out_of_reach.map(|attempts| attempts.server).chain([&lost.server]));
-        return (LossCause::NetworkLost, is_alone || (is_cut_off && cut_off >= lost.servers.max(2)));
+        return (LossCause::NetworkLost, are_all_unreachable || (is_cut_off && cut_off >= lost.servers.max(2)));
     }
+    // 5. A step of connecting is too slow.
     let slowest = attempts.iter().filter(|attempts| matches!(attempts.obstacle, Obstacle::Slow(_)));
     match slowest.max_by_key(|attempts| attempts.spent) {
         Some(Attempts { server, obstacle: Obstacle::Slow(stage), spent, .. }) => {
@@ -229,7 +244,7 @@ fn fits_no_leader(facts: &[Fact], attempts: &[Attempts<'_>], lost: &Lost) -> boo
         Some((server, ServerStatus::Serving | ServerStatus::Behind, at)) => !attempts.iter().any(|attempts| {
             attempts.obstacle == Obstacle::Closed && attempts.server.same_place(server) && attempts.at > at
         }),
-        // Wrong settings would not have let the session begin.
+        // No `srvr` answer. If a connection has worked before, wrong settings are ruled out.
         None => lost.servers > 1 && facts.iter().any(|fact| matches!(fact.what, FactKind::Lost { .. })),
     }
 }
@@ -292,9 +307,9 @@ pub(super) fn error_behind(facts: &[Fact], lost: &Lost, cause: &LossCause) -> Op
     };
     let latest = Attempts::since(facts, lost).filter(|attempts| fits(attempts.obstacle, attempts.server));
     let latest = latest.max_by_key(|attempts| attempts.at).map(|attempts| attempts.reason);
-    let is_own = matches!(cause, LossCause::ServerClosed { .. })
+    let is_disconnect_evidence = matches!(cause, LossCause::ServerClosed { .. })
         || fits(obstacle::of_connection(&lost.server, &lost.reason).0, &lost.server);
-    match latest.or(is_own.then_some(&lost.reason))? {
+    match latest.or(is_disconnect_evidence.then_some(&lost.reason))? {
         DisconnectReason::Hangup | DisconnectReason::Silence => None,
         DisconnectReason::Transport(text) if &**text == "connection closed" => None,
         reason => Some(reason.to_string().into()),
@@ -325,8 +340,8 @@ mod tests {
         Instant::ORIGIN + SECOND * seconds
     }
 
-    /// A connection to the first of three servers, which was heard 10 s after the start, and is
-    /// replaced by now.
+    /// A lost connection to "a", the first of three servers, last heard at 10 s. The client has
+    /// reconnected since. All times in these tests are seconds.
     fn lost(reason: DisconnectReason, lost_at: u32) -> Lost {
         Lost {
             link: LinkId(1),
@@ -444,6 +459,7 @@ mod tests {
         let lost = lost(DisconnectReason::Hangup, 11);
         let cause = |until| judge(&[no_leader(), closed_at_once(until, 9)], &lost, None, at(until)).0.name();
 
+        // The outage begins at 11 s, and three quarters of the timeout are 4.5 s.
         assert_eq!([cause(15), cause(16)], ["no-quorum", "election-too-long"]);
     }
 
@@ -486,6 +502,7 @@ mod tests {
             judge(&facts, &lost, None, at(30))
         };
 
+        // Certain only while the slow time is at most a quarter of the 8 s without any answer.
         assert_eq!([judge(2, 2), judge(3, 2)], [(LossCause::NetworkLost, true), (LossCause::NetworkLost, false)]);
         assert_eq!(judge(2, 3), (LossCause::NetworkLost, false), "the third server was not tried");
     }
@@ -502,6 +519,7 @@ mod tests {
             judge(&[closed_at_once(12, 2), Fact { at: at(12), what }], &lost, None, at(12)).0.name()
         };
 
+        // The error needs a lead of more than one over the two closed connections.
         assert_eq!([cause(3), cause(4)], ["handshakes-closed", "lookup-failed"]);
     }
 

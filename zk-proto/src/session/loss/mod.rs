@@ -53,7 +53,7 @@ enum FactKind {
 pub(super) enum ServerStatus {
     NoLeader,
     Serving,
-    /// It serves clients, and is behind what the session has seen.
+    /// The server serves clients, but its last zxid is older than that of the session.
     Behind,
     /// This connection was closed without an answer too. A server without a leader does answer.
     Closed,
@@ -75,8 +75,8 @@ pub(super) struct Lost {
     pub(super) servers: usize,
     /// Whether the server's system had acknowledged what was sent, if this is known.
     pub(super) delivery: Option<Delivery>,
-    /// Whether a server's system acknowledged everything and the server answered nothing, before an
-    /// attempt to connect got no answer at all.
+    /// Whether a server's host has acknowledged all bytes (TCP) while the server answered nothing.
+    /// Not set once an attempt to connect has found a host unreachable.
     pub(super) is_server_silent: bool,
     /// Whether the client has reconnected or the session has ended.
     pub(super) is_outage_over: bool,

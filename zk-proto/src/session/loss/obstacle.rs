@@ -1,8 +1,11 @@
 //! Classifies why one connection, or one attempt to connect, has failed.
 //!
-//! Loops pass in the errors of their transports as text. The phrases here are those of the standard
+//! Event loops pass in their transport errors as text. The phrases here are those of the standard
 //! library and of the systems' C libraries. Windows translates its messages, so its error numbers
 //! are listed here too. An unknown error is reported as it is, and blames no party.
+//!
+//! The functions return `(obstacle, is_proven)`. `is_proven` is false if the same evidence could
+//! also come from another obstacle.
 
 use core::{net::IpAddr, time::Duration};
 
@@ -55,7 +58,7 @@ pub(super) enum Obstacle {
     Unreachable,
     /// The connection was refused.
     Refused,
-    /// This step took too long, though the server could be reached, or its name was not known yet.
+    /// This step timed out: the name lookup, or a step after the TCP connect.
     Slow(Stage),
     /// The error itself says what failed.
     Error(Failed),
@@ -66,6 +69,7 @@ pub(super) enum Obstacle {
 /// What has failed, according to an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failed {
+    /// The client's own machine: see `LOCAL`.
     Machine,
     Lookup,
     Tls,
@@ -97,11 +101,12 @@ pub(super) fn of_attempt(
     match reason {
         DisconnectReason::Silence => match stage {
             Some(Stage::Connect { .. }) => (Obstacle::Unreachable, true),
-            // The loop reports no steps, so it may still wait for a name server.
+            // This event loop reports no steps. Unless the host is an IP address, the name lookup
+            // may have hung instead.
             None => (Obstacle::Unreachable, server.host.parse::<IpAddr>().is_ok()),
             Some(stage) => (Obstacle::Slow(stage), true),
         },
-        // The loop has not passed in the error.
+        // There is no error text, so guess from the step and the time: a refusal comes quickly.
         DisconnectReason::Hangup => match stage {
             Some(Stage::Lookup) => (Obstacle::Error(Failed::Lookup), false),
             None | Some(Stage::Connect { .. }) if took < Duration::from_secs(1) => (Obstacle::Refused, false),
@@ -131,6 +136,8 @@ pub(super) fn of_connection(server: &Server, reason: &DisconnectReason) -> (Obst
     of_attempt(server, Some(Stage::Handshake), reason, Duration::ZERO)
 }
 
+/// Classifies an error text. This library prefixes the errors of TLS with `TLS: `, and those of a
+/// custom connector with `connector: `.
 fn of_error(text: &str, stage: Option<Stage>) -> (Obstacle, bool) {
     let text = text.to_ascii_lowercase();
     let has = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
@@ -141,12 +148,14 @@ fn of_error(text: &str, stage: Option<Stage>) -> (Obstacle, bool) {
         let failed = if has(&["answer is http"]) { Failed::Protocol } else { Failed::Tls };
         return (Obstacle::Error(failed), true);
     }
-    // Of a name's addresses, those of IPv6 may be unusable here while the others refuse.
+    // The text can have one error per address. A refusal outweighs a local error, which may only
+    // mean that this machine cannot use the name's IPv6 addresses.
     if has(LOCAL) && !has(REFUSED) {
         return (Obstacle::Error(Failed::Machine), !text.starts_with("connector: "));
     }
     if has(NO_NAME) {
-        // At a later step, the addresses that were found earlier have failed too.
+        // Past the lookup step, the addresses of an earlier lookup have failed as well, so the
+        // lookup is not the only obstacle.
         return (Obstacle::Error(Failed::Lookup), matches!(stage, None | Some(Stage::Lookup)));
     }
     // The error may be about a proxy, and say nothing of the server.
@@ -165,6 +174,7 @@ fn of_error(text: &str, stage: Option<Stage>) -> (Obstacle, bool) {
     (Obstacle::Error(Failed::Other), true)
 }
 
+/// Returns the obstacle for a connection that the peer has closed in this step.
 fn closed_at(stage: Option<Stage>) -> Obstacle {
     match stage {
         Some(Stage::Tls) => Obstacle::Error(Failed::Tls),

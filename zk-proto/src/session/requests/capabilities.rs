@@ -1,8 +1,8 @@
 //! The operations that a server does not support, and how to do without them.
 //!
 //! ZooKeeper answers an operation that it does not know with
-//! [`Unimplemented`](crate::code::ErrorCode::Unimplemented), before everything that it is working
-//! on, and closes the connection. So the session asks an old server only once. Afterwards it does
+//! [`Unimplemented`](crate::code::ErrorCode::Unimplemented), ahead of all pending replies,
+//! and closes the connection. So the session asks an old server only once. Afterwards it does
 //! not send that operation, nor any that came with the same release or a later one, but refuses
 //! them itself with the same error. A create that asks for a `Stat` is sent without asking for it.
 //!
@@ -67,16 +67,19 @@ const FLAGS: [(usize, &[OpCode]); 5] = [
 
 /// A set of operations that a server does not support: bits in the order of [`OPTIONAL_OPS`], and
 /// [`RECURSIVE`](UnsupportedOps::RECURSIVE).
+///
+/// Despite its name, the type also serves for other sets of optional operations, such as those that
+/// a request needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::session) struct UnsupportedOps(u16);
 
 impl UnsupportedOps {
     pub(in crate::session) const NOTHING: Self = Self(0);
     pub(super) const CREATE2: Self = Self(1);
-    /// `setWatches2` and `addWatch`.
+    /// `setWatches2` and `addWatch`, which have the indices 9 and 10 in `OPTIONAL_OPS`.
     pub(super) const PERSISTENT_WATCHES: Self = Self(0b11 << 9);
-    /// Recursive watches. ClickHouse Keeper reports their events at the watch's own path, whichever
-    /// descendant changed.
+    /// Recursive watches. They count as unsupported on ClickHouse Keeper, which reports their
+    /// events at the watch's own path, whichever descendant changed.
     const RECURSIVE: Self = Self(1 << OPTIONAL_OPS.len());
     /// All operations that not every server supports.
     pub(super) const OPTIONAL_OPS: Self = Self((1 << OPTIONAL_OPS.len()) - 1);
@@ -91,7 +94,7 @@ impl UnsupportedOps {
     /// Returns what a ZooKeeper server that does not know `op` cannot do: `op`, and all operations
     /// of the same or later releases.
     pub(in crate::session) fn with(op: OpCode) -> Self {
-        let release = OPTIONAL_OPS.iter().find(|(later, _)| *later == op).map(|(_, release)| *release);
+        let release = OPTIONAL_OPS.iter().find(|(optional_op, _)| *optional_op == op).map(|(_, release)| *release);
         let is_missing = |since: (u8, u8)| release.is_some_and(|release| since >= release);
         (0..)
             .zip(OPTIONAL_OPS)
@@ -159,6 +162,8 @@ impl UnsupportedOps {
         }
     }
 
+    /// Replaces each create2 in a multi with a create. Returns `None` if the multi has another
+    /// unsupported operation.
     fn adapt_multi(self, frame: BytesMut) -> Option<Bytes> {
         let frame = frame.freeze();
         let Ok(mut request) = Decoder::new(frame.slice(HEAD_BYTES.min(frame.len())..)).get::<MultiRequest>() else {
@@ -178,9 +183,10 @@ impl UnsupportedOps {
 }
 
 fn bit(op: OpCode) -> u16 {
-    OPTIONAL_OPS.iter().position(|(later, _)| *later == op).map_or(0, |index| 1 << index)
+    OPTIONAL_OPS.iter().position(|(optional_op, _)| *optional_op == op).map_or(0, |index| 1 << index)
 }
 
+/// Returns whether an `addWatch` frame asks for a recursive watch. The mode is its last field.
 fn is_recursive(add_watch: &[u8]) -> bool {
     add_watch.last_chunk().copied().map(i32::from_be_bytes) == Some(AddWatchMode::PersistentRecursive.code())
 }
@@ -193,6 +199,7 @@ fn flatten(frame: Vec<Bytes>) -> BytesMut {
 
 /// Turns a create2 into a create: their records are the same.
 fn into_create(mut frame: BytesMut) -> Bytes {
+    // The operation follows the length field (4) and the xid (4).
     frame[8..HEAD_BYTES].copy_from_slice(&OpCode::Create.code().to_be_bytes());
     frame.freeze()
 }
@@ -223,10 +230,12 @@ pub(in crate::session) struct StatFields {
 }
 
 impl StatFields {
+    /// Reads the fields from a create frame, which has the header, path, data, ACL and mode. Path
+    /// and data each begin with a 4-byte length.
     fn of(frame: &[u8]) -> Option<Self> {
-        let path = usize::try_from(int(frame, HEAD_BYTES)?).ok()?;
-        let data_length = int(frame, HEAD_BYTES + 4 + path)?.max(0);
-        let mode = CreateMode::from(int(frame, frame.len().checked_sub(4)?)?);
+        let path_len = usize::try_from(int_at(frame, HEAD_BYTES)?).ok()?;
+        let data_length = int_at(frame, HEAD_BYTES + 4 + path_len)?.max(0);
+        let mode = CreateMode::from(int_at(frame, frame.len().checked_sub(4)?)?);
         Some(Self { data_length, ephemeral: mode.is_ephemeral() })
     }
 
@@ -241,14 +250,14 @@ impl StatFields {
             ephemeral_owner: if self.ephemeral { session } else { SessionId(0) },
             ..Stat::default()
         };
-        let mut body = BytesMut::with_capacity(path.len() + 68);
+        let mut body = BytesMut::with_capacity(path.len() + Stat::MIN_BYTES);
         body.put_slice(path);
         stat.encode(&mut Encoder::new(&mut body));
         body.freeze()
     }
 }
 
-fn int(frame: &[u8], at: usize) -> Option<i32> {
+fn int_at(frame: &[u8], at: usize) -> Option<i32> {
     frame.get(at..)?.first_chunk().copied().map(i32::from_be_bytes)
 }
 
@@ -314,6 +323,7 @@ mod tests {
 
     #[test]
     fn a_supported_operation_implies_all_earlier_ones() {
+        // `all` counts the entries of `OPTIONAL_OPS` from the same release or an earlier one.
         for (supported, all) in
             [(OpCode::Create2, 4), (OpCode::CreateTtl, 6), (OpCode::AddWatch, 11), (OpCode::WhoAmI, 12)]
         {
@@ -327,6 +337,7 @@ mod tests {
 
     #[test]
     fn a_missing_operation_implies_that_later_ones_are_missing() {
+        // `all` counts the entries of `OPTIONAL_OPS` from the same release or a later one.
         for (missing, all) in
             [(OpCode::Create2, 12), (OpCode::CreateTtl, 7), (OpCode::AddWatch, 6), (OpCode::WhoAmI, 1)]
         {
@@ -347,6 +358,7 @@ mod tests {
     #[test]
     fn the_first_flag_is_the_highest_bit_of_the_first_byte() {
         assert_eq!(UnsupportedOps::of_keeper(&[]), UnsupportedOps::EVERYTHING);
+        // Every flag is set except those in `FLAGS`.
         assert_eq!(UnsupportedOps::of_keeper(&[0b1011_1110, 0b0111_0011]), UnsupportedOps::EVERYTHING);
 
         let multi_read = UnsupportedOps::of_keeper(&[0b0100_0000]);
@@ -355,33 +367,33 @@ mod tests {
         assert!(!watches.contains(OpCode::AddWatch) && !watches.contains(OpCode::RemoveWatches));
         let stats = UnsupportedOps::of_keeper(&[0, 0x80]);
         assert!(!stats.contains(OpCode::Create2) && stats.contains(OpCode::CreateTtl));
-        let of_26_6 = UnsupportedOps::of_keeper(&[0, 0b0000_1100]);
-        assert!(!of_26_6.contains(OpCode::CreateTtl) && !of_26_6.contains(OpCode::CreateContainer));
+        let ttl_and_container = UnsupportedOps::of_keeper(&[0, 0b0000_1100]);
+        assert!(!ttl_and_container.contains(OpCode::CreateTtl) && !ttl_and_container.contains(OpCode::CreateContainer));
     }
 
     #[test]
     fn a_servers_capabilities_are_forgotten_after_a_while() {
         let old = Server::new("old", 1);
         let other = Server::new("other", 1);
-        let mut memory = CapabilityCache::default();
+        let mut cache = CapabilityCache::default();
         let at = Instant::ORIGIN + Duration::from_secs(5);
-        memory.note(&old, OLD, at);
+        cache.note(&old, OLD, at);
 
-        assert_eq!(memory.recall(&old, at + (CACHE_LIFETIME - Duration::from_nanos(1))), OLD);
-        assert_eq!(memory.recall(&old, at + CACHE_LIFETIME), Capabilities::NOTHING);
-        assert_eq!(memory.recall(&other, at), Capabilities::NOTHING);
-        memory.forget(&old);
-        assert_eq!(memory.recall(&old, at), Capabilities::NOTHING);
+        assert_eq!(cache.recall(&old, at + (CACHE_LIFETIME - Duration::from_nanos(1))), OLD);
+        assert_eq!(cache.recall(&old, at + CACHE_LIFETIME), Capabilities::NOTHING);
+        assert_eq!(cache.recall(&other, at), Capabilities::NOTHING);
+        cache.forget(&old);
+        assert_eq!(cache.recall(&old, at), Capabilities::NOTHING);
     }
 
     #[test]
     fn the_number_of_remembered_servers_is_bounded() {
-        let mut memory = CapabilityCache::default();
+        let mut cache = CapabilityCache::default();
         for port in 1..=100 {
-            memory.note(&Server::new("zk", port), OLD, Instant::ORIGIN);
+            cache.note(&Server::new("zk", port), OLD, Instant::ORIGIN);
         }
-        assert_eq!(memory.0.len(), MAX_CACHED_SERVERS);
-        assert_eq!(memory.recall(&Server::new("zk", 100), Instant::ORIGIN), OLD);
+        assert_eq!(cache.0.len(), MAX_CACHED_SERVERS);
+        assert_eq!(cache.recall(&Server::new("zk", 100), Instant::ORIGIN), OLD);
     }
 
     #[test]

@@ -9,6 +9,9 @@ use core::{cmp::Reverse, time::Duration};
 use super::entry::RequestId;
 use crate::Instant;
 
+/// Up to this many limits of finished requests never trigger a compaction.
+const MAX_IGNORED_STALE: usize = 64;
+
 /// The time limits. `None` until there is one.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Deadlines(Option<Box<Queues>>);
@@ -20,15 +23,16 @@ struct Queues {
     running: BinaryHeap<Reverse<(Instant, Limit)>>,
     /// When a request with a limit was last answered.
     last_reply: Option<Instant>,
-    /// The least number of entries of finished requests in `running`. These entries are removed
-    /// when they reach the top.
+    /// A lower bound for the number of limits whose request has finished. A heap cannot remove them
+    /// directly, so they stay until they reach the top, or until `finished` compacts it.
     stale: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Limit {
     request: RequestId,
-    /// How long the request may still take after the reply to an earlier one.
+    /// The limit does not expire until this long after `last_reply`. Zero, unless
+    /// `exclude_queue_time` was called.
     after_reply: Duration,
 }
 
@@ -37,7 +41,8 @@ impl Deadlines {
         self.0.get_or_insert_default().fresh.push((Limit { request, after_reply: Duration::ZERO }, timeout));
     }
 
-    /// Lets the limit that was just added begin again with each reply to a request with a limit.
+    /// Makes the limit that was just added restart whenever another request with a limit is
+    /// answered. So `request` does not time out merely because it waits in a long queue.
     #[cfg(feature = "client")]
     pub(super) fn exclude_queue_time(&mut self, request: RequestId) {
         let last = self.0.as_mut().and_then(|queues| queues.fresh.last_mut());
@@ -95,7 +100,7 @@ impl Deadlines {
             *stale = stale.saturating_sub(1);
         }
         // Compact only when most entries are stale, to keep the amortized cost constant.
-        if *stale > 64 && *stale > (running.len() + fresh.len()) / 2 {
+        if *stale > MAX_IGNORED_STALE && *stale > (running.len() + fresh.len()) / 2 {
             running.retain(|Reverse((_, limit))| !is_over(limit.request));
             fresh.retain(|(limit, _)| !is_over(limit.request));
             *stale = 0;
@@ -118,19 +123,21 @@ mod tests {
     #[test]
     fn limits_of_finished_requests_do_not_pile_up_behind_an_unfinished_one() {
         let mut deadlines = Deadlines::default();
-        let asked = Cell::new(0);
+        let checks = Cell::new(0);
         deadlines.add(RequestId(0), SECOND);
         for request in 1..=10_000 {
             deadlines.add(RequestId(request), 2 * SECOND);
             deadlines.begin(Instant::ORIGIN);
             deadlines.finished(|other| {
-                asked.set(asked.get() + 1);
+                checks.set(checks.get() + 1);
                 other != RequestId(0)
             });
             let kept = deadlines.0.as_ref().unwrap().running.len();
+            // About twice `MAX_IGNORED_STALE`.
             assert!(kept <= 130, "{kept} are kept");
         }
-        assert!(asked.get() <= 40_000, "{} checks for 10,000 requests", asked.get());
+        // The amortized cost is constant: at most four checks per request.
+        assert!(checks.get() <= 40_000, "{} checks for 10,000 requests", checks.get());
         assert_eq!(deadlines.next(), Some(Instant::ORIGIN + SECOND));
     }
 
@@ -146,6 +153,7 @@ mod tests {
         }
 
         let kept = deadlines.0.unwrap().running.len();
+        // The 500 unfinished limits, and at most as many stale ones.
         assert!((500..=1_000).contains(&kept), "{kept} are kept");
     }
 }

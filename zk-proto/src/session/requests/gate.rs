@@ -3,16 +3,19 @@
 //!
 //! ZooKeeper answers an operation that it does not support with
 //! [`Unimplemented`](crate::code::ErrorCode::Unimplemented) and closes the connection. All requests
-//! in flight then lose their replies: 3.4.14 applies the requests before that operation and the one
-//! right after it. So the first request with an operation that the server may not support is a
-//! *trial*. No write is in flight together with a trial: each waits for the reply to the other.
-//! Only writes with one and the same such operation are in flight together, because a server that
-//! refuses the first has applied none of them. Reads wait for neither, because their frames are
-//! kept and sent again on the next connection.
+//! in flight then lose their replies, although 3.4.14 applies those before that operation and the
+//! one right after it. The outcome of a write among them would be unknown.
 //!
-//! Any other reply shows that the server supports the operation and everything older. This is
-//! remembered with the server, so that a client waits at most once for each release that brought
-//! something it uses, and not at all when it sends no write beside its first trial.
+//! A request with an operation that the server may not support is a *trial*. The rules are:
+//!
+//! * A write waits until the trials in flight are answered, and a trial waits for the writes.
+//! * Writes that are trials of the same operation may be in flight together. A server that refuses
+//!   the first has applied none of them.
+//! * Ordinary reads need not wait, because the session can resend them on the next connection.
+//!
+//! Any other reply to a trial *proves* that the server supports the operation and all older ones.
+//! The session remembers this per server, so it waits at most once for each ZooKeeper release whose
+//! operations it uses.
 
 use alloc::collections::VecDeque;
 
@@ -32,14 +35,15 @@ pub(in crate::session) struct Gate {
     /// The latest request that was sent and must not be sent twice. It may have been answered
     /// since.
     write: Option<Sent>,
-    /// The request with the reply that the next request has to wait for.
+    /// The gate is closed until this request is answered.
     awaited: Option<RequestId>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Sent {
     id: RequestId,
-    /// See [`Entry::later`].
+    /// The newest operation that the server must support for this request. Empty if every server
+    /// supports the request.
     later: UnsupportedOps,
 }
 
@@ -96,7 +100,8 @@ impl Gate {
         }
         let is_trial = self.is_trial(entry);
         let sent = Sent::from(entry);
-        // A server that cannot decode a multi answers with an error and keeps the connection.
+        // A multi is exempt from the rules for trials: a server that cannot decode it answers with
+        // an error and keeps the connection.
         if is_trial && entry.op != OpCode::Multi {
             return self.admit_trial(sent, !is_repeatable(entry));
         }
@@ -109,7 +114,8 @@ impl Gate {
         }
         self.write = Some(sent);
         if is_trial {
-            // It may have to be sent again in another form, before everything behind it.
+            // If the server cannot decode this multi, the session rewrites and resends it. Close
+            // the gate, so that no later request overtakes it.
             self.awaited = Some(entry.id);
         }
         true
@@ -118,7 +124,8 @@ impl Gate {
     /// As [`admit`](Self::admit), for a request that is in flight together with no other.
     pub(super) fn admit_alone<T>(&mut self, entry: &Entry<T>, is_idle: bool) -> bool {
         let is_admitted = is_idle && self.admit(entry);
-        // Until it is sent, this stands for all older requests.
+        // Close the gate in either case. If `entry` was admitted, its reply opens the gate. If not,
+        // the gate opens when no older request is in flight: see `is_in_flight`.
         self.awaited = Some(entry.id);
         is_admitted
     }
@@ -141,10 +148,12 @@ impl Gate {
         is_admitted
     }
 
+    /// As `admit`, for a trial. It waits for a write in flight that needs another operation. If it
+    /// is a write itself, it also waits for a trial of another operation.
     fn admit_trial(&mut self, sent: Sent, is_write: bool) -> bool {
-        let is_other = |other: &Sent| other.later != sent.later;
-        let trial = self.trial.filter(|trial| is_write && is_other(trial));
-        self.awaited = self.write.filter(is_other).or(trial).map(|other| other.id);
+        let needs_other_op = |other: &Sent| other.later != sent.later;
+        let trial = self.trial.filter(|trial| is_write && needs_other_op(trial));
+        self.awaited = self.write.filter(needs_other_op).or(trial).map(|other| other.id);
         if self.awaited.is_some() {
             return false;
         }
@@ -176,6 +185,7 @@ impl Gate {
     }
 }
 
+/// Returns whether `sent` or an older request is in flight, given the `oldest` request in flight.
 fn is_in_flight(sent: Option<RequestId>, oldest: Option<RequestId>) -> bool {
     matches!((sent, oldest), (Some(sent), Some(oldest)) if oldest <= sent)
 }

@@ -1,4 +1,5 @@
-//! Replies that are larger than the limit, and the minimum transfer rate of large frames.
+//! Replies that are larger than `Limits::receive_frame_bytes`, and the minimum transfer rate of
+//! large frames.
 //!
 //! Servers do not limit the size of their replies, so a reply above the limit is not a violation of
 //! the protocol. The session throws it away as it arrives, fails its request, and keeps the link.
@@ -11,14 +12,16 @@ use bytes::{Buf, BytesMut};
 
 use crate::{record::ReplyHeader, session::stats::SessionStats, wire::Jute};
 
-/// How many bytes of a frame must arrive within the time for which a server may be silent.
-/// Otherwise, a server that sends a byte now and then could keep a useless link for ever.
+/// The minimum size of a part. If every byte counted as progress, a server that sends one now and
+/// then could keep a useless connection from ever timing out.
 const PROGRESS_BYTES: usize = 16 << 10;
 
-/// The longest time that a frame of any length may take, as a multiple of that time.
+/// Very large frames have larger parts, so that there are about this many. Each part restarts the
+/// timeout for a silent server, so this bounds the time that one frame may take.
 const MAX_PARTS: usize = 256;
 
-/// A longer frame is not a reply. Text and TLS records, read as a length, give larger values.
+/// A length field above this means that the peer does not speak ZooKeeper. The first four bytes of
+/// text or of a TLS record give such values.
 pub(in crate::session) const LONGEST_BYTES: usize = 1 << 28;
 
 /// The size of a frame's length field and a reply's header.

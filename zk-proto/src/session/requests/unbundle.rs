@@ -1,8 +1,11 @@
-//! The reply to a bundle: each read gets its part.
+//! Splits the reply to a *bundle*, a `multiRead` into which the session has combined several reads.
 //!
-//! If the reply is of no use, the reads are sent again one by one, but only while nothing is in
-//! flight behind them: they must not see the effect of a later request. Otherwise they fail.
-//! Nothing follows the first bundle for a server, which is the one that may be refused.
+//! If the reply is an unexpected error or malformed, the session resends the reads one by one. It
+//! does so only if no later request is in flight, because the reads must not see the effect of one.
+//! Otherwise they fail.
+//!
+//! The first bundle for a server is a *trial*, because the server may not support `multiRead`. The
+//! `gate` holds back later requests until the reply, so these reads can always be resent.
 
 use alloc::vec::Vec;
 
@@ -35,10 +38,11 @@ impl<T, W: Clone> Session<T, W> {
         reply: Bytes,
     ) -> Result<(), Violation> {
         let Phase::Ready(ready) = &mut self.phase else { return Ok(()) };
-        let others = usize::from(first.bundled) - 1;
+        let later_reads = usize::from(first.bundled) - 1;
         let is_trial = ready.gate.is_trial(&first);
-        let is_last = ready.in_flight.len() == others;
+        let is_last_in_flight = ready.in_flight.len() == later_reads;
         match header.err {
+            // This is how a server refuses an unknown operation, before it closes the connection.
             ErrorCode::Unimplemented if header.zxid == Zxid(-1) => {
                 ready.note_unsupported(OpCode::MultiRead);
                 self.queue_again(first, 0);
@@ -57,10 +61,11 @@ impl<T, W: Clone> Session<T, W> {
             | ErrorCode::SessionMoved
             | ErrorCode::SessionClosedRequireSaslAuth => {}
             _ => {
+                // After a failed trial, stop bundling on this connection.
                 ready.bundles_reads &= !is_trial;
                 self.bundling.note_lost_bundle();
-                if is_last {
-                    self.queue_again(first, others);
+                if is_last_in_flight {
+                    self.queue_again(first, later_reads);
                     return Ok(());
                 }
             }
@@ -68,6 +73,7 @@ impl<T, W: Clone> Session<T, W> {
         self.distribute(first, header, zxid_before, reply)
     }
 
+    /// Completes each read of the bundle with its result, or with the error in `header`.
     fn distribute(
         &mut self,
         first: Entry<T>,
@@ -78,16 +84,17 @@ impl<T, W: Clone> Session<T, W> {
         let reads = usize::from(first.bundled);
         let mut results = Vec::with_capacity(reads);
         let mut next = Some(first);
-        for others in (0..reads).rev() {
+        for later_reads in (0..reads).rev() {
             let Some(mut read) = next.take() else { break };
             let result = match header.err {
                 ErrorCode::Ok => result_of(&read, &mut results, &mut reply),
                 err => Some((err, Bytes::new())),
             };
+            // The reply is malformed. Stop bundling, and resend the remaining reads if possible.
             if let (None, Phase::Ready(ready)) = (&result, &mut self.phase) {
                 ready.bundles_reads = false;
-                if ready.in_flight.len() == others {
-                    self.queue_again(read, others);
+                if ready.in_flight.len() == later_reads {
+                    self.queue_again(read, later_reads);
                     return Ok(());
                 }
                 reply.clear();
@@ -101,22 +108,22 @@ impl<T, W: Clone> Session<T, W> {
             }
             self.complete(read, &ReplyHeader { err, ..*header }, zxid_before, body)?;
             // After a protocol error, the link and the requests in flight are gone.
-            if let (Phase::Ready(ready), 1..) = (&mut self.phase, others) {
+            if let (Phase::Ready(ready), 1..) = (&mut self.phase, later_reads) {
                 next = ready.in_flight.pop_front();
             }
         }
         Ok(())
     }
 
-    /// Puts a read and the next `others` requests in flight back into the send queue, to be sent
-    /// one by one.
+    /// Puts a read and the next `later_reads` requests in flight back into the send queue, to be
+    /// sent one by one.
     #[cold]
-    fn queue_again(&mut self, first: Entry<T>, others: usize) {
-        let mut reads = Vec::with_capacity(1 + others);
+    fn queue_again(&mut self, first: Entry<T>, later_reads: usize) {
+        let mut reads = Vec::with_capacity(1 + later_reads);
         reads.push(first);
         if let Phase::Ready(ready) = &mut self.phase {
-            let others = others.min(ready.in_flight.len());
-            reads.extend(ready.in_flight.drain(..others));
+            let later_reads = later_reads.min(ready.in_flight.len());
+            reads.extend(ready.in_flight.drain(..later_reads));
             // The gate may still count the reads as in flight.
             ready.gate.note_oldest(ready.oldest());
         }
@@ -145,9 +152,11 @@ fn result_of<T>(read: &Entry<T>, results: &mut Vec<ReadResult>, reply: &mut Byte
 #[inline(always)]
 fn take_result(reply: &mut Bytes, read: OpCode) -> Option<ReadResult> {
     const HEAD_BYTES: usize = MultiHeader::MIN_BYTES;
+    // A result begins with a `MultiHeader`: the operation (4 bytes), `done` (1) and the error (4).
     let op = OpCode::from(int_at(reply, 0)?);
     let err = ErrorCode::from(int_at(reply, 5)?);
-    if reply[4] != 0 {
+    let is_done = reply[4] != 0;
+    if is_done {
         return None;
     }
     let end = match op {
@@ -160,6 +169,7 @@ fn take_result(reply: &mut Bytes, read: OpCode) -> Option<ReadResult> {
         // ClickHouse Keeper writes a failed read so: its own operation, the error, and no body.
         _ if err != ErrorCode::Ok => HEAD_BYTES,
         OpCode::GetData => buffer_end(reply, HEAD_BYTES)?.checked_add(Stat::MIN_BYTES)?,
+        // `getChildren`: a count, and that many names.
         _ => (0..int_at(reply, HEAD_BYTES)?).try_fold(HEAD_BYTES + 4, |end, _| buffer_end(reply, end))?,
     };
     if end > reply.len() {
@@ -171,7 +181,7 @@ fn take_result(reply: &mut Bytes, read: OpCode) -> Option<ReadResult> {
 
 /// Returns where a buffer or string ends that begins at `start`.
 fn buffer_end(reply: &[u8], start: usize) -> Option<usize> {
-    // Null is −1.
+    // A length of -1 means null, and counts as 0. Anything lower is invalid.
     let len = usize::try_from(int_at(reply, start)?.checked_add(1)?).ok()?.saturating_sub(1);
     start.checked_add(4)?.checked_add(len)
 }

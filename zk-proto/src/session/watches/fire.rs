@@ -1,8 +1,12 @@
 //! Decides which watches get an event.
 //!
 //! One event can reach the watches on its own path, recursive watches on ancestors, and child
-//! watches on the parent. The [parent module](super) explains the server's watch lists and modes,
-//! and how one watch *carries* another.
+//! watches on the parent.
+//!
+//! A server keeps four lists of watches ([`List`]). A path's `on_server` is the bit mask of the
+//! lists that the path is on. Before 3.9, a recursive watch replaces a persistent one on the same
+//! path; `modes_apart` says that the server is known to keep both. A *carried* watch has no entry
+//! of its own on the server, and gets its events through another watch on its path.
 
 use super::{
     Registry, Removal,
@@ -18,11 +22,11 @@ use crate::{
 
 impl<W: Clone> Registry<W> {
     /// Passes an event from the server to every watch that gets it, in the order in which the
-    /// watches were made, and drops the one-shot ones. Returns the watches to remove from the
-    /// server because only dropped ones used them.
+    /// watches were made, and drops the one-shot ones. Returns the server-side watches that are now
+    /// unused and have to be removed: at most one on the event's path, and one on its parent.
     ///
-    /// `may_be_replayed` says that the event may answer a request that sets a watch again. Such an
-    /// event uses up no watch on the server.
+    /// `may_be_replayed` says that a `setWatches` may have triggered the event, for a past change.
+    /// The server sends such an event without consuming a one-shot watch.
     pub(in crate::session) fn fire(
         &mut self,
         kind: WatchedEventKind,
@@ -31,9 +35,11 @@ impl<W: Clone> Registry<W> {
         may_be_replayed: bool,
         mut notify: impl FnMut(W, WatchedEvent),
     ) -> [Option<Removal>; 2] {
-        // Servers before 3.9 send no transaction id.
+        // Only servers from 3.9 on send a zxid, and those also keep several modes per path.
         self.modes_apart |= zxid.is_some();
         self.events_have_zxid |= zxid.is_some();
+        // If `notify_parent` derived a `NodeChildrenChanged` from the previous event, this is its
+        // path. Persistent watches must not get the server's own event for that change as well.
         let list_notified = self.list_notified.take();
         let removal = self.paths.find(server_path).and_then(|path| {
             if !may_be_replayed {
@@ -54,7 +60,7 @@ impl<W: Clone> Registry<W> {
             WatchedEventKind::NodeCreated | WatchedEventKind::NodeDeleted => path::parent(server_path),
             _ => None,
         };
-        [removal, parent.and_then(|parent| self.fire_list(parent, zxid, notify))]
+        [removal, parent.and_then(|parent| self.notify_parent(parent, zxid, notify))]
     }
 
     /// Passes an event to the recursive watches on the path and on its ancestors.
@@ -77,11 +83,13 @@ impl<W: Clone> Registry<W> {
         }
     }
 
-    /// Handles a created or deleted child of a path. The server has sent an event for a recursive
-    /// watch on the path. For the other watches, this means that the list of children has changed.
-    /// The server notifies one-shot watches itself, but may have missed them for a moment while the
-    /// recursive watch was being set.
-    fn fire_list(
+    /// Derives a `NodeChildrenChanged` for `server_path` from the creation or deletion of a child.
+    /// Does nothing unless `server_path` has a recursive watch.
+    ///
+    /// Carried persistent watches depend on this event. One-shot child watches get it too: the
+    /// server normally notifies them itself, but may have lost them briefly while it set the
+    /// recursive watch.
+    fn notify_parent(
         &mut self,
         server_path: &str,
         zxid: Option<Zxid>,
@@ -96,14 +104,14 @@ impl<W: Clone> Registry<W> {
         // The same transaction uses up the one-shot watch on the server.
         record.on_server &= !List::Child.bit();
         // A server that keeps both modes notifies the persistent watch itself.
-        let notifies_persistent = self.modes_apart && on_server & List::Persistent.bit() != 0;
+        let server_notifies_persistent = self.modes_apart && on_server & List::Persistent.bit() != 0;
         let kind = WatchedEventKind::NodeChildrenChanged;
         let receives = |watch: &Watch<W>| match watch.kind {
             WatchKind::Child => true,
-            WatchKind::Persistent => watch.carried && !notifies_persistent,
+            WatchKind::Persistent => watch.carried && !server_notifies_persistent,
             WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => false,
         };
-        if !notifies_persistent {
+        if !server_notifies_persistent {
             self.note_list_notified(path);
         }
         self.notify_path(kind, (path, &Text::from(server_path)), zxid, receives, &mut notify)
@@ -112,7 +120,7 @@ impl<W: Clone> Registry<W> {
     /// Passes an event to the set watches of a path that `receives` selects, and drops the one-shot
     /// ones. Returns the watch to remove from the server.
     ///
-    /// Looks the path up only once: a server may send a hundred thousand events at once.
+    /// Takes the `PathKey` to save a second lookup: a server may send 100,000 events at once.
     fn notify_path(
         &mut self,
         kind: WatchedEventKind,

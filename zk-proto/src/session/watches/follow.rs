@@ -2,14 +2,18 @@
 //! recursive one. The session then *follows* the node's child list.
 //!
 //! Before 3.9, a server keeps one mode for each path, and a recursive watch replaces a persistent
-//! one (ZOOKEEPER-4466). It reports the node itself and its children, but a child only to sessions
-//! that may read that child. A persistent watch gets every change of the list if the session may
-//! read the parent. So the session sets a one-shot watch on the list, and sets it again whenever it
-//! has fired.
+//! one (ZOOKEEPER-4466). That can lose events. The recursive watch reports a created or deleted
+//! child only if the session may read that *child*. The persistent watch would have reported it if
+//! the session may read the *parent*.
 //!
-//! While that watch is not set, the server does not report hidden children. An `exists` closes the
-//! gap: `cversion` counts the changes of the list, and is compared with the number of changes that
-//! were reported. `pzxid` is the transaction from which to watch the list again.
+//! So the session keeps a one-shot child watch on the parent. Each time that watch fires, it:
+//!
+//! * sends an `exists` for the parent;
+//! * compares the `cversion` in the reply, which counts the changes of the child list, with the
+//!   number of changes that it has reported, and emits an event if one was missed;
+//! * sets the child watch again, starting from the `pzxid` in the reply.
+//!
+//! None of this is needed if the server is known to keep several modes per path (`modes_apart`).
 
 use alloc::sync::Arc;
 
@@ -28,20 +32,23 @@ use crate::{
     wire::Text,
 };
 
-/// The id of a followed list.
+/// The id of a followed list. A `PathKey` can be reused, so `generation` identifies late replies
+/// for a list that is no longer followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) struct ListId {
     path: PathKey,
     generation: u32,
 }
 
+/// The state of one followed child list.
 #[derive(Debug)]
 pub(super) struct Followed {
     generation: u32,
     known: Coverage,
     /// The number of changes that the watches got events for since `known`.
     reported: i32,
-    step: Step,
+    /// How far the session is with setting the one-shot child watch again.
+    step: ChildWatch,
 }
 
 /// The point up to which the watches got events for all changes.
@@ -52,11 +59,12 @@ enum Coverage {
     Version(i32),
 }
 
+/// The state of the one-shot child watch.
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum ChildWatch {
     /// An `exists` is to be sent, or was not answered yet.
     Reading,
-    /// The one-shot watch is being set. An event may be older than it.
+    /// The one-shot watch is being set. An event that arrives now may be for an earlier change.
     Setting,
     /// The one-shot watch is set: it will report the next change.
     Set,
@@ -83,12 +91,12 @@ impl<W: Clone> Registry<W> {
         }
         self.last_list_generation = self.last_list_generation.wrapping_add(1);
         let known = Coverage::Transaction(known);
-        let followed = Followed { generation: self.last_list_generation, known, reported: 0, step: Step::Set };
+        let followed = Followed { generation: self.last_list_generation, known, reported: 0, step: ChildWatch::Set };
         self.followed.insert(path, followed);
-        self.read_list(path);
+        self.schedule_exists(path);
     }
 
-    /// Returns a followed list, if its parent has to be read by `exists`.
+    /// Removes and returns the next list that needs an `exists`, with the path of its node.
     pub(in crate::session) fn next_list_to_read(&mut self) -> Option<(ListId, Arc<str>)> {
         while let Some(id) = self.lists_to_read.pop() {
             if self.followed.get(&id.path).is_some_and(|followed| followed.generation == id.generation) {
@@ -119,7 +127,7 @@ impl<W: Clone> Registry<W> {
             }
             Err(ErrorCode::NoNode) => {
                 followed.restart();
-                followed.step = Step::Missing;
+                followed.step = ChildWatch::Missing;
                 return None;
             }
             // The server is too busy: ask again.
@@ -135,7 +143,7 @@ impl<W: Clone> Registry<W> {
             }
         };
         followed.reported = 0;
-        followed.step = Step::Setting;
+        followed.step = ChildWatch::Setting;
         let record = self.paths.get_mut(id.path);
         record.on_server |= List::Child.bit();
         let server_path: Arc<str> = self.paths.text(id.path).into();
@@ -153,16 +161,16 @@ impl<W: Clone> Registry<W> {
     /// Notes that the watch on the list is set, unless it has fired already.
     pub(in crate::session) fn list_was_set(&mut self, id: ListId) {
         let followed = self.followed.get_mut(&id.path).filter(|followed| followed.generation == id.generation);
-        if let Some(followed) = followed.filter(|followed| followed.step == Step::Setting) {
-            followed.step = Step::Set;
+        if let Some(followed) = followed.filter(|followed| followed.step == ChildWatch::Setting) {
+            followed.step = ChildWatch::Set;
         }
     }
 
-    /// Handles an event of a node with a list that may be followed. Returns whether persistent
-    /// watches on the node get the event too.
+    /// Updates the followed list of `path`, if any, for an event on that path. Returns whether the
+    /// persistent watches on the path get the event.
     ///
-    /// `list_notified` says that the previous event was about a child, and that the watches then
-    /// got an event for the list.
+    /// `list_notified` says that the session has just derived a `NodeChildrenChanged` for this path
+    /// from an event of a child. The same event from the server is then a duplicate.
     pub(super) fn notifies_followers(
         &mut self,
         kind: WatchedEventKind,
@@ -170,32 +178,33 @@ impl<W: Clone> Registry<W> {
         zxid: Option<Zxid>,
         list_notified: bool,
     ) -> bool {
-        let is_of_list = kind == WatchedEventKind::NodeChildrenChanged;
-        let was_notified = list_notified && is_of_list;
+        let is_children_changed = kind == WatchedEventKind::NodeChildrenChanged;
+        let was_notified = list_notified && is_children_changed;
+        // The server has kept the persistent watch, so there is no need to follow the list.
         if self.modes_apart && self.paths.get(path).on_server & List::Persistent.bit() != 0 {
             self.followed.remove(&path);
-            // An event without a transaction id is older than a one-shot watch that was just set.
-            // The persistent watch got it at the time.
-            return !is_of_list || zxid.is_some() || !self.events_have_zxid;
+            // If this server normally sends a zxid, an event without one comes from setting the
+            // one-shot watch, and reports a past change. The persistent watch has already got that.
+            return !is_children_changed || zxid.is_some() || !self.events_have_zxid;
         }
         let Some(followed) = self.followed.get_mut(&path) else { return !was_notified };
         match kind {
             WatchedEventKind::NodeChildrenChanged => {
-                // Otherwise, the reply to `exists` shows whether the watches have missed an event.
-                let is_unreported = followed.step == Step::Set && !was_notified;
+                // Unless the watch is `Set`, the reply to `exists` decides whether an event is due.
+                let is_unreported = followed.step == ChildWatch::Set && !was_notified;
                 followed.reported = followed.reported.wrapping_add(i32::from(is_unreported));
-                self.read_list(path);
+                self.schedule_exists(path);
                 is_unreported
             }
             WatchedEventKind::NodeCreated => {
                 followed.restart();
-                self.read_list(path);
+                self.schedule_exists(path);
                 true
             }
             WatchedEventKind::NodeDeleted => {
                 followed.restart();
-                if followed.step != Step::Reading {
-                    followed.step = Step::Missing;
+                if followed.step != ChildWatch::Reading {
+                    followed.step = ChildWatch::Missing;
                 }
                 true
             }
@@ -210,13 +219,13 @@ impl<W: Clone> Registry<W> {
         if let Some(followed) = self.followed.get_mut(&path) {
             followed.reported = followed.reported.wrapping_add(1);
             // The same change uses up the one-shot watch on the list.
-            self.read_list(path);
+            self.schedule_exists(path);
         }
     }
 
-    fn read_list(&mut self, path: PathKey) {
-        if let Some(followed) = self.followed.get_mut(&path).filter(|followed| followed.step != Step::Reading) {
-            followed.step = Step::Reading;
+    fn schedule_exists(&mut self, path: PathKey) {
+        if let Some(followed) = self.followed.get_mut(&path).filter(|followed| followed.step != ChildWatch::Reading) {
+            followed.step = ChildWatch::Reading;
             self.lists_to_read.push(ListId { path, generation: followed.generation });
         }
     }

@@ -52,12 +52,12 @@ pub(super) fn persistent_kinds(lists: u8) -> u8 {
     kinds.into_iter().filter(|(list, _)| lists & list.bit() != 0).fold(0, |kinds, (_, kind)| kinds | bit(kind))
 }
 
-/// Returns whether watches of `kinds` on a path together get every event that a watch of `kind` can
-/// get.
+/// Returns whether the watches of `kinds` on a path get every event that a watch of `kind` would
+/// get. They can then *carry* it: it needs no entry of its own on the server.
 ///
-/// A recursive watch gets an event of a child if the session may read that child; a watch on the
-/// list of children gets it if the session may read the parent. So a recursive watch cannot replace
-/// one on the list.
+/// A recursive watch cannot carry a child watch, because their ACL checks differ. The recursive
+/// watch reports a child only if the session may read that child, whereas the child watch needs
+/// only the permission to read the parent.
 pub(super) fn can_carry(kinds: u8, kind: WatchKind) -> bool {
     let persistent = kinds & bit(WatchKind::Persistent) != 0;
     let recursive = kinds & bit(WatchKind::PersistentRecursive) != 0;

@@ -13,8 +13,8 @@
 //! persistent watch *carries* it. In the same way, a recursive watch carries a persistent one,
 //! because an event of a child implies a change of the list of children.
 //!
-//! For each path, the registry remembers the lists that the server should have it on. When the last
-//! watcher of a path leaves, the server's watch is removed too.
+//! For each path, the registry remembers the lists that the server should have it on, as the bit
+//! mask `on_server`. When the last watcher of a path leaves, the server's watch is removed too.
 
 mod fire;
 mod follow;
@@ -115,13 +115,15 @@ pub(super) struct Registry<W> {
     without_persistent: bool,
     /// The transaction from which a watch may have missed events before the last link was lost.
     unset_since: Option<Zxid>,
-    /// The lists of children that are followed for persistent watches beside recursive ones.
+    /// The child lists that the session *follows*: it watches them itself, for a persistent watch
+    /// that the server has replaced with a recursive one. See the module `follow`.
     followed: BTreeMap<PathKey, Followed>,
     /// How many lists have been followed.
     last_list_generation: u32,
+    /// The followed lists for which an `exists` has to be sent.
     lists_to_read: Vec<ListId>,
-    /// The path of the persistent watches that got an event of their list, if the previous event
-    /// was of a child.
+    /// The path for which the session derived a `NodeChildrenChanged` from the previous event. It
+    /// serves to recognize the server's own event for that change as a duplicate.
     list_notified: Option<PathKey>,
 }
 
@@ -129,7 +131,7 @@ pub(super) struct Registry<W> {
 #[derive(Default)]
 struct Recursive {
     count: usize,
-    /// The length of the longest path that had a recursive watch since there were none.
+    /// An upper bound for the path length of the recursive watches. Reset when `count` reaches 0.
     longest: usize,
 }
 
@@ -198,8 +200,10 @@ impl<W: Clone> Registry<W> {
         self.slots.get(id).map(|watch| watch.kind)
     }
 
-    /// Returns how to request a watch, and the result of looking for its path. The latter depends
-    /// on this registry's key, which an empty registry does not have yet.
+    /// Returns how to request a watch, and the path lookup to pass to `add_pending`.
+    ///
+    /// The lookup depends on the hash key. So call this on `Watches::get_or_create`, not on the
+    /// empty placeholder that `Deref` returns.
     pub(super) fn wire_mode(&mut self, kind: WatchKind, server_path: &str) -> (WireMode, PathLookup) {
         let found = self.paths.locate(server_path);
         let Some(path) = found.key else { return (WireMode::AsRequested, found) };
@@ -240,6 +244,8 @@ impl<W: Clone> Registry<W> {
         });
         let record = self.paths.get_mut(path);
         let has_carrier = can_carry(persistent_kinds(record.on_server), kind);
+        // The list that the request has put the path on. A carried one-shot watch was requested
+        // without a watch flag, so it is on none.
         let list = (!carried || kind.is_persistent()).then(|| List::of(requested));
         record.on_server |= list.map_or(0, List::bit);
         let mut missing = None;
@@ -247,17 +253,20 @@ impl<W: Clone> Registry<W> {
             // From now on, this watch carries the others of its path. On servers before 3.9, it has
             // replaced them.
             let has_replaced_children = list == Some(List::Recursive) && !modes_apart;
-            // An unanswered request is already encoded, so it sets what it asked for.
+            // This changes only watches that are set. The request of a pending one is already
+            // encoded. `None` leaves a `carried` flag as it is.
             self.slots.set_carried(&mut record.watches, |kind| match kind {
                 WatchKind::Child if has_replaced_children => Some(false),
                 _ => can_carry(bit(requested), kind).then_some(true),
             });
-            let is_set_on_list = |watch: &Watch<W>| (watch.kind, watch.stage) == (WatchKind::Child, Stage::Set);
-            if has_replaced_children && self.groups(path).any(is_set_on_list) {
+            let is_set_child_watch = |watch: &Watch<W>| (watch.kind, watch.stage) == (WatchKind::Child, Stage::Set);
+            if has_replaced_children && self.groups(path).any(is_set_child_watch) {
                 missing = Some(WatchKind::Child);
             }
         }
+        // A confirmed persistent watch proves that the server supports them.
         self.without_persistent &= !kind.is_persistent();
+        // If the carrier of this one-shot watch is gone, the watch needs its own server entry.
         if is_used && !kind.is_persistent() && carried && !has_carrier && !self.has_pending_carrier(path, kind) {
             self.change(id, path, |watch| watch.carried = false);
             missing = Some(kind);
@@ -272,18 +281,23 @@ impl<W: Clone> Registry<W> {
         if is_used {
             return Confirmed { removal: None, missing };
         }
+        // The caller dropped the watch before the reply.
         self.remove(id, path);
         Confirmed { removal: self.release_unused(path), missing }
     }
 
-    /// Returns whether a watch that can carry those of `kind` was requested and not answered yet,
-    /// even if only for the sake of others.
+    /// Returns whether an unanswered request sets a watch that can carry one of `kind`. Abandoned
+    /// watches count too, because the server still sets them.
     fn has_pending_carrier(&self, path: PathKey, kind: WatchKind) -> bool {
         self.groups(path).any(|watch| watch.stage != Stage::Set && can_carry(bit(watch.requested_kind()), kind))
     }
 
-    /// Returns whether other requested watches depend on this one, which is not answered either, to
-    /// carry them, or to keep them from replacing a persistent watch.
+    /// Returns whether the request for the pending watch `id` must be sent even if its caller
+    /// withdraws it. There are two such cases:
+    ///
+    /// * The watch has to carry another pending watch.
+    /// * The watch is recursive, and without it a pending child watch would replace a persistent
+    ///   one.
     pub(super) fn is_needed_as_carrier(&self, id: WatchId) -> bool {
         let Some(watch) = self.slots.get(id) else { return false };
         let protects_persistent = watch.requested_kind() == WatchKind::PersistentRecursive
@@ -332,8 +346,7 @@ impl<W: Clone> Registry<W> {
         self.modes_apart = true;
     }
 
-    /// Returns the transaction up to which all watches have got their events, among those that the
-    /// session has seen.
+    /// Returns the last transaction for which no watch has missed an event. At most `last_zxid`.
     pub(super) fn known_until(&self, last_zxid: Zxid) -> Zxid {
         self.unset_since.map_or(last_zxid, |since| since.min(last_zxid))
     }
@@ -388,7 +401,7 @@ impl<W: Clone> Registry<W> {
         self.list_notified = None;
     }
 
-    /// Returns one watch for all those of a path that agree in kind, stage and `carried`.
+    /// Groups a path's watches by kind, stage and `carried`, and returns one watch of each group.
     fn groups(&self, path: PathKey) -> impl Iterator<Item = &Watch<W>> {
         self.slots.groups(self.paths.get(path).watches)
     }
@@ -443,6 +456,7 @@ impl<W: Clone> Registry<W> {
         let mut used = if self.followed.contains_key(&path) { List::Child.bit() } else { 0 };
         for watch in self.slots.groups(record.watches) {
             used |= List::of(watch.kind).bit();
+            // A carried watch also uses the lists of its possible carriers.
             used |= match (watch.carried, watch.kind) {
                 (false, _) => 0,
                 (true, WatchKind::Persistent) if self.modes_apart && record.on_server & List::Persistent.bit() != 0 => {
@@ -455,18 +469,18 @@ impl<W: Clone> Registry<W> {
         }
         let on_server = record.on_server | record.left_over;
         let unused = on_server & !used;
-        let only = |list: List| (unused & list.bit() != 0).then_some((list.watcher_type(), list.bit()));
+        let if_unused = |list: List| (unused & list.bit() != 0).then_some((list.watcher_type(), list.bit()));
         if unused == 0 {
             None
         } else if used == 0 {
             Some((WatcherType::Any, unused))
         } else if !self.modes_apart && (on_server | used) & PERSISTENT_LISTS != 0 {
             // Before 3.9, removing a watch by type would remove the persistent watches too, so wait
-            // for the last one. But for a recursive watch, the server needs only the entry on the
-            // list of data watches.
-            only(List::Child).filter(|_| (on_server | used) & List::Persistent.bit() == 0)
+            // until the path has no watcher. The exception is a child watch beside a recursive one:
+            // the server keeps a recursive watch among its data watches, which are not affected.
+            if_unused(List::Child).filter(|_| (on_server | used) & List::Persistent.bit() == 0)
         } else {
-            List::ALL.into_iter().find_map(only)
+            List::ALL.into_iter().find_map(if_unused)
         }
     }
 }

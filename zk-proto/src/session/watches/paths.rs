@@ -20,7 +20,7 @@ pub(super) struct Paths {
     /// The numbers of the records, by the hashes of their paths.
     table: Table,
     records: Vec<Record>,
-    /// The first free record. The `start` of a free record is the next one.
+    /// The head of the free list, or `NONE`. A free record stores the next free one in `start`.
     free: u32,
     len: usize,
     text: String,
@@ -30,12 +30,13 @@ pub(super) struct Paths {
 
 /// The record of a path.
 pub(super) struct Record {
+    /// The offset of the path in `Paths::text`.
     start: u32,
     len: u32,
     /// Its watches.
     pub(super) watches: Chain,
-    /// The lists on which this link's server should have the path: bits of
-    /// [`List`](super::lists::List).
+    /// The server's watch lists (data, child, persistent, recursive) that should have this path:
+    /// bits of [`List`](super::lists::List).
     pub(super) on_server: u8,
     /// The lists that may still have a watch, because the server has throttled its removal. No
     /// watcher can rely on these.
@@ -46,11 +47,11 @@ pub(super) struct Record {
 /// No record.
 const NONE: u32 = u32::MAX;
 
-/// The memory for this many paths is kept when the last one is forgotten.
+/// When the last path is forgotten, the memory is released if it has room for more paths than this.
 const KEPT_PATHS: usize = 64;
 
 /// Holes of fewer bytes are not closed.
-const KEPT_HOLES: usize = 4096;
+const KEPT_HOLE_BYTES: usize = 4096;
 
 impl Paths {
     pub(super) const fn new(hash_key: HashKey) -> Self {
@@ -70,8 +71,8 @@ impl Paths {
     /// Looks for a path.
     pub(super) fn locate(&self, path: &str) -> PathLookup {
         let hash = self.hash(path);
-        let is_the_one = |number| self.text(PathKey(number)) == path;
-        PathLookup { hash, key: self.table.find(hash, is_the_one).map(PathKey) }
+        let has_same_text = |number| self.text(PathKey(number)) == path;
+        PathLookup { hash, key: self.table.find(hash, has_same_text).map(PathKey) }
     }
 
     pub(super) fn find(&self, path: &str) -> Option<PathKey> {
@@ -95,7 +96,7 @@ impl Paths {
             }
             None => {
                 self.records.push(record);
-                number(self.records.len() - 1)
+                record_number(self.records.len() - 1)
             }
         };
         self.table.add(found.hash, number);
@@ -115,7 +116,7 @@ impl Paths {
         self.len -= 1;
         if self.len == 0 && self.records.capacity() > KEPT_PATHS {
             self.clear();
-        } else if self.holes > KEPT_HOLES && self.holes > self.text.len() / 2 {
+        } else if self.holes > KEPT_HOLE_BYTES && self.holes > self.text.len() / 2 {
             self.close_holes();
         }
     }
@@ -132,10 +133,10 @@ impl Paths {
         &mut self.records[path.0 as usize]
     }
 
-    /// Returns the first path from the given record on, and the record after it.
+    /// Returns the first path whose record index is at least `from`, and the index to continue at.
     pub(super) fn next(&self, from: usize) -> Option<(PathKey, usize)> {
         let found = self.records.iter().enumerate().skip(from).find(|(_, record)| record.is_taken);
-        found.map(|(index, _)| (PathKey(number(index)), index + 1))
+        found.map(|(index, _)| (PathKey(record_number(index)), index + 1))
     }
 
     fn hash(&self, path: &str) -> u32 {
@@ -162,7 +163,7 @@ impl Record {
 }
 
 /// Converts an index into the number of a record.
-fn number(index: usize) -> u32 {
+fn record_number(index: usize) -> u32 {
     u32::try_from(index).expect("the limit on watches is below 2^32")
 }
 
@@ -186,6 +187,7 @@ mod tests {
         for (number, name) in names.iter().enumerate() {
             assert_eq!(paths.find(name), (number % 3 == 0).then_some(keys[number]), "{name}");
         }
+        // A third of the 3,000 paths remain, plus "/late".
         assert!(core::iter::successors(paths.next(0), |(_, from)| paths.next(*from)).count() == 1_001);
         assert!(paths.text.len() < names.concat().len(), "holes were closed");
     }
@@ -212,6 +214,7 @@ mod tests {
         let mut copied = 0;
         for key in keys {
             paths.forget(key);
+            // No holes right after a `forget` means that the remaining text was just copied.
             if paths.holes == 0 {
                 copied += paths.text.len();
             }

@@ -1,13 +1,20 @@
-//! Sets all watches again on a new link, and fits the watches of queued requests to it.
+//! Restores the session's watches after a reconnect.
 //!
-//! A request is encoded when it is submitted. By the time it is sent, the watch that should carry
-//! its own may be gone, or the new server may be older than 3.9. So the session sets the missing
-//! watch anyway, and changes the watch flag or mode of a queued request that would replace one.
+//! A server forgets a connection's watches when it closes. So the session sends them to the next
+//! server in `setWatches` frames, which is called the *replay*. Each frame names the last
+//! transaction whose events were all delivered (`relative`), and a change since then fires at once.
+//! Frames that a busy server refuses wait in [`Throttled`], and are resent.
 //!
-//! `setWatches` starts from the last transaction whose events were all delivered, so a change since
-//! then fires at once.
+//! Before 3.9, a server keeps one watch mode per path, so a new watch can replace a persistent one
+//! (ZOOKEEPER-4466). To avoid that, the session does not ask the server for a watch whose events a
+//! persistent watch on the same path gets anyway. The persistent watch *carries* the other one.
 //!
-//! The [parent module](super) explains how one watch *carries* or replaces another.
+//! That choice is made when a request is submitted, so a reconnect can outdate it in two ways:
+//!
+//! * A queued request relies on a carrier that is gone. The replay then sets a persistent watch to
+//!   carry it (`kinds_to_set`).
+//! * A queued request would replace a persistent watch on the new server. The session then changes
+//!   its watch flag or mode (`rewrite_queued_requests`).
 
 use alloc::{
     boxed::Box,
@@ -44,15 +51,17 @@ pub(in crate::session) struct Chunk {
 /// The progress of a replay.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::session) struct ReplayCursor {
-    /// The record of the next path.
+    /// The index in `Registry::paths` at which to continue.
     path: usize,
-    /// How many kinds of watches on that path are done. The path may be gone by now.
+    /// How many entries of `WatchKind::ALL` are done for that path. Not 0 only if the previous
+    /// frame became full in the middle of the path.
     kinds: usize,
-    /// Whether the replay has reached the watches on lists of children beside recursive watches.
+    /// Whether this is the second round over the paths. It sets the child watches that share a path
+    /// with a recursive watch: see `next_chunk`.
     is_second_round: bool,
     /// Whether the first round has left out such a watch.
     needs_second_round: bool,
-    /// Whether to leave out all paths but those that a persistent watch shares with another kind.
+    /// Whether to replay only *shared* paths, which have a persistent watch and another kind.
     only_shared: bool,
 }
 
@@ -61,9 +70,10 @@ impl<W: Clone> Registry<W> {
     ///
     /// A frame with its header stays below `limit_bytes`, unless a single path is longer.
     ///
-    /// A server before 3.9 sets the lists of a frame in order, and a recursive watch replaces one
-    /// on the list of children. So the watches on lists of children beside recursive ones follow in
-    /// frames of their own.
+    /// The replay takes up to two rounds over the paths. A server before 3.9 sets a frame's child
+    /// watches before its recursive ones, and a recursive watch replaces a child watch on the same
+    /// path. So the first round skips such child watches, and the second sends them in later
+    /// frames.
     pub(in crate::session) fn next_chunk(
         &mut self,
         cursor: &mut ReplayCursor,
@@ -78,25 +88,35 @@ impl<W: Clone> Registry<W> {
         self.next_of_round(cursor, relative, limit_bytes)
     }
 
+    /// Fills one frame with watches of the current round, and advances `cursor` past them. Returns
+    /// `None` at the end of the round.
     fn next_of_round(&mut self, cursor: &mut ReplayCursor, relative: Zxid, limit_bytes: usize) -> Option<Chunk> {
         // The length field (4), the header (8), the zxid (8) and five counts (20).
         let mut room = limit_bytes.saturating_sub(40);
         // For each `WatchKind`, the number of paths and their encoding.
         let mut lists: [(i32, BytesMut); 5] = Default::default();
         while let Some((path, next)) = self.paths.next(cursor.path) {
+            // `next - 1` is the index of `path`. It differs from the cursor if the path there was
+            // removed, and then `cursor.kinds` does not apply.
             let done = if next - 1 == cursor.path { cursor.kinds } else { 0 };
+            // Choose the kinds to set in this round, as a bit mask.
             let is_left_out = cursor.only_shared && !self.is_shared(path);
             let mut kinds = if is_left_out { 0 } else { self.kinds_to_set(path) };
             if kinds & bit(WatchKind::PersistentRecursive) != 0 {
                 cursor.needs_second_round |= kinds & bit(WatchKind::Child) != 0;
                 kinds &= if cursor.is_second_round { bit(WatchKind::Child) } else { !bit(WatchKind::Child) };
             } else if cursor.is_second_round {
-                // The recursive watch may have been given up since the first round.
+                // The first round may have skipped the child watch because of a recursive watch
+                // that the caller has dropped since.
                 let is_missing = self.paths.get(path).on_server & List::Child.bit() == 0;
                 kinds &= if is_missing { bit(WatchKind::Child) } else { 0 };
             }
+            // Before 3.9, the recursive watch replaces the persistent one. The session then has to
+            // *follow* the child list: it watches the list itself, for the persistent watch.
             let both = bit(WatchKind::PersistentRecursive) | bit(WatchKind::Persistent);
             let is_followed = kinds & both == both;
+            // Add the path (a 4-byte length and the text) to the list of each kind. If the frame
+            // becomes full, `left` is the index of the first kind that is left for the next frame.
             let cost = 4 + self.paths.text(path).len();
             let mut left = None;
             for kind in WatchKind::ALL.into_iter().skip(done).filter(|kind| kinds & bit(*kind) != 0) {
@@ -128,6 +148,7 @@ impl<W: Clone> Registry<W> {
         }
         // The last two lists have the persistent watches, and exist only in `setWatches2`.
         let persistent = lists[3].0 + lists[4].0 > 0;
+        // The zxid (8) and five counts (20), plus the paths.
         let mut body = BytesMut::with_capacity(28 + lists.iter().map(|(_, list)| list.len()).sum::<usize>());
         body.put_i64(relative.0);
         for (count, list) in &lists[..if persistent { 5 } else { 3 }] {
@@ -145,8 +166,8 @@ impl<W: Clone> Registry<W> {
         lists & PERSISTENT_LISTS != 0 && lists.count_ones() > 1
     }
 
-    /// Returns the kinds of watches that a path needs on the server, and notes which of its watches
-    /// others carry.
+    /// Returns the kinds of watches that a path needs on the server, as a bit mask. Also updates
+    /// the `carried` flags of the path's watches to match.
     fn kinds_to_set(&mut self, path: PathKey) -> u8 {
         let mut kinds = 0;
         let mut needs_carrier = false;
@@ -156,8 +177,8 @@ impl<W: Clone> Registry<W> {
             }
             needs_carrier |= watch.needs_carrier();
         }
-        // The watch that would carry this one was lost with the link, and this one's own request
-        // does not ask for a watch.
+        // A queued request has no watch flag, because it relies on a carrier. If no carrier is
+        // left, set a persistent watch for that purpose.
         if needs_carrier && !can_carry(kinds, WatchKind::Data) && !self.without_persistent {
             kinds |= bit(WatchKind::Persistent);
         }
@@ -192,13 +213,16 @@ pub(in crate::session) struct Replay {
     pub(super) again: VecDeque<ReplayFrame>,
     /// The position in the replay of all watches, until that is complete.
     cursor: Option<ReplayCursor>,
-    /// The position among the paths that persistent watches share with others. These are set last
-    /// after a refusal: a late frame may have replaced a persistent watch (ZOOKEEPER-4466), and a
-    /// one-shot watch may have relied on a persistent one that was not set yet.
+    /// The position in an extra replay of the shared paths, which runs after refused frames were
+    /// resent. Resending changes the order of frames, which can break a shared path in two ways:
+    ///
+    /// * The resent frame replaces a persistent watch (ZOOKEEPER-4466).
+    /// * A one-shot watch has relied on a persistent one that was not set yet.
     shared: Option<ReplayCursor>,
 }
 
 impl Replay {
+    /// Starts a replay of all watches.
     pub(in crate::session) fn of_all() -> Self {
         Self { again: VecDeque::new(), cursor: Some(ReplayCursor::default()), shared: None }
     }
@@ -212,12 +236,12 @@ impl Replay {
     }
 
     /// Returns whether this sets all watches, and not only those that a busy server has refused.
-    pub(in crate::session) fn is_of_all(&self) -> bool {
+    pub(in crate::session) fn covers_all_watches(&self) -> bool {
         self.cursor.is_some()
     }
 
-    /// Returns whether this sets watches besides those of refused frames.
-    pub(super) fn is_of_many(&self) -> bool {
+    /// Returns whether this builds new frames from the registry, besides resending refused ones.
+    pub(super) fn scans_registry(&self) -> bool {
         self.cursor.is_some() || self.shared.is_some()
     }
 
@@ -268,7 +292,7 @@ impl<W: Clone> Registry<W> {
     /// request could then replace a persistent watch, so it is changed to one that the persistent
     /// watch carries.
     #[cold]
-    pub(in crate::session) fn fit_queued<T>(&mut self, send_queue: &mut SendQueue<T>) {
+    pub(in crate::session) fn rewrite_queued_requests<T>(&mut self, send_queue: &mut SendQueue<T>) {
         // The persistent kinds that earlier requests of the queue set.
         let mut queued_kinds = BTreeMap::new();
         send_queue.change_last_bytes(|entry| {

@@ -6,6 +6,14 @@
 //!
 //! There may be a hundred thousand watches, so they are small: a watch stores only the length of
 //! its chroot, and a group is a doubly linked list without a record of its own.
+//!
+//! For example, a path with the groups `a` and `b` is linked like this:
+//!
+//! ```text
+//! Chain -> a1 --link--> b1        the heads of the groups
+//!          |next        |next
+//!          a2           b2        here `link` points back up
+//! ```
 
 use alloc::vec::Vec;
 use core::{cmp::Reverse, iter::successors};
@@ -34,7 +42,8 @@ pub(super) struct Watch<W> {
     /// The length of the chroot, which the watch's owner does not see.
     root_len: u32,
     pub(super) kind: WatchKind,
-    /// Whether another watch of the path gets the server's events for it.
+    /// Whether this watch relies on a persistent watch of the same path, its *carrier*, for its
+    /// events, instead of on a server-side watch of its own.
     pub(super) carried: bool,
     pub(super) stage: Stage,
     pub(super) handle: W,
@@ -59,7 +68,7 @@ impl<W> Watch<W> {
         carried: bool,
         handle: W,
     ) -> Self {
-        // The ensemble's configuration node lies outside most chroots.
+        // Strip nothing from a path outside the chroot, such as `/zookeeper/config`.
         let root_len = root.to_client(server_path).map_or(0, |_| root.as_str().len());
         let root_len = u32::try_from(root_len).expect("no frame holds a longer path");
         Self { generation: 0, path, next: NONE, link: NONE, root_len, kind, carried, stage: Stage::Pending, handle }
@@ -83,8 +92,7 @@ impl<W> Watch<W> {
         }
     }
 
-    /// Returns the given path as the watch's owner names it. It is the watch's own path or one
-    /// below it.
+    /// Strips the watch's chroot from `server_path`, which is the watched path or one below it.
     pub(super) fn path_of(&self, server_path: &Text) -> Text {
         let root_len = self.root_len as usize;
         if root_len == 0 {
@@ -111,7 +119,8 @@ pub(super) struct Slots<W> {
     /// The first free slot; each free slot names the next.
     free: u32,
     len: usize,
-    /// How many watches there have been. Each id contains one such number.
+    /// The generation of the newest watch. Each watch gets the next number, so the id of a removed
+    /// watch does not match a later watch in the same slot.
     last_generation: u32,
 }
 
@@ -124,7 +133,7 @@ enum Slot<W> {
 /// No slot.
 const NONE: u32 = u32::MAX;
 
-fn some(index: u32) -> Option<u32> {
+fn to_option(index: u32) -> Option<u32> {
     (index != NONE).then_some(index)
 }
 
@@ -195,22 +204,24 @@ impl<W> Slots<W> {
         receives: impl Fn(&Watch<W>) -> bool,
         mut notify: impl FnMut(&Watch<W>),
     ) {
-        // Most events have one receiver, and allocate nothing.
+        // Collect the slots to notify. Most events have one receiver, which stays in `last` and
+        // needs no allocation. If there are more, all of them end up in `several`.
         let mut last = None;
-        let mut others = Vec::new();
+        let mut several = Vec::new();
         for (head, _) in self.heads(*chain).filter(|(_, head)| head.stage == Stage::Set && receives(head)) {
-            for index in successors(Some(head), |index| some(self.at(*index).next)) {
+            for index in successors(Some(head), |index| to_option(self.at(*index).next)) {
                 if let Some(other) = last.replace(index) {
-                    others.push(other);
+                    several.push(other);
                 }
             }
         }
-        if !others.is_empty() {
-            others.extend(last.take());
-            // Replies come in order, so the groups are sorted runs, which this only merges.
-            others.sort_by_key(|index| Reverse(self.last_generation.wrapping_sub(self.at(*index).generation)));
+        if !several.is_empty() {
+            several.extend(last.take());
+            // Sort by age, allowing for generations that wrap around. This is cheap: replies come
+            // in order, so each group is already a sorted run.
+            several.sort_by_key(|index| Reverse(self.last_generation.wrapping_sub(self.at(*index).generation)));
         }
-        for &index in if others.is_empty() { last.as_slice() } else { &others } {
+        for &index in if several.is_empty() { last.as_slice() } else { &several } {
             let watch = self.at(index);
             notify(watch);
             if !watch.kind.is_persistent() {
@@ -266,11 +277,12 @@ impl<W> Slots<W> {
     }
 
     fn heads(&self, chain: Chain) -> impl Iterator<Item = (u32, &Watch<W>)> {
-        let head = |index| some(index).map(|index| (index, self.at(index)));
+        let head = |index| to_option(index).map(|index| (index, self.at(index)));
         successors(head(chain.0), move |(_, watch)| head(watch.link))
     }
 
-    /// Returns the link to the head of a watch's group, or the last link if there is no such group.
+    /// Returns the field that points to the head of the group of the watch at `index`. If the group
+    /// does not exist, returns the field at the end of the chain, which holds `NONE`.
     #[inline]
     fn link_to_group<'a>(&'a mut self, index: u32, chain: &'a mut Chain) -> &'a mut u32 {
         if chain.is_empty() || chain.0 == index {
@@ -287,7 +299,8 @@ impl<W> Slots<W> {
     #[inline]
     fn join_group(&mut self, index: u32, chain: &mut Chain) {
         let next = core::mem::replace(self.link_to_group(index, chain), index);
-        let link = some(next).map_or(NONE, |next| core::mem::replace(&mut self.at_mut(next).link, index));
+        // The old head now points back to this watch, which takes over its link to the next group.
+        let link = to_option(next).map_or(NONE, |next| core::mem::replace(&mut self.at_mut(next).link, index));
         let watch = self.at_mut(index);
         watch.next = next;
         watch.link = link;
@@ -298,7 +311,8 @@ impl<W> Slots<W> {
         let &Watch { next, link, .. } = self.at(index);
         let head = self.link_to_group(index, chain);
         if *head == index {
-            *head = some(next).unwrap_or(link);
+            // The next watch becomes the head. Without one, the chain skips to the next group.
+            *head = to_option(next).unwrap_or(link);
         } else {
             self.at_mut(link).next = next;
         }
@@ -333,9 +347,10 @@ pub(super) mod tests {
     use super::*;
     use crate::{hash::HashKey, session::watches::paths::Paths};
 
+    // Counts the calls of `Slots::at`, for tests that measure the cost of an operation.
     std::thread_local!(pub(crate) static VISITS: Cell<usize> = const { Cell::new(0) });
 
-    fn three() -> (Slots<char>, Chain, [WatchId; 3]) {
+    fn three_watches_on_one_path() -> (Slots<char>, Chain, [WatchId; 3]) {
         let mut paths = Paths::new(HashKey::new([1, 2]));
         let path = paths.add(paths.locate("/a"), "/a");
         let mut slots = Slots::new();
@@ -347,15 +362,17 @@ pub(super) mod tests {
 
     #[test]
     fn the_remaining_watches_fire_oldest_first_whatever_their_groups() {
-        for (carried, gone) in (0..8).flat_map(|carried| (0..8).map(move |gone| (carried, gone))) {
-            let (mut slots, mut chain, ids) = three();
+        // Each mask has one bit per watch. Try every combination of carried and removed watches.
+        for (carried, removed_mask) in (0..8).flat_map(|carried| (0..8).map(move |removed_mask| (carried, removed_mask))) {
+            let (mut slots, mut chain, ids) = three_watches_on_one_path();
+            // Join the groups in another order than that of creation.
             for place in [1, 2, 0] {
                 slots.change(ids[place], &mut chain, |watch| {
                     watch.stage = Stage::Set;
                     watch.carried = carried & 1 << place != 0;
                 });
             }
-            let (removed, kept): (Vec<usize>, Vec<usize>) = (0..3).partition(|place| gone & 1 << place != 0);
+            let (removed, kept): (Vec<usize>, Vec<usize>) = (0..3).partition(|place| removed_mask & 1 << place != 0);
             removed.into_iter().for_each(|place| slots.remove(ids[place], &mut chain));
 
             let mut fired = Vec::new();
@@ -373,7 +390,7 @@ pub(super) mod tests {
 
     #[test]
     fn many_slots_are_released_only_with_the_last_watch() {
-        let (mut slots, mut chain, ids) = three();
+        let (mut slots, mut chain, ids) = three_watches_on_one_path();
         slots.slots.reserve(KEPT_SLOTS);
 
         let left = ids.map(|id| {

@@ -1,4 +1,5 @@
-//! What the watches of one path cost, counted in visits of slots.
+//! Checks that the cost per watch does not grow with the number of watches on a path. The cost is
+//! the number of slot accesses, which `VISITS` counts.
 
 use super::{slots::tests::VISITS, *};
 use crate::session::WatchedEventKind;
@@ -34,7 +35,8 @@ fn assert_linear(work: impl Fn(&mut Registry<()>, usize)) {
 
 #[test]
 fn setting_and_dropping_a_watch_costs_the_same_beside_any_number_of_others() {
-    // Oldest first, scattered, and newest first.
+    // The stride sets the order of dropping: oldest first, scattered, and newest first. Each is
+    // coprime to both counts (200 and 2,000), so every watch is dropped once.
     for stride in [1, 77, 1_999] {
         assert_linear(|registry, count| {
             let kinds = WatchKind::ALL.into_iter().cycle().take(count);

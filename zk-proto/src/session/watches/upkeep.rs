@@ -2,6 +2,13 @@
 //!
 //! This file passes watch events and replies to the registry, and queues the `setWatches` and
 //! `removeWatches` requests that result. It retries those that an overloaded server has throttled.
+//!
+//! Two terms recur:
+//!
+//! * The *replay* is the series of `setWatches` frames that restores all watches after a reconnect.
+//! * A *followed* child list is one that the session watches itself, with an `exists` and a
+//!   one-shot watch, because a server before 3.9 has replaced a persistent watch with a recursive
+//!   one.
 
 use alloc::{
     boxed::Box,
@@ -42,6 +49,7 @@ impl<T, W: Clone> Session<T, W> {
             return Ok(());
         };
         let zxid = (header.zxid.0 > 0).then_some(header.zxid);
+        // An event that a `setWatches` triggers has no zxid, and arrives before the reply to it.
         let may_be_replayed =
             zxid.is_none() && matches!(&self.phase, Phase::Ready(ready) if ready.is_setting_a_watch());
         let events = &mut self.events;
@@ -79,8 +87,8 @@ impl<T, W: Clone> Session<T, W> {
         };
         self.remove_from_server(removal);
         if let Some((path, kind)) = missing {
-            // Set it from the last transaction before this reply: a change since then may be older
-            // than the reply's zxid.
+            // The server lacks this watch. Set it from `zxid_before`, because a change that it has
+            // missed may be older than the reply's zxid.
             self.submit_internal(OpCode::SetWatches, Internal::SetWatch { since: zxid_before }, |out| {
                 replay::set_one(&path, kind, zxid_before, out);
             });
@@ -88,7 +96,7 @@ impl<T, W: Clone> Session<T, W> {
         self.read_lists();
     }
 
-    /// Reads the lists of children that persistent watches follow beside recursive ones.
+    /// Queues an `exists` for each followed child list that needs one.
     #[inline]
     pub(in crate::session) fn read_lists(&mut self) {
         if !self.watches.lists_to_read.is_empty() {
@@ -102,12 +110,14 @@ impl<T, W: Clone> Session<T, W> {
             if self.closing.is_none() {
                 self.submit_internal(OpCode::Exists, Internal::ReadList(list), |out| {
                     out.text(&path);
+                    // The watch flag.
                     out.put(&false);
                 });
             }
         }
     }
 
+    /// Handles the reply to the `exists` for a followed child list, and watches the list again.
     pub(in crate::session) fn list_was_read(
         &mut self,
         list: ListId,
@@ -158,7 +168,8 @@ impl<T, W: Clone> Session<T, W> {
     #[inline(never)]
     fn submit_removal(&mut self, Removal { path, watcher_type, lists }: Removal) {
         let Phase::Ready(ready) = &self.phase else { return };
-        // A server that was not asked for its capabilities yet has no watch yet.
+        // `unsupported` is incomplete while the session still asks for the server's features. That
+        // does no harm, because no watch is set before the answer.
         let can_remove = !ready.unsupported.contains(OpCode::RemoveWatches);
         if can_remove && !self.is_close_requested {
             self.submit_internal(OpCode::RemoveWatches, Internal::RemoveWatches { lists }, |out| {
@@ -177,9 +188,11 @@ impl<T, W: Clone> Session<T, W> {
         Some(Event::Watch { watch, event: WatchedEvent { kind: WatchedEventKind::Resync, path, zxid: None } })
     }
 
-    /// Returns the transaction from which a watch may have missed an event that the session takes
-    /// for delivered. This happens if the request that sets the watch again was not answered,
-    /// although later ones were, or earlier ones after it was due.
+    /// Returns the oldest zxid among the `setWatches` requests that have not succeeded on this
+    /// link. Returns `None` if there are none.
+    ///
+    /// Other replies may have advanced `last_zxid` while those watches were not set. The next
+    /// replay has to start from the returned zxid, or they would miss the changes in between.
     pub(in crate::session) fn unset_since(&self, ready: &Ready<T>) -> Option<Zxid> {
         let since = |internal| match internal {
             Internal::SetWatches { .. } => Some(ready.replay_zxid),
@@ -192,30 +205,35 @@ impl<T, W: Clone> Session<T, W> {
         });
         let due = ready.replay.iter().flat_map(|replay| &replay.again);
         let deferred = ready.throttled.iter().flat_map(|throttled| &throttled.frames).chain(due);
-        let is_unfinished = ready.replay.as_ref().is_some_and(|replay| replay.is_of_many());
+        let is_unfinished = ready.replay.as_ref().is_some_and(|replay| replay.scans_registry());
         let unset = unanswered.chain(deferred.map(|frame| frame.internal)).filter_map(since);
         unset.chain(is_unfinished.then_some(ready.replay_zxid)).min()
     }
 
-    /// Defers a frame of watches, and all requests with it, because the server has refused the
-    /// frame as too busy.
+    /// Schedules a throttled `setWatches` frame to be resent unchanged, and pauses all other
+    /// requests until then.
     ///
-    /// The frame is sent again unchanged. Requests that were sent directly after it are answered
-    /// without its watches. So their replies can show a change before its event comes, and a watch
-    /// that they leave on a node of the frame can get an event of a change that they have shown.
+    /// Requests that are already in flight are answered while the frame's watches are not set:
     ///
-    /// Persistent watches miss the changes until then, so they get another resync event. It
-    /// precedes those replies, and the reads that it causes follow the deferred frame.
+    /// * A reply can show a change before the event for that change arrives.
+    /// * A watch that such a request sets on one of the frame's paths can fire for a change that
+    ///   its reply has already shown.
+    ///
+    /// Persistent watches miss all changes until the resend, so they get another `Resync` event.
+    /// The caller sees that event before those replies, and any reads that it then submits are sent
+    /// after the resent frame.
     #[cold]
     pub(in crate::session) fn defer_replay(&mut self, entry: &Entry<T>) {
         let (Phase::Ready(ready), &Owner::Session(internal)) = (&mut self.phase, &entry.owner) else { return };
         let until = self.now + THROTTLE_BACKOFF;
         let throttled = ready.throttled.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
         if matches!(internal, Internal::SetWatches { .. }) && !throttled.has_replay() {
+            // If there is a persistent watch, emit `Resync` events from slot 0 on.
             self.resync = self.watches.next_persistent(0).map(|_| 0);
         }
         throttled.until = until;
         throttled.frames.push_back(ReplayFrame { op: entry.op, internal, frame: entry.kept_frame().into() });
+        // Hold back the send queue until `run_throttled` resends the frame.
         ready.inquiry = Inquiry::PutOff;
         ready.drains = true;
     }
@@ -247,9 +265,10 @@ impl<T> Ready<T> {
 /// would lose their watch. So the registry decides anew what no watcher uses.
 #[derive(Debug)]
 pub(in crate::session) struct RefusedRemovals {
-    /// When to repeat the next one. A busy server gets one request for each pause.
+    /// When to retry the next removal. A busy server gets one per `THROTTLE_BACKOFF`.
     pub(in crate::session) due: Instant,
-    /// The server's lists by path, for at most as many paths as the session may have watches.
+    /// For each path, the bit mask of the server's watch lists to remove it from. Has at most
+    /// `Limits::watches` paths.
     lists: BTreeMap<Arc<str>, u8>,
 }
 
@@ -258,6 +277,7 @@ impl<T, W: Clone> Session<T, W> {
     #[cold]
     pub(in crate::session) fn defer_removal(&mut self, entry: &Entry<T>, lists: u8) {
         let Phase::Ready(ready) = &mut self.phase else { return };
+        // Recover the path from the sent frame, behind the 4-byte length and the header.
         let record = entry.kept_frame().iter().flatten().skip(4 + RequestHeader::MIN_BYTES).copied().collect();
         let Ok(RemoveWatchesRequest { path: Some(path), .. }) = Decoder::new(record).get() else { return };
         let first = || Box::new(RefusedRemovals { due: self.now + THROTTLE_BACKOFF, lists: BTreeMap::new() });
