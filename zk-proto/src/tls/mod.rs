@@ -176,7 +176,8 @@ impl Tls {
     fn config_for(&self, server: &Server) -> Result<(Arc<ClientConfig>, ServerName<'static>), TlsError> {
         let mut config = self.source.config()?;
         let name = self.server_name.clone().map_or_else(|| name_of(&server.host), Ok)?;
-        // Docker makes such names. Java's servers end the handshake at them: "Illegal server name".
+        // Docker's host names may contain underscores. If SNI has such a name, a Java server ends
+        // the handshake with "Illegal server name".
         if name.to_str().contains('_') {
             Arc::make_mut(&mut config).enable_sni = false;
         }
@@ -184,6 +185,7 @@ impl Tls {
     }
 }
 
+/// Converts a host name or address to the name that its certificate must contain.
 fn name_of(host: &str) -> Result<ServerName<'static>, TlsError> {
     // Certificates contain neither the zone of a link-local address nor the final dot of an
     // absolute name.
@@ -209,12 +211,14 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// Returns the provider of the process, or else the one that the features of rustls select. If they
-/// select both, `tls-ring` decides. `zk-settings` narrows its cipher suites.
+/// Returns the process-wide default provider, or else the one that rustls was built with. If rustls
+/// has both `ring` and `aws-lc-rs`, returns `ring` if our feature `tls-ring` is on.
+///
+/// Public because `zk-settings` starts from this provider when it restricts the cipher suites.
 ///
 /// # Errors
 ///
-/// [`TlsError::NoProvider`] when there is none, or no choice between the two.
+/// [`TlsError::NoProvider`] when rustls has no provider, or has both and `tls-ring` is off.
 #[doc(hidden)]
 pub fn default_provider() -> Result<Arc<CryptoProvider>, TlsError> {
     if let Some(provider) = CryptoProvider::get_default() {
@@ -229,9 +233,10 @@ pub fn default_provider() -> Result<Arc<CryptoProvider>, TlsError> {
 
 /// Returns `ring` and `aws-lc-rs`, if rustls was built with them.
 ///
-/// rustls shows its own choice only by functions that panic when there is none, and a crate cannot
-/// ask for the features of another. But rustls has a module for each provider that it was built
-/// with, and an import in an inner scope hides the stand-in of the same name.
+/// A crate cannot test the features of another, and the rustls functions that reveal its provider
+/// panic when there is none. So this relies on shadowing. The outer scope binds the names `ring`
+/// and `aws_lc_rs` to a stub that returns `None`. The glob import in the inner scope shadows each
+/// name with the real module, if rustls has that module.
 #[allow(deprecated, reason = "`ring` lacks post-quantum algorithms, which its users accept")]
 #[allow(dead_code, unused_imports, clippy::useless_conversion, reason = "it depends on the features of rustls")]
 fn compiled_in() -> [Option<CryptoProvider>; 2] {

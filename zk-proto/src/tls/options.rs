@@ -42,8 +42,9 @@ const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 /// good configuration stays in effect. [`Tls::reload_failures`] counts that, and `tracing` gets a
 /// warning with the target `zk::tls`.
 ///
-/// A file may have 4 MiB, one of revocation lists 64 MiB. A pipe or a device is read once for each
-/// [`build`](Self::build), and must end within 10 s. An empty pipe is an error.
+/// The size limit is 64 MiB for a file of revocation lists, and 4 MiB for any other file. A pipe or
+/// a device is read once for each [`build`](Self::build), and must end within 10 s. An empty pipe
+/// is an error.
 #[derive(Clone, Default)]
 #[must_use = "a builder does nothing until `build`"]
 pub struct TlsBuilder {
@@ -82,8 +83,9 @@ impl TlsBuilder {
     /// Trusts the authorities in a file, and servers that present one of its certificates
     /// themselves, whether it is self-signed or not.
     ///
-    /// An authority has CA:TRUE, or is of version 1. Any other certificate matches only itself.
-    /// Revocation lists in the file count as those of [`revocations_file`](Self::revocations_file).
+    /// A certificate is an authority (CA) if it has `CA:TRUE` or is of X.509 version 1. Any other
+    /// certificate is trusted only if the server presents exactly that certificate. Revocation
+    /// lists in the file are used as if given to [`revocations_file`](Self::revocations_file).
     pub fn roots_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.roots.push(Roots::Pem(Input::File(path.into())));
         self
@@ -156,14 +158,16 @@ impl TlsBuilder {
         self
     }
 
-    /// Refuses certificates that are revoked by the lists in a file. If there are lists, a
-    /// certificate from an authority without a published list is refused too, even if it is among
-    /// the roots itself.
+    /// Refuses certificates that are revoked by the revocation lists (CRLs) in a file. Once there
+    /// is any CRL, a certificate whose CA has no CRL is refused too, even if that certificate is
+    /// among the roots.
     ///
-    /// The newest list of each authority's key and scope (issuing distribution point) counts, and
-    /// no certificate that the server sends may be on any of those. An expired list stays in
-    /// effect: it refuses what it lists, and nothing else. Replace the file to renew it. A root
-    /// that the server does not send is not checked, so keep intermediates out of the roots.
+    /// * For each CA key and scope (issuing distribution point), the newest CRL is used. Every
+    ///   certificate that the server sends is checked against these CRLs.
+    /// * An expired CRL stays in effect: it refuses what it lists, and nothing else. Replace the
+    ///   file to renew it.
+    /// * A root that the server does not send is not checked, so keep intermediates out of the
+    ///   roots.
     pub fn revocations_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.crls.push(Input::File(path.into()));
         self
@@ -297,6 +301,7 @@ impl TlsBuilder {
         key.pem(files, Kind::PrivateKey)
     }
 
+    /// Builds the verifier of server certificates from the roots and revocation lists.
     fn verifier(
         &self,
         files: &LoadedFiles,
@@ -307,6 +312,7 @@ impl TlsBuilder {
         }
         let mut store = RootCertStore::empty();
         let mut authorities = Vec::new();
+        // The certificates that a server may present directly, whoever issued them.
         let mut trusted = Vec::new();
         for roots in &self.roots {
             for root in roots.certificates(files)? {
@@ -319,6 +325,7 @@ impl TlsBuilder {
                 trusted.push(root);
             }
         }
+        // A file of roots may be a bundle that also contains revocation lists.
         let bundles = self.roots.iter().map(Roots::input);
         let bundles = bundles.filter(|input| pem::contains(input.contents(files), Kind::RevocationList));
         let mut lists = Vec::new();

@@ -1,11 +1,11 @@
 //! A lenient PEM parser.
 //!
-//! Editors, forms and the variables of build systems change such texts: they may arrive in UTF-16,
-//! with a byte-order mark, with other line breaks, with `\n` written out, or without any line
-//! break. The Base64 between the markers survives all of that. So white space of any kind is
-//! ignored there, and everything outside the markers is a comment.
+//! Editors, web forms and CI variables often alter PEM: it may arrive in UTF-16, with a byte-order
+//! mark, with other line breaks, with a literal `\n`, or without any line break. The Base64 between
+//! the `BEGIN` and `END` markers survives all of that. So the parser ignores white space between
+//! the markers, and treats everything outside them as a comment.
 //!
-//! Errors name only the kinds of objects in a text, because it may be a private key.
+//! Errors name only the kinds of objects in a text, because the text may contain a private key.
 
 use alloc::borrow::Cow;
 
@@ -44,6 +44,7 @@ pub(super) enum Kind {
 struct Label {
     /// The label in the text, without white space.
     compact: &'static str,
+    /// The standard spelling of the label.
     canonical: &'static str,
     /// Names the object in messages.
     description: &'static str,
@@ -104,7 +105,7 @@ pub(super) fn read<T: PemObject>(text: &[u8], kind: Kind) -> Result<Vec<T>, Stri
     let text = utf16_to_ascii(text);
     let objects = split(&text)?;
     let mut found = Vec::new();
-    for object in objects.iter().filter(|object| object.label.is_some_and(|label| kind.is_labelled(label))) {
+    for object in objects.iter().filter(|object| object.label.is_some_and(|label| kind.matches_label(label))) {
         if object.is_encrypted_key() {
             return Err(ENCRYPTED.into());
         }
@@ -118,7 +119,7 @@ pub(super) fn read<T: PemObject>(text: &[u8], kind: Kind) -> Result<Vec<T>, Stri
 
 /// Returns whether a text has an object of a kind.
 pub(super) fn contains(text: &[u8], kind: Kind) -> bool {
-    let is_wanted = |object: &Object<'_>| object.label.is_some_and(|label| kind.is_labelled(label));
+    let is_wanted = |object: &Object<'_>| object.label.is_some_and(|label| kind.matches_label(label));
     split(&utf16_to_ascii(text)).is_ok_and(|objects| objects.iter().any(is_wanted))
 }
 
@@ -136,7 +137,7 @@ pub(super) fn has_marker(text: &[u8]) -> bool {
     find(&utf16_to_ascii(text), BEGIN).is_some()
 }
 
-/// Decodes the Base64 of an object with this label.
+/// Decodes the Base64 of an object, by wrapping it in clean markers for the parser of rustls.
 pub(super) fn decode<T: PemObject>(label: &str, base64: &[u8]) -> Option<T> {
     let label = label.as_bytes();
     T::from_pem_slice(&[BEGIN, b" ", label, DASHES, b"\n", base64, b"\n", END, b" ", label, DASHES, b"\n"].concat())
@@ -165,25 +166,27 @@ fn describe_missing(kind: Kind, text: &[u8], objects: &[Object<'_>]) -> String {
     format!("it contains no {wanted}, but {}", objects[0].description)
 }
 
-/// Returns whether this is PEM, a part of it, or Base64 of PEM or of a key store, and not the name
-/// of a file.
+/// Returns whether the user gave a file's contents in place of its `name`: PEM, a part of PEM, or
+/// Base64 of PEM or of a key store.
 pub(super) fn is_text(name: &[u8]) -> bool {
     let name = &*utf16_to_ascii(name);
     let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=\\ \r\n\t".contains(byte);
-    // Keys and certificates are DER sequences, which begin like this in Base64. Even that of the
-    // shortest key has 64 characters.
+    // Keys and certificates are DER sequences. Their first byte, 0x30, makes the Base64 begin with
+    // "MA" to "MP". Even the shortest key has 64 Base64 characters.
     let is_sequence = matches!(name, [b'M', b'A'..=b'P', ..]);
     let is_encoded = is_sequence || name.starts_with(ENCODED_BEGIN) || name.starts_with(ENCODED_JKS);
-    find(name, DASHES).is_some() || is_encoded && name.len() >= 64 && name.iter().all(is_base64)
+    find(name, DASHES).is_some() || (is_encoded && name.len() >= 64 && name.iter().all(is_base64))
 }
 
 /// Describes a text without any marker.
 fn describe_non_pem(kind: Kind, text: &[u8]) -> &'static str {
     match text.trim_ascii_start() {
         [] => "it is empty",
+        // The magic numbers of JKS and JCEKS.
         [0xFE, 0xED, 0xFE, 0xED, ..] | [0xCE, 0xCE, 0xCE, 0xCE, ..] => {
             "it is a Java key store instead of PEM: give it as a key store (`KeyStore`, feature `tls-stores`)"
         }
+        // The tag of an ASN.1 sequence, and the first byte of a long or indefinite length.
         [0x30, 0x80..=0x84, ..] if kind == Kind::RevocationList => {
             "it is binary instead of PEM: convert it by `openssl crl -inform DER`"
         }
@@ -199,7 +202,7 @@ fn describe_non_pem(kind: Kind, text: &[u8]) -> &'static str {
 }
 
 impl Kind {
-    fn is_labelled(self, label: &str) -> bool {
+    fn matches_label(self, label: &str) -> bool {
         match self {
             Self::Certificate => label == "CERTIFICATE",
             Self::PrivateKey => matches!(label, "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY"),
@@ -213,7 +216,7 @@ impl Object<'_> {
         match self.label {
             Some("ENCRYPTED PRIVATE KEY") => true,
             // "Proc-Type: 4,ENCRYPTED", the traditional format of OpenSSL.
-            Some(label) => Kind::PrivateKey.is_labelled(label) && find(self.body, b",ENCRYPTED").is_some(),
+            Some(label) => Kind::PrivateKey.matches_label(label) && find(self.body, b",ENCRYPTED").is_some(),
             None => false,
         }
     }
@@ -239,7 +242,7 @@ impl Object<'_> {
 fn utf16_to_ascii(text: &[u8]) -> Cow<'_, [u8]> {
     let Some(encoding) = Utf16::detect(text) else { return Cow::Borrowed(text) };
     let units = encoding.units(text);
-    // Comments may contain other letters.
+    // Text outside the markers may be non-ASCII. Such code units become 0xFF, which is ignored.
     Cow::Owned(units.map(|unit| u8::try_from(unit).ok().filter(u8::is_ascii).unwrap_or(u8::MAX)).collect())
 }
 
@@ -255,7 +258,7 @@ fn split(mut text: &[u8]) -> Result<Vec<Object<'_>>, String> {
         let body_end = find(rest, END).ok_or_else(truncated)?;
         let body = &rest[..body_end];
         let rest = &rest[body_end + END.len()..];
-        // The label must be repeated.
+        // The `END` marker must have the same label as the `BEGIN` marker.
         let end = find(rest, DASHES)
             .filter(|end| without_whitespace(&rest[..*end]) == without_whitespace(label))
             .ok_or_else(truncated)?;

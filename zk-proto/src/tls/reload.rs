@@ -13,9 +13,9 @@ use super::{Source, TlsBuilder, TlsError, input::LoadedFiles};
 /// A configuration made from files that may change.
 pub(super) struct Reloading {
     options: TlsBuilder,
-    /// The files that are not read again.
+    /// The contents of pipes and devices, which are read only once.
     pipes: LoadedFiles,
-    /// Locked during a reload, so that clients with one configuration derive its keys once.
+    /// Locked during a reload, so that only one of the clients that share it does the work.
     state: Mutex<State>,
     failures: Arc<AtomicUsize>,
 }
@@ -42,10 +42,10 @@ impl Reloading {
         self.failures.clone()
     }
 
-    /// Reads the files, and returns the outcome if they have changed. A new configuration has no
-    /// tickets for resuming TLS sessions.
+    /// Reads the files, and rebuilds `state.config` if needed. Returns `None` if they have not
+    /// changed since the last call. A new configuration has no tickets for resuming TLS sessions.
     ///
-    /// Contents are tried once, also if they are unusable: deriving a key from a password is slow,
+    /// Unusable files are not retried until they change: deriving a key from a password is slow,
     /// and this runs in the client's event loop.
     fn reload(&self, state: &mut State) -> Option<Result<(), TlsError>> {
         let files = self.options.read(self.pipes.clone());
@@ -55,6 +55,7 @@ impl Reloading {
         }
         state.seen = seen;
         if seen == state.built_from {
+            // A bad change was reverted, so the current configuration matches the files again.
             return Some(Ok(()));
         }
         Some(files.and_then(|files| self.options.config(&files)).map(|config| {

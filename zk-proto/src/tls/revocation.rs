@@ -1,5 +1,6 @@
 //! Checks certificate chains against certificate revocation lists (CRLs; RFC 5280, section 5).
 //!
+//! A CRL's *scope* (its issuing distribution point) says which of a CA's certificates it covers.
 //! For each CA key and scope, the newest CRL is the *effective* one. webpki alone would use only
 //! the first CRL under the CA's name.
 
@@ -17,7 +18,7 @@ use super::{
     certificate::{Certificate, bad_encoding},
 };
 
-/// The size of the largest file of lists. Those of large authorities have tens of megabytes.
+/// The size limit of a CRL file. The CRLs of large CAs have tens of megabytes.
 pub(super) const MAX_FILE_BYTES: usize = 64 << 20;
 
 /// Limits the signatures that a server can make the client verify. Java's limit is 10.
@@ -39,7 +40,8 @@ impl Revocations {
         mut lists: Vec<CertificateRevocationListDer<'static>>,
         roots: Vec<CertificateDer<'static>>,
     ) -> Self {
-        // webpki refuses a malformed list later. Of two equally new ones, the longer revokes more.
+        // Sort newest first. Of two equally new CRLs, the longer comes first, as it revokes more. A
+        // malformed CRL sorts last, and webpki refuses it later.
         lists.sort_by_cached_key(|der| Reverse((Crl::parse(der).ok().map(|list| list.issued), der.len())));
         Self { lists, roots }
     }
@@ -63,7 +65,10 @@ impl Revocations {
         let chain = parse_all(iter::once(end_entity).chain(intermediates))?;
         let roots = parse_all(&self.roots)?;
         let mut effective_lists = Vec::new();
-        let mut seen = BTreeSet::new();
+        // A group is a CA's name and key, and a scope. `self.lists` is sorted newest first, so the
+        // first CRL of each group is the effective one.
+        let mut checked_groups = BTreeSet::new();
+        // Any root or intermediate may be an issuer. `chain[0]` is the server's own certificate.
         for authority in roots.iter().chain(&chain[1..]) {
             let is_issued = |candidate: &&Certificate<'_>| {
                 candidate.issuer == authority.subject && candidate.is_signed_by(authority, provider)
@@ -76,7 +81,7 @@ impl Revocations {
             for der in &self.lists {
                 let list = Crl::parse(der).map_err(bad_encoding)?;
                 let group = (authority.subject, authority.public_key, list.scope);
-                if list.issuer != authority.subject || seen.contains(&group) {
+                if list.issuer != authority.subject || checked_groups.contains(&group) {
                     continue;
                 }
                 let algorithms = provider.signature_verification_algorithms.all;
@@ -87,10 +92,10 @@ impl Revocations {
                 if !authority.has_signed(der, provider) {
                     continue;
                 }
-                if list.has_any(&serial_numbers).map_err(bad_encoding)? {
+                if list.revokes_any(&serial_numbers).map_err(bad_encoding)? {
                     return Err(CertificateError::Revoked.into());
                 }
-                seen.insert(group);
+                checked_groups.insert(group);
                 effective_lists.push(der);
             }
         }
@@ -112,7 +117,7 @@ struct Crl<'a> {
     algorithm: &'a [u8],
     issuer: &'a [u8],
     issued: IssueOrder,
-    /// Which certificates the list is about, unless it is about all.
+    /// The issuing distribution point. `None` if the CRL covers all of the CA's certificates.
     scope: Option<&'a [u8]>,
     entries: Der<'a>,
 }
@@ -134,7 +139,7 @@ impl<'a> Crl<'a> {
         Ok(Self { algorithm, issuer, issued, scope, entries })
     }
 
-    fn has_any(&self, serial_numbers: &[&[u8]]) -> Result<bool, Malformed> {
+    fn revokes_any(&self, serial_numbers: &[&[u8]]) -> Result<bool, Malformed> {
         let mut entries = self.entries;
         while !entries.is_empty() {
             if serial_numbers.contains(&entries.nested(SEQUENCE)?.value(INTEGER)?) {

@@ -82,7 +82,7 @@ impl<M: Machine> Secured<M> {
         self.machine
     }
 
-    /// Starts TLS on a link that was opened, if its server needs it.
+    /// Starts TLS on a link that was opened. Returns `None` if the link uses plain text.
     fn open(&self, server: &Server) -> Result<Option<Channel>, Failure> {
         match (server.security, &self.tls) {
             (Security::Plain, _) | (Security::AsConfigured, None) => Ok(None),
@@ -102,13 +102,14 @@ impl<M: Machine> Secured<M> {
         [&self.link, &self.probe].into_iter().filter_map(Option::as_deref)
     }
 
+    /// Takes the TLS error of the first link that has one.
     fn take_broken(&mut self) -> Option<(LinkId, ChannelError)> {
         let mut layers = [&mut self.link, &mut self.probe].into_iter().flatten();
         layers.find_map(|layer| Some((layer.link, layer.broken.take()?)))
     }
 
-    /// Returns why TLS has failed on a link. A server closes the connection right after its alert,
-    /// and the alert says more.
+    /// Takes the TLS error of a link. A server closes the connection right after a TLS alert, so
+    /// callers report this error instead of the less informative disconnect.
     fn take_error(&mut self, link: LinkId) -> Option<ChannelError> {
         self.layer(link).0?.broken.take()
     }
@@ -167,23 +168,28 @@ impl<M: Machine> Machine for Secured<M> {
         if broken.is_some() || (was_established && !machine.wants_input()) {
             return;
         }
+        // The machine must get `handle_connected` before any input. So plaintext that arrives with
+        // the end of the handshake stays in `channel.plain`, and is delivered below.
         let mut consume = |plain: &mut BytesMut| {
             if was_established {
                 machine.handle_input(link, plain, now);
             }
         };
-        let is_http = !was_established && is_http(input);
-        *broken =
-            channel.decrypt(input, &mut consume).err().map(|error| if is_http { ChannelError::Http } else { error });
+        // If an HTTP server answered the handshake, report that instead of the TLS error.
+        let peer_speaks_http = !was_established && is_http(input);
+        if let Err(error) = channel.decrypt(input, &mut consume) {
+            *broken = Some(if peer_speaks_http { ChannelError::Http } else { error });
+        }
         if channel.is_established() {
             if !was_established {
                 machine.handle_connected(link, now);
             }
-            // Everything decrypted before the end is valid.
+            // Even if `decrypt` has failed, the plaintext before the failure is valid.
             machine.handle_input(link, &mut channel.plain, now);
             if channel.plain.is_empty() && channel.plain.capacity() < LARGE_BYTES {
-                // Under load, the buffer is made again for each read; an idle link keeps none. If
-                // it is larger, the session has reserved it for a large frame, and releases it.
+                // Free a small buffer so that an idle link keeps none, at the cost of an allocation
+                // per read. A large buffer was reserved by the session for a large frame, and the
+                // session releases it.
                 drop(mem::take(&mut channel.plain));
             }
         }
@@ -237,7 +243,7 @@ impl<M: Machine> Machine for Secured<M> {
     }
 
     fn poll_timeout(&self) -> Option<Instant> {
-        // A failed link is reported at once.
+        // A deadline in the past triggers `handle_timeout` at once, which reports the failed link.
         if self.layers().any(|layer| layer.broken.is_some()) {
             Some(Instant::ORIGIN)
         } else {
@@ -271,8 +277,8 @@ impl<M: Machine> Machine for Secured<M> {
         }
         let (layer, _) = self.layer(link);
         if layer.is_some_and(|layer| !layer.channel.is_established()) {
-            // Servers often close the connection like this if they do not support TLS, or do not
-            // trust the client.
+            // Servers often close the connection during the handshake if they do not support TLS,
+            // or do not trust the client.
             return self.fail_link(link, &format_args!("{reason}, during the TLS handshake"), now);
         }
         self.remove_layer(link);

@@ -30,8 +30,8 @@ pub fn subject_id(file: &[u8]) -> Result<String, String> {
     }
 }
 
-/// Writes the parts of a subject from the last to the first, and the attributes of one part in
-/// their order.
+/// Formats a subject, such as `CN=a+UID=b,O=c`. Its comma-separated parts (relative distinguished
+/// names) are written in reverse order. The attributes within a part keep their order.
 fn format_subject(mut subject: Der<'_>) -> Result<String, Malformed> {
     let mut parts = Vec::new();
     while !subject.is_empty() {
@@ -47,6 +47,8 @@ fn format_subject(mut subject: Der<'_>) -> Result<String, Malformed> {
     Ok(parts.join(","))
 }
 
+/// Formats an attribute as `name=text`. If its type has no name or its value is not text, the value
+/// is written as `#` and its DER in hexadecimal.
 fn attribute(oid: &str, mut value: Der<'_>) -> Result<String, Malformed> {
     if oid == UNKNOWN_ID {
         return Err(Malformed);

@@ -16,7 +16,8 @@ use rustls::{
 
 use super::{common_name::CommonNames, error::is_authority_as_server, revocation::Revocations};
 
-/// Verifies as webpki does, except as the fields say.
+/// Verifies as webpki does, but can also trust a certificate directly, relax the name check, and
+/// choose among several revocation lists of one CA.
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) provider: Arc<CryptoProvider>,
@@ -54,10 +55,11 @@ impl Verifier {
         let effective_lists = self.revocations.check(end_entity, intermediates, &self.provider)?;
         let verify =
             |webpki: &WebPkiServerVerifier| webpki.verify_server_cert(end_entity, intermediates, name, &[], now);
+        let uses_only_some_lists = (1..self.revocations.lists.len()).contains(&effective_lists.len());
         match verify(webpki) {
             // webpki may have picked the CRL of another key with the same issuer name. Retry with
             // only this chain's CRLs, unless there are none: that would disable the check.
-            Err(_) if (1..self.revocations.lists.len()).contains(&effective_lists.len()) => {
+            Err(_) if uses_only_some_lists => {
                 verify(&*self.webpki_with_crls(effective_lists).map_err(|error| Error::General(error.to_string()))?)
             }
             outcome => outcome,
@@ -121,7 +123,8 @@ impl ServerCertVerifier for Verifier {
 /// Verifies the dates and the name of a certificate that needs no issuer.
 fn verify_trusted(der: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<ServerCertVerified, Error> {
     let certificate = ParsedCertificate::try_from(der)?;
-    // webpki checks the dates, then that this is no authority, then the purpose, then the issuer.
+    // Verify against no roots, and see how far webpki gets. It checks the dates, then that this is
+    // no CA, then the purpose, then the issuer. So both errors below imply valid dates.
     match verify_server_cert_signed_by_trust_anchor(&certificate, &RootCertStore::empty(), &[], now, &[]) {
         Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {}
         // `openssl req -x509` marks all self-signed certificates as those of authorities.

@@ -21,7 +21,8 @@ const KEPT_BYTES: usize = 8 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct BufferPool {
     buffers: VecDeque<PooledBuffer>,
-    /// The buffer that was handed out last. Input is read into it as long as its owner uses it.
+    /// The buffer that `use_as_input` last installed as the caller's `input`. The caller may have
+    /// replaced it since.
     current: Option<Extent>,
     /// The pool was cleared, and nothing has arrived since.
     was_cleared: bool,
@@ -30,14 +31,16 @@ pub(crate) struct BufferPool {
 #[derive(Debug)]
 struct PooledBuffer {
     buffer: BytesMut,
+    /// The size of the whole allocation.
     bytes: usize,
 }
 
-/// The end of a buffer, which stays the same as frames are cut off its front, and the buffer's
-/// size, which `BytesMut` does not report then.
+/// Identifies a buffer's allocation, even after frames were cut off its front.
 #[derive(Clone, Copy, Debug)]
 struct Extent {
+    /// The address just past the allocation. Cutting off frames does not change it.
     end: usize,
+    /// The size of the whole allocation. `BytesMut` reports only the remaining capacity.
     bytes: usize,
 }
 
@@ -61,11 +64,13 @@ impl BufferPool {
         if bytes >= LARGE_BYTES {
             self.keep(core::mem::take(input));
             if bytes <= KEPT_BYTES {
-                // Another frame of this size would be read directly into its final place.
+                // Expect another frame of this size, with its 4-byte length field. It can then be
+                // read without being moved.
                 let next = self.take(4 + bytes);
                 self.use_as_input(next, input);
             }
         } else if core::mem::take(&mut self.was_cleared) && input.capacity() >= LARGE_BYTES {
+            // Finish the work of `clear`, which has no access to `input`.
             *input = BytesMut::new();
         }
     }
@@ -80,7 +85,8 @@ impl BufferPool {
         }
         let used = core::mem::take(input);
         if bytes < LARGE_BYTES {
-            // Do not trust the claimed size yet.
+            // The pooled buffer is used up, and the frame is small or too little of it has arrived
+            // to trust its length field. Continue in an ordinary buffer.
             input.reserve(bytes);
             input.extend_from_slice(&used);
             self.keep(used);
@@ -101,24 +107,25 @@ impl BufferPool {
         places.find(|place| address < place.end && place.end - address <= place.bytes).map(|place| place.bytes)
     }
 
-    /// Releases all memory, and the current input buffer with the next frame.
+    /// Releases the pooled buffers. A large input buffer is released after the next small frame.
     pub(crate) fn clear(&mut self) {
         *self = Self { was_cleared: true, ..Self::default() };
     }
 
-    /// Reads further input into that buffer.
+    /// Replaces `input` with `large`, so that further reads go there.
     fn use_as_input(&mut self, large: PooledBuffer, input: &mut BytesMut) {
         *input = large.buffer;
         self.current = Some(Extent { end: end(input), bytes: large.bytes });
         self.was_cleared = false;
     }
 
-    /// Returns whether `buffer` is the one that was handed out last, or the rest of it.
+    /// Returns whether `buffer` is `self.current`, or what remains of it.
     fn is_current(&self, buffer: &BytesMut) -> bool {
         self.current.as_ref().is_some_and(|current| current.end == end(buffer))
     }
 
-    /// Keeps the buffer if it was handed out last. Any other is not worth keeping.
+    /// Returns `buffer` to the pool if it is `self.current`, and drops it otherwise. Evicts the
+    /// oldest buffers beyond `KEPT_BYTES`.
     fn keep(&mut self, mut buffer: BytesMut) {
         let is_current = self.is_current(&buffer);
         let Some(Extent { bytes, .. }) = self.current.take().filter(|_| is_current) else { return };
@@ -132,8 +139,8 @@ impl BufferPool {
     /// Returns an unused buffer of this size. Prefers the one that was used last, which may still
     /// be in the processor's cache.
     ///
-    /// A much larger buffer is not used: a payload would keep all of it alive, and a read would
-    /// fill it with more frames than the cache holds.
+    /// Skips buffers of more than twice the size: a payload would keep all of that memory alive,
+    /// and a read would fill it with more frames than the cache holds.
     fn take(&mut self, bytes: usize) -> PooledBuffer {
         let index =
             self.buffers.iter_mut().rposition(|large| large.bytes / 2 <= bytes && large.buffer.try_reclaim(bytes));
@@ -184,7 +191,7 @@ mod tests {
         let mut input = BytesMut::new();
         let [first, second, third, fourth] = [(); 4].map(|()| receive(&mut buffer_pool, &mut input).0.as_ptr());
 
-        // One frame is still in use while the next one arrives.
+        // Two buffers alternate, because the next is chosen while the last frame is still alive.
         assert_eq!([third, fourth], [first, second]);
     }
 
@@ -196,7 +203,8 @@ mod tests {
         let last = held[4].as_ptr();
         drop(held);
 
-        // The place of the next frame was chosen before they were dropped.
+        // The buffer for `next` was chosen before `held` was dropped. So only the frame after
+        // `next` can reuse `last`.
         let (next, _) = receive(&mut buffer_pool, &mut input);
 
         assert_ne!(next.as_ptr(), last);
@@ -229,7 +237,7 @@ mod tests {
         places.sort();
         places.dedup();
 
-        // The allocator alone might return the same memory.
+        // Check the pool too: the allocator might repeat addresses even without a pool.
         assert!((1..4).contains(&buffer_pool.buffers.len()), "{} kept", buffer_pool.buffers.len());
         assert!(places.len() <= 4, "{} places for 40 frames", places.len());
     }
@@ -242,12 +250,12 @@ mod tests {
         input.extend_from_slice(&alloc::vec![7; 3 * FRAME_BYTES]);
         assert!(buffer_pool.split_frame(&mut input, LIMIT_BYTES).unwrap().is_some());
 
-        let rooms = [(); 4].map(|()| {
+        let capacities = [(); 4].map(|()| {
             receive(&mut buffer_pool, &mut input);
             input.capacity()
         });
 
-        assert_eq!(rooms, [4 + FRAME_BYTES; 4]);
+        assert_eq!(capacities, [4 + FRAME_BYTES; 4]);
     }
 
     #[test]

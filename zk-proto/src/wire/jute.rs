@@ -1,4 +1,4 @@
-//! The types that can be encoded as jute.
+//! The types that can be encoded as jute, ZooKeeper's serialization format.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -28,8 +28,8 @@ pub trait Jute: Sized {
     #[doc(hidden)]
     const IS_NUMBERS: bool = false;
 
-    /// Removes a value that [`IS_NUMBERS`](Self::IS_NUMBERS) from the front of `bytes`, which must
-    /// be long enough.
+    /// Decodes and removes a value from the front of `bytes`, without a `Decoder`. Returns `None`
+    /// if `bytes` is too short, or [`IS_NUMBERS`](Self::IS_NUMBERS) is false.
     #[doc(hidden)]
     fn take_numbers(bytes: &mut &[u8]) -> Option<Self> {
         let _ = bytes;
@@ -37,6 +37,8 @@ pub trait Jute: Sized {
     }
 }
 
+/// Implements `Jute` for each row: the type, its encoded size, and its method in `Encoder` and
+/// `Decoder`. Integers name their type again, which adds `take_numbers`.
 macro_rules! primitive {
     ($($type:ty, $bytes:literal, $method:ident $(, $number:ty)?;)*) => {$(
         impl Jute for $type {

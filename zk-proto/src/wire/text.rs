@@ -22,6 +22,7 @@ pub struct Text(Repr);
 enum Repr {
     /// Was checked to be UTF-8.
     Utf8(Bytes),
+    /// Not UTF-8. `text` is decoded from `raw`.
     Other {
         raw: Bytes,
         text: Box<str>,
@@ -92,13 +93,15 @@ fn decode_cesu8_lossy(mut raw: &[u8]) -> String {
 
 /// Decodes a high and a low surrogate, three bytes each, to one character.
 fn surrogate_pair(bytes: &[u8]) -> Option<char> {
-    let [0xED, high, high_low, 0xED, low, low_low, ..] = *bytes else { return None };
-    let continues = |byte: u8| byte & 0xC0 == 0x80;
-    if high & 0xF0 != 0xA0 || low & 0xF0 != 0xB0 || !continues(high_low) || !continues(low_low) {
+    // In bits, the high surrogate is `11101101 1010xxxx 10xxxxxx`, and the low one is `11101101
+    // 1011xxxx 10xxxxxx`. Each has ten bits of the character's offset from U+10000.
+    let [0xED, high, high_tail, 0xED, low, low_tail, ..] = *bytes else { return None };
+    let is_continuation = |byte: u8| byte & 0xC0 == 0x80;
+    if high & 0xF0 != 0xA0 || low & 0xF0 != 0xB0 || !is_continuation(high_tail) || !is_continuation(low_tail) {
         return None;
     }
     let ten_bits = |first: u8, second: u8| (u32::from(first & 0x0F) << 6) | u32::from(second & 0x3F);
-    char::from_u32(0x1_0000 + (ten_bits(high, high_low) << 10) + ten_bits(low, low_low))
+    char::from_u32(0x1_0000 + (ten_bits(high, high_tail) << 10) + ten_bits(low, low_tail))
 }
 
 impl Default for Text {

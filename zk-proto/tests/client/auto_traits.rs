@@ -66,7 +66,9 @@ fn any<T>() -> T {
     unreachable!("the tasks are only compiled")
 }
 
-/// Compiles a task for each method, and lists them in `METHODS`. `$text` is a `String` of the task.
+/// Takes rows of the form `Type: method(arguments), ...;`. For each method, compiles a spawned task
+/// that awaits it, and adds `(type, method)` to `METHODS`. `$text` names a local `String` of the
+/// task, from which the arguments can borrow.
 macro_rules! methods {
     (|$text:ident| $($type:ident $(<$($parameter:ty),*>)?: $($method:ident($($argument:expr),*)),+;)*) => {
         const METHODS: &[(&str, &str)] = &[$($((stringify!($type), stringify!($method))),+),*];
@@ -153,10 +155,12 @@ methods! { |text|
     WriteBatcher: write(Op::Check { path: &text, version: any() });
 }
 
-/// The functions that [`other_tasks`] covers, and three exceptions: spawned tasks use
+/// The `(type, function)` pairs that `methods!` does not list. A free function has an empty type.
+///
+/// [`other_tasks`] covers all but the last three, which are exempt: spawned tasks use
 /// `transact_owned` instead of `transact`, and `connect` and `dial` are only `Send` if their
 /// runtime is.
-const OTHERS: [(&str, &str); 12] = [
+const OUTSIDE_METHODS_MACRO: [(&str, &str); 12] = [
     ("ConfigReleases", "prune"),
     ("TreeWalk", "next"),
     ("BulkWrites", "next"),
@@ -198,8 +202,8 @@ fn other_tasks() {
     });
 }
 
-/// Adds the type and the name of each public `async fn` below a folder. The type is empty for a
-/// function, and begins with `$` in a macro.
+/// Scans the sources below `folder`, and adds `(type, function)` for each `pub async fn`. The type
+/// is empty for a free function, and is a variable such as `$queue` inside a macro.
 fn find_public(folder: &Path, found: &mut BTreeSet<(String, String)>) {
     let word = |text: &str| text.split(['<', '(', ' ']).next().unwrap().to_string();
     for entry in fs::read_dir(folder).unwrap() {
@@ -211,6 +215,7 @@ fn find_public(folder: &Path, found: &mut BTreeSet<(String, String)>) {
         let mut owner = String::new();
         for line in fs::read_to_string(path).unwrap().lines() {
             if let Some(header) = line.trim_start().strip_prefix("impl") {
+                // Skip the generics of `impl<T> Name<T>`.
                 owner = word(header.split_once("> ").map_or(header.trim_start(), |(_, name)| name));
             } else if let Some((indent, name)) = line.split_once("pub async fn ") {
                 found.insert((if indent.is_empty() { String::new() } else { owner.clone() }, word(name)));
@@ -225,10 +230,11 @@ fn no_public_future_is_left_out() {
     for folder in ["src/client", "src/recipes"] {
         find_public(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), &mut public);
     }
+    // Guards against a scan that silently finds too little.
     assert!(public.len() > 150, "{public:?}");
 
     let is_covered = |(owner, name): &&(String, String)| {
-        METHODS.iter().chain(&OTHERS).any(|known| known.1 == name && (known.0 == owner || owner.starts_with('$')))
+        METHODS.iter().chain(&OUTSIDE_METHODS_MACRO).any(|known| known.1 == name && (known.0 == owner || owner.starts_with('$')))
     };
     let missing: Vec<_> = public.iter().filter(|function| !is_covered(function)).collect();
     assert!(missing.is_empty(), "add these to `methods!`: {missing:?}");

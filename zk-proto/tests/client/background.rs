@@ -48,6 +48,7 @@ fn background_tasks_do_not_keep_the_session_open() {
     server.answer(&EmptyRecord);
     assert_eq!(server.paths(), ["/mine-too"]);
     server.answer(&EmptyRecord);
+    // The task never finishes, so the close waits for the whole grace period of 2 s.
     server.advance(2 * SECOND);
 
     assert_eq!(server.ops(), [OpCode::CloseSession]);
@@ -91,6 +92,7 @@ fn a_disconnected_client_closes_without_a_grace_period() {
         let (mut server, client) = ScriptedServer::connected();
         client.spawn(|background| async move { _ = background.delete("/mine").await });
         server.run_until_idle();
+        // Drops the client here, before the disconnect, if `is_dropped_first` is set.
         let client = (!is_dropped_first).then_some(client);
         server.run_until_idle();
 
@@ -175,6 +177,7 @@ fn a_background_task_may_use_the_client_while_it_is_dropped() {
     }
     let ScriptedServer { driver, .. } = server;
 
+    // This drops the tasks. The test passes if nothing deadlocks or panics.
     drop(driver);
 
     client.spawn(|background| async move { drop(CallsOnDrop(background)) });
@@ -237,7 +240,7 @@ fn a_timeout_returns_the_output_of_a_future_that_finishes_in_time() {
 fn a_timeout_returns_the_output_of_a_future_that_finishes_with_the_session() {
     let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config()).on_expiry(OnExpiry::End));
     let mut is_over = false;
-    // The session ends in another thread, right after the future was polled.
+    // Simulates another thread that ends the session right after the future's first poll.
     let future = poll_fn(|_| {
         if is_over {
             return Poll::Ready("output");

@@ -54,12 +54,16 @@ fn a_waker_may_own_a_request_and_be_dropped_by_the_client() {
     let mut request = Box::pin(client.get_data("/a").into_future());
     let mut poll_with = |waker: &Waker| request.as_mut().poll(&mut Context::from_waker(waker)).is_pending();
 
-    // One waker is replaced, one is called, and one is dropped with its request.
+    // The client drops the owner of "/1" when the next poll replaces that waker. That cancels "/1".
     assert!(poll_with(&Waker::from(Arc::new(Owner(Mutex::new(client.get_data("/1").send()))))));
     assert!(poll_with(&Waker::from(Arc::new(Owner(Mutex::new(client.get_data("/2").send()))))));
     server.run_until_idle();
     assert_eq!(server.paths(), ["/a", "/2"]);
+
+    // The reply to "/a" wakes and drops the owner of "/2". "/2" is already in flight.
     server.answer(&data("x"));
+
+    // The owner of "/3" is dropped together with the request "/b", so neither is sent.
     let mut other = Box::pin(client.get_data("/b").into_future());
     let waker = Waker::from(Arc::new(Owner(Mutex::new(client.get_data("/3").send()))));
     assert!(other.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
@@ -140,6 +144,7 @@ fn a_request_that_panics_leaves_nothing_behind() {
     for (index, (make, panicking)) in attempts.into_iter().enumerate() {
         let panic = || assert!(catch_unwind(AssertUnwindSafe(|| make(panicking))).is_err());
         panic();
+        // The first call above is a warm-up, so that only leaks are measured here.
         let kept = measure(|| (0..1000).for_each(|_| panic())).bytes_current;
         assert!(kept <= 0, "attempt {index}: {kept} bytes are kept");
     }
@@ -177,7 +182,8 @@ fn block_on<F: IntoFuture>(future: F) -> F::Output {
 const THREADS: usize = 4;
 const ROUNDS: usize = 500;
 
-/// Reads nodes and sets watches, and drops some of each early.
+/// Reads nodes and sets watches, and drops some of each early. The moduli only vary the mix of
+/// calls from round to round.
 fn caller(client: &Client) {
     for round in 0..ROUNDS {
         let many: Vec<_> = (0..round % 5).map(|_| client.get_data("/many").send()).collect();
@@ -191,7 +197,7 @@ fn caller(client: &Client) {
             drop(block_on(client.add_watch("/tree", AddWatchMode::Persistent)).unwrap());
         }
         for request in many {
-            // A full session refuses some requests.
+            // These may have failed because the send queue was full.
             _ = block_on(request);
         }
     }
@@ -205,6 +211,7 @@ fn many_threads_share_a_client() {
     let (mut server, client) = ScriptedServer::connected_with(Builder::from_config(config));
     let threads: Vec<_> = vec![client; THREADS].into_iter().map(|one| thread::spawn(move || caller(&one))).collect();
 
+    // Answer everything until the last thread drops its client, which closes the session.
     let mut is_closed = false;
     while !is_closed {
         server.run_until_idle();

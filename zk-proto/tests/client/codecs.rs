@@ -56,6 +56,7 @@ fn gzip_reads_and_writes_up_to_its_limit() {
 
 #[test]
 fn gzip_stops_unpacking_at_its_limit() {
+    // Concatenated gzip members are valid gzip. 8,192 members of 64 KiB unpack to 512 MiB.
     let member = Gzip::new(Raw).write(&vec![0; 1 << 16].into());
     let half_a_gibibyte = Bytes::from(member.repeat(1 << 13));
 
@@ -77,6 +78,7 @@ fn gzip_refuses_plain_truncated_and_changed_data() {
     assert_refused(codec.read(&"some text".into()), "not gzip");
     assert_refused(codec.read(&Bytes::new()), "not gzip");
     assert_refused(codec.read(&changed.into()), "damaged");
+    // Keep the two magic bytes, without which the error is "not gzip".
     for end in 2..data.len() {
         assert_refused(codec.read(&data.slice(..end)), "damaged");
     }

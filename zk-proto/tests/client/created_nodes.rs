@@ -28,6 +28,7 @@ fn assert_acls<const N: usize>(scene: &Scene, expected: [(&str, Vec<Acl>); N]) {
 /// Lets each recipe create nodes below a node of its name. Returns the handles that keep those
 /// nodes alive.
 async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn std::error::Error>> {
+    // Locks, leases, elections and barriers.
     let clock = || SystemTime::UNIX_EPOCH;
     let lock = Lock::new(client, "/lock/a")?.acquire().await?;
     lock.transaction().create("/guarded", b"").await?;
@@ -46,6 +47,7 @@ async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn
     let double_barrier = DoubleBarrier::new(client, "/double_barrier/a", 2)?;
     let (first, second) = zip(double_barrier.enter(), double_barrier.enter()).await;
 
+    // Queues. The options make them create their helper nodes too.
     let queue = Queue::new(client, "/queue/a")?.exact().in_turn();
     _ = (queue.put(b"1").await?, queue.put(b"2").await?, queue.take().await?);
     _ = PriorityQueue::new(client, "/priority_queue/a")?.put(1, b"").await?;
@@ -57,6 +59,7 @@ async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn
     _ = work.take().await?.requeue_at_tail().await?;
     let delivery = work.take().await?;
 
+    // Kept nodes, groups and service discovery.
     let kept = KeptNode::new(client, "/kept/a/node")?;
     let kept = [kept.clone().keep(), kept.mode(KeptMode::EphemeralSequential).keep()];
     let with_ttl = KeptNode::new(client, "/kept/ttl")?.ttl(HOUR).keep();
@@ -70,6 +73,7 @@ async fn run_every_recipe(client: &Client) -> Result<impl Sized + use<>, Box<dyn
     let registration = Discovery::new(client, "/discovery")?.register(&ServiceInstance::new("search", "us"))?;
     registration.registered().await?;
 
+    // Values and plain writes.
     _ = SharedValue::new(client, "/value/a", Utf8)?.set(&"1".into()).await?;
     _ = SharedMap::new(client, "/map/a", Utf8)?.set("b/c", &"1".into()).await?;
     _ = AtomicNumber::new(client, "/number/a")?.effect(Effect::ExactlyOnce).add(1).await?;
@@ -92,6 +96,7 @@ fn no_recipe_leaves_an_open_node() {
         let _kept = run_every_recipe(&scene.client.chroot("/team/app").unwrap()).await.unwrap();
 
         let acls = scene.acls();
+        // The lower bounds only ensure that the loop below checks the nodes of all recipes.
         assert!(scene.children("/team/app").len() >= 28 && acls.len() > 90, "{:#?}", acls.keys());
         for (path, acl) in acls {
             assert_eq!(acl, [Acl::digest(Perms::ALL, "u:Jq7wMyA/w2Vd5WIDAKdu4OIIFEQ=")], "{path}");
@@ -270,6 +275,7 @@ fn batch_sizes_include_the_default_acl() {
             while let Some(written) = writes.next().await {
                 written.result.unwrap();
             }
+            // The creates are tiny, but their ACLs add up to 1.2 MB, so they need several multis.
             assert_eq!(scene.requests().iter().filter(|request| request.entries.len() > 1).count(), 3);
 
             let settings: Settings = (0..NODES).map(|key| (key.to_string(), "1".into())).collect();
@@ -279,8 +285,11 @@ fn batch_sizes_include_the_default_acl() {
     );
 }
 
-/// Runs every recipe, and deletes all nodes that never had children. Returns the top-level parents
-/// before that, and all nodes that remain after the server has removed empty containers.
+/// Runs every recipe, deletes all nodes that never had children, and lets the server remove empty
+/// containers. Returns `(top_level, remaining)`:
+///
+/// * the top-level nodes that had children while the recipes ran;
+/// * all nodes that are left at the end.
 fn nodes_around_container_cleanup(configure: fn(Builder) -> Builder) -> (Vec<String>, Vec<String>) {
     run_with(configure, async |scene| {
         let running = run_every_recipe(&scene.client).await.unwrap();
@@ -318,7 +327,7 @@ fn an_option_makes_the_ancestors_containers_too() {
 
     top_level.retain(|top| remaining.contains(top));
     top_level.sort();
-    // These are no recipe, or have a persistent node of their own below them.
+    // What remains was not created by a recipe (`/ensure_path`), or has a persistent node below it.
     assert_eq!(top_level, ["/delay_queue", "/ensure_path", "/id_queue", "/kept", "/map", "/releases", "/semaphore"]);
 }
 

@@ -28,10 +28,12 @@ fn a_new_tree_stays_once_a_delete_has_found_the_old_one_gone() {
         scene.limit_replies_per_second(10);
         scene.client.create("/job", b"old").await.unwrap();
         let rival = async {
-            // The call has listed the node, and gets that reply at 100 ms.
+            // By 50 ms, the server has answered the child list request of `delete_recursive`. That
+            // reply arrives at 100 ms.
             scene.sleep_ms(50).await;
             scene.other.delete("/job").await.unwrap();
-            // Its delete has failed, and it gets that reply at 200 ms.
+            // By 150 ms, the delete sent by `delete_recursive` has failed. That reply arrives at
+            // 200 ms.
             scene.sleep_ms(100).await;
             scene.other.create("/job", b"new").await.unwrap();
         };

@@ -19,6 +19,8 @@ async fn prepare(scene: &Scene, ops: &'static [OpCode]) {
 
 #[test]
 fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
+    // Of the 102 nodes, the cache misses the child of `BAD_NODE`. If data reads fail, it misses
+    // `BAD_NODE` too.
     for (ops, readable) in [(DATA_READS, 100), (CHILD_READS, 101)] {
         for configure in [|builder| builder, TreeCacheBuilder::watch_each_node] {
             run(async |scene| {

@@ -10,8 +10,10 @@ fn pinned_bytes<T>(value: T) -> usize {
     usize::try_from(-measure(|| drop(value)).bytes_current).unwrap()
 }
 
-/// Returns how many bytes the result of `read` keeps alive after its client has ended. The node
-/// `/a` has `data_bytes` and one child, and the reply arrives in the buffer for a reply of 1 MB.
+/// Returns how many bytes the result of `read` keeps alive after its client has ended.
+///
+/// The client first reads 1 MB, so the reply to `read` arrives in a large read buffer, which a
+/// slice would keep alive. `read` finds the node `/a`, with `data_bytes` of data and one child.
 fn pinned_after_large_read<T>(data_bytes: usize, read: impl AsyncFnOnce(&Client) -> T) -> usize {
     pinned_bytes(run(async |scene| {
         scene.other.create("/large", vec![1; 1_000_000]).await.unwrap();
@@ -92,8 +94,8 @@ fn caches_keep_only_the_data_alive() {
     }
 }
 
-/// Answers the oldest request with `data_bytes` of data. Returns how often the client copies them
-/// until `then` has returned.
+/// Answers the oldest request with `data_bytes` of data, and calls `then`. Returns how many copies
+/// of the data were made meanwhile, judging by the bytes allocated.
 fn copies(server: &mut ScriptedServer, data_bytes: usize, then: impl FnOnce()) -> usize {
     let request = server.requests.pop_front().unwrap();
     assert_eq!(request.op, OpCode::GetData);
@@ -109,6 +111,7 @@ fn copies(server: &mut ScriptedServer, data_bytes: usize, then: impl FnOnce()) -
 
 #[test]
 fn large_data_is_not_copied() {
+    // Data below 64 KiB is copied out of the read buffer. Larger data shares it.
     for (data_bytes, expected) in [(60_000, 1), (70_000, 0)] {
         let (mut server, client) = ScriptedServer::connected();
         let mut read = server.start(client.get_data("/a"));
@@ -181,7 +184,7 @@ fn the_futures_of_common_recipes_are_small() {
 #[test]
 fn a_plain_call_is_not_boxed() {
     let (mut server, client) = ScriptedServer::connected();
-    // Lets the client's queues grow.
+    // A warm-up call, so that the client's queues are already allocated.
     server.call(client.get_data("/a"), &data("")).unwrap();
 
     let used = measure(|| {

@@ -40,6 +40,7 @@ impl Guard {
     }
 }
 
+/// Runs `script` once with each of the five variants of `Guard`, freshly acquired.
 fn with_each_guard(script: impl AsyncFn(&Scene, Guard)) {
     for kind in 0..5 {
         run_with_short_session(async |scene| {
@@ -123,6 +124,9 @@ fn the_deletion_of_a_node_ends_the_work() {
     });
 }
 
+/// Once a guard has reported its loss, the client's next acquire of that lock deletes the guard's
+/// node. That must not happen while the work still exists. So an acquire from the work's destructor
+/// must leave the node alone.
 #[test]
 fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
     /// Begins an acquire in its destructor, as another thread may at that moment.
@@ -131,7 +135,7 @@ fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
     impl Drop for AcquireOnDrop<'_> {
         fn drop(&mut self) {
             smol::future::block_on(poll_once(self.0.try_acquire()));
-            // Keeps `run` from giving up the node itself.
+            // Unwind, because `run` would otherwise go on to delete the node itself.
             std::panic::resume_unwind(Box::new(()));
         }
     }
@@ -156,6 +160,8 @@ fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
 fn work_that_retries_a_transaction_stops_when_the_client_closes() {
     with_each_guard(async |scene, guard| {
         let work = async {
+            // `close` takes effect without being awaited. Each failed write must yield, so that
+            // `run` sees the loss before the loop ends.
             drop(scene.client.close());
             for _ in 0..100 {
                 assert!(guard.write().await.is_err());
@@ -213,6 +219,7 @@ fn the_future_of_run_does_not_grow_with_its_work() {
 fn two_locks_are_free_again_after_a_loss_once_both_guards_are_dropped() {
     run_with_short_session(async |scene| {
         let session = scene.client.session();
+        // The second round can acquire only if the first round's nodes were deleted.
         for _ in 0..2 {
             let outer = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
             let inner = Lock::new(&scene.client, "/b").unwrap().acquire().await.unwrap();

@@ -29,7 +29,7 @@ pub(crate) fn prefixed_lock(client: &Client) -> Lock {
 async fn hand_over(scene: &Scene, held: LockGuard) -> LockGuard {
     let path = held.path().to_owned();
     held.release().await.unwrap();
-    // A server deletes an empty container in the same way.
+    // Deleting the parent resets its sequence counter. A server does this to empty containers.
     scene.other.delete("/l").await.unwrap();
     let next = prefixed_lock(&scene.other).acquire().await.unwrap();
     assert_eq!(next.path(), path);
@@ -73,6 +73,8 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
         loss: Lost,
         release_secs: u64,
     }
+    // Reconnecting past the stalled server takes 2 s. With reusable names, the release also waits
+    // until the late delete can no longer arrive (`late_write_wait`, 12 s).
     let cases = [
         Case { is_prefixed: true, loss: Lost::RequestInStall, release_secs: 12 },
         Case { is_prefixed: true, loss: Lost::Request, release_secs: 0 },
@@ -146,11 +148,12 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
             };
             let stall_end = scene.now() + SECOND * 10;
 
-            let alone = with_late_write(&scene, OpCode::Create2, async {
+            let entered_alone = with_late_write(&scene, OpCode::Create2, async {
                 zip(pass(&ours), pass(&theirs)).await;
                 let round = scene.zxid();
                 scene.other.sleep_until(stall_end).await.unwrap();
-                // Until the first member is gone, another one would join its round.
+                // Wait until the first round's member nodes are gone, or `theirs` would join that
+                // round.
                 while scene
                     .children("/b")
                     .iter()
@@ -162,7 +165,8 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
             })
             .await;
 
-            assert!(alone.is_none(), "dropped: {is_dropped}");
+            // The late create must not count as the second member.
+            assert!(entered_alone.is_none(), "dropped: {is_dropped}");
         });
     }
 }
@@ -240,7 +244,9 @@ fn an_exact_update_does_not_bring_a_deleted_node_back() {
 
 #[test]
 fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
-    // While the second write is throttled, the first one is applied.
+    // An exact update creates a *marker* node with its write. After the stall, the client sends a
+    // second create for that marker, which gets `fault`. If it is throttled, the late write creates
+    // the marker. If only its reply is lost, the second create does.
     for fault in [Fault::Refuse(ErrorCode::ThrottledOp), Fault::Lose(Lost::Reply)] {
         run_with_short_session(async |scene| {
             scene.other.create("/n-ops", b"").await.unwrap();
@@ -261,6 +267,8 @@ fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
     }
 }
 
+/// Retrying a versioned `setData` is safe: the new version makes the late write fail. A create or
+/// delete has no such protection, so its outcome stays unknown.
 #[test]
 fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
     run_with_short_session(async |scene| {
@@ -310,7 +318,8 @@ fn no_call_waits_for_a_write_that_is_already_applied() {
         client.create("/d", b"").await.unwrap();
         let barrier = Barrier::new(client, "/b").unwrap();
         let double = DoubleBarrier::new(client, "/d", 1).unwrap();
-        // Its create is not among the calls: no node shows which client has set a barrier.
+        // `Barrier::set` is not tested below. Its node does not show which client created it, so
+        // the call cannot tell that its own write was applied.
         barrier.set().await.unwrap();
         let calls = [
             (OpCode::Delete, kept.remove().boxed_local()),
@@ -368,6 +377,7 @@ fn setting_a_barrier_succeeds_if_the_request_timeout_ends_the_wait() {
 
 #[test]
 fn cleanup_of_a_late_join_spares_the_clients_next_node() {
+    // The next `/g/me` comes from a plain `create` or from a second `join`.
     for is_plain in [false, true] {
         run_with_short_session(async |scene| {
             scene.other.create("/g", b"").await.unwrap();

@@ -23,6 +23,7 @@ async fn create_tree(scene: &Scene, nodes: usize) {
 
 #[test]
 fn a_busy_holder_keeps_its_lock_only_with_the_window() {
+    // A minimum of `usize::MAX` disables the window.
     for (min_window, status) in [(32, LockStatus::Held), (usize::MAX, LockStatus::Lost(Loss::Presumed))] {
         let mut limits = zk_proto::Limits::default();
         limits.min_in_flight_requests = min_window;
@@ -71,10 +72,12 @@ fn a_holders_sync_and_check_overtake_a_full_send_queue() {
             let read = |client: Client| scene.spawn(async move { client.get_data("/").await });
             let _reads = Vec::from_iter((0..4_000).map(|_| read(scene.client.clone())));
 
+            // After a reconnect, the holder checks its node. That must not wait for 40 s of reads.
             scene.offline(async { assert_ne!(held.status(), LockStatus::Held) }).await;
             scene.sleep_ms(1_500).await;
             assert_eq!(held.status(), LockStatus::Held);
 
+            // A holder sends a `sync` every 1.25 s. The fault only serves to record its arrival.
             scene.set_fault_filter(|_, request| (request.op == OpCode::Sync).then_some(Fault::Stall));
             scene.sleep_ms(1_300).await;
             assert_eq!(scene.faults().len(), 1, "the sync has reached the server");
@@ -95,6 +98,7 @@ fn a_server_holds_about_8_mib_of_large_replies() {
             peak = peak.max(scene.client.metrics().in_flight);
         }
 
+        // 8 MiB are about 84 replies of 100 kB.
         assert!((64..=96).contains(&peak), "{peak} in flight");
     });
 }
@@ -148,6 +152,7 @@ fn a_lost_multi_read_is_resent_unless_it_is_huge_or_detached() {
         };
         let read = |path| (0..80).fold(scene.client.multi_read(), |call, _| call.get_data(path));
 
+        // A read fails at its sixth lost connection, or at the first if its reply is huge (80 MB).
         lose(5);
         assert_eq!(read("/").await.unwrap().len(), 80);
         lose(100);
@@ -156,15 +161,18 @@ fn a_lost_multi_read_is_resent_unless_it_is_huge_or_detached() {
         read("/").send().detach();
 
         scene.client.exists("/").await.unwrap();
+        // The connections lost by each of the four reads above.
         assert_eq!(scene.faults().len(), 5 + 6 + 1 + 1);
     });
 }
 
 #[test]
 fn a_lost_multi_read_is_judged_by_the_sizes_of_all_its_nodes() {
+    // The client does not resend a read whose reply would exceed 32 MiB, as 34 nodes of 1 MB do.
     for (large_nodes, expected) in [(30, Ok(500)), (34, Err(Error::LostRepeatedly { connections: 1 }))] {
         run(async |scene| {
             scene.other.create("/huge", vec![0; 1_000_000]).await.unwrap();
+            // Spread the large nodes over the request: they take every 14th place.
             let paths = (0..500).map(|index| if index % 14 == 0 && index / 14 < large_nodes { "/huge" } else { "/" });
             for _ in 0..5 {
                 scene.lose_next(OpCode::MultiRead, Lost::Request);
@@ -220,6 +228,8 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
     let mut low = zk_proto::Limits::default();
     low.in_flight_requests = 200;
     low.backlog_requests = 100;
+    // Counts the last 1,500 writes (5 s). With the default limits, all time out in the backlog.
+    // With low limits, about 5 × 250 succeed.
     for (limits, successes) in [(zk_proto::Limits::default(), 0..1), (low, 1_200..1_300)] {
         run_with(
             |builder| builder.session_timeout(10 * SECOND).limits(limits).request_timeout(2 * SECOND),
@@ -253,6 +263,8 @@ fn combined_writes_cause_no_failed_transaction_for_a_user_who_may_only_create() 
         }
 
         scene.client.sync("/").await.unwrap();
+        // `BulkWrites` adds transactions of a single `check`, to lower the average transaction
+        // size. Repeat one, to show that it succeeds with only the create permission.
         let padding = scene.requests().into_iter().find(|request| request.entries == [OpCode::Check]).unwrap();
         scene.client.multi().check(&padding.path.unwrap(), None).await.unwrap();
     });
@@ -270,6 +282,7 @@ fn combined_writes_average_64_kib_a_transaction() {
         }
 
         scene.client.sync("/").await.unwrap();
+        // Each write has 1 KiB, and each transaction takes one zxid.
         let average = 2_000 / (scene.zxid().0 - before);
         assert!((48..=64).contains(&average), "{average} KiB");
     });

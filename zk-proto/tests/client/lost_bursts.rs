@@ -13,7 +13,8 @@ const MIN_WINDOW: usize = 64;
 
 type Spawned<T> = Vec<smol::Task<T>>;
 
-/// Returns an empty queue at `/q`, when the window of the first client is back at its minimum.
+/// Creates `/q` and `/t`, and waits until the window of `scene.client` is back at its minimum.
+/// Returns the empty queue at `/q`.
 async fn idle_queue(scene: &Scene) -> Queue {
     scene.other.multi().create("/q", b"").create("/t", b"").await.unwrap();
     // The session learns which operations its server supports.
@@ -68,6 +69,7 @@ fn puts_that_are_retried_use_the_whole_window_and_all_arrive() {
 
             let puts = spawn_puts(&scene, &queue, BURST).await;
 
+            // 512 is the minimum window for ordinary writes.
             assert_eq!(scene.client.metrics().in_flight, 512);
             assert_eq!(count_done(puts).await, BURST);
             assert_eq!(scene.children("/q").len(), BURST);
@@ -92,7 +94,9 @@ fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
             idle_queue(&scene).await;
             // The replies to the reads come slowly, so that they hardly widen the window.
             scene.limit_replies_per_second(20);
-            // One write changes the parent, so that a missing node no longer proves anything.
+            // Let the first write through, and stall at the second. The parent has then changed, so
+            // a missing node does not prove that its create failed: it might have been deleted
+            // since.
             let mut faults = [None, Some(Fault::Stall)].into_iter();
             scene.set_fault_filter(move |_, request| if request.op.is_write() { faults.next()? } else { None });
             let create = |number| create_after_read(scene.client.clone(), format!("/t/{number}"), is_transaction);
@@ -110,6 +114,8 @@ fn a_disconnect_fails_only_the_updates_and_transactions_in_flight() {
     }
 }
 
+/// A disconnect fails a queued write of the application, and all writes behind it, to preserve
+/// their order. The unsent puts ahead of it are sent on the next connection.
 #[test]
 fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
     for kind in ["plain", "fenced", "bulk", "batcher"] {
@@ -170,6 +176,7 @@ async fn lose_replies(scene: &Scene, puts: usize) -> Spawned<Result<Put, Error>>
     tasks
 }
 
+/// After a lost reply, a put lists the queue's children to find out whether it was applied.
 #[test]
 fn puts_that_were_lost_together_share_one_child_list() {
     run(async |scene| {
@@ -194,11 +201,12 @@ fn an_unpolled_put_neither_delays_others_nor_shares_a_stale_child_list() {
         let mut same_loss = Box::pin(queue.put(b"not applied"));
         assert!(poll_once(zip(&mut stuck, &mut same_loss)).await.is_none());
         scene.sleep_ms(1).await;
-        // The first put asks for the list, and is then not polled.
+        // `stuck` requests the child list to look for its entry, and is never polled again.
         assert!(scene.offline(poll_once(&mut stuck)).await.is_none());
 
         assert_eq!(same_loss.await, Ok(Put::Unknown));
 
+        // A put that is lost later needs a new child list, though `stuck` still holds the old one.
         let mut fault = Some(Fault::Lose(Lost::Reply));
         scene.set_fault_filter(move |_, _| fault.take());
         assert_eq!(queue.put(b"applied").await, Ok(Put::Done));

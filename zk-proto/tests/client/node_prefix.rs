@@ -92,7 +92,8 @@ fn the_search_for_a_late_create_spares_the_node_of_an_unpolled_acquire() {
 
 #[test]
 fn an_acquire_that_is_cancelled_during_the_search_of_another_leaves_no_node() {
-    // The search passes the reserved node at some point, and is then not polled for a while.
+    // `searching` skips the node of `cancelled` while that acquire is alive. Varying `polls` puts
+    // the cancellation before and after that point of the search.
     for polls in 0..8 {
         run(async |scene| {
             let cancelled = start_acquire(&scene).await;

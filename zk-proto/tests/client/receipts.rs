@@ -12,11 +12,13 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 
 use crate::prelude::*;
 
-/// With the length of [`long_path`], so many receipts take 1.3 MB.
+/// The calls in a burst. Below [`long_path`], their receipts' paths would total 1.3 MB.
 const BURST: usize = 4_000;
 
+/// The limit for all ephemeral paths together: about ZooKeeper's default `jute.maxbuffer`.
 const MAX_BYTES: usize = 1 << 20;
 
+/// Returns a path whose name is `number`, padded with zeros to 280 characters.
 fn long_path(number: usize) -> String {
     format!("/{number:0280}")
 }
@@ -45,7 +47,8 @@ async fn put_all(queue: &Queue, items: usize) {
     assert!(join_all((0..items).map(|_| queue.put(b""))).await.iter().all(|put| *put == Ok(Put::Done)));
 }
 
-/// Gives the session more than 256 KiB of ephemeral paths.
+/// Creates nine ephemeral nodes with names of 30,000 characters. That exceeds 256 KiB, above which
+/// the client deletes receipts right after their write's reply.
 async fn create_many_ephemerals(scene: &Scene) {
     for number in 0..9 {
         scene.client.create(&format!("/{number:030000}"), b"").ephemeral().await.unwrap();
@@ -100,7 +103,7 @@ fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemer
             scene.requests()[before..].iter().map(|request| request.op).skip_while(|op| *op != OpCode::Multi).nth(1)
         };
 
-        // The recipe searches for its marker first.
+        // Normally the recipe looks its marker up before deleting it, starting with a `sync`.
         assert_eq!(request_after_write().await, Some(OpCode::Sync));
         create_many_ephemerals(&scene).await;
         assert_eq!(request_after_write().await, Some(OpCode::Delete));
@@ -149,6 +152,7 @@ fn a_burst_of_puts_fails_instead_of_piling_up_receipts_that_it_may_not_delete() 
         let puts = join_all((0..1_500).map(|_| queue.put(b""))).await;
 
         assert_eq!(puts[1_499].as_ref().unwrap_err().code(), Some(ErrorCode::NoAuth));
+        // The pile stops just past the client's limit of 1,024 receipts in flight.
         assert_eq!(scene.ephemerals().len(), 1_025);
     });
 }

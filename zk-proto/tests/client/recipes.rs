@@ -84,15 +84,17 @@ fn creating_parents_with_an_ended_client_fails() {
     assert!(matches!(expect_ready(ensure_path(&client, "/a/b", None)), Err(Error::Ended { end: End::Expired, .. })));
 }
 
-/// Returns the path of the receipt that a transaction creates.
+/// Returns the path of the *receipt* in a transaction: the node that an exact put creates with its
+/// item, to prove that the put was applied.
 fn receipt(request: &ReceivedRequest) -> String {
     let body = String::from_utf8_lossy(&request.body);
     let start = body.find("/queue-receipts/").unwrap_or_else(|| panic!("no receipt in {request:?}"));
+    // The path ends where the next length field begins with a zero byte.
     body[start..].split('\0').next().unwrap().to_owned()
 }
 
 #[test]
-fn the_receipt_of_a_retried_put_survives_the_first_attempt() {
+fn cleanup_of_a_puts_first_attempt_spares_the_receipt_of_its_retry() {
     let (mut server, client) = ScriptedServer::connected();
     let queue = Queue::new(&client, "/queue").unwrap().exact();
     let mut put = server.start(queue.put(b"once"));
@@ -109,8 +111,8 @@ fn the_receipt_of_a_retried_put_survives_the_first_attempt() {
     server.run_until_idle();
 
     assert_ne!(receipt(&server.requests[0]), first);
-    let is_other = |request: &ReceivedRequest| request.op == OpCode::Delete && request.path != first;
-    assert!(!server.requests.iter().any(is_other), "only the first one is deleted: {:?}", server.requests);
+    let deletes_another_receipt = |request: &ReceivedRequest| request.op == OpCode::Delete && request.path != first;
+    assert!(!server.requests.iter().any(deletes_another_receipt), "only the first one is deleted: {:?}", server.requests);
 }
 
 #[test]
@@ -139,17 +141,17 @@ fn a_sequential_node_is_not_created_again_while_its_search_fails() {
     assert!(!matches!(kept.state(), KeptState::Present(_)));
 }
 
-/// Answers requests about a lock with these `(name, czxid)` nodes. Stops at the first `unanswered`
-/// operation.
-fn serve_lock(server: &mut ScriptedServer, nodes: &[(&str, i64)], unanswered: Option<OpCode>) {
-    while let Some(request) = server.requests.front().filter(|request| Some(request.op) != unanswered) {
+/// Answers pending requests as if `/lock` had these `(name, czxid)` children. Stops before the
+/// first request whose operation is `stop_at`.
+fn serve_lock(server: &mut ScriptedServer, nodes: &[(&str, i64)], stop_at: Option<OpCode>) {
+    while let Some(request) = server.requests.front().filter(|request| Some(request.op) != stop_at) {
         let names: Vec<&str> = nodes.iter().map(|(name, _)| *name).collect();
         let node = nodes.iter().find(|(name, _)| request.path == format!("/lock/{name}"));
         let stat = node.map(|(_, czxid)| Stat { czxid: Zxid(*czxid), ephemeral_owner: SESSION, ..Stat::default() });
         match (request.op, stat) {
             (OpCode::Sync, _) => server.answer(&SyncResponse { path: Some(Text::from("/lock")) }),
             (OpCode::GetChildren2, _) => server.answer(&children(&names)),
-            // The search for orphans.
+            // The client's session-wide search for leftover nodes, which these tests do not need.
             (OpCode::GetEphemerals, _) if request.path == "/" => server.refuse(ErrorCode::NoAuth),
             (OpCode::GetEphemerals, _) => {
                 let paths = names.iter().map(|name| Some(Text::from(format!("/lock/{name}")))).collect();
@@ -185,6 +187,8 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     server.reconnect();
     assert!(waiter.is_pending());
     server.run_until_idle();
+    // Meanwhile the holder releases. Run both until each has an `exists` for the first node
+    // pending.
     let mut release = server.start(held.release());
     let is_exists = |request: &ReceivedRequest| request.op == OpCode::Exists;
     while server.requests.iter().filter(|request| is_exists(request)).count() < 2 {
@@ -197,7 +201,8 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     server.answer(&ExistsResponse { stat });
     assert!(release.is_pending());
     server.run_until_idle();
-    // The server has found the node for the waiter right before it deletes it.
+    // The waiter's `exists` still finds the first node, but its reply arrives together with the
+    // reply to the delete.
     assert_eq!(server.ops(), [OpCode::Exists, OpCode::Delete]);
     let xids: Vec<i32> = server.requests.drain(..).map(|request| request.xid).collect();
     server.write_reply(xids[0], ErrorCode::Ok, &ExistsResponse { stat });
@@ -205,6 +210,7 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     server.deliver();
     release.result().unwrap();
 
+    // The waiter must not mistake the deleted node for its own.
     let acquired = loop {
         if let Poll::Ready(acquired) = waiter.poll() {
             break acquired.unwrap();
@@ -275,7 +281,7 @@ fn assert_depends_on_session(recipe: impl AsyncFn(&Client) + Copy) {
     }
 }
 
-/// Forked processes may have equal seeds.
+/// Forked processes may have equal random seeds, so only the session id keeps their names apart.
 #[test]
 fn names_depend_on_each_bit_of_the_session() {
     assert_depends_on_session(async |client| _ = Lock::new(client, "/a").unwrap().acquire().await);
@@ -309,6 +315,7 @@ fn a_member_has_the_name_of_its_node_whenever_the_caller_asks_for_it() {
     }
 }
 
+/// Returns the reply to a read of the ensemble's configuration node, which lists `hosts`.
 fn configuration(mzxid: i64, hosts: &[&str]) -> GetDataResponse {
     let lines: Vec<String> =
         hosts.iter().enumerate().map(|(id, host)| format!("server.{id}={host}:2888:3888;0.0.0.0:2181")).collect();
@@ -321,7 +328,7 @@ fn a_client_follows_the_configuration_until_it_is_closed() {
     let (mut server, client) =
         ScriptedServer::connected_with(Builder::from_config(Config::new("a,b,c".parse().unwrap())));
     let current_host = client.server().unwrap().host;
-    let others: Vec<&str> = ["a", "b", "c"].into_iter().filter(|host| *host != &*current_host).collect();
+    let other_hosts: Vec<&str> = ["a", "b", "c"].into_iter().filter(|host| *host != &*current_host).collect();
     let mut followed = server.start(client.follow_ensemble());
     server.answer(&configuration(1, &["a", "b", "c"]));
     assert_eq!(followed.result(), Ok(()));
@@ -332,11 +339,11 @@ fn a_client_follows_the_configuration_until_it_is_closed() {
     server.answer(&configuration(1, &["a", "b", "c"]));
     server.fire(EventType::NodeDataChanged, CONFIG_NODE);
     server.run_until_idle();
-    server.answer(&configuration(2, &[&*current_host, others[0]]));
+    server.answer(&configuration(2, &[&*current_host, other_hosts[0]]));
 
     let mut hosts: Vec<String> = client.servers().iter().map(|server| server.host.to_string()).collect();
     hosts.sort();
-    let mut expected = [&*current_host, others[0]];
+    let mut expected = [&*current_host, other_hosts[0]];
     expected.sort();
     assert_eq!(hosts, expected, "the third has left");
     assert_eq!(client.server().unwrap().host, current_host);

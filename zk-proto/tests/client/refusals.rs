@@ -26,7 +26,7 @@ impl Scene {
         other.create("/zookeeper/quota/a/zookeeper_stats", b"").await.unwrap();
     }
 
-    /// Grants all clients every permission on a node except `perms`.
+    /// Grants all clients every permission on a node except `perms`. `Perms(0)` allows everything.
     async fn forbid(&self, path: &str, perms: Perms) {
         self.other.set_acl(path, &[Acl::new(Perms(Perms::ALL.0 & !perms.0), "world", "anyone")]).await.unwrap();
     }
@@ -86,6 +86,7 @@ fn a_leader_that_leads_in_doubt_stops_when_its_reads_stay_throttled() {
         let candidate = latch.campaign();
         let first = wait_for_term(&candidate).await;
         scene.refuse_all(&[OpCode::GetData], ErrorCode::ThrottledOp);
+        // This writes to the leader's node, which makes the leader read the node again.
         revoke(&scene.other, first.path()).await.unwrap();
         scene.sleep_ms(10_000).await;
         assert!(candidate.is_leading());
@@ -108,6 +109,7 @@ fn a_holder_that_may_not_read_its_node_holds_the_lock_and_learns_of_its_loss() {
         assert_eq!(held.status(), LockStatus::Held);
 
         scene.other.delete(held.path()).await.unwrap();
+        // Without read permission the holder gets no watch event. It must notice within 5 s anyway.
         scene.sleep_ms(5_001).await;
 
         assert_eq!(held.status(), LockStatus::Lost(Loss::Removed));
@@ -139,6 +141,7 @@ fn nodes_that_may_not_be_deleted_show_in_the_metrics_until_they_are_gone() {
     });
 }
 
+/// A *claim* is the ephemeral node with which a worker holds a queue item.
 #[test]
 fn an_ack_whose_reply_is_lost_reports_an_unreadable_claim() {
     run(async |scene| {
@@ -253,7 +256,8 @@ fn throttled_calls_back_off_and_keep_their_time_limits() {
     });
 }
 
-/// Makes every call that can do without a write, after `refuse_writes`.
+/// Creates some nodes, and calls `refuse_writes`. Then checks that each call which needs no write
+/// still succeeds.
 async fn calls_without_writes(scene: Scene, refuse_writes: impl AsyncFnOnce(&Scene)) {
     let client = &scene.client;
     let other = &scene.other;
@@ -268,6 +272,7 @@ async fn calls_without_writes(scene: Scene, refuse_writes: impl AsyncFnOnce(&Sce
     refuse_writes(&scene).await;
     assert!(client.create("/a/new", b"").await.is_err());
 
+    // Reads, and writes that have nothing to change.
     assert_eq!(ensure_path(client, "/a/barrier", None).await, Ok(()));
     assert_eq!(delete_recursive(client, "/a/missing").await, Ok(0));
     assert_eq!(Barrier::new(client, "/a/barrier").unwrap().is_set().await, Ok(true));
@@ -279,16 +284,19 @@ async fn calls_without_writes(scene: Scene, refuse_writes: impl AsyncFnOnce(&Sce
     let releases = ConfigReleases::new(client, "/a/config", RawSettings).unwrap();
     assert_eq!((releases.list().await.unwrap().len(), releases.prune().await), (1, Ok(0)));
 
+    // Attempts to acquire what the other client holds.
     assert!(Lock::new(client, "/a/lock").unwrap().try_acquire().await.unwrap().is_none());
     assert!(Semaphore::new(client, "/a/semaphore", 1).unwrap().try_acquire().await.unwrap().is_none());
     assert!(matches!(lease(client, "us").try_obtain(SECOND).await, Ok(Leased::Held { .. })));
     assert_eq!(lease(client, "us").give_up().await, Ok(false));
 
+    // Takes from empty queues.
     let queue = Queue::new(client, "/a/queue").unwrap();
     assert!(queue.take_timeout(SECOND).await.unwrap().is_none());
     assert!(queue.in_turn().take_timeout(SECOND).await.unwrap().is_none());
     assert!(WorkQueue::new(client, "/a/work").unwrap().take_timeout(SECOND).await.unwrap().is_none());
 
+    // Keeping a node that already exists, and leaving a group that could not be joined.
     let kept = KeptNode::new(client, "/a/value").unwrap().mode(KeptMode::Persistent).data("first").keep();
     assert!(kept.established().await.is_ok());
     let member = Group::new(client, "/a/group").unwrap().join("us", b"").unwrap();
@@ -374,6 +382,7 @@ fn consumers_that_take_in_turn_empty_a_queue_that_fills_the_quota() {
     run(async |scene| {
         let queue = Queue::new(&scene.client, "/a/queue").unwrap().in_turn();
         assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+        // `/a`, the queue and its item fill the quota, so the consumer cannot create its lock node.
         scene.set_quota(3).await;
 
         assert!(queue.take().await.is_ok());
@@ -399,6 +408,7 @@ fn an_abandoned_draft_that_fills_the_quota_is_pruned() {
         let releases = ConfigReleases::new(&scene.client, "/a", RawSettings).unwrap();
         let name = releases.publish(&settings("first")).await.unwrap().applied().unwrap();
         scene.settle().await;
+        // A draft: a release whose publisher stopped while writing it.
         scene.other.create(&format!("/a/releases/0000000009-{:032}", 0), b"writing").await.unwrap();
         scene.set_quota(1).await;
 

@@ -18,13 +18,15 @@ fn call<R: 'static, T>(recipe: R, call: impl AsyncFn(&R) -> Result<T, Error> + C
     })
 }
 
-/// Runs a script for each cache-like recipe, after it has been denied one node for two minutes. The
-/// script gets that node's path, and the call that waits for the recipe's data.
+/// Runs a script for each cache-like recipe, after an ACL (`hide`) has denied it one node for two
+/// minutes. The script gets that node's path, and the call that waits for the recipe's data. It can
+/// restore access with `show`.
 fn for_denied_views(script: impl AsyncFn(&Scene, &str, Call)) {
     type Start = fn(&Client) -> Call;
     let release: Start = |client| {
         call(ConfigReleases::new(client, "/t", RawSettings).unwrap().follow().unwrap(), FollowedRelease::ready)
     };
+    // Each row has the end of the denied node's path, and the function that starts the recipe.
     let views: [(&str, Start); 7] = [
         ("/t", |client| call(TreeCache::new(client, "/t").unwrap(), TreeCache::synced)),
         ("/t", |client| call(ChildrenCache::new(client, "/t").unwrap(), ChildrenCache::synced)),
@@ -52,12 +54,13 @@ fn for_denied_views(script: impl AsyncFn(&Scene, &str, Call)) {
 fn a_repeated_call_makes_a_new_attempt_twice_a_second() {
     for_denied_views(async |scene, path, call| {
         let began = scene.now();
-        let requests = scene.requests().len();
+        let requests_before = scene.requests().len();
 
+        // Two concurrent calls share one attempt, so ten rounds take 5 s.
         for _ in 0..10 {
             assert_eq!(zip(call(), call()).await, (NO_AUTH, NO_AUTH));
         }
-        let requests = scene.requests().len() - requests;
+        let requests = scene.requests().len() - requests_before;
         scene.show(path).await;
 
         assert_eq!(call().await, Ok(()));
@@ -97,7 +100,8 @@ fn new_credentials_make_a_cache_read_a_denied_child() {
 #[test]
 fn a_repeated_call_fails_during_an_outage_and_reports_the_end_of_the_client() {
     for_denied_views(async |scene, path, call| {
-        // A `ConfigReleases` subscriber forgets a denied setting with the connection.
+        // `/key` is exempt: on a disconnect, a `ConfigReleases` subscriber forgets that a setting
+        // was denied, so the call would wait.
         if !path.ends_with("/key") {
             assert_eq!(scene.offline(call()).await, NO_AUTH);
         }

@@ -13,6 +13,7 @@ fn with_request_timeout(builder: Builder) -> Builder {
 
 /// Awaits `call`, and asserts that it takes exactly `expected`.
 async fn assert_takes<T>(scene: &Scene, expected: Duration, call: impl IntoFuture<Output = T>) -> T {
+    // Sleeping for no time lets the driver run, which updates `driver_time`.
     scene.sleep_ms(0).await;
     let begun = scene.other.driver_time();
     let result = call.await;
@@ -25,17 +26,19 @@ async fn assert_takes<T>(scene: &Scene, expected: Duration, call: impl IntoFutur
 fn calls_time_out_by_default_unless_they_have_a_limit_of_their_own() {
     run_with(with_request_timeout, async |scene| {
         let client = &scene.client;
-        let below = scene.client.chroot("/a").unwrap();
-        let unlimited = scene.offline(async {
+        let chrooted = scene.client.chroot("/a").unwrap();
+        let outage = scene.offline(async {
             let unlimited = client.create("/waits", b"").timeout(Duration::MAX).send();
             assert_eq!(assert_takes(&scene, LIMIT, client.create("/a", b"")).await, Err(NOT_SENT));
             assert_eq!(assert_takes(&scene, LIMIT, client.create("/a/b", b"").parents()).await, Err(NOT_SENT));
-            assert_eq!(assert_takes(&scene, LIMIT, below.exists("/").send()).await, Err(NOT_SENT));
+            assert_eq!(assert_takes(&scene, LIMIT, chrooted.exists("/").send()).await, Err(NOT_SENT));
             assert_eq!(assert_takes(&scene, LIMIT * 3, client.exists("/").timeout(LIMIT * 3)).await, Err(NOT_SENT));
+            // Hand out the pending request, to await it after the outage.
             Some(unlimited)
         });
 
-        unlimited.await.unwrap().await.unwrap();
+        let unlimited = outage.await.unwrap();
+        unlimited.await.unwrap();
         assert_eq!(scene.children("/"), ["waits", "zookeeper"]);
     });
 }
@@ -247,7 +250,7 @@ fn a_waiter_keeps_its_place_through_an_outage() {
     });
 }
 
-/// With a limit of zero, any request that had it would time out.
+/// The default timeout is zero here, so any request that it applied to would time out.
 #[test]
 fn the_requests_of_waiters_and_background_tasks_have_no_limit() {
     run_with(

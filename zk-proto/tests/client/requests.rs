@@ -161,6 +161,7 @@ fn waiting_callers_enter_the_send_queue_in_order() {
             // A new call must not overtake those that wait.
             assert_eq!(expect_ready(client.get_data("/newcomer").send()), Err(Error::Full));
         }
+        // Poll in reverse, to show that the order of the calls counts and not that of the polls.
         for task in waiting.iter_mut().rev().filter(|task| task.wakes.take() > 0) {
             _ = task.poll();
         }
@@ -210,6 +211,7 @@ fn the_time_limit_counts_the_wait_for_room() {
     drop(early);
 
     server.answer(&data("0"));
+    // `late` enters the send queue after 1 s, and has only the other second left.
     assert!(late.wakes.take() > 0 && late.is_pending());
     server.run_until_idle();
     server.advance(Duration::from_millis(999));
@@ -226,7 +228,7 @@ fn a_call_that_waits_for_room_fails_when_the_session_ends() {
 
     server.expire();
 
-    // A call that has not noticed the end yet does not block others.
+    // `waiting` has not been polled since the expiry, but must not block a new request.
     let next = client.get_data("/next").send();
     assert_eq!(waiting.result(), Err(Error::Ended { end: End::Expired, sent: Sent::No }));
     drop(pending);

@@ -9,6 +9,7 @@ use std::cell::Cell;
 
 use crate::prelude::*;
 
+/// How long an offer lasts if no other worker claims the item.
 const LONGEST_OFFER: Duration = Duration::from_millis(750);
 
 #[derive(Clone, Copy, Debug)]
@@ -38,9 +39,12 @@ struct Tally {
     broken: Cell<Option<usize>>,
 }
 
-/// Lets three workers finish five items, so that the last winner has a head start. The worker that
-/// gets the sixth then fails every item. Returns how many of the next `items` were done, and how
-/// often that worker failed.
+/// Runs three workers, of which one breaks. They first finish five items, after which the worker
+/// that won the last item tends to win the next too. The worker that gets the sixth item returns
+/// every item from then on, by `give_back`.
+///
+/// Returns `(done, failures)`: how many of the `items` after the warm-up were finished, and how
+/// often the broken worker returned one.
 async fn with_a_broken_worker(
     scene: &Scene,
     queue: impl Fn(&Client) -> WorkQueue,
@@ -108,6 +112,7 @@ fn a_broken_worker_gets_an_item_at_most_twice() {
     }
 }
 
+/// With `divert_after(3)`, an item that was claimed three times moves to the dead-letter queue.
 #[test]
 fn a_broken_worker_makes_no_dead_letters_if_three_claims_are_allowed() {
     run(async |scene| {
@@ -250,7 +255,8 @@ async fn drained(scene: &Scene) {
 
 #[test]
 fn without_offers_bad_items_do_not_idle_a_fast_worker() {
-    // The fast worker could do all good items alone, and the slow one may start the last.
+    // At worst, the fast worker does all 90 good items at 20 ms each, and the slow worker needs 500
+    // ms more for one that it starts at the very end.
     let without_idling = Duration::from_millis(90 * 20 + 500);
 
     assert!(time_for_unequal_workers(WorkQueue::without_offers) <= without_idling);

@@ -31,7 +31,7 @@ use crate::{
     scripted::WakeCounter,
 };
 
-/// A script that takes longer hangs.
+/// A script that needs more virtual time than this is considered hung.
 const TIME_LIMIT: Duration = Duration::from_secs(3_600);
 
 /// Chooses the fault for a request of the first client, given its index among all of them.
@@ -61,11 +61,14 @@ struct Shared {
     is_cut_off: Cell<bool>,
     /// Whether the first client's driver is kept from running.
     is_blocked: Cell<bool>,
-    /// How many of the first clients are kept from connecting after a restore.
-    excluded: Cell<usize>,
+    /// Clients with an index below this cannot connect. `restore` sets it to exclude all existing
+    /// ones.
+    excluded_clients: Cell<usize>,
+    /// Whether clients get one frame per iteration, instead of all that are pending.
     delivers_singly: Cell<bool>,
-    /// The least time between two frames for the first client, and when it may get the next one.
+    /// The minimum time between two frames for the first client.
     reply_interval: Cell<Option<Duration>>,
+    /// When the first client may get its next frame.
     next_reply: Cell<Instant>,
 }
 
@@ -220,11 +223,11 @@ impl Scene {
     pub(crate) fn restore(&self, backup: Backup) {
         let mut server = self.server();
         server.restore(backup, self.shared.now.get());
-        self.shared.excluded.set(self.shared.processes.borrow().len());
+        self.shared.excluded_clients.set(self.shared.processes.borrow().len());
     }
 
     pub(crate) fn admit_all(&self) {
-        self.shared.excluded.set(0);
+        self.shared.excluded_clients.set(0);
         self.shared.is_cut_off.set(false);
     }
 
@@ -277,8 +280,8 @@ impl Scene {
         nodes.map(|node| (node.path, node.acl)).collect()
     }
 
-    /// Deletes a holder's node right after its first read of it, and waits until it must have
-    /// noticed.
+    /// Deletes the node of a lock holder, and waits until the holder must have noticed. The first
+    /// sleep lets the holder set its watch.
     pub(crate) async fn evict(&self, path: &str) {
         self.sleep_ms(1).await;
         assert!(self.other.delete(path).await.is_ok() || self.has_expired(), "{path} is gone");
@@ -355,7 +358,7 @@ pub(crate) fn run_unconnected<F: Future>(
         faults: RefCell::default(),
         is_cut_off: Cell::new(true),
         is_blocked: Cell::new(false),
-        excluded: Cell::new(0),
+        excluded_clients: Cell::new(0),
         delivers_singly: Cell::new(false),
         reply_interval: Cell::new(None),
         next_reply: Cell::new(Instant::ORIGIN),
@@ -378,6 +381,7 @@ pub(crate) fn run_unconnected<F: Future>(
         }
         let mut is_busy = false;
         let mut processes = shared.processes.borrow_mut();
+        // Run each driver once. Only the first can be blocked, so 0 or 1 are skipped.
         let blocked = usize::from(shared.is_blocked.get());
         for (index, process) in processes.iter_mut().enumerate().skip(blocked) {
             is_busy |= process.run_once(index, &shared, &mut cx);
@@ -388,6 +392,7 @@ pub(crate) fn run_unconnected<F: Future>(
             continue;
         }
         busy_iterations = 0;
+        // Everything is idle, so jump to the earliest deadline.
         let mut server = shared.server.borrow_mut();
         let deadlines = processes.iter_mut().skip(blocked).map(|process| process.running()?.poll_timeout());
         let next_reply = Some(shared.next_reply.get()).filter(|at| *at > shared.now.get());
@@ -428,7 +433,8 @@ struct Process {
 }
 
 impl Process {
-    /// Returns the driver unless it has ended. The process keeps it then, as a user's loop may.
+    /// Returns the driver unless it has ended. An ended driver is not dropped, because a user's
+    /// event loop may keep it too.
     fn running(&mut self) -> Option<&mut Driver> {
         self.driver.as_mut().filter(|driver| !matches!(driver.wants(), Wants::Nothing(_)))
     }
@@ -452,10 +458,15 @@ impl Process {
         }
         if link.id.is_some() {
             is_busy |= link.transmit(driver, now);
-            let is_cut_off = index == 0 && shared.is_cut_off.get() || index < shared.excluded.get();
-            let filter = |request: &Request| if index == 0 { shared.fault(request) } else { None };
+            // Let the server answer. Faults and rate limits apply only to the first client.
+            let is_first = index == 0;
+            let is_cut_off = (is_first && shared.is_cut_off.get()) || index < shared.excluded_clients.get();
+            let filter = |request: &Request| if is_first { shared.fault(request) } else { None };
             let mut is_open = !is_cut_off && server.serve(&mut link.connection, filter, now);
-            match shared.reply_interval.get().filter(|_| index == 0) {
+
+            // Deliver the server's output.
+            let reply_interval = if is_first { shared.reply_interval.get() } else { None };
+            match reply_interval {
                 None if is_open && shared.delivers_singly.get() => is_busy |= link.deliver_frame(driver, now),
                 None => is_busy |= link.deliver_all(driver, now),
                 Some(interval) => {

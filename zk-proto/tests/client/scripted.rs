@@ -45,6 +45,7 @@ pub(crate) struct ScriptedServer {
     /// The waker of the driver's task.
     pub(crate) driver_wakes: Arc<WakeCounter>,
     link: Link,
+    /// The connect request, while it is unanswered.
     pub(crate) handshake: Option<ConnectRequest>,
     /// The unanswered requests, oldest first.
     pub(crate) requests: VecDeque<ReceivedRequest>,
@@ -140,7 +141,7 @@ impl ScriptedServer {
         panic!("the driver never becomes idle");
     }
 
-    /// Starts a task that must wait for something, and drives the client.
+    /// Polls `future` once, asserts that it is pending, and drives the client.
     pub(crate) fn start<F: IntoFuture>(&mut self, future: F) -> Task<F::IntoFuture> {
         let task = Task::pending(future);
         self.run_until_idle();
@@ -162,6 +163,7 @@ impl ScriptedServer {
                 continue;
             }
             let RequestHeader { xid, op } = Decoder::new(frame.clone()).get().unwrap();
+            // The header has 8 bytes: the xid and the opcode.
             let body = frame.slice(8..);
             let path = Decoder::new(body.clone()).text().ok().flatten().map(String::from).unwrap_or_default();
             self.requests.push_back(ReceivedRequest { xid, op, path, body });
@@ -221,7 +223,7 @@ impl ScriptedServer {
         self.connect(SESSION);
     }
 
-    /// Lets the session expire, as the next server reports.
+    /// Closes the connection, and answers the next handshake with "session expired".
     pub(crate) fn expire(&mut self) {
         self.disconnect();
         self.dial();
@@ -277,6 +279,7 @@ impl Jute for EmptyRecord {
     }
 }
 
+/// Returns a `getData` reply with these bytes.
 pub(crate) fn data(bytes: &'static str) -> GetDataResponse {
     GetDataResponse { data: Some(bytes.into()), stat: Stat::default() }
 }
@@ -292,7 +295,7 @@ impl Wake for WakeCounter {
 }
 
 impl WakeCounter {
-    /// Returns the number of calls since the last time.
+    /// Returns the number of wakes, and resets it to zero.
     pub(crate) fn take(&self) -> usize {
         self.0.swap(0, Ordering::SeqCst)
     }
@@ -330,6 +333,7 @@ impl<F: Future> Task<F> {
         }
     }
 
+    /// Polls the task once, and returns whether it is still pending.
     pub(crate) fn is_pending(&mut self) -> bool {
         self.poll().is_pending()
     }

@@ -57,7 +57,7 @@ pub(super) fn decrypt_sequence(
     if data.is_empty() || data.len() % block_bytes != 0 {
         return Err(Failure::Damaged);
     }
-    // One wrong password in 256 gives valid padding.
+    // One wrong password in 256 gives valid padding, so also check that the plaintext is DER.
     let is_sequence = |plain: &Vec<u8>| AnyRef::from_der(plain).is_ok_and(|value| value.tag() == Tag::Sequence);
     decrypt().filter(is_sequence).ok_or(Failure::WrongPassword)
 }
@@ -76,7 +76,7 @@ pub(super) struct IterationBudget {
 }
 
 impl IterationBudget {
-    /// Fails unless this many iterations are left.
+    /// Charges `iterations` to the budget. Fails if they exceed it, or are not a positive `u32`.
     pub(super) fn spend(&mut self, iterations: impl TryInto<u32>) -> Result<(), Failure> {
         let Ok(iterations @ 1..) = iterations.try_into() else { return Err(Failure::Damaged) };
         self.spent = self.spent.saturating_add(iterations);

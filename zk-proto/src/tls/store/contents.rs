@@ -8,7 +8,7 @@ use rustls::{
 use super::{cipher::IterationBudget, failure::Failure, scheme};
 use crate::tls::certificate::Certificate;
 
-/// The length at which the search for further issuers ends. Certificates may sign each other.
+/// The longest chain to build. Certificates that sign each other would make it endless.
 const MAX_CHAIN: usize = 10;
 
 /// How many certificates of one name are tried as an issuer. Each costs the check of a signature.
@@ -40,7 +40,7 @@ pub(super) struct StoredKey {
 impl Contents {
     /// Returns the trusted certificates, at least one.
     pub(super) fn into_roots(self) -> Result<Vec<CertificateDer<'static>>, Failure> {
-        // `openssl pkcs12 -nokeys` marks none as trusted.
+        // In a store without keys, trust all certificates: `openssl pkcs12 -nokeys` marks none.
         let trusted = self.certificates.into_iter().filter(|stored| stored.is_trusted || self.keys.is_empty());
         let roots: Vec<_> = trusted.map(|stored| stored.der).collect();
         if roots.is_empty() { Err(Failure::NoRoots) } else { Ok(roots) }
@@ -77,8 +77,8 @@ impl Contents {
 
     /// Returns the certificate of the issuer. `None` for a self-signed certificate.
     ///
-    /// An authority keeps its name when it gets a new key or certificate. So of those with the
-    /// name, this prefers the one whose key has signed, and then the one that expires last.
+    /// A CA keeps its name when it gets a new key or certificate, so several certificates may have
+    /// the issuer's name. Prefers one whose key signed `der`, and then the one that expires last.
     fn issuer_of(&self, der: &[u8], provider: &CryptoProvider) -> Option<&CertificateDer<'static>> {
         let issued = Certificate::parse(der).ok().filter(|issued| issued.issuer != issued.subject)?;
         let all = self.certificates.iter().filter_map(|stored| Some((Certificate::parse(&stored.der).ok()?, stored)));

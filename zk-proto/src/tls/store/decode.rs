@@ -20,6 +20,7 @@ pub(super) fn decode<'a, T: Choice<'a> + DecodeValue<'a>>(bytes: &'a [u8]) -> Re
     Ok(value.decode_as()?)
 }
 
+/// Checks recursively that each claimed length is present, and enforces `MAX_DEPTH` and `MAX_SET`.
 fn check(value: AnyRef<'_>, depth: usize) -> Result<(), Failure> {
     let mut parts = SliceReader::new(value.value())?;
     let mut count = 0;

@@ -41,6 +41,7 @@ pub(super) fn read(store: &[u8], password: Option<&str>) -> Result<Contents, Fai
         let _created = rest.try_get_u64()?;
         match kind {
             PRIVATE_KEY => {
+                // JKS has no key ids, so the entry's index links the key to its certificates.
                 let id = Some(index.to_be_bytes().to_vec());
                 let der = blob(&mut rest)?.to_vec();
                 for _ in 0..rest.try_get_u32()? {
@@ -64,7 +65,8 @@ pub(super) fn read(store: &[u8], password: Option<&str>) -> Result<Contents, Fai
     }
 }
 
-/// Decrypts a private key: a salt, the key combined with a stream of hashes, and a checksum.
+/// Decrypts a private key. `data` consists of a salt, the encrypted key and a checksum. The cipher
+/// is XOR with a key stream of chained SHA-1 hashes.
 pub(super) fn decrypt_key(mut data: &[u8], password: &str) -> Result<Vec<u8>, Failure> {
     let salt = take(&mut data, HASH_BYTES)?;
     let (encrypted, checksum) = data.split_last_chunk::<HASH_BYTES>().ok_or(Failure::Damaged)?;
@@ -89,11 +91,13 @@ fn certificate(rest: &mut &[u8], version: u32) -> Result<Vec<u8>, Failure> {
     Ok(blob(rest)?.to_vec())
 }
 
+/// Reads a string with a 16-bit length prefix.
 fn text<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Failure> {
     let len = rest.try_get_u16()?;
     take(rest, len.into())
 }
 
+/// Reads bytes with a 32-bit length prefix.
 fn blob<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Failure> {
     let len = rest.try_get_u32()?;
     take(rest, len as usize)

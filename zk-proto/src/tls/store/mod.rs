@@ -2,8 +2,8 @@
 //!
 //! [`jks`] and [`pkcs12`] read a store into [`Contents`], [`pem_key`] reads encrypted PEM keys, and
 //! [`scheme`] decrypts for all of them. The containers, PBES2 and the key derivation of PKCS #12
-//! come from RustCrypto's `pkcs12`, `cms` and `pkcs5`. `p12-keystore`, which also builds on them,
-//! does not limit the sum of a store's iterations.
+//! come from RustCrypto's `pkcs12`, `cms` and `pkcs5`. The crate `p12-keystore` builds on them too,
+//! but is not used: it does not limit a store's total key derivation iterations.
 
 mod cipher;
 mod contents;
@@ -140,6 +140,7 @@ impl KeyStore {
                     .map_err(|failure| failure.into_tls_error(describe_key(&self.input)))?;
                 (contents.chain(key, provider), vec![secret])
             }
+            // In the remaining cases, the store is a PEM file.
             (None, Some(password)) => {
                 (self.input.pem(files, Kind::Certificate)?, pem_keys(&self.input, files, password)?)
             }
@@ -164,7 +165,7 @@ impl KeyStore {
             _ if bytes.starts_with(jks::MAGIC) => jks::read(bytes, password.as_deref()),
             _ if pkcs12::is_pkcs12(bytes) => pkcs12::read(bytes, password.as_deref(), budget),
             _ if pem::has_marker(bytes) => return Ok(None),
-            _ => return Err(self.invalid(&other_format(bytes))),
+            _ => return Err(self.invalid(&describe_unsupported_format(bytes))),
         };
         contents.map(Some).map_err(|failure| failure.into_tls_error(self.input.description()))
     }
@@ -185,6 +186,7 @@ pub(super) fn pem_keys(
     if encrypted.is_empty() {
         return plain;
     }
+    // An error in `plain` is expected here: the text may have only encrypted keys.
     let mut keys = plain.unwrap_or_default();
     let mut budget = IterationBudget::default();
     for (label, body) in encrypted {
@@ -201,13 +203,14 @@ fn describe_key(input: &Input) -> String {
 }
 
 /// Describes bytes that are in none of the formats.
-fn other_format(bytes: &[u8]) -> &'static str {
+fn describe_unsupported_format(bytes: &[u8]) -> &'static str {
     const REPLACEMENT: &[u8] = "\u{fffd}".as_bytes();
     match bytes.trim_ascii_start() {
         [] => "it is empty",
         [0xCE, 0xCE, 0xCE, 0xCE, ..] => {
             "the format JCEKS is not supported: convert the store by `keytool -importkeystore -deststoretype PKCS12`"
         }
+        // 0x30 is the tag of an ASN.1 sequence. The next byte says how its length is encoded.
         [0x30, 0x80, ..] => {
             "BER with indefinite lengths, as Bouncy Castle writes it, is not supported: convert the store by \
             `keytool -importkeystore -deststoretype PKCS12`"
@@ -215,9 +218,12 @@ fn other_format(bytes: &[u8]) -> &'static str {
         [0x30, 0x81..=0x84, ..] => {
             "it is DER but not PKCS #12: convert a certificate or key to PEM, and a BCFKS store to PKCS #12"
         }
+        // Decoding a store as UTF-8 turns its first non-ASCII byte into U+FFFD. That is the second
+        // byte of PKCS #12, and the first byte of JKS.
         [0x30, rest @ ..] | rest if rest.starts_with(REPLACEMENT) => {
             "it was damaged by a program that took it for text, such as Maven's resource filtering"
         }
+        // The Base64 of a PKCS #12 store begins with "MI".
         text if [b"MI", pem::ENCODED_JKS, pem::ENCODED_BEGIN].iter().any(|start| text.starts_with(start)) => {
             "it is Base64, as in a secret of Kubernetes: decode it by `base64 -d`"
         }

@@ -26,8 +26,8 @@ pub(super) fn decrypt(
     }
 }
 
-/// Decrypts `Proc-Type:4,ENCRYPTEDDEK-Info:CIPHER,` followed by the IV in hexadecimal and the key
-/// in Base64.
+/// Decrypts a key in OpenSSL's traditional format. With its white space removed, `body` reads
+/// `Proc-Type:4,ENCRYPTEDDEK-Info:<cipher>,<IV in hexadecimal><key in Base64>`.
 fn traditional(body: &[u8], password: &str) -> Result<Vec<u8>, Failure> {
     let (_, info) = str::from_utf8(body).ok().and_then(|body| body.split_once("DEK-Info:")).ok_or(Failure::Damaged)?;
     let (name, rest) = info.split_once(',').ok_or(Failure::Damaged)?;
@@ -38,6 +38,8 @@ fn traditional(body: &[u8], password: &str) -> Result<Vec<u8>, Failure> {
         "DES-EDE3-CBC" => Cipher::TripleDes,
         _ => return Err(Failure::Unsupported("a `DEK-Info` other than AES or triple DES in CBC mode".into())),
     };
+    // The IV is one block, with two hex digits per byte. Parse it as a number and keep the low
+    // bytes.
     let (iv, data) = rest.split_at_checked(2 * cipher.block_bytes()).ok_or(Failure::Damaged)?;
     let iv = u128::from_str_radix(iv, 16).map_err(|_| Failure::Damaged)?.to_be_bytes();
     let iv = &iv[iv.len() - cipher.block_bytes()..];
@@ -46,7 +48,7 @@ fn traditional(body: &[u8], password: &str) -> Result<Vec<u8>, Failure> {
     cipher.decrypt(&key, iv, &base64(data.as_bytes())?)
 }
 
-/// Decodes Base64 by the PEM reader of rustls, which does not look at the bytes.
+/// Decodes any Base64 with the PEM reader of rustls, which does not check that the result is a key.
 fn base64(text: &[u8]) -> Result<Vec<u8>, Failure> {
     let object: PrivatePkcs8KeyDer<'_> = pem::decode("PRIVATE KEY", text).ok_or(Failure::Damaged)?;
     Ok(object.secret_pkcs8_der().to_vec())

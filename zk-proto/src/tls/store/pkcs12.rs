@@ -37,12 +37,15 @@ const TRUSTED_KEY_USAGE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.8
 
 /// Returns whether the bytes begin as a store does: a sequence of definite length, and version 3.
 pub(super) fn is_pkcs12(bytes: &[u8]) -> bool {
-    let header = match bytes {
+    // A DER length below 0x80 is one byte. Otherwise its low bits count the length bytes that
+    // follow.
+    let header_bytes = match bytes {
         [SEQUENCE, 0..=0x7F, ..] => 2,
         [SEQUENCE, long @ 0x81..=0x84, ..] => 2 + usize::from(long & 0x7F),
         _ => return false,
     };
-    bytes.get(header..).is_some_and(|fields| fields.starts_with(&[INTEGER, 1, 3]))
+    // The version field: tag, length 1, value 3.
+    bytes.get(header_bytes..).is_some_and(|fields| fields.starts_with(&[INTEGER, 1, 3]))
 }
 
 /// Reads a store. Without a password, tries the empty one.
@@ -93,14 +96,16 @@ fn mac_matches<D: Digest + FixedOutputReset + BlockSizeUser>(mac: &MacData, data
 }
 
 fn decrypt_safe(safe: &Any, password: &str, budget: &mut IterationBudget) -> Result<Vec<u8>, Failure> {
-    // `EncryptedData` of `cms` would decode the attributes, whose implicit tag hides from `decode`
-    // that they are a set.
+    // Decode the fields one by one, to leave the attributes unparsed. `EncryptedData` of `cms`
+    // would sort them as a set, in quadratic time. Our `decode` limits the size of sets, but cannot
+    // recognize this one, because it has an implicit tag.
     let (_version, content, _attributes): (CmsVersion, EncryptedContentInfo, Option<AnyRef<'_>>) =
         safe.sequence(|fields| Ok((fields.decode()?, fields.decode()?, fields.decode()?)))?;
     let data = content.encrypted_content.ok_or(Failure::Damaged)?;
     scheme::decrypt(content.content_enc_alg.owned_to_ref(), data.as_bytes(), password, budget)
 }
 
+/// Adds the key or certificate in `bag` to `contents`.
 fn read_bag(bag: &SafeBag, contents: &mut Contents) -> Result<(), Failure> {
     let attribute = |id| bag.bag_attributes.as_ref()?.iter().find(|attribute| attribute.oid == id);
     let bytes_of = |id| attribute(id)?.values.get(0).map(Any::value);
@@ -108,7 +113,8 @@ fn read_bag(bag: &SafeBag, contents: &mut Contents) -> Result<(), Failure> {
     let value = AnyRef::from_der(&bag.bag_value)?.value();
     match bag.bag_id {
         pkcs12::PKCS_12_KEY_BAG_OID | pkcs12::PKCS_12_PKCS8_KEY_BAG_OID => {
-            // `BmpString` of `der` refuses characters beyond U+FFFF, which Java accepts.
+            // Decode the UTF-16 alias here, because `BmpString` of `der` refuses characters beyond
+            // U+FFFF, which Java accepts.
             let pairs = bytes_of(FRIENDLY_NAME).unwrap_or_default().chunks_exact(2);
             let units: Vec<_> = pairs.map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
             let alias = String::from_utf16_lossy(&units);

@@ -1,4 +1,5 @@
-//! Password-based encryption: chooses the scheme, and charges its iterations to the budget.
+//! Password-based decryption. Chooses the scheme by its object identifier, and charges its key
+//! derivation to an `IterationBudget`, which limits the work that one file can cause.
 
 use der::{AnyRef, Reader, asn1::OctetStringRef, oid::ObjectIdentifier, referenced::OwnedToRef};
 use pkcs5::{
@@ -56,6 +57,7 @@ pub(super) fn decrypt(
         let (key, iv) = derived.split_at(cipher.key_bytes());
         return cipher.decrypt(key, iv, data);
     }
+    // The remaining schemes use the key derivation of PKCS #12.
     let password = cipher::terminated_utf_16(password);
     let derive = |purpose, len| derive_key::<sha1::Sha1>(&password, salt.as_bytes(), purpose, iterations, len);
     let key = derive(Pkcs12KeyType::EncryptionKey, cipher.key_bytes());
@@ -93,7 +95,8 @@ fn pbkdf2_parameters(parameters: AnyRef<'_>) -> der::Result<Pbkdf2Params<'_>> {
         Ok(Pbkdf2Params {
             salt: fields.decode::<OctetStringRef<'_>>()?.as_bytes(),
             iteration_count: fields.decode()?,
-            // The cipher decides the length. A mismatch would be reported as a wrong password.
+            // Skip the stated key length, because the cipher determines it. If the two differed,
+            // the failure would be reported as a wrong password.
             key_length: fields.decode::<Option<u16>>().map(|_| None)?,
             prf: match fields.decode::<Option<AlgorithmIdentifierRef<'_>>>()? {
                 Some(prf) => AlgorithmIdentifierRef { oid: prf.oid, parameters: Some(AnyRef::NULL) }.try_into()?,

@@ -1,5 +1,9 @@
 //! How the client picks one of a host name's addresses, when lookups are slow or addresses do not
 //! respond.
+//!
+//! A `Silent` address accepts TCP connections but never answers. An `Unreachable` one drops all
+//! packets. Each address gets a *head start* of 250 ms before the next is dialled in parallel. Time
+//! is virtual, and a `TICK` is 50 ms.
 
 use std::{collections::BTreeMap, net::SocketAddr, task::Poll, time::Duration};
 
@@ -8,7 +12,7 @@ use zk_proto::{Server, client::dial, session::State};
 use super::{ADDRESSES, DrivenClient, Listener, Network, TICK, address, one_host, three_hosts};
 use crate::scripted::{Task, config, expect_ready};
 
-/// Ends the connection after it has worked for a while.
+/// Lets the server close the socket with this `index`, after one request and one second.
 fn disconnect(driven: &mut DrivenClient, index: usize) {
     driven.client.get_data("/").send().detach();
     driven.run_until_idle();
@@ -26,6 +30,7 @@ fn clients_spread_evenly_over_the_addresses_of_a_name() {
         driven.connect();
         *counts.entry(driven.net.dialled().remove(0)).or_insert(0) += 1;
     }
+    // An even share is 80 of the 240 clients.
     assert!(counts.len() == 3 && counts.values().all(|count| (60..=100).contains(count)), "{counts:?}");
 }
 
@@ -100,6 +105,7 @@ fn short_attempts_reach_an_address_that_was_silent_before_and_answers_now() {
 
 #[test]
 fn a_client_of_a_read_only_server_moves_to_a_writable_address_of_the_same_name() {
+    // Covers two and three addresses, each with and without round-robin DNS.
     for (seed, count) in (0..40).zip([2, 2, 3, 3].into_iter().cycle()) {
         let mut config = config();
         config.read_only = true;
@@ -137,6 +143,7 @@ fn a_client_of_a_read_only_server_finds_an_address_that_the_name_gets_later() {
     assert!(matches!(driven.client.state(), State::Connected { read_only: false, .. }));
 }
 
+/// A server is *behind* if it has lost transactions that the client has already seen.
 #[test]
 fn a_session_is_rejected_only_when_all_addresses_of_the_name_are_behind() {
     for seed in 0..6 {
@@ -188,6 +195,7 @@ fn a_session_survives_a_dns_outage() {
 #[test]
 fn a_new_session_does_not_use_the_addresses_found_earlier() {
     let mut config = config();
+    // Makes the client abandon its session right after the disconnect.
     config.give_up_after = Some(TICK);
     let mut driven = DrivenClient::new(one_host(), config);
     driven.connect();
@@ -226,7 +234,7 @@ fn a_server_that_answers_after_three_seconds_is_reached() {
     }
 }
 
-/// Dials where no address is slow, and returns the one that was reached.
+/// Dials `h1`, which must succeed or fail without waiting. Returns the address that was reached.
 fn dial_now(net: &Network, attempt: u32) -> Result<SocketAddr, String> {
     let mut server = Server::new("h1", 1);
     server.attempt = attempt;
@@ -257,6 +265,7 @@ fn a_slow_address_gets_a_head_start_and_may_still_win() {
     net.set_listener(&ADDRESSES, Listener::Unreachable);
     let server = Server::new("h1", 1);
     let mut task = Task::new(dial(&net, &server));
+    // One more address is dialled after each head start, until all three dials are pending.
     for step in 1..=11 {
         assert!(task.is_pending());
         assert_eq!(net.dialled().len(), step.min(3));

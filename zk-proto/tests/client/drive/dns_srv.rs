@@ -60,6 +60,7 @@ fn the_session_moves_when_the_records_change() {
 fn records_that_are_gone_change_nothing() {
     let mut driven = start_with_records("h1:1");
 
+    // The lookup fails if the name is gone, and otherwise returns no records.
     for is_name_gone in [true, false] {
         set_records(&driven, "");
         driven.net.state().services.retain(|_, _| !is_name_gone);

@@ -40,6 +40,7 @@ fn many_answered_callers_send_their_next_requests_in_one_write() {
     driven.net.serve();
     let before = driven.net.socket(0).borrow().writes;
 
+    // The loop reads 100 replies, and yields so that all callers can queue their next request.
     let event_loop = &mut driven.event_loop;
     assert!(event_loop.poll().is_pending() && event_loop.wakes.take() > 0, "the loop yields and wakes itself");
     let client = &driven.client;

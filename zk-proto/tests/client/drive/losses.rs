@@ -8,7 +8,9 @@ use crate::prelude::*;
 /// A kind of failure, and its expected diagnosis.
 struct Failure {
     listener: Listener,
+    /// The name of the cause that the client must report.
     cause: &'static str,
+    /// Whether the client must report that cause as certain, and not as a guess.
     is_certain: bool,
     /// A part of the error message.
     message: &'static str,
@@ -17,6 +19,7 @@ struct Failure {
 const FAILURES: &[Failure] = &[
     Failure { listener: Listener::Refusing, cause: "servers-down", is_certain: true, message: "connection refused" },
     Failure {
+        // "Connection refused" on a German Windows: only the error number identifies it.
         listener: Listener::Failing("Es konnte keine Verbindung … (os error 10061)"),
         cause: "servers-down",
         is_certain: true,
@@ -89,6 +92,7 @@ const FAILURES: &[Failure] = &[
         message: "the answer is HTTP",
     },
     Failure {
+        // A TLS alert record.
         listener: Listener::Responding("\x15\x03\x03\x00\x02\x02\x46"),
         cause: "wrong-protocol",
         is_certain: true,
@@ -165,6 +169,7 @@ fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {
     let mut driven = connected(config());
     driven.net.set_listener(&ADDRESSES, Listener::Closing);
     outage(&mut driven);
+    // Extend the outage from 3 s to 7.4 s, which is still within the session timeout of 9 s.
     for _ in 0..220 {
         driven.advance(STEP);
     }
@@ -175,6 +180,7 @@ fn a_load_balancer_that_closes_connections_is_not_reported_as_an_election() {
     let report = driven.client.last_loss().unwrap();
     assert_eq!(report.cause.name(), "handshakes-closed", "{report:#}");
     assert!(!report.is_certain, "{report:#}");
+    // A probe is an extra connection that asks for the server's state. `dials` does not count it.
     let metrics = driven.client.metrics();
     assert_eq!(driven.net.dialled().len() as u64, metrics.dials + 1, "one probe for the whole outage");
 }
@@ -211,7 +217,7 @@ fn the_error_that_ends_a_connection_reaches_the_report() {
 }
 
 #[test]
-fn a_name_that_does_not_resolve_is_not_a_slow_step() {
+fn a_name_that_does_not_resolve_is_reported_as_a_failed_lookup() {
     let failure = connect_failure(&three_hosts(), "nowhere");
 
     assert!(failure.to_string().ends_with("no such host; cause: the name of nowhere:2181 could not be looked up"));
@@ -234,6 +240,7 @@ fn a_failed_lookup_is_not_certain_where_the_known_addresses_fail_too() {
 #[test]
 fn the_cause_is_uncertain_if_servers_fail_in_different_ways() {
     for one in FAILURES {
+        // Sample every third of the failures with a different cause.
         for other in FAILURES.iter().filter(|other| other.cause != one.cause).step_by(3) {
             let net = three_hosts();
             net.set_listener(&ADDRESSES[..1], one.listener);

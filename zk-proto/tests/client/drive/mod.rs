@@ -63,7 +63,7 @@ impl DrivenClient {
         }
     }
 
-    /// Polls only the loop, as often as it is woken.
+    /// Polls the event loop until it stops waking itself. The servers do not answer meanwhile.
     fn poll(&mut self) {
         self.event_loop.wakes.take();
         while self.event_loop.is_pending() && self.event_loop.wakes.take() > 0 {}

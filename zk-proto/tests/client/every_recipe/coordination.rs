@@ -2,12 +2,15 @@
 //!
 //! [`with_each_fault`] and [`with_each_refusal`] rerun a script with a fault at each request of
 //! `scene.client`. [`Scene::retry_once`] retries the call that the fault made fail.
+//! `ok_or_injected` returns `None` for such a call instead. `scene.other` is a client without
+//! faults, and `settle` waits until all retries are over.
 
 use std::cell::Cell;
 
 use super::each_request::{each_request, with_each_fault, with_each_refusal};
 use crate::prelude::*;
 
+/// Tries a lock that a rival holds, gets it by revoking the rival, and then loses its node.
 async fn lock(scene: Scene, new: fn(&Client) -> Lock) {
     let ours = new(&scene.client);
     let theirs = new(&scene.other);
@@ -17,12 +20,12 @@ async fn lock(scene: Scene, new: fn(&Client) -> Lock) {
     assert!(scene.retry_once(async || ours.acquire_timeout(SECOND).await).await.is_none());
     let release = async {
         scene.settle().await;
-        let request_revoke = async || revoke(&scene.client, rival.path()).await;
-        scene
-            .retry_once(async || {
-                request_revoke().await.or_else(|error| if error == Error::Lost { Ok(()) } else { Err(error) })
-            })
-            .await;
+        let request_revoke = async || match revoke(&scene.client, rival.path()).await {
+            // `with_each_refusal` loses only writes that are applied anyway.
+            Err(Error::Lost) => Ok(()),
+            result => result,
+        };
+        scene.retry_once(request_revoke).await;
         rival.revoked().await;
         let token = rival.fencing_token();
         rival.release().await.unwrap();
@@ -66,6 +69,8 @@ fn a_lock_with_a_fast_handover() {
         let new = |client| Lock::new(client, "/a").unwrap().fast_handover();
         let ours = new(&scene.client);
         let theirs = new(&scene.other);
+        // Three contenders hold the lock in turn, and ours is the third. `first` holds it from the
+        // start, so the count begins at 1.
         let holders = Cell::new(1);
         let first = theirs.acquire().await.unwrap();
         let hold = async |guard: LockGuard, millis| {
@@ -106,6 +111,7 @@ fn several_locks() {
     });
 }
 
+/// Takes both leases, loses one and releases the other. Then waits while a rival has both.
 async fn semaphore(scene: Scene, layout: SemaphoreLayout, max: Maximum) {
     scene.other.create("/max", &2_i32.to_be_bytes()).await.unwrap();
     let new = |client| Semaphore::new(client, "/a", max.clone()).unwrap().layout(layout);
@@ -140,7 +146,7 @@ fn a_semaphore_in_the_layout_of_kazoo() {
     with_each_refusal(|scene| semaphore(scene, SemaphoreLayout::Kazoo, Maximum::Fixed(2)));
 }
 
-/// Waits until a candidate leads, also after it was refused.
+/// Waits until a candidate leads. Unlike `gained`, keeps waiting if the server refuses a request.
 pub(crate) async fn wait_for_term(candidate: &Candidate) -> Term {
     let mut known = candidate.leadership();
     loop {
@@ -227,7 +233,8 @@ fn a_double_barrier() {
         let new = |client| DoubleBarrier::new(client, "/a", 2).unwrap();
         let ours = new(&scene.client);
         let theirs = new(&scene.other);
-        // A refused attempt may leave a node for a moment, which the next one would count.
+        // As `retry_once`, but waits before the retry. A refused attempt may leave its node for a
+        // moment, and the retry would count that node as the second member.
         let enter = async |limit| match scene.ok_or_injected(ours.enter_timeout(limit).await) {
             Some(entered) => entered,
             None => {
@@ -325,6 +332,8 @@ fn the_list_of_services() {
     });
 }
 
+/// A server withholds watch events for nodes that the client may not read, so recipes recheck their
+/// nodes periodically. This turns the rechecks on (every 8 s), so that they get faults too.
 #[test]
 fn checks_for_withheld_events() {
     each_request(

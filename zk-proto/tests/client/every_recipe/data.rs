@@ -3,6 +3,8 @@
 //!
 //! [`with_each_fault`] and [`with_each_refusal`] rerun a script with a fault at each request of
 //! `scene.client`. [`Scene::retry_once`] retries the call that the fault made fail.
+//! `ok_or_injected` returns `None` for such a call instead. `scene.other` is a client without
+//! faults, and `settle` waits until all retries are over.
 
 use super::each_request::{with_each_fault, with_each_refusal};
 use crate::prelude::*;
@@ -22,7 +24,8 @@ impl Scene {
         self.expect_applied(outcome);
     }
 
-    /// Checks that a node exists if and only if its create has succeeded, unless that is in doubt.
+    /// Checks that a node exists exactly if its create succeeded. An error that leaves the outcome
+    /// unknown is allowed only after a lost connection.
     fn expect_created<T>(&self, path: &str, result: Result<T, Error>) {
         if result.as_ref().is_err_and(|error| !error.is_certainly_not_applied()) {
             assert!(self.is_in_doubt());
@@ -60,10 +63,12 @@ fn additions_that_share_a_write() {
         let total = scene.retry_once(async || number.get().await).await;
         for (delta, outcome) in [(1, one), (2, two)] {
             assert!(outcome.applied().is_none_or(|counted| counted.after - counted.before == delta));
-            // Each delta is one bit of the total.
+            // The deltas 1 and 2 are distinct bits, so `total & delta` shows whether this one was
+            // added.
             assert!(total & delta != 0 || outcome == Outcome::Unknown, "{total}, {outcome:?}");
             scene.expect_applied(outcome);
         }
+        // The additions share one write, so both are applied or neither is.
         assert!(total == 3 || total == 0, "{total}");
     });
 }
@@ -118,6 +123,7 @@ fn unique_writes_of_a_shared_value_and_a_shared_map() {
     });
 }
 
+/// Publishes two releases of two settings each. A `batch` of 1 needs several transactions for each.
 async fn releases(scene: Scene, batch: usize) {
     let ours = ConfigReleases::new(&scene.client, "/a", RawSettings).unwrap().batch(batch).keep(1);
     let theirs = ConfigReleases::new(&scene.other, "/a", RawSettings).unwrap().follow().unwrap();

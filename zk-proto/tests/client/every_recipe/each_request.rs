@@ -12,15 +12,20 @@ use crate::{
 
 use zk_testing::size::sized;
 
-/// How many requests after a lost reply are refused. They include the search for its effect.
+/// How many of the requests that follow a lost reply are tested with a refusal. They include the
+/// reads with which the client finds out whether its write was applied.
 const REFUSALS_AFTER_LOSS: usize = 5;
 
-/// How long a stalled server keeps a write. Short, so that waiting for it fits into `settle`.
+/// How long a stalled server holds a write. Well below the 12 s that `Scene::settle` waits.
 const STALL: Duration = Duration::from_secs(3);
 
-/// Runs the script without a fault, then once for each of its requests and each [`Lost`] and each
-/// refusal that real servers have for it. After a lost reply to a write, also refuses each request
-/// that follows closely. Every run must end and leave no ephemeral node.
+/// Runs the script once without a fault, to record its requests. Then reruns it for each request:
+///
+/// * with each kind of connection loss ([`Lost`]);
+/// * with each error code that a real server could return for the request;
+/// * for a write, with a lost reply plus a refusal of one of the next few requests.
+///
+/// Every run must end and leave no ephemeral node.
 pub(super) fn with_each_fault<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
     let losses = |is_write| match is_write {
         true => &[Lost::Request, Lost::ReplyOfLateCommit, Lost::RequestAndSession, Lost::ReplyAndSession][..],
@@ -29,8 +34,8 @@ pub(super) fn with_each_fault<F: Future<Output = ()>>(script: impl Fn(Scene) -> 
     each_request(None, losses, script);
 }
 
-/// As [`with_each_fault`], for a script that relies on its session and on its writes: the only
-/// losses are replies to writes, and writes that are applied late.
+/// As [`with_each_fault`], but never loses the session or a request. Besides refusals, it injects
+/// only lost replies to writes, and writes that are applied late.
 pub(super) fn with_each_refusal<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
     each_request(None, |_| &[], script);
 }
@@ -54,7 +59,8 @@ pub(super) fn each_request<F: Future<Output = ()>>(
     let run = |plan| run_plan(interval, &script, plan);
     let requests = run(Vec::new());
     assert!(!requests.is_empty());
-    // A prime, so that the sample has each kind of fault.
+    // A quick run tests every 23rd sampled plan, and a full run all. The stride is prime so that it
+    // does not keep hitting the same kind of fault.
     let mut sample_counter = (0..sized(23, 1)).cycle();
     let mut sample = |plan| {
         if sample_counter.next() == Some(0) {
@@ -70,16 +76,18 @@ pub(super) fn each_request<F: Future<Output = ()>>(
         }
         run(vec![(position, Fault::Lose(Lost::RequestInStall))]);
         let loss = (position, Fault::Lose(Lost::Reply));
-        let requests = run(vec![loss]);
-        for (position, request) in requests.iter().enumerate().skip(position + 1).take(REFUSALS_AFTER_LOSS) {
-            for fault in refusals(request) {
-                sample(vec![loss, (position, fault)]);
+        let requests_with_loss = run(vec![loss]);
+        let after_loss = requests_with_loss.iter().enumerate().skip(position + 1);
+        for (later_position, later_request) in after_loss.take(REFUSALS_AFTER_LOSS) {
+            for fault in refusals(later_request) {
+                sample(vec![loss, (later_position, fault)]);
             }
         }
     }
 }
 
-/// Runs the script with faults at the requests of these positions. Returns its requests.
+/// Runs the script once, and returns its requests. `plan` lists the faults to inject, each with the
+/// index of its request.
 fn run_plan<F: Future<Output = ()>>(
     interval: Option<Duration>,
     script: &impl Fn(Scene) -> F,
@@ -89,6 +97,7 @@ fn run_plan<F: Future<Output = ()>>(
         let planned = plan.len();
         let session = scene.client.session();
         if let [(_, Fault::Lose(Lost::ReplyOfLateCommit))] = plan[..] {
+            // This fault makes the server answer reads from an earlier state.
             scene.server().keep_history();
         }
         let (stalled, stall) = smol::channel::bounded(1);
@@ -104,7 +113,8 @@ fn run_plan<F: Future<Output = ()>>(
         script(scene.clone()).await;
         scene.settle().await;
         if scene.has_stalled() {
-            // Markers and receipts stay for 40 s.
+            // After a stall, recipes keep the ephemeral nodes that guard against a late write
+            // (markers and receipts) for 40 s.
             scene.sleep_ms(40_000).await;
         }
 
@@ -120,6 +130,7 @@ fn run_plan<F: Future<Output = ()>>(
     )
 }
 
+/// Waits until a stall has `begun`, and ends it after `STALL`.
 async fn end_stall(scene: Scene, begun: smol::channel::Receiver<()>) {
     if begun.recv().await.is_ok() {
         scene.other.sleep(STALL).await.unwrap();
@@ -162,8 +173,8 @@ fn client_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
 }
 
 impl Scene {
-    /// Returns the result of a call, or `None` if it has failed with the code of this run's refusal
-    /// or with its session. No call may fail because it was throttled, or with any other error.
+    /// Returns the value of a call, or `None` if an injected refusal or session expiry made it
+    /// fail. Panics on any other error. That includes `ThrottledOp`, which recipes must retry.
     #[track_caller]
     pub(super) fn ok_or_injected<T>(&self, result: Result<T, impl Into<Box<dyn StdError>>>) -> Option<T> {
         let error = match result {
@@ -182,8 +193,8 @@ impl Scene {
         None
     }
 
-    /// Returns whether no fault but one lost reply has happened, so that the client can find out
-    /// what its write has done.
+    /// Returns whether the client must be able to find out if its write was applied. That holds
+    /// without faults, and after a single lost reply.
     pub(super) fn can_determine_outcome(&self) -> bool {
         matches!(self.faults()[..], [] | [Fault::Lose(Lost::Reply)])
     }

@@ -40,6 +40,7 @@ fn configure(builder: Builder) -> Builder {
     builder.on_expiry(OnExpiry::End).auth(AuthInfo::digest("user", "word")).give_up_after(Duration::from_secs(50))
 }
 
+/// Ends `scene.client` by `cause`, and waits until it reports `Ended`.
 async fn end(scene: &Scene, cause: Cause) {
     let client = &scene.client;
     match cause {
@@ -61,7 +62,7 @@ async fn end(scene: &Scene, cause: Cause) {
     assert!(matches!(client.state(), State::Ended(_)));
 }
 
-/// Makes a handle, and ends the client at this moment.
+/// Creates a recipe handle with `make`, and ends the client at `moment`. Returns the handle.
 async fn end_with<T>(scene: &Scene, cause: Cause, moment: Moment, make: impl FnOnce() -> T) -> T {
     if moment == Moment::BeforeCreation {
         end(scene, cause).await;
@@ -80,6 +81,7 @@ async fn end_with<T>(scene: &Scene, cause: Cause, moment: Moment, make: impl FnO
 }
 
 pub(super) fn check(recipe: &Recipe) {
+    // First the checks of a guard's validity. `sized(quick, full)` depends on `ZK_TEST_FULL`.
     if let Recipe::Exclusive(recipe) = recipe {
         for polls in (1..8).step_by(sized(4, 1)) {
             run(async |scene| with_a_slow_caller(&scene, recipe, polls).await);
@@ -97,12 +99,13 @@ pub(super) fn check(recipe: &Recipe) {
         // A quick run tests one moment for each cause, and a full run all of them.
         for moment in moments.into_iter().cycle().skip(row).take(sized(1, moments.len())) {
             let _label = CaseLabel(format!("{cause:?}, {moment:?}"));
-            run_with(configure, async |scene| script(&scene, recipe, cause, moment).await);
+            run_with(configure, async |scene| check_end_is_reported(&scene, recipe, cause, moment).await);
         }
     }
 }
 
-/// The session expires while the caller does not poll its future, which may have all its replies.
+/// Polls an acquire `polls` times, and then expires the session. The acquire may already have all
+/// its replies, and so return a guard. That guard must not claim to hold a deleted node.
 async fn with_a_slow_caller(scene: &Scene, recipe: &Exclusive, polls: usize) {
     (recipe.prepare)(&scene.other).await.unwrap();
     let mut taking = (recipe.take)(&scene.client);
@@ -120,12 +123,15 @@ async fn with_a_slow_caller(scene: &Scene, recipe: &Exclusive, polls: usize) {
     }
 }
 
-/// The server is cut off from its leader, which may expire the session one timeout after the server
-/// last reported it as alive. The holder keeps reading.
+/// Simulates a server that has lost its leader: it answers reads, but each `sync` gets `fault`. The
+/// leader may expire the session one timeout after the server last reported it as alive. So the
+/// holder's successful reads must not keep extending `valid_until`.
 async fn without_a_leader(scene: &Scene, recipe: &Exclusive, fault: Fault, after_millis: u64) {
     (recipe.prepare)(&scene.other).await.unwrap();
     let holder = (recipe.take)(&scene.client).await.unwrap();
     scene.sleep_ms(after_millis).await;
+    // The session timeout is 60 s. `valid_until` is 6/8 of it after the last counted reply, and
+    // replies count until the next `sync`, which is due within 1/8.
     let latest_valid_until = scene.client.driver_time() + 60 * SECOND * 7 / 8;
     scene.set_fault_filter(move |_, request| (request.op == OpCode::Sync).then_some(fault));
 
@@ -140,6 +146,7 @@ async fn without_a_leader(scene: &Scene, recipe: &Exclusive, fault: Fault, after
     );
 }
 
+/// Checks that a 60 s session stays valid through 29 s of throttled syncs, but not through 55 s.
 async fn with_throttled_syncs(scene: &Scene, recipe: &Exclusive) {
     (recipe.prepare)(&scene.other).await.unwrap();
     let holder = (recipe.take)(&scene.client).await.unwrap();
@@ -156,7 +163,7 @@ async fn with_throttled_syncs(scene: &Scene, recipe: &Exclusive) {
     }
 }
 
-async fn script(scene: &Scene, recipe: &Recipe, cause: Cause, moment: Moment) {
+async fn check_end_is_reported(scene: &Scene, recipe: &Recipe, cause: Cause, moment: Moment) {
     let client = &scene.client;
     match recipe {
         Recipe::Exclusive(recipe) => {

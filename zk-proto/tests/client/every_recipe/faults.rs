@@ -10,9 +10,10 @@ use crate::prelude::*;
 /// Runs the scripts of a recipe with each fault. Also checks that by default it writes only at and
 /// below its own path, missing ancestors aside.
 pub(super) fn check(name: &str, recipe: &Recipe) {
-    // That entry blocks by `ensure_path`, whose late create may bring an empty node back.
+    // This recipe is exempt because its test setup (`block`) uses `ensure_path`. If that create is
+    // applied late, it may bring back the node that `unblock` has deleted.
     if name != "leaving_a_double_barrier" {
-        with_each_stall(async |scene| follow_other_client(&scene, recipe).await);
+        with_each_stall(async |scene| repeat_after_other_client(&scene, recipe).await);
     }
     let written = match recipe {
         Recipe::Exclusive(recipe) => [
@@ -56,7 +57,7 @@ fn written_paths(script: impl AsyncFn(&Scene)) -> Vec<String> {
     })
 }
 
-/// Returns the nodes at and below which a recipe of the list writes.
+/// Returns the subtrees to which the recipe with this name in `list.rs` may write.
 fn allowed_roots(name: &str) -> &'static [&'static str] {
     match name {
         "multi_lock" => &["/a/1", "/a/2"],
@@ -68,7 +69,7 @@ fn allowed_roots(name: &str) -> &'static [&'static str] {
         "exact_queue" | "exact_puts" => &["/a", "/a-receipts"],
         "queue_in_turn" => &["/a", "/a-turn"],
         "exact_number" | "exact_updates" => &["/a", "/a-ops"],
-        // Layouts of other libraries. Curator's claims cannot be among its entries.
+        // Layouts of other libraries. In Curator's, claim nodes cannot be children of the queue.
         "semaphore_of_kazoo" => &["/a", "/a-__lock__"],
         "id_queue" => &["/a", "/a-claims"],
         _ => &["/a"],
@@ -80,9 +81,9 @@ fn is_within(path: &str, top: &str) -> bool {
 }
 
 /// Repeats what the other client just did, so that a resent write finds that client's nodes.
-async fn follow_other_client(scene: &Scene, recipe: &Recipe) {
+async fn repeat_after_other_client(scene: &Scene, recipe: &Recipe) {
     match recipe {
-        // `wait_and_lose` begins in this way, and views do not write.
+        // `wait_and_lose` covers this case for exclusive recipes, and followed ones do not write.
         Recipe::Exclusive(_) | Recipe::Followed(_) => {}
         Recipe::Kept(keep) => {
             let theirs = keep(&scene.other);
@@ -92,6 +93,7 @@ async fn follow_other_client(scene: &Scene, recipe: &Recipe) {
             theirs.remove().await.unwrap();
             ours.remove().await.unwrap();
             scene.settle().await;
+            // Both handles have removed their node, so none with their data, "mine", may remain.
             let is_kept = |path: &&String| String::from_utf8_lossy(&scene.data(path).unwrap()).contains("mine");
             assert_eq!(scene.nodes().iter().find(is_kept), None);
         }
@@ -99,8 +101,8 @@ async fn follow_other_client(scene: &Scene, recipe: &Recipe) {
             (recipe.block)(&scene.other).await.unwrap();
             let before = scene.nodes();
             (recipe.block)(&scene.client).await.unwrap();
-            // Only if blocking twice changed nothing, as with a barrier. A queue gets a second
-            // item.
+            // A late write must not bring back a node that `unblock` deletes. This applies only if
+            // the second `block` changed nothing, as with a barrier. A queue gets a second item.
             if scene.nodes() == before && !before.is_empty() {
                 (recipe.unblock)(&scene.other).await.unwrap();
                 let unblocked = scene.nodes();
@@ -120,11 +122,13 @@ async fn follow_other_client(scene: &Scene, recipe: &Recipe) {
             new(&scene.other)().await.unwrap();
             let (min, max) = effect_bounds(scene, new(&scene.client)().await);
             scene.settle().await;
+            // One effect is the other client's.
             assert!((min..=max).contains(&(effects(scene) - 1)), "{} effects", effects(scene));
         }
     }
 }
 
+/// Waits behind a rival, acquires, and must then notice that its node is deleted.
 async fn wait_and_lose(scene: &Scene, recipe: &Exclusive) {
     (recipe.prepare)(&scene.other).await.unwrap();
     let rival = (recipe.rival)(&scene.other).await.unwrap();
@@ -164,6 +168,7 @@ async fn take_and_release(scene: &Scene, recipe: &Exclusive) {
     scene.expect_soon(rival).await.unwrap();
 }
 
+/// Checks that a view shows each change, including those around a reconnect.
 async fn follow(scene: &Scene, recipe: &Followed) {
     let client = &scene.client;
     let other = &scene.other;
@@ -187,6 +192,8 @@ async fn follow(scene: &Scene, recipe: &Followed) {
     expect(None).await;
 }
 
+/// Checks that a kept node is restored after an overwrite and a deletion, is updated in place, and
+/// is gone after `remove`.
 async fn keep_and_remove(scene: &Scene, keeper: Box<dyn Keeper>) {
     scene.other.set_data(&scene.expect_present(&*keeper).await, b"foreign").await.unwrap();
     scene.other.delete(&scene.expect_present(&*keeper).await).await.unwrap();
@@ -216,22 +223,25 @@ async fn wait(scene: &Scene, recipe: &Waiting) {
     assert!(scene.ok_or_injected(waiter.await).is_none() || !is_early || scene.has_expired(), "it has not waited");
 }
 
-/// Checks that writes are applied as often as they report: two alone, and one concurrently with
-/// another client's.
+/// Checks that the number of effects on the server matches the reported outcomes. Makes two calls
+/// in sequence, and a third concurrently with a call of the other client.
 async fn count(scene: &Scene, name: &str, new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize, is_exact: bool) {
     let ours = new(&scene.client);
     let theirs = new(&scene.other);
-    let alone = [effect_bounds(scene, ours().await), effect_bounds(scene, ours().await)];
+    let sequential = [effect_bounds(scene, ours().await), effect_bounds(scene, ours().await)];
     if is_exact && scene.faults().len() == 1 && scene.is_in_doubt() && !scene.has_expired() {
-        // Without a marker, nothing keeps a late create from landing after a later deletion.
-        let from = usize::from(name == "unique_updates" && scene.has_stalled());
-        assert_eq!(alone[from..], [(1, 1); 2][from..], "the client can find out what was lost");
+        // Each call must know that it was applied exactly once. The exception is the first call of
+        // `unique_updates` after a stall. That call is a create without a marker node, so nothing
+        // keeps it from being applied late, after a deletion.
+        let exempt = usize::from(name == "unique_updates" && scene.has_stalled());
+        assert_eq!(sequential[exempt..], [(1, 1); 2][exempt..], "the client can find out what was lost");
     }
     let (rival, concurrent) = zip(theirs(), ours()).await;
     rival.unwrap();
     scene.settle().await;
 
-    let all = alone.into_iter().chain([effect_bounds(scene, concurrent)]);
+    let all = sequential.into_iter().chain([effect_bounds(scene, concurrent)]);
+    // Start with the one effect of the other client.
     let (min, max) = all.fold((1, 1), |sum, one| (sum.0 + one.0, sum.1 + one.1));
     assert!((min..=max).contains(&effects(scene)), "{} effects, not {min} to {max}", effects(scene));
 }

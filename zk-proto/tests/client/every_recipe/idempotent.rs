@@ -47,6 +47,8 @@ fn a_set_without_a_version_returns_the_version_that_its_late_copy_has_left() {
 
 #[test]
 fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
+    // The resent write succeeds, and the call then waits until no late copy can arrive any more.
+    // The outage begins during that wait, which ends after 13 s, or at the timeout of 12.5 s.
     for (limit, seconds) in [(Duration::MAX, 13), (SECOND * 25 / 2, 12)] {
         run_with_short_session(async |scene| {
             scene.set_fault_filter(|position, _| (position == 0).then_some(Fault::Lose(Lost::RequestInStall)));
@@ -73,6 +75,7 @@ fn a_node_that_another_client_has_created_first_stays_deleted() {
             scene.other.delete("/a").await.unwrap();
             scene.settle().await;
 
+            // Only a resent create accepts an existing node, and only one with the same data.
             let is_taken = theirs == "other" || !scene.has_stalled();
             assert_eq!(created.err(), is_taken.then_some(Error::Server(ErrorCode::NodeExists)));
             assert_eq!(scene.data("/a"), None);
@@ -178,6 +181,7 @@ fn retries_stop_at_the_timeout_at_expiry_or_after_four_disconnects() {
 
                 assert!(took <= 5 * SECOND);
                 assert_eq!(scene.faults().len(), writes);
+                // Only `LostRepeatedly`, the case with several writes, is a permanent error.
                 assert_eq!(expected.is_transient(), writes == 1);
             },
         );
@@ -242,7 +246,9 @@ fn losses_in_a_row_count_only_against_a_few_writes_of_a_burst() {
             write.await.unwrap();
         }
 
-        // Each write that is suspected of causing the disconnects sends a `sync`.
+        // Each write that is suspected of causing a disconnect sends a `sync`. Only the 32 oldest
+        // resent writes can be suspects, and only two of the three disconnects hit resent writes.
+        // The bound allows one more `sync` for each.
         assert!(scene.sent_count(OpCode::Sync) <= 2 * 33, "{}", scene.sent_count(OpCode::Sync));
     });
 }

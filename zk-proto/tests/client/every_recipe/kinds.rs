@@ -30,23 +30,25 @@ pub(super) fn action<T>(act: impl AsyncFn(Client) -> Fallible<T> + Copy + 'stati
     })
 }
 
+/// A recipe under test, by its kind.
 pub(super) enum Recipe {
     Exclusive(Exclusive),
     Followed(Followed),
-    /// Keeps the node `/a/…` with the text "mine" in its data.
+    /// Starts a recipe that keeps a node alive below `/a`. The node's data contains "mine".
     Kept(fn(&Client) -> Box<dyn Keeper>),
     Waiting(Waiting),
-    /// Returns a function that makes one call with the same handle each time.
+    /// A recipe with one-shot calls. The function creates its handle.
     Calls(fn(&Client) -> Calls),
     /// As `Calls`, for a write whose effects on the server can be counted.
     Counted {
         new: fn(&Client) -> Calls,
         effects: fn(&Scene) -> usize,
-        /// Whether it knows its outcome after a lost connection.
+        /// Whether the recipe can tell if its write was applied, even after a lost connection.
         is_exact: bool,
     },
 }
 
+/// Makes one call each time it is invoked, always on the same recipe handle.
 pub(super) type Calls = Rc<dyn Fn() -> LocalFuture<'static, Fallible>>;
 
 /// A recipe with one holder at a time, such as a lock, a leadership or a work item.
@@ -58,6 +60,7 @@ pub(super) struct Exclusive {
     pub(super) rival: Action<Box<dyn Holder>>,
 }
 
+/// Stores the text that a `Followed` recipe is to observe.
 pub(super) type Write = Box<dyn Fn(&Client, &'static str) -> LocalFuture<'static>>;
 
 /// A recipe, such as a cache, with which one client follows a text that another writes.
@@ -75,17 +78,19 @@ pub(super) struct Waiting {
 
 /// The guard of an [`Exclusive`] recipe.
 pub(super) trait Holder: Queries {
+    /// Returns the path of the guard's ephemeral node.
     fn node(&self) -> String;
 
     fn reports_held(&self) -> bool;
 
-    /// Makes a guarded write.
+    /// Makes a write that the server applies only while the guard's node exists.
     fn write(&self) -> LocalFuture<'_, Result<Vec<OpResult>, Error>>;
 
     /// Awaits every method of the guard that reports its loss.
     fn wait_for_loss(&self) -> LocalFuture<'_>;
 
-    /// Begins to release it, or drops a handle that has no such call.
+    /// Returns the future that releases the guard. A guard without a release method is dropped, and
+    /// returns `None`.
     fn release(self: Box<Self>) -> Option<Release> {
         None
     }
@@ -93,6 +98,8 @@ pub(super) trait Holder: Queries {
 
 type Release = LocalFuture<'static, Result<(), Error>>;
 
+/// Implements `Holder`. Each row names the guard's path getter, its release method, and optionally
+/// another method that must return on a loss.
 macro_rules! guards {
     ($($guard:ty: $node:ident, $release:ident $(, $also:ident)?;)*) => {$(
         impl Holder for $guard {
@@ -112,8 +119,8 @@ macro_rules! guards {
                 Box::pin(async {
                     let (loss, _) = zip(self.lost(), self.changed(LockStatus::Held)).await;
                     $(self.$also().await;)?
-assert_eq!(self.status(), LockStatus::Lost(loss));
-assert_eq!(self.valid_until(), None);
+                    assert_eq!(self.status(), LockStatus::Lost(loss));
+                    assert_eq!(self.valid_until(), None);
                 })
             }
 
@@ -243,6 +250,8 @@ pub(super) trait Keeper {
     fn remove(self: Box<Self>) -> Release;
 }
 
+/// Implements `Keeper`. Each row has the method that waits for the node, the method that removes
+/// it, and a closure that changes its data.
 macro_rules! keepers {
     ($($keeper:ty: $established:ident, $remove:ident, $set_text:expr;)*) => {$(
         impl Keeper for $keeper {
@@ -278,8 +287,9 @@ keepers! {
     ServiceRegistration: registered, unregister, |kept, text| kept.update(|one| one.address = Some(text.into()));
 }
 
+/// Steps and assertions that the suites share.
 impl Scene {
-    /// Returns the result of a future that must not wait for anything but the server.
+    /// Awaits `future`, and panics if it takes longer than `settle` (12 s of virtual time).
     pub(super) async fn expect_soon<T>(&self, future: impl Future<Output = T>) -> T {
         let timeout = async {
             self.settle().await;

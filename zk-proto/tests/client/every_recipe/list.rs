@@ -24,8 +24,12 @@ macro_rules! recipes {
     )*};
 }
 
-/// Makes a [`View`] of a handle with a current state and `changed`. `$also` names another method
-/// that must return when the client ends.
+/// Makes a [`View`] of a handle that has a `changed` method.
+///
+/// * `$current` is the method that returns the handle's snapshot, which is bound to `$view`.
+/// * `$is_doubtful` says whether the snapshot is unreliable, and `$text` extracts the observed
+///   text.
+/// * `$also` names another method that must return when the client ends.
 macro_rules! view {
     ($handle:expr, $current:ident, |$view:ident| $is_doubtful:expr, $text:expr $(, $also:ident)?) => {{
         let handle = Rc::new($handle);
@@ -49,10 +53,12 @@ macro_rules! view {
     }};
 }
 
-/// Makes a [`View`] of what a stream of events has reported so far.
+/// Makes a [`View`] from a handle's event stream. The match arms apply each event to `$text`, the
+/// observed text, and to `$is_stale`.
 macro_rules! events {
     ($handle:expr, |$text:ident, $is_stale:ident| $($event:pat => $effect:expr),*) => {{
         let handle = $handle;
+        // The event stream, the text, whether it is stale, and the handle, which must stay alive.
         let state = Rc::new(Mutex::new((handle.events(), None, true, handle)));
         let waiting = state.clone();
         let apply = |event, $text: &mut Option<Bytes>, $is_stale: &mut bool| match event {
@@ -96,6 +102,7 @@ macro_rules! plain_queue {
 }
 
 recipes! {
+    // Recipes with one holder at a time. Each closure acquires one.
     lock: exclusive(async |client| Ok(Lock::new(&client, "/a")?.acquire().await?));
     lock_with_a_prefix: exclusive(async |client| Ok(Lock::new(&client, "/a")?.node_prefix("n_")?.acquire().await?));
     lock_of_kazoo: exclusive(async |client| Ok(Lock::new(&client, "/a")?.layout(LockLayout::Kazoo).acquire().await?));
@@ -142,6 +149,7 @@ recipes! {
         async |client| Ok(IdQueue::new(&client, "/a")?.take().await?),
     );
 
+    // Recipes that observe a text which another client writes.
     node_cache: view_of("/a/b", |client| {
         view!(NodeCache::new(client, "/a/b").unwrap(), current, |view| view.is_stale, view.data())
     });
@@ -198,6 +206,7 @@ recipes! {
     );
     leader_observer: view_of("/a/latch-0000000000", observe);
 
+    // Recipes that keep a node alive.
     kept_node: Recipe::Kept(|client| Box::new(keep(client).keep()));
     sequential_kept_node: Recipe::Kept(|client| Box::new(keep(client).mode(KeptMode::EphemeralSequential).keep()));
     protected_kept_node: Recipe::Kept(|client| {
@@ -209,6 +218,7 @@ recipes! {
     sequential_registration: Recipe::Kept(|client| registered(client, ServiceType::DynamicSequential));
     static_registration: Recipe::Kept(|client| registered(client, ServiceType::Static));
 
+    // Recipes that wait. The three closures block the recipe, wait on it, and unblock it.
     barrier: waiting(
         async |client| Ok(Barrier::new(&client, "/a")?.set().await?),
         async |client| Ok(Barrier::new(&client, "/a")?.wait().await?),
@@ -218,7 +228,7 @@ recipes! {
         async |client| discard_value(delete_recursive(&client, "/a").await),
         async |client| discard_value(DoubleBarrier::new(&client, "/a", 2)?.enter().await),
         async |client| {
-            // As a member of Curator does.
+            // Enter as a Curator client does: the last member creates `ready`.
             client.create("/a/other", b"").parents().await?;
             if client.get_children("/a").await?.0.len() == 2 {
                 client.create("/a/ready", b"").await?;
@@ -242,6 +252,7 @@ recipes! {
         async |client| discard_value(Queue::new(&client, "/a")?.try_take().await),
     );
 
+    // Writes, each with a function that counts on the server how often it was applied.
     number: counted(|client| add_calls(client, Effect::AtMostOnce), number_at_a);
     exact_number: counted_exactly(|client| add_calls(client, Effect::ExactlyOnce), number_at_a);
     updates: counted(|client| append_calls(Update::new(client, "/a").unwrap()), bytes_at_a);
@@ -264,11 +275,13 @@ recipes! {
         children_of_a,
     );
 
+    // Other one-shot calls.
     id_allocator: Recipe::Calls(|client| {
         let ids = IdAllocator::new(AtomicNumber::new(client, "/a").unwrap(), NonZeroU32::MIN);
         calls((Mutex::new(ids), Cell::new(-1)), async |(ids, last)| match ids.lock().await.take().await {
             Ok(id) if id > last.replace(id) => Ok(()),
             Ok(id) => panic!("{id} was given before"),
+            // The correct answer after a suite has restored a backup or deleted the counter.
             Err(NumberError::WentBack { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         })
@@ -327,6 +340,7 @@ fn exclusive<H: Holder + 'static>(take: impl AsyncFn(Client) -> Fallible<H> + Co
     with_rival(take, take)
 }
 
+/// An exclusive recipe whose competitor acquires differently, such as a writer against a reader.
 fn with_rival<H: Holder + 'static, R: Holder + 'static>(
     take: impl AsyncFn(Client) -> Fallible<H> + Copy + 'static,
     rival: impl AsyncFn(Client) -> Fallible<R> + Copy + 'static,
@@ -334,6 +348,7 @@ fn with_rival<H: Holder + 'static, R: Holder + 'static>(
     Recipe::Exclusive(Exclusive { prepare: action(async |_| Ok(())), take: holders(take), rival: holders(rival) })
 }
 
+/// A queue as an exclusive recipe: workers compete for the one item that `prepare` puts.
 fn with_item(
     prepare: impl AsyncFn(Client) -> Fallible + Copy + 'static,
     take: impl AsyncFn(Client) -> Fallible<Delivery> + Copy + 'static,
@@ -370,7 +385,7 @@ fn followed(write: impl AsyncFn(Client, &'static str) + Copy + 'static, follow: 
     Recipe::Followed(Followed { write: Box::new(write), follow })
 }
 
-/// A view of the data of this node.
+/// A followed recipe whose text is the data of the node at `path`.
 fn view_of(path: &'static str, follow: fn(&Client) -> View) -> Recipe {
     followed(async move |client, text| set(&client, path, text.into()).await, follow)
 }

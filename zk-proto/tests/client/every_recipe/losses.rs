@@ -1,5 +1,6 @@
-//! Tests each cause of losing a guard with each [`Query`] of its status. The query must report the
-//! loss in time, and only `lost` may change anything on the server.
+//! Tests each cause of losing a guard with each [`Query`]: a method, such as `status` or `lost`,
+//! that reports whether the guard is still held. The query must report the loss in time. Only
+//! `lost`, which releases the guard's node, may change anything on the server.
 
 use std::{cell::Cell, future::pending};
 
@@ -19,6 +20,7 @@ enum Cause {
     Outage,
     BlockedDriver,
     ThrottledSyncs,
+    // With these three, the guard's node is deleted.
     Removed,
     Expired,
     Closed,
@@ -35,22 +37,24 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
     let Recipe::Exclusive(recipe) = recipe else { return };
     let causes =
         [Cause::Outage, Cause::BlockedDriver, Cause::ThrottledSyncs, Cause::Removed, Cause::Expired, Cause::Closed];
+    // Collect each query's name, and whether it gives up the node.
     let queries = run_with_short_session(async |scene| {
         let holder = scene.hold(recipe, &scene.client).await;
         Vec::from_iter(holder.queries().iter().map(|(name, query)| (*name, matches!(query, Query::Lost(_)))))
     });
     for cause in causes.into_iter().take(sized(2, causes.len())) {
-        let survives = matches!(cause, Cause::Outage | Cause::BlockedDriver | Cause::ThrottledSyncs);
-        let keeps_holding = survives && name == "leader_until_expired";
+        let node_survives = matches!(cause, Cause::Outage | Cause::BlockedDriver | Cause::ThrottledSyncs);
+        // A leader with `OnSuspend::UntilExpired` leads for as long as its session exists.
+        let keeps_holding = node_survives && name == "leader_until_expired";
         let run =
             |query| run_with_short_session(async |scene| script(&scene, recipe, cause, query, keeps_holding).await);
         let without_query = run(None);
-        assert_eq!(without_query.has_node, survives, "{cause:?}");
+        assert_eq!(without_query.has_node, node_survives, "{cause:?}");
 
         for (index, (query, gives_up_node)) in queries.iter().enumerate() {
             let _label = CaseLabel(format!("{cause:?}, {query}"));
             let with_query = run(Some(index));
-            if *gives_up_node && survives {
+            if *gives_up_node && node_survives {
                 assert!(!with_query.has_node);
             } else {
                 assert_eq!(with_query, without_query);
@@ -59,13 +63,13 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
     }
 }
 
-/// Causes a loss while the query with this index runs continuously. `keeps_holding` is its expected
-/// result afterwards.
+/// Causes a loss while the query with index `query` runs continuously. `None` is the baseline
+/// without a query. `keeps_holding` says whether the query must still report the guard as held.
 async fn script(scene: &Scene, recipe: &Exclusive, cause: Cause, query: Option<usize>, keeps_holding: bool) -> Effects {
     let holder = scene.hold(recipe, &scene.client).await;
     let node = holder.node();
     let created = scene.czxid(&holder.node());
-    // Otherwise a candidate would lead again at once.
+    // Queue a rival. Without one, an election candidate would lead again right after its loss.
     let _successor = scene.expect_blocked(scene.spawn((recipe.rival)(&scene.other))).await;
     let (getter, wait) = match query.map(|index| holder.queries().swap_remove(index).1) {
         Some(Query::Getter(getter)) => (Some(getter), None),
@@ -73,6 +77,7 @@ async fn script(scene: &Scene, recipe: &Exclusive, cause: Cause, query: Option<u
         None => (None, None),
     };
     let has_returned = Cell::new(false);
+    // A getter answers directly. A waiting query means "held" until it returns.
     let expect = |holds: bool| {
         let answer = getter.as_ref().map_or(!has_returned.get(), |getter| getter());
         assert!(query.is_none() || answer == holds, "holds: {answer}");
@@ -97,6 +102,8 @@ async fn script(scene: &Scene, recipe: &Exclusive, cause: Cause, query: Option<u
             scene.sleep_ms(1).await;
         }
         expect(keeps_holding);
+
+        // End the fault, and let the client recover before recording the effects.
         scene.set_driver_blocked(false);
         scene.set_cut_off(false);
         scene.clear_fault_filter();

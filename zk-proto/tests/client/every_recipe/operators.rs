@@ -8,8 +8,9 @@ use crate::prelude::*;
 
 #[derive(Clone, Copy, Debug)]
 enum Damage {
-    /// Deletes the node with this index, and all below it.
+    /// Deletes the node with this index, in creation order, and all below it.
     Delete(usize),
+    /// Overwrites the data of the node with this index.
     Overwrite(usize),
     /// Deletes all ephemeral nodes in one transaction.
     Evict {
@@ -48,7 +49,12 @@ pub(super) fn check(recipe: &Recipe) {
         run(async |scene| script(&scene, recipe, damage).await)
     };
     for damage in [Damage::Delete, Damage::Overwrite] {
-        assert!((0..).map(damage).take_while(|damage| run_case(*damage)).count() > 0, "the recipe has no node");
+        // Damage each node in a run of its own, until the index is past the last node.
+        let mut index = 0;
+        while run_case(damage(index)) {
+            index += 1;
+        }
+        assert!(index > 0, "the recipe has no node");
     }
     for oldest_first in [true, false] {
         run_case(Damage::Evict { oldest_first });
@@ -86,8 +92,9 @@ async fn script(scene: &Scene, recipe: &Recipe, damage: Damage) -> bool {
             let was_applied = damage.apply(scene).await;
             let fresh_view = (recipe.follow)(other);
             scene.settle().await;
-            // A `ConfigReleases` subscriber reads a release once, and keeps it until another
-            // becomes current.
+            // The running view must agree with a new one. The exception is a `ConfigReleases`
+            // subscriber, which reads each release only once: it still shows "good" where a new
+            // subscriber finds the release damaged.
             let state = (view.state)();
             let found = (fresh_view.state)();
             assert!(

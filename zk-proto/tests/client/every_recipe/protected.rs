@@ -8,7 +8,8 @@ fn create_slot(client: &Client) -> ProtectedCreate<'_> {
     client.create("/a/slot-", b"ours").ephemeral().sequential().protected().parents()
 }
 
-/// As [`Scene::ok_or_injected`]. A refused search after a lost reply ends the call with `Lost`.
+/// As [`Scene::ok_or_injected`], but also accepts `Error::Lost` if the create's reply was lost and
+/// the server then refused the search for the node.
 fn ok_or_injected<T>(scene: &Scene, result: Result<T, Error>) -> Option<T> {
     match (result, &scene.faults()[..]) {
         (Err(Error::Lost), [Fault::Lose(_), Fault::Refuse(code)]) if *code != ErrorCode::ThrottledOp => None,
@@ -19,7 +20,8 @@ fn ok_or_injected<T>(scene: &Scene, result: Result<T, Error>) -> Option<T> {
 #[test]
 fn the_caller_gets_one_node_and_keeps_it_after_any_fault() {
     with_each_fault(async |scene| {
-        // The release makes the client look for orphans after each reconnect.
+        // After releasing a lock below `/a`, the client checks on each reconnect for leftover lock
+        // nodes there. That cleanup must spare the protected node.
         let lock = Lock::new(&scene.client, "/a").unwrap();
         drop(scene.retry_once(async || lock.acquire().await).await);
 
@@ -49,7 +51,8 @@ fn a_call_continues_in_the_next_session_unless_it_is_bound_to_one() {
             let created = if is_bound { call.in_session(first) } else { call }.protected().await;
 
             let owner = created.map(|(_, stat)| stat.ephemeral_owner).ok();
-            assert_eq!(owner, scene.client.session().filter(|_| !is_bound));
+            // A bound call fails. An unbound one creates its node in the new session.
+            assert_eq!(owner, if is_bound { None } else { scene.client.session() });
             assert!(owner != Some(first) && scene.ephemerals().len() == usize::from(!is_bound));
         });
     }
@@ -69,7 +72,7 @@ fn a_call_that_is_dropped_at_any_poll_leaves_no_node() {
                 }
             });
 
-            // The fault runner checks that no other node is left.
+            // If the call completed, delete its node. `with_each_fault` checks that none is left.
             if let Some((path, _)) = cancelled.await {
                 scene.other.delete(&path).await.unwrap();
             }
@@ -104,7 +107,7 @@ fn a_late_create_does_not_bring_back_a_node_without_a_number() {
     with_each_stall(async |scene| {
         let (path, _) = scene.client.create("/member", b"").ephemeral().protected().await.unwrap();
 
-        // The fault runner checks that no node is left.
+        // `with_each_stall` checks that no node is left.
         scene.other.delete(&path).await.unwrap();
     });
 }

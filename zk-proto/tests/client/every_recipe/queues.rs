@@ -2,6 +2,8 @@
 //!
 //! [`with_each_fault`] and [`with_each_refusal`] rerun a script with a fault at each request of
 //! `scene.client`. [`Scene::retry_once`] retries the call that the fault made fail.
+//! `ok_or_injected` returns `None` for such a call instead. `scene.other` is a client without
+//! faults, and `settle` waits until all retries are over.
 
 use zk_proto::code::OpCode::{self, Check, Create2};
 
@@ -9,7 +11,8 @@ use super::each_request::{with_each_fault, with_each_refusal};
 use crate::prelude::*;
 
 impl Scene {
-    /// Puts one item into the queue whose entries are below `path`.
+    /// Calls `put`, again if the item was not stored, and checks that `path` gains exactly one
+    /// child.
     async fn put(&self, path: &str, put: impl AsyncFn() -> Result<Put, Error>) {
         let before = self.children(path).len();
         let result = self.retry_once(&put).await;
@@ -25,6 +28,7 @@ impl Scene {
         self.requests().iter().any(|request| request.entries == ops)
     }
 
+    /// Checks the item's data. `Taken::Unknown` is allowed only after a lost connection.
     fn expect_item(&self, taken: Taken, data: &str) {
         assert!(matches!(taken, Taken::Item(_)) || self.is_in_doubt(), "{taken:?}");
         let (Taken::Item(item) | Taken::Unknown(item)) = taken;
@@ -32,6 +36,7 @@ impl Scene {
     }
 }
 
+/// Puts two items, and takes them in order.
 async fn queue(scene: Scene, configure: fn(Queue) -> Queue) {
     let ours = configure(Queue::new(&scene.client, "/a").unwrap());
     let theirs = Queue::new(&scene.other, "/a").unwrap();
@@ -75,6 +80,8 @@ fn a_queue_whose_list_is_kept() {
 
 #[test]
 fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request() {
+    // A native entry has a unique name, so the client finds it after the lost reply. A simple entry
+    // has none, so `put_again` stores a duplicate.
     for (layout, items) in [(QueueLayout::Native, 1), (QueueLayout::Simple, 2)] {
         run(async |scene| {
             scene.other.create("/a", b"").await.unwrap();
@@ -115,6 +122,7 @@ fn an_item_whose_take_is_dropped() {
         assert_eq!(Queue::new(&scene.other, "/a").unwrap().put(b"item").await, Ok(Put::Done));
         let ours = Queue::new(&scene.client, "/a").unwrap().exact();
         let mut take = Box::pin(ours.take());
+        // Poll until the server has removed the item, but drop the take before it returns the item.
         while !scene.children("/a").is_empty() {
             if let Some(result) = poll_once(&mut take).await {
                 assert!(scene.ok_or_injected(result).is_none(), "the item was still there");
@@ -191,7 +199,8 @@ fn workers_that_compete() {
         let new = |client| WorkQueue::new(client, "/a").unwrap();
         assert_eq!(new(&scene.other).put_all(&[b"1", b"2", b"3"]).await, Ok(Put::Done));
         scene.other.create("/a/taken", b"").await.unwrap();
-        // Both have listed the claims before either claims an item.
+        // Both workers list the claim nodes in `/a/taken` before either creates one, so they
+        // collide.
         let first = new(&scene.client);
         let second = new(&scene.client);
         let take = async |queue: &WorkQueue| scene.retry_once(async || queue.take().await).await;
@@ -201,6 +210,8 @@ fn workers_that_compete() {
 
         assert_ne!(one.item().data(), two.item().data());
         assert_eq!(scene.children("/a/taken").len(), 2);
+        // Without faults, the loser must have tried several entries at once. Each of those
+        // transactions checks an entry, and creates a claim node and a marker node.
         assert!(!scene.faults().is_empty() || scene.has_sent(&[Check, Create2, Create2]));
     });
 }
@@ -212,6 +223,7 @@ fn a_worker_that_does_not_list_the_claims() {
         assert_eq!(new(&scene.other).put_all(&[b"1", b"2"]).await, Ok(Put::Done));
         let ours = new(&scene.client);
         for _ in 0..3 {
+            // Dropping the delivery returns the item, so each round gets the same one.
             if let Some(delivery) = scene.ok_or_injected(ours.take().await) {
                 assert_eq!(delivery.item().data(), "1");
             }
@@ -241,6 +253,7 @@ fn consumers_that_compete() {
 
         assert!(first.is_sorted() && second.is_sorted(), "{first:?}, {second:?}");
         assert!(first.iter().all(|item| !second.contains(item)), "{first:?}, {second:?}");
+        // Six of the ten items were taken.
         assert!(scene.children("/a").len() == 4 || scene.is_in_doubt());
         assert!(scene.acls().keys().all(|path| !path.starts_with("/a-")), "a node is beside the queue");
     });

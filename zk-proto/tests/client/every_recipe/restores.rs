@@ -10,7 +10,7 @@ use zk_testing::size::sized;
 
 #[derive(Clone, Copy, Debug)]
 struct Restore {
-    /// An ensemble begins a new epoch. A single server uses its zxids again.
+    /// Whether an ensemble is restored, which begins a new epoch. A single server reuses its zxids.
     is_ensemble: bool,
     keeps_sessions: bool,
 }
@@ -34,7 +34,8 @@ impl Restore {
         self.apply_and_refill(scene, backup, async |_| {}).await;
     }
 
-    /// Restores a backup. A new client writes to the server before the earlier ones reach it.
+    /// Restores a backup, and runs `refill` with a new client before the existing clients
+    /// reconnect.
     async fn apply_and_refill(self, scene: &Scene, backup: Backup, refill: impl AsyncFnOnce(&Client)) {
         let session = scene.client.session();
         let seen = scene.zxid();
@@ -48,7 +49,7 @@ impl Restore {
             scene.expire(&scene.client);
             scene.expire(&scene.other);
         }
-        // A server refuses the clients that are ahead of it.
+        // A server refuses clients that have seen a higher zxid, so write until it has caught up.
         while scene.zxid() < seen {
             operator.set_data("/", b"").await.unwrap();
         }
@@ -114,7 +115,8 @@ fn exclusive(recipe: &Exclusive) {
 }
 
 fn followed(recipe: &Followed) {
-    // Each write is the first of a new client, so that a refill repeats its zxids.
+    // Write with a new client, as `apply_and_refill` does. A write after the restore then gets the
+    // same zxids as the one that was undone.
     let write = async |scene: &Scene, text| {
         (recipe.write)(&scene.new_client(), text).await;
         scene.settle().await;
@@ -179,7 +181,9 @@ fn kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         drop(first);
         scene.settle().await;
         let second = keep(&scene.client);
-        // A sequential name repeats only because the server has deleted the empty parent.
+        // If the second keeper has the same path, it must adopt the restored node, not replace it.
+        // Sequential nodes are exempt: their name repeats (as number 0) only because the server
+        // deleted the empty parent.
         let has_same_path = scene.expect_present(&*second).await == path && !path.ends_with("0000000000");
         restore.apply(scene, backup).await;
         scene.expect_present(&*second).await;
@@ -249,6 +253,7 @@ fn a_lock_below_a_chroot_is_released_again() {
     });
 }
 
+/// Once the parent's sequence counter reaches `i32::MAX`, the numbers no longer order the nodes.
 #[test]
 fn at_the_end_of_the_counter_the_earlier_holder_keeps_the_lock() {
     with_each_restore("", async |scene, restore| {
@@ -278,6 +283,7 @@ fn a_lost_guard_is_not_confused_with_a_new_node_of_the_same_zxid() {
             scene.other.create("/a", b"").await.unwrap();
             let lock = Lock::new(&scene.client, "/a").unwrap().node_prefix("n_").unwrap();
             let backup = scene.backup();
+            // Use up some zxids, so that the restored server starts well below the guard's zxid.
             for _ in 0..5 {
                 scene.other.set_data("/", b"").await.unwrap();
             }
@@ -286,6 +292,7 @@ fn a_lost_guard_is_not_confused_with_a_new_node_of_the_same_zxid() {
             scene.admit_all();
             assert_ne!(lost.lost().await, Loss::Removed);
             scene.client.connected().await.unwrap();
+            // Advance until the next node gets the lost guard's zxid, which is its fencing token.
             while scene.zxid().0 + 1 < lost.fencing_token().0.try_into().unwrap() {
                 scene.client.set_data("/", b"").await.unwrap();
             }

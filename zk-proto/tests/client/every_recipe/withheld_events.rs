@@ -31,6 +31,7 @@ pub(super) fn check(recipe: &Recipe) {
             let keeper = keep(&scene.client);
             let path = scene.expect_present(&*keeper).await;
             scene.change_without_events(async |owner| owner.delete(&path).await.unwrap()).await;
+            // Only the kept node has data. Its parents are empty.
             let has_node = || scene.nodes().iter().any(|path| !scene.data(path).unwrap().is_empty());
             assert!(!has_node(), "the event was withheld");
             scene.sleep_ms(DETECTION_MS).await;
@@ -45,6 +46,8 @@ pub(super) fn check(recipe: &Recipe) {
     }
 }
 
+/// Checks that a view notices a write without events. It starts when the path `existing` exists,
+/// and `text`, if any, has been written.
 async fn follow(scene: &Scene, recipe: &Followed, existing: &str, text: Option<&'static str>) {
     ensure_path(&scene.other, existing, None).await.unwrap();
     if let Some(text) = text {

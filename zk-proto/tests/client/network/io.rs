@@ -22,7 +22,7 @@ use super::{Connection, server::JournaledServer};
 /// The session timeout that servers grant.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(9);
 
-/// What happens to connections to an address.
+/// What happens to connections to an address. In the variants, "they" are those connections.
 #[derive(Clone, Copy)]
 pub(crate) enum Listener {
     /// They open, and requests are answered.
@@ -129,7 +129,7 @@ impl Network {
         self.state().sockets[index].clone()
     }
 
-    /// Lets all servers answer what has arrived. Returns whether anything had.
+    /// Lets each listener answer its input. Returns whether the in-memory server got any input.
     pub(crate) fn serve(&self) -> bool {
         let now = self.now();
         let state = self.state();
@@ -137,6 +137,8 @@ impl Network {
         for socket in &state.sockets {
             let Socket { address, connection, is_closed_by_server, .. } = &mut *socket.borrow_mut();
             let listener = state.listeners.get(&address.unwrap()).copied().unwrap_or(Listener::Answering);
+            // `Some` is a text to send before closing, and `None` passes the input to the in-memory
+            // server. `srvr` and `isro` are the four-letter words with which the client probes.
             let final_text = match (listener, &connection.to_server[..]) {
                 (Listener::Silent | Listener::Unreachable, _) | (_, []) => continue,
                 (Listener::Closing, _) => Some(""),
@@ -160,7 +162,7 @@ impl Network {
             let is_handshake = !connection.has_handshake;
             *is_closed_by_server |= !self.server.borrow_mut().serve(connection, |_| None, now);
             if is_handshake && matches!(listener, Listener::ReadOnly) {
-                // The flag is the last byte of the connect response.
+                // Set the `readOnly` flag, which is the last byte of the connect response.
                 *connection.to_client.last_mut().unwrap() = 1;
             }
         }
@@ -179,6 +181,8 @@ impl Io for Network {
     fn delivery(&self, stream: &Stream) -> Option<Delivery> {
         let socket = stream.0.borrow();
         assert!(!socket.is_closed_by_client);
+        // Fake TCP statistics: only an unreachable peer causes retransmissions and leaves bytes
+        // unacknowledged.
         let count = match self.state().listeners.get(&socket.address?)? {
             Listener::Unreachable => 3,
             _ => 0,

@@ -25,15 +25,19 @@ pub(crate) struct Connection {
     to_client: BytesMut,
     has_handshake: bool,
     is_stalled: bool,
-    /// The connection's id on the in-memory server, and that server's restore count at the time.
+    /// The connection's id on the in-memory server, and how often that server had been restored
+    /// from a backup when it assigned the id. A further restore invalidates the id.
     accepted: Option<(ConnectionId, usize)>,
 }
 
 impl Connection {
-    /// Returns the client's next frame, and whether it is a request and not the handshake.
+    /// Returns `(frame, is_request)` for the client's next frame. `is_request` is false only for
+    /// the first frame, the handshake.
     pub(crate) fn receive(&mut self) -> Option<(Bytes, bool)> {
         let frame = split_frame(&mut self.to_server, usize::MAX).unwrap()?;
-        Some((frame, mem::replace(&mut self.has_handshake, true)))
+        let is_request = self.has_handshake;
+        self.has_handshake = true;
+        Some((frame, is_request))
     }
 
     /// Sends a frame to the client.
@@ -45,6 +49,7 @@ impl Connection {
 
     pub(crate) fn send_event(&mut self, event_type: EventType, path: &str) {
         self.send(|out| {
+            // The xid -1 marks a watch event.
             out.put(&ReplyHeader { xid: -1, zxid: Zxid(-1), err: ErrorCode::Ok });
             out.put(&WatcherEvent { event_type, state: KeeperState::SyncConnected, path: Some(path.into()) });
         });
@@ -66,7 +71,8 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Opens the connection that the driver wants. Returns the connection that this replaces.
+    /// Opens or closes the connection, as `driver.wants()` says. Returns the previous connection,
+    /// or `None` if nothing changed.
     pub(crate) fn follow_wants(&mut self, driver: &mut Driver, now: Instant) -> Option<Connection> {
         let wanted = match driver.wants() {
             Wants::Link { id, .. } => Some(id),

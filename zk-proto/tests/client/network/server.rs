@@ -35,6 +35,7 @@ impl Request {
             OpCode::Ping | OpCode::CloseSession => return None,
             OpCode::Multi => {
                 let multi = decoder.clone().get().unwrap();
+                // Skip to the path of the first operation.
                 decoder.get::<MultiHeader>().unwrap();
                 multi
             }
@@ -50,11 +51,11 @@ impl Request {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fault {
     Refuse(ErrorCode),
-    /// This operation of a multi fails.
+    /// The multi's operation with this index fails.
     RefuseEntry(usize, ErrorCode),
     /// The connection breaks.
     Lose(Lost),
-    /// Neither it nor any later message of the connection is answered.
+    /// Neither this request nor any later message on the connection is answered.
     Stall,
 }
 
@@ -63,14 +64,15 @@ pub(crate) enum Fault {
 pub(crate) enum Lost {
     Request,
     Reply,
-    /// The client's next server applies the write only when the client syncs or writes.
+    /// The reply is lost, and the client reconnects to a lagging server. That server shows the
+    /// write only after the client syncs or writes.
     ReplyOfLateCommit,
     RequestAndSession,
     ReplyAndSession,
     /// A stalled server keeps the request and the next handshake, until
     /// [`end_stall`](JournaledServer::end_stall).
     RequestInStall,
-    /// The same stall begins right after the request was applied.
+    /// As `RequestInStall`, but the request is applied first, and only the handshake is held.
     ReplyInStall,
 }
 
@@ -82,11 +84,14 @@ pub(crate) struct JournaledServer {
     journal: Vec<Input>,
     /// How often it was restored. The ids of earlier connections mean nothing afterwards.
     restores: usize,
+    /// The request that a stalled server holds. `Some` during a stall, and empty for
+    /// `ReplyInStall`.
     stalled_write: Option<BytesMut>,
+    /// The first handshake that arrived during the stall.
     stalled_handshake: Option<BytesMut>,
 }
 
-/// The server's nodes and sessions at one moment.
+/// The server's state at one moment, as the length of the journal then.
 #[derive(Clone, Copy)]
 pub(crate) struct Backup(usize);
 
@@ -123,6 +128,7 @@ impl JournaledServer {
                 connection.to_client.extend_from_slice(&output);
             }
             let Some((frame, is_request)) = connection.receive() else { return !self.wants_close(id) };
+            // The client's first reconnect during a stall reaches the stalled server.
             if !is_request && self.stalled_write.is_some() && self.stalled_handshake.is_none() {
                 self.stalled_handshake = Some(framed(&frame));
                 connection.is_stalled = true;
@@ -131,7 +137,8 @@ impl JournaledServer {
                 continue;
             }
             let request = if is_request { Request::decode(&frame) } else { None };
-            let Some((fault, Request { xid, entries, .. })) = request.as_ref().and_then(&filter).zip(request) else {
+            let fault = request.as_ref().and_then(&filter);
+            let (Some(fault), Some(Request { xid, entries, .. })) = (fault, request) else {
                 self.handle_frame(id, framed(&frame), now);
                 continue;
             };
@@ -145,6 +152,7 @@ impl JournaledServer {
                 Fault::Refuse(err) => connection.send(|out| out.put(&ReplyHeader { xid, zxid, err })),
                 Fault::RefuseEntry(failed, code) => connection.send(|out| {
                     out.put(&ReplyHeader { xid, zxid, err: ErrorCode::Ok });
+                    // A failed multi has an error result for each operation.
                     for index in 0..entries.len() {
                         let err = match index.cmp(&failed) {
                             Ordering::Less => ErrorCode::Ok,
@@ -157,7 +165,8 @@ impl JournaledServer {
                     out.put(&MultiHeader::END);
                 }),
             }
-            // A refused request keeps the session alive, so the server gets a heartbeat instead.
+            // On a real server, even a refused request keeps the session alive. This server never
+            // saw the request, so send it a ping (xid -2) instead, and discard the reply.
             let mut ping = BytesMut::new();
             Encoder::new(&mut ping).put(&RequestHeader { xid: -2, op: OpCode::Ping });
             self.handle_frame(id, framed(&ping), now);
