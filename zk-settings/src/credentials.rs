@@ -1,4 +1,4 @@
-//! Passwords, and credentials in the notation of `zk`.
+//! Passwords, and credentials in the notation of the `zk` command.
 
 use std::{fmt, path::PathBuf, str::FromStr, sync::Arc};
 
@@ -13,7 +13,8 @@ use crate::{
     value,
 };
 
-/// Several lines would become one identity that no server knows.
+/// The error for credentials with a line break. Accepting them would merge several lines into one
+/// identity that no server knows.
 const SEVERAL_LINES: &str = "expected one identity, but there are several lines";
 
 /// The password of a key or a store. In a settings file: `"secret"`, or
@@ -114,8 +115,8 @@ pub fn parse_auth(mut text: &[u8]) -> Result<AuthInfo, SettingsError> {
     let is_visible = |character: char| !character.is_whitespace() && !character.is_control();
     let mut parts = text.splitn(2, |byte| *byte == b':');
     match (parts.next().map(std::str::from_utf8), parts.next()) {
-        // Servers accept any password, so an unset variable would make an identity that all can
-        // guess.
+        // Servers accept any digest password. If a script expands `digest:user:$PASSWORD` with the
+        // variable unset, anyone could guess the resulting identity.
         (Some(Ok("digest")), Some(secret)) if matches!(secret.splitn(2, |byte| *byte == b':').last(), Some([])) => {
             Err(SettingsError::new("auth", "the password is empty"))
         }

@@ -27,16 +27,17 @@ impl Settings {
     ///
     /// # Errors
     ///
-    /// With the names of unknown variables that look like security settings, separated by commas: a
-    /// misspelled name could leave TLS off. These begin with `ZK_`, and have a word that begins
-    /// with `TLS`, `MTLS`, `SSL`, `SECUR`, `KEYSTORE`, `KEY_STORE`, `TRUSTSTORE`, `TRUST_STORE`,
-    /// `AUTH`, `SASL`, `JAAS`, `KERBEROS`, `ACL` or `CLIENT_CONFIG`. Allowed are:
+    /// Fails if an unknown variable looks like a security setting, because a misspelled name could
+    /// leave TLS off. The error lists all such names, separated by commas. Such a name begins with
+    /// `ZK_`, and has a word that begins with `TLS`, `MTLS`, `SSL`, `SECUR`, `KEYSTORE`,
+    /// `KEY_STORE`, `TRUSTSTORE`, `TRUST_STORE`, `AUTH`, `SASL`, `JAAS`, `KERBEROS`, `ACL` or
+    /// `CLIENT_CONFIG`. These are exempt:
     ///
     /// * the values `false`, `0`, `no`, `off` and `none`, unless the name has `DISABLE`, `NO`,
     ///   `SKIP` or `WITHOUT`;
     /// * what Kubernetes and Docker set for a service, such as `ZK_TLS_SERVICE_HOST`,
     ///   `ZK_TLS_PORT` and `ZK_TLS_ENV_LANG`;
-    /// * parts of `ZK_AUTH` or `ZK_SASL` beside that variable, such as `ZK_SASL_PASSWORD`.
+    /// * parts of `ZK_AUTH` or `ZK_SASL`, such as `ZK_SASL_PASSWORD`, if that variable is set too.
     ///
     /// These cause only a [warning](Self::warnings):
     ///
@@ -44,7 +45,7 @@ impl Settings {
     /// * a switch for what known variables turn on anyway, such as `ZK_USE_TLS=true` beside
     ///   `ZK_TLS_CA`.
     ///
-    /// Also with the name of a variable whose value is invalid.
+    /// Also fails if a value is invalid. The error names the variable.
     pub fn from_env() -> Result<Self, SettingsError> {
         Self::from_variables(|name| env::var_os(name))?.check_unknown_variables(|_| false)
     }
@@ -54,7 +55,7 @@ impl Settings {
     ///
     /// # Errors
     ///
-    /// With the name of a variable whose value is invalid.
+    /// Fails if a value is invalid. The error names the variable.
     pub fn from_variables(look_up: impl Fn(&str) -> Option<OsString>) -> Result<Self, SettingsError> {
         let variables = Variables(&look_up);
         let auth = variables.raw("ZK_AUTH").map(|text| parse_auth(text.as_encoded_bytes())).transpose();
@@ -91,6 +92,8 @@ impl Settings {
 struct Variables<'a>(&'a dyn Fn(&str) -> Option<OsString>);
 
 impl Variables<'_> {
+    /// Returns a value without its final line breaks, or `None` if it is unset or empty. A value
+    /// that is not UTF-8 is returned unchanged.
     fn raw(&self, name: &str) -> Option<OsString> {
         let raw = self.0(name)?;
         let trimmed = raw.to_str().map(|text| value::secret(text).into());
@@ -110,6 +113,7 @@ impl Variables<'_> {
         self.text(name)?.as_deref().map(parse).transpose().map_err(|reason| SettingsError::new(name, reason))
     }
 
+    /// Reads a password from the variable `name`, or its file name from `<name>_FILE`.
     fn password(&self, name: &str) -> Result<Option<Password>, SettingsError> {
         match (self.text(name)?, self.path(&format!("{name}_FILE"))) {
             (Some(_), Some(_)) => {

@@ -67,8 +67,8 @@ pub(crate) fn display_name(name: &str) -> String {
     }
 }
 
-/// Prepares an unknown key for a message. A key has swallowed its value if the separator is missing
-/// or mistyped, so this leaves out what follows the word "password".
+/// Prepares an unknown key for a message, without anything after the word "password". If the
+/// separator is missing or mistyped, as in `password-secret`, the key contains the value.
 pub(crate) fn display_key(key: &str) -> String {
     const WORD: &str = "password";
     match key.to_ascii_lowercase().find(WORD).map(|start| start + WORD.len()) {

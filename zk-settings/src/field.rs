@@ -1,7 +1,8 @@
 //! Deserializes the fields of settings.
 //!
-//! Serde's own errors quote a value of the wrong type, which may be a secret. So each field takes
-//! whatever the format has, and checks it here.
+//! Serde's own errors quote a value of the wrong type, which may be a secret. So each field is
+//! first read as a `FieldValue`, which accepts any type, and then checked here. The crate-visible
+//! functions are for `#[serde(deserialize_with)]`, and return `None` or the default for null.
 
 use std::{fmt, marker::PhantomData, path::PathBuf, time::Duration};
 
@@ -34,6 +35,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for FieldValue<T> {
 
 struct FieldVisitor<T>(PhantomData<T>);
 
+/// Implements visitor methods that return their value as `FieldValue::Unquoted`.
 macro_rules! unquoted {
     ($($method:ident($type:ty)),*) => {$(
         fn $method<E: de::Error>(self, value: $type) -> Result<Self::Value, E> {
@@ -105,7 +107,7 @@ fn many<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<String>
     }
 }
 
-/// Reads a list, or a string with commas, and parses it as such a string.
+/// Reads `["a", "b"]` or `"a,b"`, and passes `a,b` to `parse`.
 fn joined<'de, D: Deserializer<'de>, T, E: fmt::Display>(
     deserializer: D,
     parse: impl FnOnce(&str) -> Result<T, E>,
@@ -178,7 +180,7 @@ pub(crate) fn password<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opt
         Ok(FieldValue::Null) => Ok(None),
         Ok(FieldValue::Text(text)) => Ok(Some(Password::Text(value::secret(&text).into()))),
         Ok(FieldValue::Table(InFile { file: Some(path) })) => Ok(Some(Password::File(path))),
-        // A format may have changed a number, such as 0123 or 1e3.
+        // Numbers are refused too: the parser may have changed the spelling of 0123 or 1e3.
         _ => Err(D::Error::custom("expected a password in quotes, or a table with the key `file` alone")),
     }
 }

@@ -23,7 +23,8 @@ pub(crate) enum DefaultEncoding {
 /// Returns the name of a file for messages.
 pub(crate) fn name_of(path: &Path) -> String {
     let name = path.to_string_lossy();
-    // Variables often get the contents of a file in place of its name, passwords included.
+    // Users often set a variable to a file's contents instead of its name. Do not print such a
+    // value, because it may contain passwords.
     if name.contains(['\n', '=', '{']) && !path.exists() {
         return "the text given as the name of a file".into();
     }
@@ -46,6 +47,7 @@ pub(crate) fn decode(name: &str, bytes: &[u8], default_encoding: DefaultEncoding
     }
     let text = match (Utf16::detect(bytes), bytes, default_encoding) {
         (Some(encoding), ..) => encoding.decode(bytes),
+        // The three bytes are the byte-order mark of UTF-8.
         (None, [0xef, 0xbb, 0xbf, text @ ..], _) | (None, text, DefaultEncoding::Utf8) => {
             Some(String::from_utf8_lossy(text).into_owned())
         }

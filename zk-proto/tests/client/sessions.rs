@@ -1,4 +1,8 @@
 //! How a client's sessions start, are renewed and end, and which cause it reports for a loss.
+//!
+//! Each test plays the server through a `ScriptedServer`, and polls futures by hand as `Task`s. The
+//! server grants a session timeout of 9 s (`TIMEOUT`). A granted timeout of zero tells the client
+//! that its session has expired.
 
 use zk_proto::{
     client::{DedicatedThread, Driver, Runtime},
@@ -7,7 +11,7 @@ use zk_proto::{
 
 use crate::prelude::*;
 
-const NEXT: SessionId = SessionId(0x99);
+const NEXT_SESSION: SessionId = SessionId(0x99);
 
 fn ended(end: End, sent: Sent) -> Error {
     Error::Ended { end, sent }
@@ -47,7 +51,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
     assert_eq!(sent.result(), Err(ended(End::Expired, Sent::Perhaps)));
     assert_eq!(unsent.result(), Err(ended(End::Expired, Sent::No)));
     let mut later = Task::pending(below.get_data("/later"));
-    server.connect(NEXT);
+    server.connect(NEXT_SESSION);
     assert_eq!(server.paths(), ["/below/later"]);
     server.answer(&data("x"));
     assert!(later.result().is_ok());
@@ -59,7 +63,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
             State::Suspended { .. },
             State::Ended(End::Expired),
             State::Connecting,
-            State::Connected { session: NEXT, resumed: false, .. },
+            State::Connected { session: NEXT_SESSION, resumed: false, .. },
         ]
     ));
 }
@@ -162,6 +166,7 @@ fn failing_to_connect_names_the_cause_for_each_server() {
     let mut time = zk_proto::Instant::ORIGIN;
     let mut refused = Vec::new();
 
+    // Two servers refuse the connection. The third is still silent at the connect timeout.
     while refused.len() < 2 {
         driver.handle_timeout(time);
         if let Wants::Link { id, server } = driver.wants() {
@@ -251,6 +256,7 @@ fn each_client_reports_the_cause_of_its_own_expiry() {
     let error = expect_ready(client.exists("/")).unwrap_err();
 
     let (mut stalled, other) = ScriptedServer::connected();
+    // The clock jumps without the driver being run.
     stalled.now = stalled.now + 2 * TIMEOUT;
     stalled.dial();
     stalled.accept_session(SESSION, Duration::ZERO);
@@ -318,6 +324,7 @@ fn a_runtime_that_offers_no_thread_still_gets_the_driver() {
     let builder = Builder::from_config(config()).with_runtime(WithThread).dedicated_thread();
 
     let runtime = ManualRuntime::default();
+    // Replacing the runtime discards `dedicated_thread`, so `take` finds the driver.
     let _client = builder.with_runtime(runtime.clone()).connect_lazy();
 
     drop(runtime.take());

@@ -2,7 +2,8 @@
 //!
 //! A cache's event stream works in *passes* over the changed nodes, so no node can starve another.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time. `scene.client`
+//! is the client under test, and `scene.other` has a separate session.
 
 use crate::prelude::*;
 
@@ -31,6 +32,7 @@ fn a_busy_node_does_not_starve_the_events_of_others() {
             scene.other.multi().delete("/t/a", None).set_data("/t/c", b"", None).await.unwrap();
             let second = read_slowly().await;
 
+            // The first pass reports the three children, and ends with `Synced`.
             assert!(matches!(first[3], CacheEvent::Synced { .. }), "{first:?}");
             let names: Vec<_> = second.iter().filter_map(CacheEvent::name).collect();
             assert!(names.contains(&"a") && names.contains(&"c"), "{second:?}");

@@ -1,18 +1,19 @@
 //! When new nodes replace old ones, a cache delays the removals until it has read the additions, so
 //! that no fresh view lacks both.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time. `scene.client`
+//! is the client under test, and `scene.other` has a separate session.
 
 use crate::{prelude::*, withheld::on_3_8_and_3_9};
 
-/// Creates `/t/old` and `others` siblings.
-async fn fill(scene: &Scene, others: usize) {
-    let others = (0..others).map(|number| Op::create(format!("/t/other-{number}"), b""));
-    scene.other.multi().create("/t", b"").create("/t/old", b"").ops(others).await.unwrap();
+/// Creates `/t/old` and the given number of siblings.
+async fn fill(scene: &Scene, siblings: usize) {
+    let siblings = (0..siblings).map(|number| Op::create(format!("/t/other-{number}"), b""));
+    scene.other.multi().create("/t", b"").create("/t/old", b"").ops(siblings).await.unwrap();
 }
 
-async fn synced_children_cache(scene: &Scene, others: usize) -> (ChildrenCache, ChildrenView) {
-    fill(scene, others).await;
+async fn synced_children_cache(scene: &Scene, siblings: usize) -> (ChildrenCache, ChildrenView) {
+    fill(scene, siblings).await;
     let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
     let view = cache.synced().await.unwrap();
     (cache, view)
@@ -20,9 +21,9 @@ async fn synced_children_cache(scene: &Scene, others: usize) -> (ChildrenCache, 
 
 #[test]
 fn a_children_cache_publishes_a_removal_with_the_known_additions() {
-    for others in [0, 200] {
+    for siblings in [0, 200] {
         run(async |scene| {
-            let (cache, before) = synced_children_cache(&scene, others).await;
+            let (cache, before) = synced_children_cache(&scene, siblings).await;
             scene.limit_replies_per_second(50);
 
             scene.other.multi().delete("/t/old", None).create("/t/a", b"").create("/t/b", b"").await.unwrap();
@@ -108,6 +109,7 @@ fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
                 scene.sleep_ms(interval).await;
 
                 assert!(!cache.snapshot().is_stale());
+                // The cache must show the deletion of `/t/old` within 30 iterations.
                 assert!(number < 130 || cache.get("old").is_none());
             }
         });

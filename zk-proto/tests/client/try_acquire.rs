@@ -1,6 +1,7 @@
 //! `try_acquire` and similar calls (*tries*), which take a lock or a lease only if it is free.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time. `scene.client`
+//! is the client under test, and `scene.other` has a separate session.
 
 use crate::prelude::*;
 
@@ -39,6 +40,8 @@ fn a_try_waits_only_a_second_for_a_deletion_that_waits_for_a_late_write() {
     run_with_short_session(async |scene| {
         let lock = Lock::new(&scene.client, "/l").unwrap().node_prefix("n_").unwrap();
         let held = lock.acquire().await.unwrap();
+        // A stalled server keeps the guard's transaction, and may still apply it. So the client
+        // delays the deletion of the lock node.
         scene.lose_next(OpCode::Multi, Lost::RequestInStall);
         assert_eq!(held.transaction().set_data("/", b"", None).await, Err(Error::Lost));
         scene.client.connected().await.unwrap();
@@ -85,12 +88,13 @@ fn simultaneous_tries_get_all_free_leases_and_no_more() {
     }
 }
 
-/// The owner of the later node counts the earlier ones and gives up, so both calls would fail.
+/// A rival whose lease node comes later sees the earlier nodes, and gives up. If the first try also
+/// counted the rival's node, both would fail.
 #[test]
 fn a_try_for_several_leases_ignores_the_later_node_of_another_try() {
     run_with_short_session(async |scene| {
         ensure_path(&scene.other, "/s/leases", None).await.unwrap();
-        // Delays the list that follows the creation of the leases.
+        // Throttle the second `getChildren2`, which the try sends after it has created its leases.
         let mut lists = 0;
         scene.set_fault_filter(move |_, request| {
             let is_list = request.op == OpCode::GetChildren2 && request.path.as_deref() == Some("/s/leases");
@@ -151,7 +155,7 @@ fn a_release_wakes_no_acquire_of_another_lock() {
 /// Asserts that of 20 simultaneous tries on `/l`, `winners` succeed and no other creates a node.
 #[track_caller]
 fn assert_only_winners_create<T>(winners: usize, try_acquire: impl AsyncFn(&Client) -> Option<T>) {
-    let measure = |tries| {
+    let count_writes = |tries| {
         run_with_short_session(async |scene| {
             scene.other.multi().create("/l", b"").create("/l/leases", b"").create("/l/locks", b"").await.unwrap();
             let guards = futures_util::future::join_all((0..tries).map(|_| try_acquire(&scene.client))).await;
@@ -159,7 +163,7 @@ fn assert_only_winners_create<T>(winners: usize, try_acquire: impl AsyncFn(&Clie
             scene.requests().iter().filter(|request| request.op.is_write()).count()
         })
     };
-    assert_eq!(measure(20), winners * measure(1));
+    assert_eq!(count_writes(20), winners * count_writes(1));
 }
 
 #[test]

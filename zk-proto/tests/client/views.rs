@@ -1,7 +1,11 @@
 //! Caches and the recipes built on them: what their snapshots (*views*) show, and how many reads
 //! they need, after reconnects, in bursts of changes, and without read permission.
 //!
-//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time. `scene.client`
+//! is the client under test, and `scene.other` has a separate session.
+//!
+//! `scene.hide` denies `scene.client` access to a node, and `scene.show` restores it. A *resync* is
+//! how a cache catches up after a reconnect. A view is *fresh* if it is not `is_stale`.
 
 use crate::{prelude::*, withheld::on_3_8_and_3_9};
 
@@ -11,6 +15,7 @@ fn paths(nodes: usize) -> impl Iterator<Item = String> {
     (0..nodes).map(|number| format!("/t/{number}"))
 }
 
+/// Creates `/t` with `nodes` numbered children of `bytes` bytes each.
 async fn fill(scene: &Scene, nodes: usize, bytes: usize) {
     let children = paths(nodes).map(|path| Op::create(path, vec![b'x'; bytes]));
     scene.other.multi().create("/t", b"").ops(children).await.unwrap();
@@ -39,6 +44,8 @@ fn after_a_reconnect_a_cache_reads_the_data_that_differs_or_is_small() {
         bytes: usize,
         expected: Reads,
     }
+    // One node changes during the outage. The cache compares large nodes by their `Stat`, and
+    // simply reads small ones again.
     let cases = [
         Case { nodes: 20, bytes: 1_000, expected: Reads { get_data: 1, exists: 20 } },
         Case { nodes: 200, bytes: 1_000, expected: Reads { get_data: 1, exists: 200 } },
@@ -105,6 +112,7 @@ fn a_resync_notices_a_restore_that_uses_the_same_zxids_and_versions() {
         let lost = writer.set_data("/t/0", first).await.unwrap();
         scene.settle().await;
 
+        // The restore keeps the existing clients out until `admit_all`.
         scene.restore(backup);
         let kept = scene.new_client().set_data("/t/0", second.clone()).await.unwrap();
         scene.admit_all();
@@ -137,6 +145,7 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         let synced = (tree.synced().await.unwrap().synced(), children_cache.synced().await.unwrap().synced());
 
         let sets = scene.other.multi().ops(paths(2_000).map(|path| Op::set_data(path, b"y", None)));
+        // Each of the two caches reads each changed node.
         assert_eq!(count_reads(&scene, sets).await, Reads { get_data: 2 * 2_000, exists: 0 });
         assert_eq!(tree.snapshot().iter().filter(|(_, node)| node.data == "y").count(), 2_000);
         let deletes = scene.other.multi().ops(paths(2_000).map(|path| Op::delete(path, None)));
@@ -159,6 +168,7 @@ fn views_fail_until_they_may_read_their_root() {
         let members = Group::new(&scene.client, "/t").unwrap().members().unwrap();
         let sizes = async || {
             [
+                // A tree view includes its root.
                 tree.synced().await.map(|view| view.len() - 1),
                 children_cache.settled(SECOND).await.map(|view| view.len()),
                 map.ready().await.map(|view| view.iter().count()),
@@ -174,6 +184,7 @@ fn views_fail_until_they_may_read_their_root() {
 
         scene.hide("/t").await;
         scene.sleep_ms(60_000).await;
+        // The map stays ready with its last entries, and only becomes stale.
         assert_eq!(sizes().await, [Err(NO_AUTH), Err(NO_AUTH), Ok(3), Err(NO_AUTH)]);
         assert!(map.current().is_stale() && children_cache.snapshot().len() == 3);
         scene.other.create("/t/new", b"x").await.unwrap();
@@ -207,6 +218,7 @@ fn a_member_that_one_transaction_replaces_never_leaves_a_group_of_any_size() {
     }
 }
 
+/// The *pointer* is the node `current`, whose data names one of its siblings.
 #[test]
 fn a_fresh_view_shows_a_pointer_only_with_the_node_that_was_created_before_it() {
     run(async |scene| {
@@ -280,11 +292,13 @@ fn a_tree_that_one_transaction_replaces_is_read_once_and_its_list_stays_whole() 
         })
         .await;
 
+        // The root and its children. Only the tree cache's client is counted.
         assert_eq!(reads.get_data, 301);
         assert_eq!(tree.snapshot().iter().filter(|(_, node)| node.data == "y").count(), 300);
     });
 }
 
+/// Above 100 children, the cache replaces its watch on each child with one recursive watch.
 #[test]
 fn a_children_cache_stays_fresh_when_it_switches_to_one_watch() {
     run(async |scene| {
@@ -307,6 +321,8 @@ fn a_large_children_cache_watches_each_child_only_while_grandchildren_are_busy()
         scene.other.create("/t/0/below", b"").await.unwrap();
         let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
         cache.synced().await.unwrap();
+        // Changes a grandchild `changes` times, waits, and counts the server's watches: 1 for a
+        // recursive watch, or 151 for the parent and each child.
         let watches_after = async |changes, millis| {
             scene.other.multi().ops((0..changes).map(|_| Op::set_data("/t/0/below", b"", None))).await.unwrap();
             scene.sleep_ms(millis).await;
@@ -316,6 +332,8 @@ fn a_large_children_cache_watches_each_child_only_while_grandchildren_are_busy()
         for _ in 0..5 {
             assert_eq!(watches_after(500, 30_000).await, 1);
         }
+        // A large burst makes the cache give up the recursive watch for a while. After the second
+        // burst, it waits twice as long before it switches back.
         assert_eq!(watches_after(1_200, 1_000).await, 151);
         assert_eq!(watches_after(1, 60_000).await, 1);
         assert_eq!(watches_after(1_200, 100_000).await, 151, "twice as long");
@@ -329,7 +347,9 @@ fn a_view_that_is_denied_a_child_checks_its_root() {
         fill(scene, 200, 1).await;
         let map = SharedMap::new(&scene.client, "/t", Utf8).unwrap();
         let children_cache = ChildrenCache::new(&scene.client, "/t").unwrap();
-        // The checks have passed the root by then.
+        // An ACL change causes no event, so caches periodically check their nodes in turn. After
+        // this wait, the root has had its turn, and only a denied child can prompt an early check
+        // of it.
         scene.sleep_ms(30_000).await;
         assert!(!map.current().is_stale() && !children_cache.snapshot().is_stale());
 

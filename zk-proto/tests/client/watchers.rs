@@ -1,4 +1,7 @@
 //! [`Watcher`]: how it delivers and buffers events, and when its watch ends or is removed.
+//!
+//! Each test plays the server through a `ScriptedServer`. A `Resync` event tells the caller that
+//! events may have been missed.
 
 use futures_core::Stream;
 use zk_proto::{
@@ -107,6 +110,7 @@ fn a_slow_watcher_gets_a_resync() {
     for path in ["/a/1", "/a/2", "/a/3", "/a/4", "/a/5"] {
         server.fire(EventType::NodeCreated, path);
     }
+    // The fourth event overflowed the queue of three, so one `Resync` replaces the first four.
     assert_eq!(drain(&mut watcher), ["Resync /a", "NodeCreated /a/5"]);
 
     for path in ["/a/1", "/a/2", "/a/3"] {

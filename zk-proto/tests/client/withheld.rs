@@ -4,6 +4,9 @@
 //! throttled server may not set a watch at all. So recipes periodically check their nodes with
 //! `exists`. These tests cover special cases and the cost of those checks;
 //! `every_recipe::withheld_events` has the basic case for each recipe.
+//!
+//! The *first* client, `scene.client`, is under test. The *second*, `scene.other`, has the
+//! credentials to use hidden nodes.
 
 use std::pin::pin;
 
@@ -16,6 +19,7 @@ const CHECK_INTERVAL_MS: u64 = 1_667;
 /// four nodes.
 pub(crate) const DETECTION_MS: u64 = 5 * CHECK_INTERVAL_MS;
 
+/// Long enough for requests and events to arrive, and much shorter than a check interval.
 pub(crate) const MOMENT_MS: u64 = 10;
 
 fn defaults() -> Builder {
@@ -48,6 +52,7 @@ impl Scene {
         self.other.set_acl(path, &Acl::creator_all()).await.unwrap();
     }
 
+    /// Undoes `hide`.
     pub(crate) async fn show(&self, path: &str) {
         self.other.set_acl(path, &Acl::open()).await.unwrap();
     }
@@ -83,6 +88,7 @@ impl Scene {
         self.within(DETECTION_MS, waiter).await.expect("it notices the change")
     }
 
+    /// Returns the output of `future`, or `None` if it takes longer than `millis`.
     async fn within<T>(&self, millis: u64, future: impl Future<Output = T>) -> Option<T> {
         self.other.timeout(Duration::from_millis(millis), future).await.ok()
     }
@@ -140,7 +146,8 @@ fn a_busy_consumer_of_a_long_queue_finds_an_item_that_was_hidden_at_first() {
     });
 }
 
-/// Sets the barrier `/a`, and lets the first client begin to wait.
+/// Sets the barrier `/a`, and lets the first client begin to wait. If the wait fails, it returns
+/// the server's error code, or `None` for an error that has no code.
 async fn wait_at_barrier(scene: &Scene) -> impl Future<Output = Result<(), Option<ErrorCode>>> + Unpin {
     Barrier::new(&scene.other, "/a").unwrap().set().await.unwrap();
     let barrier = Barrier::new(&scene.client, "/a").unwrap();
@@ -222,7 +229,7 @@ async fn tree_cache(scene: &Scene, watches: Watches) -> TreeCache {
     cache
 }
 
-/// Checks that a cache shows the server's nodes, and says so.
+/// Asserts that a cache has the server's nodes, is not stale, and reports no errors.
 #[track_caller]
 fn assert_current(cache: &TreeCache, scene: &Scene) {
     let view = cache.snapshot();
@@ -284,6 +291,7 @@ fn a_large_cache_finds_a_change_of_its_last_node_within_its_bound() {
 
         // The last one in the order of names.
         scene.change_without_events(async |owner| _ = owner.set_data("/app/99", b"new").await.unwrap()).await;
+        // The bound is one interval for each of the 200 nodes, plus one.
         scene.sleep_ms(CHECK_INTERVAL_MS * (1 + 200)).await;
 
         assert_eq!(cache.get("99").unwrap().data, "new");
@@ -383,10 +391,12 @@ fn an_idle_client_sends_few_requests_whatever_it_holds_and_watches() {
 
             // 20 session timeouts. In each, a holder sends 8 syncs, and an idle client would send 4
             // pings.
-            let checks = checks_in(timeout_secs * 20_000, if locks > 0 { 160 } else { 0 }, scene).await;
+            let checks = checks_in(timeout_secs * 20_000, if locks > 0 { 20 * 8 } else { 0 }, scene).await;
 
             let requests = checks + scene.client.metrics().heartbeats.count() - pings;
-            let heartbeats = 80;
+            // Checks replace pings, so the total is at most 1.5 times that of a client without
+            // recipes.
+            let heartbeats = 20 * 4;
             let max_requests = if has_caches { heartbeats * 3 / 2 } else { heartbeats * 5 / 4 };
             assert!(checks >= heartbeats && requests <= max_requests, "{checks} of {requests} with {locks} locks");
         });
@@ -400,6 +410,7 @@ fn detection_takes_one_more_interval_per_lock_and_one_for_all_caches() {
             let _caches = if has_caches { Some(watch_many(scene).await) } else { None };
             for round in 0..10 {
                 let guards = hold_locks(scene, locks).await;
+                // Vary where in the cycle of checks the deletion falls.
                 scene.sleep_ms(CHECK_INTERVAL_MS * round * 4 / 3).await;
 
                 scene.delete_hidden(guards[0].path()).await;
@@ -420,6 +431,7 @@ fn lock_checks_do_not_starve_cache_checks() {
 
         scene.other.create("/node", b"").acl(&Acl::creator_all()).await.unwrap();
         scene.show("/node").await;
+        // One interval for each of the five locks, one for the cache, and one more.
         scene.sleep_ms(CHECK_INTERVAL_MS * 7).await;
 
         assert!(cache.current().data().is_some());
@@ -428,6 +440,8 @@ fn lock_checks_do_not_starve_cache_checks() {
 
 #[test]
 fn the_recheck_interval_is_configurable_with_a_lower_bound() {
+    // The expected checks in 10 s. A client checks up to 32 nodes in each configured interval, and
+    // raises the interval to at least 100 ms.
     for (interval, expected) in [
         (None, 0..=0),
         (Some(Duration::MAX), 0..=0),

@@ -37,6 +37,7 @@ pub(crate) fn samples() -> Vec<Sample> {
             samples.push(Sample { vector: vector.clone(), record, bytes, value });
         }
     }
+    /// A record type `inner` that occurs only inside others, and its field path in `outer`.
     struct Nested {
         inner: &'static str,
         outer: &'static str,
@@ -92,6 +93,7 @@ pub(crate) fn encode(record: &RecordType, value: &Value) -> Bytes {
     out.freeze()
 }
 
+/// Returns an item by its index, or a field by its name.
 fn child<'a>(value: &'a Value, step: &str) -> &'a Value {
     match (value, step.parse::<usize>()) {
         (Value::Vector(items), Ok(index)) => &items[index],

@@ -1,5 +1,5 @@
-//! Transaction logs and snapshots of real servers, unchanged and damaged. Those of running servers
-//! are tested in `zk-tests/tests/libraries/storage.rs`.
+//! Decodes transaction logs and snapshots that real servers wrote (`tests/data/storage`), both
+//! intact and damaged. `zk-tests/tests/libraries/storage.rs` tests the files of running servers.
 
 use std::{fs, path::Path};
 
@@ -75,6 +75,7 @@ fn refused_requests_change_nothing_and_say_why() {
 fn a_snapshot_and_the_logs_behind_it_give_the_same_as_all_logs() {
     for (release, name) in [(V3_4, "snapshot.14"), (V3_9, "snapshot.20")] {
         let (mut tree, _) = decode_snapshot(&read_file(release, name)).unwrap();
+        // A snapshot's file name ends with its zxid in hexadecimal.
         let from = Zxid(i64::from_str_radix(name.rsplit('.').next().unwrap(), 16).unwrap());
         let mut whole = Tree::fresh(Scope::All);
         for record in records(release) {
@@ -102,6 +103,7 @@ fn digests_match_although_the_server_hashes_names_in_ascii() {
 
         let mut digest = record.digest.unwrap();
         assert_eq!(tree.matches_digest(digest, &[]), Some(true), "after {}", record.header.zxid);
+        // The plain `digest` differs from the logged one while a non-ASCII name exists.
         assert_eq!(tree.digest(digest.version) == Some(digest.tree_digest), tree.get("/zürich").is_none());
         digest.tree_digest += 1;
         assert_eq!(tree.matches_digest(digest, &[]), Some(false));
@@ -117,7 +119,9 @@ fn a_follower_that_caught_up_has_the_error_of_a_failed_multi() {
 
 #[test]
 fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
-    /// Writes a node and its descendants as a server does. `step` transactions happen after each.
+    /// Copies a node and its descendants into `snapshot` while the tree keeps changing, as a server
+    /// does. `states[n]` is the tree after `n` transactions. `now` is the current index, and
+    /// advances by `step` after each node.
     fn write(states: &[Tree], now: &mut usize, step: usize, path: &str, snapshot: &mut Tree) {
         let state = &states[(*now).min(states.len() - 1)];
         let Some(node) = state.get(path) else { return };
@@ -145,7 +149,8 @@ fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
             (name_index..states.len()).flat_map(|start_index| (0..5).map(move |step| (start_index, step)))
         {
             let mut tree = Tree::of_snapshot(Scope::All);
-            write(&states, &mut { start_index }, step, "/", &mut tree);
+            let mut now = start_index;
+            write(&states, &mut now, step, "/", &mut tree);
             records[name_index..].iter().for_each(|record| _ = tree.apply(record));
 
             assert_eq!(
@@ -166,6 +171,7 @@ fn digests_are_those_of_the_server() {
         assert_eq!(tree.digest(digest.version), Some(digest.tree_digest), "after {}", record.header.zxid);
     }
     let (tree, end) = decode_snapshot(&read_file(V3_9, "snapshot.20")).unwrap();
+    // 2 is the version of the digest algorithm.
     assert_eq!(tree.digest(2), Some(end.digest.unwrap().digest));
     assert_eq!(end.last_zxid, Some(Zxid(0x20)));
     assert_eq!(decode_snapshot(&read_file(V3_4, "snapshot.14")).unwrap().1, SnapshotEnd::default());
@@ -210,6 +216,7 @@ fn no_changed_byte_of_a_log_goes_unnoticed() {
             let (items, end) = decode_log(&changed);
             let is_reported = end.is_err() || items.iter().any(|item| matches!(item, LogItem::Damaged(_)));
             assert!(is_reported, "byte {at} of {release}");
+            // All records that end before the changed byte must still be decoded.
             let intact = items.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();
             let before = boundaries[1..].iter().filter(|end| **end <= at).count();
             assert!(intact >= before, "byte {at} of {release}: {intact} records of {before}");
@@ -222,7 +229,8 @@ fn a_file_that_is_cut_off_says_so_or_lacks_whole_records() {
     let whole = read_file(V3_9, "log.1");
     let (expected, _) = decode_log(&whole);
     let boundaries = boundaries(&whole);
-    // A record begins with zeros, like the padding.
+    // A cut is undetectable if only zeros follow the last whole record: a record begins with zeros,
+    // and so does the padding at the end of a log.
     let is_between = |len: usize| {
         let last = boundaries.iter().rfind(|boundary| **boundary <= len);
         last.is_some_and(|last| whole[*last..len].iter().all(|byte| *byte == 0))
@@ -236,8 +244,8 @@ fn a_file_that_is_cut_off_says_so_or_lacks_whole_records() {
         }
     }
 
-    // Each part after the tree has its own checksum. Without the last parts, the file is a valid
-    // one of an older release.
+    // After the tree come the digest and the last zxid, each with its own checksum. A cut just
+    // before either leaves a valid snapshot of an older release, so two lengths are accepted.
     let whole = read_file(V3_9, "snapshot.20");
     let accepted = (0..whole.len()).filter(|len| decode_snapshot(&whole[..*len]).is_ok()).count();
     assert_eq!(accepted, 2);
@@ -248,7 +256,8 @@ fn a_half_written_record_is_reported_as_damaged() {
     let whole = read_file(V3_9, "log.1");
     let boundaries = boundaries(&whole);
     let [.., start, end] = boundaries[..] else { panic!("{boundaries:?}") };
-    // The checksum begins with zeros.
+    // Keep at least the 8-byte checksum of the last record. Its leading zeros alone would look like
+    // padding.
     for written in start + 8..end {
         let mut torn = whole.clone();
         torn[written..end].fill(0);
@@ -277,6 +286,7 @@ fn other_files_are_refused_with_a_reason() {
 fn boundaries(file: &[u8]) -> Vec<usize> {
     let mut decoder = LogDecoder::new();
     let mut input = BytesMut::from(file);
+    // The first record follows the 16-byte file header.
     let mut boundaries = vec![16];
     while decoder.decode(&mut input).unwrap().is_some() {
         boundaries.push(usize::try_from(decoder.offset()).unwrap());
@@ -306,6 +316,7 @@ fn records(release: &str) -> Vec<LogRecord> {
     items.map(record).collect()
 }
 
+/// Returns the decoded items, and the error that stopped the decoder, if any.
 fn decode_log(file: &[u8]) -> (Vec<LogItem>, Result<(), StorageError>) {
     let mut decoder = LogDecoder::new();
     let mut input = BytesMut::from(file);

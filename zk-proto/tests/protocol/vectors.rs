@@ -1,5 +1,9 @@
 //! Checks the codec against the test vectors in `data/vectors`, which are captured frames with
 //! their expected fields. Also checks that the checker notices and locates every error in a vector.
+//!
+//! A vector is a JSON object: `hex` is the frame, `record` names its types, and `fields` has the
+//! expected values. A *transcript* lists the frames of both directions in order. An error is
+//! *named* if the failure message gives its position, such as `body.acl[0]`.
 
 use std::{
     fs,
@@ -212,6 +216,7 @@ fn other_files_than_vectors_are_ignored() {
 
 #[test]
 fn strings_may_be_of_any_bytes_and_in_any_notation() {
+    // Returns whether the checker accepts the JSON string `text` for the path bytes `hex`.
     let passes = |hex: &str, text: &str| {
         let len = hex.len() / 2;
         let vector = format!(
@@ -225,6 +230,7 @@ fn strings_may_be_of_any_bytes_and_in_any_notation() {
 
     assert!(passes("2f", r#""\/""#) && passes("2F", r#""\u002f""#) && !passes("2f", r#""\\/""#));
     assert!(passes("5c7564383364", r#""\\ud83d""#), "an escaped backslash begins no escape");
+    // The same emoji in UTF-8, and as two separately encoded surrogates.
     for readable in ["f09f9880", "eda0bdedb880"] {
         assert!(passes(readable, "\"😀\"") && passes(readable, r#""\ud83d\uDE00""#));
         assert!(!passes(readable, "\"😁\"") && !passes(readable, r#""""#));
@@ -240,6 +246,8 @@ fn strings_may_be_of_any_bytes_and_in_any_notation() {
 #[test]
 fn a_transcript_must_be_a_conversation() {
     let pipelined = read("transcripts/pipelined_requests.json");
+    // Returns the failure message after a change, or "" if the transcript passes. Frame 0 is the
+    // connect request, 2 is a request, and 7 and 8 are replies.
     let changed = |change: &dyn Fn(&mut Vec<Json>)| {
         let mut transcript = pipelined.clone();
         change(transcript["frames"].as_array_mut().unwrap());
@@ -254,14 +262,15 @@ fn a_transcript_must_be_a_conversation() {
     assert!(changed(&|frames| drop(frames.remove(0))).contains("frames[0]"));
     assert!(changed(&|frames| drop(frames.remove(2))).contains("but there is no such request"));
     assert!(changed(&|frames| frames.swap(7, 8)).contains("before the reply to xid"));
+    // Remove or add one byte at the end, and rewrite the 4-byte length field (8 digits) to match.
     let cut = |frames: &mut Vec<Json>| {
         let hex = text(&frames[8]["hex"]);
-        frames[8]["hex"] = format!("{:08x}{}", hex.len() / 2 - 5, &hex[8..hex.len() - 2]).into();
+        frames[8]["hex"] = format!("{:08x}{}", hex.len() / 2 - 4 - 1, &hex[8..hex.len() - 2]).into();
     };
     assert!(changed(&cut).contains("frames[8]: "), "{}", changed(&cut));
     let padded = |frames: &mut Vec<Json>| {
         let hex = text(&frames[8]["hex"]);
-        frames[8]["hex"] = format!("{:08x}{}00", hex.len() / 2 - 3, &hex[8..]).into();
+        frames[8]["hex"] = format!("{:08x}{}00", hex.len() / 2 - 4 + 1, &hex[8..]).into();
     };
     assert!(changed(&padded).contains("frames[8]: 1 bytes are left over"), "{}", changed(&padded));
 }
@@ -274,6 +283,7 @@ fn a_request_that_the_server_could_not_read_either_is_no_failure() {
         failure(&json!({"frames": [
             client(text(&frame("connect_new_request")["hex"])),
             server(text(&frame("connect_new_response")["hex"])),
+            // A getData request with a truncated body, and its reply with the code `error`.
             client("00000009000000010000000400"),
             server(&format!("00000010000000010000000000000005{error}")),
             {"direction": "server_closes"},
@@ -375,6 +385,7 @@ fn objects(vector: &Json) -> Vec<String> {
     found
 }
 
+/// Returns the checker's failure message, or `None` if the vector passes.
 fn failure(vector: &Json) -> Option<String> {
     match &check_text(vector.to_string().as_bytes())[..] {
         [Outcome::Failed(failure)] => Some(failure.clone()),

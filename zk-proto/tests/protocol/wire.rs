@@ -17,11 +17,11 @@ use crate::size::sized;
 fn every_record_survives_any_value_in_any_field() {
     let mut tried = 0;
     for sample in samples() {
-        for leaf in leaves(&sample) {
-            for value in replacements(at(&sample.value, &leaf)) {
+        for place in changeable_places(&sample) {
+            for value in replacements(at(&sample.value, &place)) {
                 let mut changed = sample.value.clone();
-                *at_mut(&mut changed, &leaf) = value;
-                if fits(&sample, &changed, &leaf) {
+                *at_mut(&mut changed, &place) = value;
+                if is_encodable(&sample, &changed, &place) {
                     assert_roundtrip(sample.record, &changed);
                     tried += 1;
                 }
@@ -58,7 +58,7 @@ fn every_truncation_is_an_error_that_says_where() {
                     assert!(error.at <= len, "{sample:?} cut at {len}: {error}");
                     assert_ne!(error.record, "", "{sample:?} cut at {len}: {error}");
                 }
-                // The only field that may be absent.
+                // A cut may succeed only if it removes the optional last byte, `readOnly`.
                 Ok(value) => {
                     assert!(value.get("readOnly").is_none() && sample.value.get("readOnly").is_some());
                     assert_eq!(len, sample.bytes.len() - 1);
@@ -105,6 +105,7 @@ fn a_count_beyond_the_frame_fails_before_anything_is_allocated() {
         let possible =
             |min_bytes| DecodeErrorKind::CountBeyondFrame { claimed: 0x7FFF_FFFF, possible: rest / min_bytes };
 
+        // An ACL entry takes at least 12 bytes, and a string at least 4.
         assert_eq!(kind_without_allocation::<Option<Vec<Acl>>>(&bytes), possible(12));
         assert_eq!(kind_without_allocation::<Option<Vec<Option<Text>>>>(&bytes), possible(4));
         assert_eq!(kind_without_allocation::<GetChildrenResponse>(&bytes), possible(4));
@@ -120,6 +121,8 @@ fn a_count_that_the_frame_could_hold_costs_no_more_than_a_multiple_of_it() {
         let count = i32::try_from(count).unwrap().to_be_bytes();
         Bytes::from([prefix, &count, &item.repeat(LEN / item.len())].concat())
     };
+    // Frames full of the smallest items: null strings, ACL entries with null strings (after a null
+    // path and null data), and 9-byte results of `delete`.
     let nulls = bytes(&[], LEN / 4, &[0xFF; 4]);
     let acl = bytes(&[0xFF; 8], LEN / 12, &[0xFF; 12]);
     let results = Bytes::from([0, 0, 0, 2, 0, 0, 0, 0, 0].repeat(LEN / 9));
@@ -157,6 +160,7 @@ fn a_boolean_is_true_unless_it_is_0() {
 #[test]
 fn trailing_bytes_are_not_consumed() {
     for sample in samples() {
+        // A connect record without `readOnly` would read the next byte as that flag.
         let may_grow = sample.record.name.starts_with("Connect") && sample.value.get("readOnly").is_none();
         if may_grow {
             continue;
@@ -209,8 +213,8 @@ fn assert_decodes_safely(sample: &Sample, bytes: &Bytes) {
         outcome = panic::catch_unwind(|| decode(sample.record, bytes)).ok();
     });
     let outcome = outcome.unwrap_or_else(|| panic!("{} panics on {bytes:x?}", sample.record.name));
-    // Most of this is the dynamic value: an entry of a multi takes nine bytes, and becomes several
-    // records with their names.
+    // The factor is large because `Value` is verbose: a 9-byte entry of a multi becomes several
+    // records with field names.
     let limit = 128 * bytes.len() as u64 + 1024;
     assert!(peak.bytes_max < limit, "{}: {} bytes for {bytes:x?}", sample.record.name, peak.bytes_max);
     if let Ok(value) = outcome {
@@ -223,6 +227,7 @@ fn peak<T: Jute>(bytes: &Bytes) -> u64 {
     measure(|| drop(Decoder::new(bytes.clone()).get::<T>())).bytes_max
 }
 
+/// Asserts that decoding fails without allocating, and returns the kind of error.
 fn kind_without_allocation<T: Jute + Debug>(bytes: &Bytes) -> DecodeErrorKind {
     let mut input = Decoder::new(bytes.clone());
     let mut outcome = None;
@@ -253,23 +258,23 @@ type Place = Vec<usize>;
 
 /// Returns every position that can be changed alone, outer ones first. The headers inside a multi
 /// cannot: they determine the type of an entry and the end of the list.
-fn leaves(sample: &Sample) -> Vec<Place> {
+fn changeable_places(sample: &Sample) -> Vec<Place> {
     fn walk(value: &Value, place: &mut Place, found: &mut Vec<Place>) {
         let is_entry = matches!(value, Value::Record(fields) if fields[0].0 == "header");
         if !matches!(value, Value::Record(_)) {
             found.push(place.clone());
         }
-        for index in usize::from(is_entry)..child_count(value) {
-            let is_name_of_record = is_entry && index == 1;
-            if !is_name_of_record {
-                place.push(index);
-                walk(child(value, index), place, found);
-                place.pop();
-            }
+        // An entry of a multi begins with its header and the name of its record. Skip both.
+        let first_index = if is_entry { 2 } else { 0 };
+        for index in first_index..child_count(value) {
+            place.push(index);
+            walk(child(value, index), place, found);
+            place.pop();
         }
     }
     let mut found = Vec::new();
     walk(&sample.value, &mut Vec::new(), &mut found);
+    // A multi's entry list cannot be replaced as a whole, because it needs exactly one end marker.
     found.retain(|place| !(sample.record.name.starts_with("Multi") && place.len() <= 1));
     found
 }
@@ -304,11 +309,11 @@ fn replacements(value: &Value) -> Vec<Value> {
 
 /// Returns whether a changed value is still a valid record. A number may be out of range, which is
 /// the only possible error.
-fn fits(sample: &Sample, changed: &Value, leaf: &Place) -> bool {
+fn is_encodable(sample: &Sample, changed: &Value, place: &Place) -> bool {
     match sample.record.encode(changed, &mut Encoder::new(&mut BytesMut::new())) {
         Ok(()) => true,
         Err(error) => {
-            let value = at(changed, leaf);
+            let value = at(changed, place);
             let is_long = matches!(value, Value::Number(number) if i32::try_from(*number).is_err());
             assert!(
                 is_long && error.expected == "a number of 32 bits",

@@ -1,5 +1,13 @@
 //! The syntax of `jaas.conf`, as Java's `ConfigFile` reads it with a `StreamTokenizer`.
 //!
+//! A file has named *sections*. Each lists login *modules*: a class, a flag and options.
+//!
+//! ```text
+//! Client {
+//!     com.example.LoginModule required username="bob" password="secret";
+//! };
+//! ```
+//!
 //! Errors say what was expected and never what was found, which may be part of a password.
 
 use std::{collections::BTreeMap, iter::Peekable, mem, str::Chars};
@@ -29,6 +37,7 @@ pub(super) fn parse(name: &str, text: &str) -> Result<BTreeMap<String, Vec<Modul
 }
 
 struct Parser<'a> {
+    /// The file name, for errors.
     name: &'a str,
     tokens: Tokens<'a>,
     next: Token,
@@ -68,6 +77,7 @@ impl Parser<'_> {
         self.next = self.tokens.next();
     }
 
+    /// Consumes a word or a quoted string. `what` describes it in the error if it is missing.
     fn text(&mut self, what: &str) -> Result<String, SettingsError> {
         let Token::Text(text) = &mut self.next else { return Err(self.expected(what)) };
         let text = mem::take(text);
@@ -75,6 +85,7 @@ impl Parser<'_> {
         Ok(text)
     }
 
+    /// Consumes `symbol`. `what` describes it in the error if it is missing.
     fn symbol(&mut self, symbol: char, what: &str) -> Result<(), SettingsError> {
         if self.next != Token::Symbol(symbol) {
             return Err(self.expected(what));
@@ -161,6 +172,7 @@ impl Tokens<'_> {
         text
     }
 
+    /// Decodes what follows a backslash. Returns `None` at the end of the file.
     fn escape(&mut self) -> Option<char> {
         Some(match self.take()? {
             'a' => '\x07',
@@ -173,7 +185,8 @@ impl Tokens<'_> {
             first @ '0'..='7' => {
                 // An octal number, up to 377.
                 let mut code = first.to_digit(8)?;
-                for _ in 0..if first <= '3' { 2 } else { 1 } {
+                let max_further_digits = if first <= '3' { 2 } else { 1 };
+                for _ in 0..max_further_digits {
                     let Some(digit) = self.rest.next_if(|next| next.is_digit(8)) else { break };
                     code = code * 8 + digit.to_digit(8)?;
                 }

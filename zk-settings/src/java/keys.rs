@@ -46,7 +46,7 @@ const SECURITY_WORDS: [&str; 13] = [
     "password",
 ];
 
-/// Security settings that the JVM reads, and those of `zoo.cfg`, which lack the prefix.
+/// Security settings that the JVM reads, and those of `zoo.cfg`, which lack `zookeeper.`.
 const SECURITY_PREFIXES: [&str; 5] =
     ["javax.net.ssl.", "java.security.", "ssl.keyStore.", "ssl.trustStore.", "client.secure"];
 
@@ -132,39 +132,43 @@ impl<'a> Keys<'a> {
     }
 }
 
-/// Returns whether a property continues on a line that was meant as a property itself, as lines do
-/// that were copied from the flags of a JVM. That loses a security setting, or puts a password into
-/// a value that messages show. Properties of other programs may continue with their own options.
+/// Returns whether a trailing backslash has joined another property to this one. This happens when
+/// lines are copied from a `java` command. It could hide a security setting, or put a password into
+/// a value that error messages show. If `property` belongs to another program, only a joined
+/// security setting counts.
 fn swallows_another(property: &Property) -> bool {
     property.continuations.iter().any(|line| {
         let line = line.trim_start_matches(DECORATION);
         let (key, value) = properties::split(line);
-        let is_name = key.chars().all(|character| character.is_ascii_alphanumeric() || "._-".contains(character))
+        let looks_like_key = key.chars().all(|character| character.is_ascii_alphanumeric() || "._-".contains(character))
             && (key.contains('.') || key.to_ascii_lowercase().contains("password"));
+        // `zk2.example.com:2181` looks like `key:value`, but just continues a server list.
         let is_server = line[key.len()..].starts_with(':') && value.starts_with(|first: char| first.is_ascii_digit());
         let continues_server_list = is_server && !key.to_ascii_lowercase().contains("password");
-        is_name
+        looks_like_key
             && !value.is_empty()
             && !continues_server_list
             && (is_client_key(&property.key) || is_security_setting(key))
     })
 }
 
-/// Returns whether a value has a security setting in it, or what may be a secret that messages
-/// about the value would show.
+/// Returns whether a property's value contains a security setting, which would be ignored, or a
+/// possible secret, which error messages would reveal.
 fn contains_another(property: &Property) -> bool {
-    let is_shown = is_client_key(&property.key) && !property.key.to_ascii_lowercase().ends_with("password");
+    // Error messages may quote the values of client properties, except for passwords.
+    let may_be_quoted = is_client_key(&property.key) && !property.key.to_ascii_lowercase().ends_with("password");
     let lower_case = property.value.to_ascii_lowercase();
     let has_password = lower_case.split("password").skip(1).any(|rest| rest.trim_start().starts_with(['=', ':']));
-    let mut keys =
+    let mut assignments =
         property.raw_value.split_whitespace().filter_map(|word| word.trim_start_matches(DECORATION).split_once('='));
-    // A word in front of a setting, as in `export key = value`, makes the setting a value.
+    // `export key = value` parses as the key `export`, with the whole setting as its value.
     let (first, rest) = properties::split(&property.value);
     let starts_with_setting =
         first.contains('.') && is_security_setting(first) && !rest.is_empty() && !property.key.contains('.');
-    let would_show_password = is_shown && (has_password || lower_case.contains(".password "));
+    let would_show_password = may_be_quoted && (has_password || lower_case.contains(".password "));
+    // Several properties on one line, as in `a=1 -Dzookeeper.client.secure=true`.
     let has_assignment =
-        keys.any(|(key, _)| (is_shown && key.starts_with("-D")) || (key.contains('.') && is_security_setting(key)));
+        assignments.any(|(key, _)| (may_be_quoted && key.starts_with("-D")) || (key.contains('.') && is_security_setting(key)));
     starts_with_setting || would_show_password || has_assignment
 }
 
@@ -176,13 +180,13 @@ fn is_client_key(key: &str) -> bool {
 /// bytes.
 fn is_within_edit_distance(text: &[u8], wanted: &[u8], edits: u8) -> bool {
     let common = text.iter().zip(wanted).take_while(|(one, other)| one == other).count();
-    let is_near_after = |(one, other): (usize, usize)| {
-        text.get(common + one..)
-            .zip(wanted.get(common + other..))
+    let matches_after_edit = |(text_skip, wanted_skip): (usize, usize)| {
+        text.get(common + text_skip..)
+            .zip(wanted.get(common + wanted_skip..))
             .is_some_and(|(text, wanted)| is_within_edit_distance(text, wanted, edits - 1))
     };
     // An insertion, a deletion and a replacement, as the bytes to skip in `text` and in `wanted`.
-    text == wanted || (edits > 0 && [(0, 1), (1, 0), (1, 1)].into_iter().any(is_near_after))
+    text == wanted || (edits > 0 && [(0, 1), (1, 0), (1, 1)].into_iter().any(matches_after_edit))
 }
 
 /// Returns whether a key is, or was meant to be, a security setting of a ZooKeeper client.
@@ -198,6 +202,7 @@ fn is_security_setting(key: &str) -> bool {
     if resembles(&key, "zookeeper.client.secure") || resembles(&key, "zookeeper.set.acl") {
         return true;
     }
+    // Split the key around `zookeeper`, or after a first segment that is a misspelling of it.
     let misspelled =
         || key.split_once('.').filter(|(first, _)| resembles(first, "zookeeper")).map(|(_, rest)| ("", rest));
     match key.split_once("zookeeper").or_else(misspelled) {

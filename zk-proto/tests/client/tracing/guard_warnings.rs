@@ -1,5 +1,8 @@
 //! Warnings about misused guards: an acquire that waits behind its own client's stale guard, and
 //! work that outlives its guard.
+//!
+//! A guard is *in doubt* while its client is disconnected, and *stale* if it is lost or has been in
+//! doubt. `scene.client` has the chroot `/app`, which logged paths include.
 
 use super::{SESSION_MILLIS, record_recipes};
 use crate::prelude::*;
@@ -64,7 +67,8 @@ fn an_acquire_warns_when_the_guard_ahead_is_lost_during_the_wait() {
     });
 }
 
-/// Lets `end` pass the lock to another client, and waits behind that one.
+/// Runs `end` while the holder is offline, after which another client must get the lock. Then
+/// asserts that waiting behind that client logs no warning.
 fn assert_no_warning_after(end: impl AsyncFnOnce(&Scene, &mut Option<LockGuard>)) {
     record_recipes(async |scene, recorder| {
         let lock = Lock::new(&scene.client, "/a").unwrap();
@@ -83,6 +87,7 @@ fn assert_no_warning_after(end: impl AsyncFnOnce(&Scene, &mut Option<LockGuard>)
 
 #[test]
 fn an_acquire_does_not_warn_of_a_guard_whose_node_is_gone() {
+    // The guard is dropped, is lost, or its session expires.
     assert_no_warning_after(async |_, held| *held = None);
     assert_no_warning_after(async |_, held| _ = held.as_ref().unwrap().lost().await);
     assert_no_warning_after(async |scene, _| scene.sleep_ms(2 * SESSION_MILLIS).await);
@@ -147,6 +152,7 @@ fn work_that_blocks_the_driver_until_after_the_loss_is_traced_once_for_each_guar
         let locks = MultiLock::new(&scene.client, ["/b"]).unwrap().acquire().await.unwrap();
         let work = async { scene.block_for(Duration::from_millis(SESSION_MILLIS)) };
 
+        // `lock` wraps the work twice, but must warn only once.
         assert_eq!(locks.run(lock.run(lock.run(work))).await, Ok(Ok(Ok(()))));
 
         assert_eq!(recorder.take_matching("`run`"), [&lock, locks.get("/b").unwrap()].map(late_work_warning));

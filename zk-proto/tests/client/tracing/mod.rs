@@ -20,8 +20,9 @@ const SESSION_MILLIS: u64 = 60_000;
 
 /// Runs a test with a subscriber for its thread.
 fn with_recorder(recorder: Recorder, test: impl FnOnce(&Recorder)) {
-    // While there is only one subscriber, a thread without one that reaches an event first turns it
-    // off for all threads.
+    // `tracing` caches for each call site whether it is enabled. While only one subscriber exists,
+    // a parallel test without a subscriber can reach the site first and disable it for all threads.
+    // A second subscriber prevents that.
     let _second = tracing::Dispatch::new(NoSubscriber::new());
     tracing::subscriber::with_default(recorder.clone(), || test(&recorder));
 }
@@ -39,10 +40,12 @@ fn record_recipes(script: impl AsyncFnOnce(Scene, &Recorder)) {
     with_recorder(recorder.clone(), |_| run(script));
 }
 
-/// Records each event as a line, and calls the client in between.
+/// A subscriber that records each event and span as a line. If `client` is set, it also calls the
+/// client, to check that the client never logs while it holds its own lock.
 #[derive(Clone, Default)]
 struct Recorder {
     reported: Arc<Mutex<Vec<String>>>,
+    /// One line for each span. A span's id is its index plus one, because ids cannot be zero.
     spans: Arc<Mutex<Vec<String>>>,
     client: Arc<Mutex<Option<Client>>>,
     /// Whether it listens to `zk::recipes` instead of the other targets.
@@ -115,6 +118,7 @@ impl Subscriber for Recorder {
     fn exit(&self, _: &span::Id) {}
 }
 
+/// Appends the fields that it visits to a line of text.
 struct Line(String);
 
 impl Visit for Line {

@@ -1,4 +1,8 @@
 //! Log events and counters of locks, elections, kept nodes and shared values.
+//!
+//! A *kept node* is one that `KeptNode` recreates whenever it is lost. Service registrations and
+//! group members use one. `scene.client` has the chroot `/app`, and `scene.other` has none. Logged
+//! paths include the chroot.
 
 use super::{SESSION_MILLIS, record_recipes};
 use crate::prelude::*;
@@ -23,6 +27,7 @@ fn a_lock_that_outlasts_its_connection_is_lost_once() {
     record_recipes(async |scene, recorder| {
         let _held = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
 
+        // Longer than the session timeout.
         scene.offline(scene.sleep_ms(100_000)).await;
 
         let notices = recorder.take_above_debug(&scene).await;
@@ -65,6 +70,7 @@ fn a_deliberate_release_is_not_traced_as_a_loss() {
 fn each_gain_and_end_of_leadership_is_traced() {
     record_recipes(async |scene, recorder| {
         let candidate = LeaderLatch::new(&scene.client, "/a").unwrap().campaign();
+        // Waits for leadership. Returns the log fields that identify the term, and the term.
         let lead = async || {
             let term = candidate.gained().await.unwrap();
             (format!("path=\"/app{}\" token={}", term.path(), term.fencing_token().0), term)
@@ -73,6 +79,7 @@ fn each_gain_and_end_of_leadership_is_traced() {
         let (first, term) = lead().await;
         assert_eq!(recorder.take_above_debug(&scene).await, [gained(&first)]);
 
+        // After a short outage, the candidate leads again with the same node.
         scene.offline(scene.sleep_ms(10)).await;
         let lost = format!("WARN leadership lost {first} cause=Suspended");
         assert_eq!(recorder.take_above_debug(&scene).await, [lost, gained(&first)]);
@@ -164,6 +171,7 @@ fn a_refused_request_of_a_recipe_is_traced_with_operation_and_path() {
     record_recipes(async |scene, recorder| {
         scene.other.set_acl("/app", &Acl::read_only()).await.unwrap();
 
+        // The caller's own request is not logged, but those of the recipe are.
         scene.client.create("/own", b"").await.unwrap_err();
         ensure_path(&scene.client, "/a/b", None).await.unwrap_err();
 

@@ -1,4 +1,6 @@
 //! Log events and spans of sessions, connections and requests.
+//!
+//! `ScriptedServer` grants the session 0x77 (`SESSION`) with a timeout of 9 s (`TIMEOUT`).
 
 use super::{Recorder, SESSION_MILLIS, with_recorder};
 use crate::prelude::*;
@@ -10,6 +12,8 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
             Builder::from_config(config()).session_timeout(TIMEOUT).auth(AuthInfo::digest("user", "swordfish"));
         let (mut server, client) = ScriptedServer::with_builder(builder);
         *recorder.client.lock().unwrap() = Some(client.clone());
+
+        // The first dial fails, and the second succeeds.
         server.dial();
         server.disconnect();
         server.handshake = None;
@@ -25,6 +29,7 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
             ["INFO connected session=0x77 server=h1:2181 timeout_ms=9000 resumed=false read_only=false"]
         );
 
+        // A slow reply is logged without its path or data.
         let mut read = server.start(client.get_data("/secret/path"));
         server.now = server.now + Duration::from_millis(1_500);
         server.answer(&data("secret data"));
@@ -38,6 +43,7 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         drop(refused);
         assert_eq!(recorder.take(), [""; 0], "an ordinary error reply is not logged");
 
+        // Every request has a span, even if it is dropped or lost.
         drop(client.exists("/secret/path").send());
         let mut sent = server.start(client.delete("/secret/path").send());
         server.disconnect();
@@ -53,6 +59,7 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
             ]
         );
 
+        // The outage lasts for the session timeout, and then the client closes.
         server.advance(Duration::from_secs(9));
         let reported = recorder.take();
         assert!(
@@ -102,6 +109,8 @@ fn too_many_ephemeral_nodes_are_traced_once() {
         let (mut server, client) = ScriptedServer::connected();
         recorder.take();
 
+        // The number of warnings after each create. The third path takes the total size of all
+        // ephemeral paths over the threshold.
         for (number, expected) in [0, 0, 1, 0].into_iter().enumerate() {
             let path = format!("/{number}{}", "x".repeat(200_000));
             let reply = Create2Response { path: Some(path.as_str().into()), stat: Stat::default() };
@@ -111,6 +120,7 @@ fn too_many_ephemeral_nodes_are_traced_once() {
             assert_eq!(traced.len(), expected, "{traced:?}");
             assert!(traced.iter().all(|line| line.starts_with("WARN too many ephemeral nodes")), "{traced:?}");
         }
+        // Each path has 200,002 bytes and a 4-byte length.
         assert_eq!(client.metrics().ephemeral_bytes, 4 * 200_006);
     });
 }
@@ -246,12 +256,14 @@ fn a_healthy_client_logs_only_debug_events_between_connect_and_close() {
 fn dial_and_slow_reply_warnings_are_limited_to_five_a_minute() {
     with_recorder(Recorder::default(), |recorder| {
         run(async |scene| {
+            // Returns how often `text` was logged as a warning, and how often at the debug level.
             let count = |text: &str| {
                 let lines = recorder.take();
                 ["WARN", "DEBUG"]
                     .map(|level| lines.iter().filter(|line| line.starts_with(&format!("{level} {text}"))).count())
             };
 
+            // Nearly two minutes allow ten warnings.
             scene.offline(scene.sleep_ms(110_000)).await;
             assert_eq!(count("could not connect"), [10, scene.client.metrics().links_failed as usize - 10]);
 

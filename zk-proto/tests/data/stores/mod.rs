@@ -11,7 +11,7 @@ pub(crate) static FILES: LazyLock<BTreeMap<&str, Vec<u8>>> =
 
 fn parse_section(section: &str) -> (&str, Vec<u8>) {
     let (name, text) = section.split_once(" <==").expect("a section begins with a name");
-    // Git may have changed the line ends.
+    // Skip the rest of the header line. `lines` also removes any CR that Git has added.
     let lines = text.lines().skip(1);
     if name.ends_with(".pem") || name.ends_with(".key") {
         return (name, lines.flat_map(|line| line.bytes().chain([b'\n'])).collect());

@@ -65,6 +65,7 @@ fn every_seed_passes_its_target() {
 
 #[test]
 fn mutated_seeds_pass_their_target() {
+    // The seed for the mutations.
     let rotation = env::var("ZK_TEST_ROTATION").map_or(0, |number| number.parse().expect("it is a number"));
     println!("the changes are those of ZK_TEST_ROTATION={rotation}");
     for (target, check) in TARGETS {
@@ -101,9 +102,10 @@ fn every_target_is_replayed() {
 fn every_record_is_fuzzed() {
     for record in RECORDS {
         assert!(CLIENT.contains(&record.name) || SERVER.contains(&record.name), "{} is not decoded", record.name);
+        // A `Pre34` record is a connect record without the `readOnly` flag of ZooKeeper 3.4.
         let is_alias = record.name.ends_with("Pre34");
-        let is_built = checks::roundtrip::RECORDS.iter().any(|(name, _)| *name == record.name);
-        assert!(is_built || is_alias, "{} has no round-trip check", record.name);
+        let has_roundtrip = checks::roundtrip::RECORDS.iter().any(|(name, _)| *name == record.name);
+        assert!(has_roundtrip || is_alias, "{} has no round-trip check", record.name);
     }
 }
 

@@ -1,6 +1,8 @@
 //! The session adds the chroot to the paths that it sends, and strips it from replies and events.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! watch is tagged with a string, which prefixes its events.
 
 use zk_proto::request::{Create, GetConfig};
 
@@ -47,6 +49,7 @@ fn the_configuration_node_is_absolute_under_any_chroot() {
 #[test]
 fn several_chroots_share_a_session_and_one_watch_of_the_server() {
     let mut pair = with_chroot("/app");
+    // All four watches are on the server path `/app/x/y`, each through another chroot.
     set_watch(&mut pair, &GetData::new("/x/y"), "app", None);
     set_watch(&mut pair, &GetData::new("/y"), "x", Some("/app/x"));
     set_watch(&mut pair, &GetData::new("/app/x/y"), "server", Some("/"));
@@ -73,6 +76,7 @@ fn replay_uses_server_paths_and_resync_events_use_client_paths() {
     let paths = pair.take_request().watch_paths();
     assert_eq!(paths.persistent, ["/app"]);
     assert_eq!(paths.recursive, ["/other/x"]);
+    // The first two events report the disconnect and the reconnect.
     assert_eq!(pair.take_events()[2..], ["app: Resync /", "x: Resync /x"]);
 }
 
@@ -105,6 +109,7 @@ fn options(root: Option<&str>) -> SubmitOptions {
     SubmitOptions { root: root.map(|root| Chroot::new(root).unwrap()), ..SubmitOptions::default() }
 }
 
+/// Sets a watch and confirms it. `root`, if given, replaces the configured chroot.
 fn set_watch(pair: &mut Pair, request: &impl Watched, watch: &'static str, root: Option<&str>) {
     pair.watch_with(request, 'a', watch, options(root));
     pair.answer_next(&stat());

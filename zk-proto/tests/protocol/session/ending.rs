@@ -2,7 +2,11 @@
 //!
 //! A *pinned* request may only be sent in the session that it names.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
+//! server. The session timeout is 30 s unless a test sets another. `Handshake::default()` grants
+//! the session id `0x5E55`.
 
 use crate::session::support::*;
 
@@ -11,6 +15,8 @@ fn expiry_fails_every_open_request_once_and_is_reported_last() {
     let mut pair = Pair::connected();
     pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data(b""));
+    // `b` and `c` are in flight at the disconnect. `b` fails at once, and `c` waits to be resent.
+    // `d`, `e` and `f` are never sent.
     let options = SubmitOptions { resend: true, timeout: Some(100 * SECOND), ..SubmitOptions::default() };
     pair.submit(&GetData::new("/b"), 'b');
     pair.submit_with(&GetData::new("/c"), 'c', options).unwrap();
@@ -67,7 +73,8 @@ fn a_renewed_session_keeps_the_clients_settings_and_drops_the_old_sessions_state
     pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]));
     pair.with_session(|session| session.set_servers(servers("a,b,c")));
     pair.disconnect();
-    // The last server is asked too, because the session may be local to it.
+    // It takes two refusals to expire the session. After the first, the client retries its previous
+    // server, because a local session (`localSessionsEnabled`) is known only there.
     pair.connect(&Handshake::refused());
     pair.connect(&Handshake::refused());
     pair.take_events();
@@ -123,6 +130,7 @@ fn a_pinned_request_is_refused_in_another_session_and_fails_unsent_when_that_beg
     pair.submit_with(&GetData::new("/a"), 'a', pinned(0x5E55)).unwrap();
     pair.submit(&GetData::new("/b"), 'b');
 
+    // A session from a read-only server cannot be resumed, so a new one begins.
     pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
 
     assert_eq!(
@@ -150,7 +158,7 @@ fn closing_sends_the_queued_requests_first_and_accepts_no_other() {
     pair.take_events();
     pair.submit(&GetData::new("/a"), 'a');
     pair.with_session(|session| session.close());
-    // Neither a second call nor a new list of servers changes that.
+    // Neither a second `close` nor a new server list disturbs the close in progress.
     pair.with_session(|session| session.close());
     pair.with_session(|session| session.set_servers(servers("b,c")));
     let refused = pair.submit_with(&GetData::new("/b"), 'b', SubmitOptions::default()).unwrap_err();
@@ -181,6 +189,7 @@ fn closing_ends_at_its_time_limit() {
             pair.flush();
         }
 
+        // The default time limit for closing.
         pair.advance_quietly(2 * SECOND);
 
         let sent = if is_sent { "Perhaps" } else { "No" };
@@ -222,19 +231,20 @@ fn closing_before_the_handshake_ends_the_session_at_once() {
 
 #[test]
 fn closing_during_the_handshake_tells_the_server_as_soon_as_possible() {
-    for accepted in [false, true] {
+    for closes_after_response in [false, true] {
         let mut pair = Pair::new(config_with(|config| config.auth.push(AuthInfo::digest("x", "y"))));
         pair.submit(&GetData::new("/a"), 'a');
         pair.start_handshake();
-        if accepted {
+        if closes_after_response {
             pair.deliver(&Handshake::default().frame());
         }
 
         pair.with_session(|session| session.close());
         pair.assert_no_events();
-        if !accepted {
+        if !closes_after_response {
             pair.deliver(&Handshake::default().frame());
         }
+        // Accept the auth packet.
         pair.answer_next(&[]);
 
         assert_eq!(pair.take_events(), ["Connected new"]);
@@ -260,6 +270,7 @@ fn closing_during_the_handshake_ends_at_its_time_limit() {
 fn a_detached_session_is_resumed_by_another_process() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
+    // The reply has the next zxid, 0x42.
     pair.zxid = 0x41;
     pair.answer_next(&data(b""));
     pair.submit(&GetData::new("/b"), 'b');
@@ -274,6 +285,7 @@ fn a_detached_session_is_resumed_by_another_process() {
     assert_eq!(handshake.passwd.as_bytes(), b"session-password");
     assert_eq!(other.take_events(), ["Connected resumed"]);
     other.submit(&GetData::new("/c"), 'c');
+    // The first process has submitted two requests.
     assert!(other.take_request().xid > 2, "a reused xid could match a reply to the first process");
 }
 

@@ -1,6 +1,9 @@
 //! Servers that break the protocol, and secrets that must not appear in logs.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
+//! server.
 
 use allocation_counter::measure;
 use bytes::{Buf, BytesMut};
@@ -14,7 +17,7 @@ fn an_invalid_length_causes_a_disconnect_before_the_body_arrives() {
         (-1, "Suspended(Violation(Frame(Negative(-1))))"),
         (i32::MIN, "Suspended(Violation(Frame(Negative(-2147483648))))"),
         (i32::MAX, "Suspended(Violation(Frame(TooLong { len: 2147483647, limit: 67108864 })))"),
-        // Only during the handshake is this an alert of TLS.
+        // The start of a TLS alert. After the handshake, the session treats it as any other length.
         (0x1503_0300, "Suspended(Violation(Frame(TooLong { len: 352518912, limit: 67108864 })))"),
         ((64 << 20) + 1, "Suspended(Violation(Frame(TooLong { len: 67108865, limit: 67108864 })))"),
     ];
@@ -38,6 +41,7 @@ fn a_frame_shorter_than_a_header_causes_a_disconnect() {
 #[test]
 fn an_event_that_ends_early_causes_a_disconnect() {
     let whole = event(EventType::NodeCreated, "/a", 7);
+    // Cut the event anywhere after its 16-byte header. `whole` begins with a 4-byte length field.
     for len in 16..whole.len() - 4 {
         let mut pair = Pair::connected();
         pair.deliver(&frame(&whole[4..4 + len]));
@@ -69,6 +73,7 @@ fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and
     let large = reply(1, 7, ErrorCode::Ok, &data(&vec![0; 1 << 20]));
 
     let mut input = BytesMut::new();
+    // The first ten bytes announce a frame of over 1 MiB.
     let claimed = measure(|| {
         input.extend_from_slice(&large[..10]);
         session.handle_input(id, &mut input, now);
@@ -109,17 +114,18 @@ fn debug_output_contains_no_secrets() {
     pair.open();
     let link = pair.link_id();
     let now = pair.now;
-    for step in ["handshake", "auth", "again"] {
+    // Format the output and the session during the handshake, during authentication, and later.
+    for response in [Some(Handshake::default().frame()), Some(reply(AUTH_XID, 0, ErrorCode::Ok, &[])), None] {
         shown.push(pair.with_session(|session| format!("{:?}", session.poll_transmit(link, now).map(log_line))));
-        let next =
-            if step == "handshake" { Handshake::default().frame() } else { reply(AUTH_XID, 0, ErrorCode::Ok, &[]) };
-        if step != "again" {
-            pair.deliver(&next);
+        if let Some(response) = response {
+            pair.deliver(&response);
         }
         shown.push(format!("{:?} {:?}", pair.session(), pair.session().state()));
     }
     shown.push(format!("{:?}", pair.session().session_ticket().expect("there is a session")));
     shown.push(format!("{:?}", config_with(|config| config.credentials = pair.session().session_ticket())));
+
+    // On a reconnect, the connect request contains the session password.
     pair.disconnect();
     pair.dial();
     pair.open();

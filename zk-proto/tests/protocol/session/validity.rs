@@ -1,11 +1,13 @@
 //! `Session::valid_until`, the time until which the session cannot have expired, and the session's
 //! states during an outage.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
+//! is one connection to a server. The session timeout is 30 s unless a test sets another.
 
 use crate::session::support::*;
 
-/// A timeout of 30 s, less a quarter.
+/// How long a session stays valid after it sent a request that was answered: the timeout of 30 s,
+/// minus the default safety margin of a quarter.
 const VALID: Duration = Duration::from_millis(22_500);
 
 #[test]
@@ -13,10 +15,10 @@ fn validity_counts_from_when_the_last_answered_request_was_sent() {
     let mut pair = Pair::new(default_config());
     assert_eq!(pair.session().valid_until(), None, "before the first link");
     pair.start_handshake();
-    let accepted = pair.now;
+    let handshake_sent_at = pair.now;
     pair.advance(3 * SECOND);
     pair.deliver(&Handshake::default().frame());
-    assert_eq!(validity_of(&pair), accepted + VALID, "the handshake");
+    assert_eq!(validity_of(&pair), handshake_sent_at + VALID, "the handshake");
 
     pair.advance(2 * SECOND);
     pair.submit(&GetData::new("/a"), 'a');
@@ -24,7 +26,7 @@ fn validity_counts_from_when_the_last_answered_request_was_sent() {
     let sent = pair.take_request();
     let sent_at = pair.now;
     pair.advance(SECOND);
-    assert_eq!(validity_of(&pair), accepted + VALID, "it is not answered");
+    assert_eq!(validity_of(&pair), handshake_sent_at + VALID, "it is not answered");
     pair.answer(&sent, &data(b""));
     assert_eq!(validity_of(&pair), sent_at + VALID, "a request");
 
@@ -73,6 +75,7 @@ fn an_expired_or_moved_reply_does_not_extend_validity() {
     }
 }
 
+/// A *global* session is one that the leader tracks. A read-only server cannot reach the leader.
 #[test]
 fn a_read_only_server_does_not_extend_a_global_session() {
     let mut pair = Pair::connected_with(config_with(|config| config.read_only = true));
@@ -107,6 +110,8 @@ fn the_margin_can_be_chosen() {
         valid_secs: u32,
         disconnects_after_ms: u32,
     }
+    // The validity is the timeout minus the margin. A larger margin also makes the session leave a
+    // silent server sooner. For that, a margin above half the timeout counts as half.
     let cases = [
         Case { margin_secs: 0, valid_secs: 30, disconnects_after_ms: 20_000 },
         Case { margin_secs: 10, valid_secs: 20, disconnects_after_ms: 17_500 },
@@ -212,6 +217,7 @@ fn an_earlier_timestamp_is_ignored() {
     pair.submit(&GetData::new("/a"), 'a');
     let link = pair.link_id();
     pair.with_session(|session| session.poll_transmit(link, earlier).is_some());
+    // The read counts as sent at 7 s and not at `earlier`, so it postpones the ping by 7 s.
     assert_eq!(pair.session().poll_timeout(), before.map(|at| at + 7 * SECOND), "sent now, not then");
     pair.with_session(|session| session.handle_disconnected(link, earlier));
     assert!(pair.session().poll_timeout().is_none_or(|at| at > pair.now - SECOND));

@@ -68,7 +68,7 @@ impl Fault {
         }
     }
 
-    /// Returns whether connections that are open are closed when it begins.
+    /// Returns whether the start of this fault closes open connections.
     fn closes(self) -> bool {
         matches!(self, Self::Stopped | Self::NoLeader | Self::NoDns | Self::Killed | Self::Closed)
     }
@@ -87,6 +87,7 @@ struct FaultySession {
     session: Session<(), ()>,
     timeout: Duration,
     periods: Vec<FaultPeriod>,
+    /// Wall-clock time since the start. Unlike the monotonic `now()`, it includes suspensions.
     wall: Duration,
     /// How long the machine was suspended so far.
     asleep: Duration,
@@ -96,12 +97,15 @@ struct FaultySession {
     is_killed: bool,
     /// Whether the operating system reports which bytes were acknowledged.
     knows_delivery: bool,
+    /// How many TCP retransmissions the operating system reports during `NoNetwork`.
     retransmissions: u32,
 }
 
+/// The current connection.
 struct Link {
     id: LinkId,
     is_open: bool,
+    /// Whether the server has answered the handshake.
     has_session: bool,
     sent: BytesMut,
 }
@@ -112,6 +116,7 @@ impl FaultySession {
         let timeout = MS * u32::try_from(4_000 + rng.below(26_000)).unwrap();
         let mut config = Config::new(servers(rng.choose(&["a,b", "a,b,c", "a,b,c,d,e"])));
         config.session_timeout = timeout;
+        // The first fault begins after 1 to 2 session timeouts. Each lasts 1.1 to 3 timeouts.
         let mut from = timeout + timeout * u32::try_from(rng.below(100)).unwrap() / 100;
         let mut periods = Vec::new();
         for fault in faults {
@@ -154,9 +159,10 @@ impl FaultySession {
             if let Some(report) = self.session.last_loss().filter(|_| is_settled) {
                 return Some(report);
             }
-            let next = [self.session.poll_timeout().map(|due| self.asleep + due.saturating_since(Instant::ORIGIN))];
+            // Skip to the session's next deadline, or to the next start or end of a fault.
+            let deadline = self.session.poll_timeout().map(|due| self.asleep + due.saturating_since(Instant::ORIGIN));
             let bounds = self.periods.iter().flat_map(|period| [period.from, period.to]);
-            let next = bounds.map(Some).chain(next).flatten().filter(|at| *at > self.wall).min();
+            let next = bounds.chain(deadline).filter(|at| *at > self.wall).min();
             self.advance(next.unwrap_or(end));
         }
         None
@@ -166,6 +172,7 @@ impl FaultySession {
     fn advance(&mut self, to: Duration) {
         let before = self.wall;
         self.wall = to;
+        // Start the faults that begin now. `Killed` closes only a connection that has the session.
         for period in self.periods.clone().iter().filter(|period| period.from == to) {
             self.is_killed |= period.fault == Fault::Killed;
             if period.fault.closes() && (self.has_session() || period.fault != Fault::Killed) {
@@ -176,6 +183,7 @@ impl FaultySession {
             // A new leader gives each session its whole timeout again.
             self.last_contact = self.periods.iter().rfind(|period| period.fault == Fault::NoLeader).unwrap().to;
         }
+        // Skip the time in which the client does not run.
         while let Some(period) = self.periods.iter().copied().find(|period| {
             matches!(period.fault, Fault::Stall | Fault::Suspension) && (period.from..period.to).contains(&self.wall)
         }) {
@@ -184,6 +192,7 @@ impl FaultySession {
             }
             self.wall = period.to;
         }
+        // Let the server react, if it is reachable and time has passed.
         if self.has(Fault::SilentServers) || self.has(Fault::NoNetwork) || self.wall == before {
             return;
         }
@@ -239,7 +248,7 @@ impl FaultySession {
         if is_wanted || !self.knows_delivery {
             return;
         }
-        // Without a network, the last heartbeat is sent again and again.
+        // Without a network, TCP keeps retransmitting pings. 36 bytes are three of them.
         let (unacknowledged, retransmissions) =
             if self.has(Fault::NoNetwork) { (36, self.retransmissions) } else { (0, 0) };
         let last_acknowledged = self.timeout / 3;
@@ -278,6 +287,7 @@ impl FaultySession {
             } else {
                 Handshake { timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap(), ..Handshake::default() }
             };
+            // After the handshake, this idle session sends only pings.
             let answer = if link.has_session { reply(PING_XID, 0, ErrorCode::Ok, &[]) } else { handshake.frame() };
             link.has_session = true;
             self.last_contact = self.last_contact.max(self.wall);
@@ -289,8 +299,10 @@ impl FaultySession {
 /// Counts of the reports for one combination of faults.
 #[derive(Default)]
 struct Tally {
+    /// How often each cause was reported.
     named: BTreeMap<&'static str, u32>,
     right: u32,
+    /// Reports that name a wrong cause although they have `is_certain` set.
     wrong_with_certainty: u32,
     total: u32,
 }

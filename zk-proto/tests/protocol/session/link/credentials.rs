@@ -1,6 +1,8 @@
 //! Auth packets (`add_auth`), which the session sends on every connection before any request.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! *link* is one connection to a server.
 
 use crate::session::support::*;
 
@@ -47,6 +49,7 @@ fn credentials_added_later_keep_their_place_and_their_answer_may_overtake() {
 fn credentials_are_presented_on_every_link_and_their_tag_is_returned_once() {
     let mut pair = Pair::connected();
     pair.with_session(|session| session.add_auth(AuthInfo::digest("b", "2"), 'b').unwrap());
+    // Only the first acceptance reports `b: Ok`.
     for reported in
         [&["Suspended(Hangup)", "b: Ok", "Connected resumed"][..], &["Suspended(Hangup)", "Connected resumed"]]
     {
@@ -96,6 +99,7 @@ fn credentials_that_are_added_again_and_refused_end_the_session_for_both() {
 #[test]
 fn there_is_a_limit_to_credentials() {
     let mut pair = Pair::connected();
+    // A session keeps at most 256 credentials.
     for number in 0..256 {
         pair.with_session(|session| session.add_auth(AuthInfo::digest("b", &number.to_string()), 'x').unwrap());
     }
@@ -122,6 +126,8 @@ fn credentials_that_are_refused_end_the_session_for_good() {
 
         let reported = pair.take_events();
         assert_eq!(reported.last().map(String::as_str), Some("Ended(AuthFailed)"), "{reported:?}");
+        // The link's failure, the failure of `a`, that of `b` if it was added, and the session's
+        // end.
         assert_eq!(reported.len(), if is_added_later { 4 } else { 3 });
         let failure = AuthFailure::Credentials { scheme: "digest".into(), error: ErrorCode::AuthFailed };
         assert_eq!(pair.session().auth_failure(), Some(&failure));
@@ -141,6 +147,7 @@ fn credentials_larger_than_a_frame_are_refused() {
 fn an_answer_to_credentials_that_were_not_presented_causes_a_disconnect() {
     let mut config = default_config();
     config.auth.push(AuthInfo::digest("b", "2"));
+    // An auth reply before the auth packet was sent, or another reply where the auth reply is due.
     for (is_sent, xid) in [(false, AUTH_XID), (true, PING_XID), (true, 1)] {
         let mut pair = Pair::after_handshake(config.clone(), &Handshake::default());
         if is_sent {

@@ -1,6 +1,9 @@
 //! The connect request and its response.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
+//! `Handshake::default()` grants the session id `0x5E55`.
 
 use crate::session::support::*;
 
@@ -20,6 +23,7 @@ fn the_first_handshake_asks_for_a_new_session_with_a_password_of_sixteen_zero_by
 fn a_later_handshake_names_the_session_its_password_and_the_last_transaction_seen() {
     let mut pair = Pair::connected();
     pair.submit(&GetData::new("/a"), 'a');
+    // The reply has the next zxid, 0x778.
     pair.zxid = 0x777;
     pair.answer_next(&[]);
 
@@ -69,7 +73,9 @@ fn after_a_refusal_or_an_invalid_response_a_new_session_is_asked_for_again() {
         (&reply(0, 5, ErrorCode::ThrottledOp, &[]), "TurnedAway(Error(ThrottledOp))"),
         (&Handshake::refused().frame(), "TurnedAway(NoSession)"),
         (&Handshake::read_only().frame(), "TurnedAway(ReadOnly)"),
+        // One byte more than a connect response may have.
         (&1025_i32.to_be_bytes(), "Violation(Frame(TooLong { len: 1025, limit: 1024 }))"),
+        // A TLS alert, a TLS handshake record, and bytes with a version that TLS does not have.
         (b"\x15\x03\x03\x00\x02\x02\x46", "Violation(Tls)"),
         (b"\x16\x03\x01\x00\x02\x02\x46", "Violation(Tls)"),
         (b"\x15\x04\x03\x00\x02\x02\x46", "Violation(Frame(TooLong { len: 352584448, limit: 1024 }))"),
@@ -88,7 +94,7 @@ fn after_a_refusal_or_an_invalid_response_a_new_session_is_asked_for_again() {
 
 #[test]
 fn another_session_than_asked_for_is_an_expiry() {
-    // ClickHouse Keeper leaves the flag out, and never resumes a session.
+    // ClickHouse Keeper omits the `read_only` flag, and never resumes a session.
     for read_only in [Some(false), None] {
         let mut pair = Pair::connected();
         pair.disconnect();
@@ -110,7 +116,8 @@ fn a_client_can_ask_for_a_read_only_server() {
 #[test]
 fn a_truncated_connect_response_causes_a_disconnect() {
     let whole = Handshake::default().frame();
-    // 36 bytes are a response without the optional flag, and 16 a bare reply header.
+    // Two lengths are valid, and so left out: 36 bytes are a response without the optional
+    // `read_only` flag, and 16 bytes are a bare reply header.
     for len in (0..36).filter(|len| *len != 16) {
         let mut pair = Pair::new(default_config());
         pair.start_handshake();

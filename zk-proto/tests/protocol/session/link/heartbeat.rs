@@ -1,6 +1,12 @@
 //! When the session sends pings, and when it disconnects from a silent server.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
+//! server. The session timeout is 30 s unless a test sets another.
+//!
+//! With that timeout, a ping is due 7.5 s after the last request, and the session leaves a server
+//! after 20 s of silence.
 
 use crate::session::support::*;
 
@@ -47,11 +53,13 @@ fn a_steady_stream_of_replies_does_not_replace_the_ping() {
         (0..pinged.len()).for_each(|_| pair.pong());
     }
 
+    // The session sent no request for 30 s, so it pinged at 8, 16 and 24 s.
     assert_eq!(pings, 3);
 }
 
 #[test]
 fn a_ping_goes_ahead_of_requests_that_wait_for_room() {
+    // `helping_bytes` is the size at which a write batch is full: here, after two requests.
     let mut pair = Pair::connected_with(config_with(|config| config.limits.helping_bytes = 4096));
     for _ in 0..10 {
         pair.submit(&SetData { path: "/a", data: vec![0; 4000].into(), version: Version::Any }, 'a');
@@ -63,13 +71,14 @@ fn a_ping_goes_ahead_of_requests_that_wait_for_room() {
     pair.flush_once(link);
     assert_eq!(pair.session().backlog_len(), 6, "two write batches of two requests");
 
+    // The ping comes first in the second batch.
     let pings: Vec<_> = pair.take_ops().iter().map(|op| *op == OpCode::Ping).collect();
     assert_eq!(pings[..4], [false, false, true, false]);
 }
 
 #[test]
 fn credentials_do_not_keep_the_session_alive() {
-    // The server does not count them: if a client sent nothing else, its session would expire.
+    // A server does not count auth packets as activity, so they must not postpone the ping.
     let mut pair = Pair::connected();
     for password in ["1", "2", "3"] {
         pair.advance(4 * SECOND);
@@ -159,6 +168,7 @@ fn a_frame_that_makes_progress_keeps_the_link() {
     let sent = pair.send_read("/a", 'a');
     let large = reply(sent.xid, 7, ErrorCode::Ok, &data(&[0; 60_000]));
 
+    // Every 16 KiB of a frame restart the silence timer. The last piece never arrives.
     for piece in large.chunks(16 << 10).take(3) {
         pair.advance(15 * SECOND);
         pair.deliver(piece);
@@ -236,6 +246,7 @@ fn a_process_pause_within_a_frame_does_not_count_as_silence() {
 #[test]
 fn a_late_heartbeat_gets_half_of_the_time_that_the_session_has_left() {
     let mut pair = Pair::connected();
+    // After a pause of 22 s, the session has 8 s left. So it waits 4 s for the reply to its ping.
     pair.advance_clock_only(22 * SECOND);
     pair.advance(4 * SECOND - NANOSECOND);
     assert_eq!(pair.take_ops(), [OpCode::Ping]);
@@ -264,6 +275,7 @@ fn a_full_event_queue_pauses_input_and_the_silence_timer_but_not_pings() {
 
     assert_eq!(pair.take_events(), ["w: NodeDataChanged /a"; 4], "room for four");
     assert!(pair.session().wants_input());
+    // An empty read lets the session continue with the bytes that it left unread.
     pair.deliver(&[]);
     assert_eq!(pair.take_events(), ["w: NodeDataChanged /a"; 4]);
     pair.deliver(&[]);
@@ -275,10 +287,7 @@ fn a_full_event_queue_pauses_input_and_the_silence_timer_but_not_pings() {
 fn silence_counts_again_once_the_queue_has_room() {
     let mut pair = full_queue();
     pair.advance(100 * SECOND);
-    for _ in 0..3 {
-        pair.take_events();
-        pair.deliver(&[]);
-    }
+    drain_queue(&mut pair);
     pair.assert_no_events();
 
     pair.advance_quietly(20 * SECOND);
@@ -288,10 +297,7 @@ fn silence_counts_again_once_the_queue_has_room() {
 #[test]
 fn a_queue_that_was_full_once_does_not_hide_a_later_silence() {
     let mut pair = full_queue();
-    for _ in 0..3 {
-        pair.take_events();
-        pair.deliver(&[]);
-    }
+    drain_queue(&mut pair);
     pair.advance(5 * SECOND);
     pair.deliver(&event(EventType::NodeDataChanged, "/a", 9));
     pair.take_events();
@@ -309,6 +315,14 @@ fn full_queue() -> Pair {
     assert_eq!(pair.take_events(), ["a: Ok"]);
     pair.deliver(&event(EventType::NodeDataChanged, "/a", 9).repeat(10));
     pair
+}
+
+/// Takes the ten events of `full_queue`, up to four at a time.
+fn drain_queue(pair: &mut Pair) {
+    for _ in 0..3 {
+        pair.take_events();
+        pair.deliver(&[]);
+    }
 }
 
 fn with_auth() -> Config {

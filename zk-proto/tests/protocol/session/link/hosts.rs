@@ -1,6 +1,10 @@
 //! The order in which servers are dialled, the back-off between dials, and moves to another server.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
+//!
+//! A *round* is one dial of each server in the list.
 
 use std::collections::BTreeSet;
 
@@ -57,6 +61,7 @@ fn the_first_dial_is_made_at_once_and_later_ones_are_spread() {
         pair.dial();
         waits.push(pair.now);
     }
+    // The second dial comes within the initial back-off of 100 ms.
     assert!(waits.iter().all(|at| at.as_nanos() < 100_000_000), "{waits:?}");
     assert_eq!(waits.iter().collect::<BTreeSet<_>>().len(), 20, "each client has its own jitter");
 }
@@ -75,6 +80,7 @@ fn the_back_off_doubles_each_round_up_to_its_maximum() {
         pauses.push(pair.now.saturating_since(before).as_millis());
     }
     for (round, pause) in pauses.into_iter().enumerate() {
+        // The default back-off grows from 100 ms to 2 s. Jitter shortens a pause by up to half.
         let longest = (100 << round).min(2_000);
         assert!((longest / 2..=longest).contains(&pause), "{pause} ms before round {}", round + 2);
     }
@@ -115,6 +121,8 @@ fn the_dial_timeout_is_a_share_of_the_session_timeout() {
         link_timeout_secs: Option<u64>,
         fails_after_secs: u64,
     }
+    // A dial gets the session timeout divided by the number of servers, but at most a quarter of
+    // the session timeout and at least 1 s. `link_timeout` overrides this.
     let cases = [
         Case { list: "a,b,c,d,e", session_timeout_secs: 30, link_timeout_secs: None, fails_after_secs: 6 },
         Case { list: "a", session_timeout_secs: 28, link_timeout_secs: None, fails_after_secs: 7 },
@@ -154,6 +162,7 @@ fn a_session_leaves_a_removed_server_when_all_requests_are_answered() {
 #[test]
 fn a_session_moves_when_all_requests_are_answered() {
     let mut pair = Pair::new(config("a,b,c"));
+    // Before the session is connected, the call has no effect.
     pair.with_session(|session| session.move_to_another_server());
     pair.connect(&Handshake::default());
     let before = pair.session().server().unwrap().clone();
@@ -199,6 +208,7 @@ fn a_dial_after_set_servers_gets_its_full_timeout_despite_a_stale_clock() {
     assert_eq!(&*pair.dial().host, "c");
     pair.take_events();
 
+    // Just under the dial timeout of 7.5 s, which must not include the 8 s above.
     pair.advance(Duration::from_secs(7));
 
     pair.assert_no_events();

@@ -1,7 +1,8 @@
 //! Each connection has a [`LinkId`]. The session tolerates calls with a stale id, or in an
 //! unexpected order.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
+//! is one connection to a server. The session timeout is 30 s unless a test sets another.
 
 use crate::session::support::*;
 
@@ -71,6 +72,8 @@ fn an_empty_read_does_not_move_the_deadline() {
     pair.assert_no_events();
 }
 
+/// `links_match(link, probe)` tells a driver whether its open connections are the wanted ones. A
+/// probe is an extra connection that asks a server for its status.
 #[test]
 fn only_the_wanted_link_matches_until_the_session_is_over() {
     let mut pair = Pair::connected();

@@ -1,8 +1,11 @@
 //! Sessions that only one server knows (`localSessionsEnabled`).
 //!
-//! Other servers refuse such a session as expired, so the client first retries its *home* server.
+//! Other servers refuse such a session as expired, so the client first retries its *home* server,
+//! the one that it was last connected to.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
+//! is one connection to a server. The session timeout is 30 s unless a test sets another.
+//! `Handshake::default()` grants the session id `0x5E55`.
 
 use super::read_only::next_probe;
 use crate::session::support::*;
@@ -29,7 +32,8 @@ fn refuse_elsewhere(pair: &mut Pair, home: &Server) {
     pair.connect(&Handshake::refused());
 }
 
-/// Returns the name of the last loss's cause, and whether it is certain.
+/// Returns the cause that the session reports for its last lost connection, and the report's
+/// `is_certain` flag. Returns `None` if there is no report.
 fn cause(pair: &Pair) -> Option<(&'static str, bool)> {
     pair.session().last_loss().map(|loss| (loss.cause.name(), loss.is_certain))
 }
@@ -86,12 +90,12 @@ fn the_last_server_is_not_asked_if_it_cannot_have_the_session() {
         pair.with_session(|session| session.set_servers(servers("x,y")));
         pair.tick();
     };
-    let cut_and_late: Action = |pair| {
+    let disconnected_past_timeout: Action = |pair| {
         pair.disconnect();
         pair.advance_clock_only(SECOND * 31);
         pair.tick();
     };
-    for leave in [cut_and_late, silent, removed] {
+    for leave in [disconnected_past_timeout, silent, removed] {
         let (mut pair, home) = settled();
         leave(&mut pair);
 
@@ -129,6 +133,7 @@ fn refused_by_the_preferred_server() -> Pair {
     let mut pair = Pair::new(config);
     pair.dial();
     pair.reconnect();
+    // The session probes `c` with `srvr` on an extra connection, finds it serving, and moves there.
     let (probe, _) = next_probe(&mut pair);
     pair.open_link(probe);
     pair.flush_once(probe);
@@ -144,6 +149,7 @@ fn a_local_session_tries_a_preferred_server_once_and_settles() {
     pair.connect(&Handshake::default());
     let dials = pair.session().metrics().dials;
 
+    // Five minutes.
     for _ in 0..600 {
         pair.advance_answering_pings(SECOND / 2);
         assert_eq!(pair.session().wants_probe(), None);

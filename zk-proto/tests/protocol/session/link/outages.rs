@@ -21,10 +21,13 @@ enum Behavior {
 
 /// An outage of all servers that could serve the session.
 struct Outage {
+    /// The server names, separated by commas.
     list: &'static str,
     /// The behaviour by the server's name. The others refuse connections.
     behaviors: BTreeMap<&'static str, Behavior>,
+    /// The session timeout.
     timeout: Duration,
+    /// Adjusts each client's configuration.
     config: fn(&mut Config),
 }
 
@@ -42,8 +45,8 @@ impl Outage {
         self.behaviors.get(&*server.host).copied().unwrap_or(Behavior::Refuses)
     }
 
-    /// Connects a client with this seed to a server that refuses connections later. The client is
-    /// idle since its last heartbeat.
+    /// Returns a client that has just connected, before the outage. Its handshake counts as its
+    /// last heartbeat.
     fn connected(&self, seed: u32) -> Client<'_> {
         let mut config = Config::new(servers(self.list));
         config.session_timeout = self.timeout;
@@ -83,8 +86,8 @@ struct Client<'a> {
 }
 
 impl Client<'_> {
-    /// Does what the client wants next, or lets time pass until its deadline. Servers serve from
-    /// `back_at` on.
+    /// Dials if the session wants a new connection, and otherwise advances to the session's next
+    /// deadline. The outage ends at `back_at`, or never if that is `None`.
     fn step(&mut self, back_at: Option<Instant>) {
         while self.session.poll_event().is_some() {}
         if let Wants::Link { id, server } = self.session.wants() {
@@ -108,6 +111,7 @@ impl Client<'_> {
         }
         self.session.handle_connected(link, self.now);
         assert!(self.session.poll_transmit(link, self.now).is_some(), "the session sends a connect request");
+        // The outage is over, so this server answers. A `Silent` server never does.
         if behavior == Behavior::Refuses {
             let timeout_ms = i32::try_from(self.outage.timeout.as_millis()).unwrap();
             let handshake = Handshake { timeout_ms, ..Handshake::default() }.frame();
@@ -128,14 +132,15 @@ fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
             Outage::new("a,b,c,d,e", timeout_ms).with("a", Silent).with("c", Unreachable).with("e", Unreachable),
         ];
         for outage in &outages {
-            let tenth = outage.timeout / 10;
             for seed in 0..sized(35, 300) {
                 // The last heartbeat was sent up to a third of the timeout ago.
                 let cut_at = outage.timeout * (seed % 33) / 100;
-                // The servers are back early, late, or just in time.
+                // The servers are back at one of seven evenly spaced times, the last at 90 % of the
+                // timeout.
                 let back_at = cut_at + (outage.timeout * 9 / 10 - cut_at) * (seed % 7 + 1) / 7;
                 let served_at = outage.time_until_served(seed, cut_at, back_at);
-                let deadline = outage.timeout - tenth / 10;
+                // The client must be back with 1 % of the timeout to spare.
+                let deadline = outage.timeout - outage.timeout / 100;
                 assert!(
                     served_at <= deadline,
                     "{}, seed {seed}: cut {cut_at:?}, back {back_at:?}, served {served_at:?}",
@@ -148,8 +153,9 @@ fn a_server_that_is_reachable_for_a_tenth_of_the_timeout_saves_the_session() {
 
 #[test]
 fn dials_stay_frequent_shortly_after_the_session_timeout() {
-    // The server may have received a message later than the client knows, and expires sessions at
-    // the end of a tick.
+    // The session may outlive its timeout: the server may have heard from the client later than the
+    // client knows, and expires sessions only at the end of a tick. These outages end after 9 to
+    // 13.5 s.
     let outage = Outage::new("a,b,c", 10_000);
     for seed in 0..300 {
         let back_at = Duration::from_millis(9_000 + u64::from(seed) * 15);
@@ -171,6 +177,7 @@ fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
         client.session.handle_disconnected(client.link.expect("it is connected"), client.now);
         let mut dials = 0;
         let mut hangs_since = client.now;
+        // Refuse the first `refused` dials, let the next one hang, and stop at the dial after that.
         while dials < refused + 2 {
             while client.session.poll_event().is_some() {}
             match client.session.wants() {
@@ -194,10 +201,12 @@ fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
 #[test]
 fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
     let outage = Outage::new("a,b,c", 10_000);
-    // The length of the outage, and the time within which all clients are back: with 9, 6 and 3 s
-    // left, and when only a restart of the ensemble could save the session.
+    // Each row has the length of the outage, and how soon after it all clients must be back. The
+    // first three outages leave the session 9, 6 and 3 s. After the last, only a restarted ensemble
+    // would still have the session.
     for (seconds, window_ms) in [(1, 1_000), (4, 2_000), (7, 1_300), (60, 2_000)] {
         let back_at = Duration::from_secs(seconds);
+        // How many clients reconnect in each tenth of `window_ms`.
         let mut arrivals = [0; 10];
         let clients = sized(400, 4_000);
         for seed in 0..clients {
@@ -255,7 +264,7 @@ fn a_configured_back_off_of_zero_is_respected() {
     outage.config = |config| config.backoff = Backoff { initial: Duration::ZERO, ..Backoff::default() };
     let back_at = Duration::from_secs(3);
 
-    // Without pauses, a refused client dials again at once. Time has to pass between the dials.
+    // Without a back-off, a refused client dials again at once, so the clock never advances.
     let mut client = outage.connected(1);
     client.session.handle_disconnected(client.link.unwrap(), client.now);
     for _ in 0..100 {
@@ -269,6 +278,8 @@ fn a_configured_back_off_of_zero_is_respected() {
 
 #[test]
 fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
+    // Returns how long it takes to connect if every server needs `delay` to answer. Attempts with a
+    // shorter time limit fail.
     let time_to_connect = |mut pair: Pair, delay: Duration| {
         let began = pair.now;
         for _ in 0..100 {
@@ -281,6 +292,8 @@ fn a_running_client_reaches_a_slow_server_about_as_soon_as_a_new_one() {
         }
         panic!("no attempt lasts {delay:?}");
     };
+    // The server list, and the servers' delay in seconds. The running client idles for 60 to 67 s,
+    // so that the disconnect falls at each second of its 7.5 s ping interval.
     let cases = [("a", 16), ("a", 29), ("a,b,c", 16), ("a,b,c,d,e", 20)];
     for ((list, delay), idle) in cases.into_iter().flat_map(|case| (60..68).map(move |idle| (case, idle))) {
         let delay = delay * SECOND;

@@ -1,7 +1,8 @@
 //! `Config::preferred`: a session dials these servers first. While it is on another server, it
 //! probes them with `srvr`, and returns when one serves again.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
+//! is one connection to a server. The session timeout is 30 s unless a test sets another.
 
 use super::read_only::next_probe;
 use crate::session::support::*;

@@ -2,7 +2,9 @@
 //!
 //! Such a session searches for a writable server with *probes*: extra connections that send `isro`.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
+//! is one connection to a server. The session timeout is 30 s unless a test sets another.
+//! `Handshake::default()` grants the session id `0x5E55`.
 
 use crate::session::support::*;
 
@@ -24,6 +26,7 @@ fn a_session_created_on_a_read_only_server_is_not_resumed() {
     assert_eq!(pair.start_handshake().session_id, SessionId(0x77), "a writable server's session is resumed");
 }
 
+/// A *global* session was created with a quorum, so the whole ensemble knows it.
 #[test]
 fn a_global_session_stays_resumable_after_a_read_only_server() {
     let mut pair = Pair::connected_with(config("a,b"));
@@ -64,6 +67,7 @@ fn the_search_is_quick_while_a_session_of_the_ensemble_can_be_saved() {
         pauses.push((pair.now.saturating_since(begin), pair.now.saturating_since(before)));
     }
 
+    // The longest pause before any probe that started between `from` and `to`.
     let longest = |from: Duration, to: Duration| {
         pauses.iter().filter(|(at, _)| (from..to).contains(at)).map(|(_, pause)| *pause).max().unwrap()
     };
@@ -114,6 +118,7 @@ fn an_unanswered_probe_is_given_up_after_a_second() {
     let (probe, _) = next_probe(&mut pair);
     pair.open_link(probe);
     pair.flush_once(probe);
+    // Only the first half of `rw` arrives in time.
     pair.deliver_on(probe, b"r");
 
     pair.advance(999 * MS);
@@ -134,7 +139,9 @@ fn a_probe_ends_with_its_link() {
 
 #[test]
 fn a_client_with_one_ip_address_looks_for_no_other_until_the_list_has_one() {
-    let stays = |seed| {
+    // When the list grows, a session may move to the new server at random, to balance the load. The
+    // test needs a seed with which it does not move.
+    let session_if_it_stays = |seed| {
         let mut pair = Pair::seeded(config("10.0.0.1"), seed);
         pair.connect(&Handshake::read_only());
         pair.advance_answering_pings(Duration::from_secs(100));
@@ -143,7 +150,7 @@ fn a_client_with_one_ip_address_looks_for_no_other_until_the_list_has_one() {
         pair.tick();
         (pair.take_events() == ["Connected new read-only"]).then_some(pair)
     };
-    let mut pair = (0..20).find_map(stays).expect("half of the clients stay");
+    let mut pair = (0..20).find_map(session_if_it_stays).expect("half of the clients stay");
 
     let (_, server) = next_probe(&mut pair);
 

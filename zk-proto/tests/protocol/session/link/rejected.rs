@@ -2,13 +2,16 @@
 //!
 //! Servers do so if they are behind the session's last zxid, and also if they lack a quorum. Only
 //! the former ends the session, so it probes each server with `srvr` to find out which it is.
+//! Before that, it sends one extra probe to find the cause for its *loss report* (`last_loss`).
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
+//! is one connection to a server. `Handshake::default()` grants the session id `0x5E55`.
 
 use zk_proto::session::LossCause;
 
 use crate::session::support::*;
 
+/// The `srvr` output of a server whose zxid is below the 0x100 of `ahead_of_servers`.
 const BEHIND: &str = "Zookeeper version: 3.8.0\nLatency min/avg/max: 0/0.0/0\nZxid: 0x1f\nMode: follower\n";
 
 #[test]
@@ -58,6 +61,7 @@ fn a_session_that_has_seen_nothing_is_never_rejected() {
     assert_eq!(close_each_handshake(&mut pair, 100, |_| Some(BEHIND)), (None, 1), "one probe, for the loss report");
 }
 
+/// The session counts unanswered handshakes. Any response, even a refusal, restarts that count.
 #[test]
 fn any_answer_of_a_server_resets_the_count() {
     let mut pair = ahead_of_servers("a");
@@ -87,6 +91,8 @@ fn with_a_server_down_the_report_names_an_emptied_ensemble_and_the_way_out() {
         pair.disconnect();
 
         let mut probes = 0;
+        // 40 rounds over the three servers. Once `a` and `b` have a leader, they report zxid 0, as
+        // after a loss of all data.
         for link in 0..3 * 40 {
             if &*pair.dial().host != "down" {
                 pair.start_handshake();
@@ -116,7 +122,8 @@ fn with_a_server_down_the_report_names_an_emptied_ensemble_and_the_way_out() {
 #[test]
 fn servers_that_are_not_in_the_list_any_more_do_not_count() {
     let mut pair = ahead_of_servers("a,b,c");
-    // The first probe is for the loss report.
+    // Continue until two probes were sent: one for the loss report, and one that marks a server as
+    // behind.
     for _ in 0..2 {
         while close_each_handshake(&mut pair, 1, |_| Some(BEHIND)).1 == 0 {}
     }
@@ -142,20 +149,22 @@ fn ahead_of_servers(list: &str) -> Pair {
 }
 
 /// Opens `links` connections. On each, the server closes the connection during the handshake, and
-/// `srvr_response` answers the probes. Returns how the session ended, and the number of probes.
+/// `srvr_response` answers the probes. It gets the host name, and returns `None` for no answer.
+///
+/// Returns how the session ended (`None` if it has not), and the number of probes.
 fn close_each_handshake(
     pair: &mut Pair,
     links: usize,
     srvr_response: impl Fn(&str) -> Option<&'static str>,
 ) -> (Option<End>, usize) {
     let mut probes = 0;
-    let mut last: Option<LinkId> = None;
+    let mut last_probe: Option<LinkId> = None;
     for _ in 0..links {
         pair.start_handshake();
         pair.disconnect();
-        if let Some((probe, server)) = pair.session().wants_probe().filter(|(id, _)| last != Some(*id)) {
+        if let Some((probe, server)) = pair.session().wants_probe().filter(|(id, _)| last_probe != Some(*id)) {
             probes += 1;
-            last = Some(probe);
+            last_probe = Some(probe);
             pair.open_link(probe);
             let has_sent = pair.with_session(|session| session.poll_transmit(probe, Instant::ORIGIN).is_some());
             assert!(has_sent, "the probe sends its command");

@@ -1,6 +1,11 @@
 //! SASL, which comes before credentials and requests. A refusal ends the session.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
+//!
+//! Most tests script the mechanism as a list of `Step`s. With `Step::Deferred`, the session emits
+//! `Event::Challenge`, and the application supplies the step later through `Session::answer`.
 
 use std::{fmt, sync::Arc};
 
@@ -214,6 +219,7 @@ fn an_unexpected_token_causes_a_disconnect() {
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Violation(Unasked(1))"]);
 }
 
+/// Returns the server's reply to the SASL request `sent`. `None` is a null token.
 fn challenge(sent: &ReceivedRequest, token: Option<&'static str>) -> Bytes {
     let token = Secret(token.map(|token| token.as_bytes().into()));
     reply(sent.xid, 0, ErrorCode::Ok, &record(&SetSaslResponse { token }))
@@ -272,11 +278,13 @@ fn a_server_that_repeatedly_closes_the_connection_after_a_token_has_refused_it()
 fn only_consecutive_disconnects_after_a_token_count_as_a_refusal() {
     let mut pair = Pair::new(with_sasl(&[Step::SendLast("all".into())]));
     for _ in 0..3 {
+        // Two disconnects after a token. A third would count as a refusal.
         for _ in 0..2 {
             pair.connect(&Handshake::default());
             pair.take_request();
             pair.disconnect();
         }
+        // A disconnect before the token is sent does not count, and a login resets the count.
         pair.connect(&Handshake::default());
         pair.reconnect();
         let sent = pair.take_request();
@@ -286,6 +294,7 @@ fn only_consecutive_disconnects_after_a_token_count_as_a_refusal() {
     assert!(pair.take_events().iter().all(|reported| !reported.contains("AuthFailed")));
 }
 
+/// `confirm` sends a ping to check that the server accepts requests from this client.
 #[test]
 fn a_confirmation_is_requested_and_reported_once() {
     let mut pair = Pair::new(default_config());
@@ -339,6 +348,8 @@ fn a_mechanism_with_new_credentials_survives_one_refusal_of_any_form_for_each_se
     config.sasl = Some(Arc::new(Renewing));
     let mut pair = Pair::new(config);
 
+    // Three servers allow three refusals. Here they are an error code, three disconnects in a row,
+    // and a null token. Then the login succeeds.
     pair.connect(&Handshake::default());
     pair.refuse_next(ErrorCode::AuthFailed);
     for _ in 0..3 {
@@ -356,6 +367,7 @@ fn a_mechanism_with_new_credentials_survives_one_refusal_of_any_form_for_each_se
     assert_eq!(reported.iter().filter(|line| line.contains("new credentials")).count(), 3, "{reported:?}");
     assert_eq!(reported.last().unwrap(), "Connected resumed");
 
+    // The login has reset the count. Only the fourth refusal from now on ends the session.
     pair.disconnect();
     for _ in 0..4 {
         assert_eq!(pair.session().auth_failure(), None);

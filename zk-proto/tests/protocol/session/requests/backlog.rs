@@ -1,6 +1,8 @@
 //! The send queue (*backlog*): its order, its limits, and withdrawing requests from it.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -28,10 +30,9 @@ fn queued_requests_survive_lost_links_and_keep_their_order() {
     pair.reconnect();
 
     assert_eq!(pair.take_requests().iter().map(|request| request.path()).collect::<Vec<_>>(), ["/1", "/2", "/3", "/4"]);
-    assert!(
-        pair.take_events().iter().all(|line| !line.contains(": ") || line.starts_with("Connected")),
-        "none has failed"
-    );
+    // The server has answered nothing, so a `Reply` event could only report a failure.
+    let events = pair.take_raw_events();
+    assert!(!events.iter().any(|event| matches!(event, Event::Reply { .. })), "none has failed");
 }
 
 #[test]
@@ -39,6 +40,7 @@ fn requests_in_flight_fail_in_the_same_way_however_the_link_is_lost() {
     let ways: [(&str, Action); 3] = [
         ("Hangup", Pair::disconnect),
         ("Silence", |pair| pair.advance(Duration::from_secs(20))),
+        // A reply to an auth packet (xid -4) that the session never sent.
         ("Violation(Unasked(-4))", |pair| pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]))),
     ];
     for (cause, lose) in ways {
@@ -105,16 +107,19 @@ fn backlog_bytes_limits_the_queue_but_admits_one_request_of_any_size() {
 
 #[test]
 fn a_request_of_just_the_limit_is_sent_and_one_byte_more_is_refused() {
+    // The default of `send_frame_bytes`, and of the servers' `jute.maxbuffer`.
     let limit = 1_048_575;
     let mut pair = Pair::connected_with(without_window());
     // The header, the path, the length of the data, and the version.
-    let room = limit - 8 - (4 + 2) - 4 - 4;
-    for shared in [false, true] {
-        let payload = |len: usize| if shared { vec![7; len].into() } else { (&[7; 1 << 20][..len]).into() };
-        pair.submit(&SetData { path: "/a", data: payload(room), version: Version::Any }, 'a');
+    let max_data_bytes = limit - 8 - (4 + 2) - 4 - 4;
+    // The session copies borrowed data into the frame, but keeps large owned data in its own
+    // buffer. Both count towards the frame limit.
+    for is_owned in [false, true] {
+        let payload = |len: usize| if is_owned { vec![7; len].into() } else { (&[7; 1 << 20][..len]).into() };
+        pair.submit(&SetData { path: "/a", data: payload(max_data_bytes), version: Version::Any }, 'a');
         assert_eq!(pair.next_frame().map(|frame| frame.len()), Some(limit));
 
-        let over = SetData { path: "/a", data: payload(room + 1), version: Version::Any };
+        let over = SetData { path: "/a", data: payload(max_data_bytes + 1), version: Version::Any };
         let refused = pair.submit_with(&over, 'b', Default::default()).unwrap_err();
         assert_eq!((refused.tag, refused.reason), ('b', SubmitErrorKind::TooLarge { bytes: limit + 1, limit }));
     }
@@ -125,7 +130,14 @@ fn a_request_of_just_the_limit_is_sent_and_one_byte_more_is_refused() {
 
 #[test]
 fn several_auth_entries_may_fill_twice_the_limit_in_the_servers_log() {
-    // The frame has 26 bytes, and 16 for each entry. The log may need 256 more for each.
+    // In its transaction log, a server replaces each ACL entry of the scheme `auth` with the
+    // client's ids. It cannot restart from a log with a transaction of more than twice the frame
+    // limit, so the session refuses a request that could grow that large.
+    const FIXED_BYTES: usize = 26; // The setACL request without its entries.
+    const ENTRY_BYTES: usize = 16;
+    const ID_BYTES: usize = 256; // The growth that the session assumes for each entry.
+    let logged_bytes_of_two_entries = FIXED_BYTES + 2 * (ENTRY_BYTES + ID_BYTES);
+
     #[derive(Debug)]
     struct Case {
         entries: usize,
@@ -133,8 +145,9 @@ fn several_auth_entries_may_fill_twice_the_limit_in_the_servers_log() {
         is_accepted: bool,
     }
     let cases = [
-        Case { entries: 2, limit: 285, is_accepted: true },
-        Case { entries: 2, limit: 284, is_accepted: false },
+        Case { entries: 2, limit: logged_bytes_of_two_entries / 2, is_accepted: true },
+        Case { entries: 2, limit: logged_bytes_of_two_entries / 2 - 1, is_accepted: false },
+        // The session checks the logged size only if there are several entries.
         Case { entries: 1, limit: 100, is_accepted: true },
     ];
     for case in cases {
@@ -153,7 +166,9 @@ fn several_auth_entries_may_fill_twice_the_limit_in_the_servers_log() {
 #[test]
 fn a_path_that_could_not_be_watched_again_is_refused() {
     let mut pair = Pair::connected();
-    // The longest path that fits in a getData frame. It would not fit in a setWatches frame.
+    // The longest path that fits in a getData frame: the frame limit minus the header, the length
+    // of the path, its slash and the watch flag. It would not fit in the setWatches frame that
+    // restores the watch after a reconnect.
     let path = format!("/{}", "x".repeat(1_048_575 - 8 - 4 - 1 - 1));
     pair.submit(&GetData::new(&path), 'a');
     let watched = |pair: &mut Pair| {
@@ -180,19 +195,24 @@ fn no_more_requests_are_unanswered_than_the_limit_allows() {
     assert_eq!(pair.take_requests().len(), 1);
 }
 
+/// If the link is lost, the outcome of every request already passed to the transport is unknown.
 #[test]
 fn one_transmit_is_bounded_so_that_little_is_in_doubt_at_a_time() {
     let mut pair = Pair::connected_with(config_with(|config| {
+        // `helping_bytes` is the target size of one transmit.
         config.limits.helping_bytes = 10_000;
+        // Let all requests be sent without waiting for replies.
         config.limits.min_in_flight_requests = usize::MAX;
     }));
-    // First both kinds alternately, then only those with a payload that is not copied.
-    for shared in [&[false, true].repeat(20)[..], &[true; 20]].concat() {
-        let data = if shared { vec![0; 5000].into() } else { (&[0; 100]).into() };
+    // 40 requests alternate between small borrowed data, which the session copies, and large owned
+    // data, which it does not copy. Then 20 more have owned data.
+    for is_owned in [&[false, true].repeat(20)[..], &[true; 20]].concat() {
+        let data = if is_owned { vec![0; 5000].into() } else { (&[0; 100]).into() };
         pair.submit(&SetData { path: "/a", data, version: Version::Any }, 'a');
     }
     let link = pair.link_id();
     while let Some(written) = pair.flush_once(link) {
+        // A transmit may exceed the target by its last request, which has under 5,100 bytes.
         assert!((1..10_000 + 5100).contains(&written), "{written} bytes");
     }
     assert_eq!(pair.take_requests().len(), 60);

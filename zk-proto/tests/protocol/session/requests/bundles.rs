@@ -3,7 +3,9 @@
 //! Only reads with a declared maximum node size (`submit_small`) are bundled. Callers see no
 //! difference, but the server has less work.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
+//! The session timeout is 30 s unless a test sets another.
 
 use zk_proto::record::{
     ErrorResponse, GetChildrenResponse, GetDataResponse, MultiEntry, MultiOp, MultiResponse, MultiResult,
@@ -11,7 +13,7 @@ use zk_proto::record::{
 
 use crate::session::support::*;
 
-/// A session on a server that has answered a `multiRead`.
+/// Returns a session that knows that its server supports bundles, because it has answered one.
 fn supporting_bundles_with(change: impl FnOnce(&mut Config)) -> Pair {
     let mut pair = Pair::connected_with(config_with(change));
     read(&mut pair, "xy");
@@ -26,7 +28,8 @@ fn supporting_bundles() -> Pair {
     supporting_bundles_with(|_| {})
 }
 
-/// Reads a small node for each letter, by its name.
+/// Submits a read for each letter, with a declared size of 100 bytes. For example, `a` reads `/a`
+/// with the tag `a`.
 fn read(pair: &mut Pair, tags: &str) {
     read_with_max_size(pair, tags, 100);
 }
@@ -49,13 +52,13 @@ fn write(pair: &mut Pair, tag: char) {
 
 /// Abbreviates requests: `(abc)` for a bundle, `a` for a single read, `=` for a write.
 fn shape(sent: &[ReceivedRequest]) -> Vec<String> {
-    let shape = |sent: &ReceivedRequest| match sent.op {
+    let abbreviate = |sent: &ReceivedRequest| match sent.op {
         OpCode::GetData => sent.path().replace('/', ""),
         OpCode::MultiRead => format!("({})", paths(sent).concat().replace('/', "")),
         OpCode::SetData => "=".to_owned(),
         op => op.to_string(),
     };
-    sent.iter().map(shape).collect()
+    sent.iter().map(abbreviate).collect()
 }
 
 fn paths(sent: &ReceivedRequest) -> Vec<String> {
@@ -80,6 +83,7 @@ fn result(result: &Result<&[u8], ErrorCode>) -> MultiEntry<MultiResult> {
     }
 }
 
+/// Encodes the body of a `multiRead` reply.
 fn results(results: &[Result<&[u8], ErrorCode>]) -> Bytes {
     record(&MultiResponse { entries: results.iter().map(result).collect(), end: MultiHeader::END })
 }
@@ -207,6 +211,8 @@ fn reads_without_a_declared_size_are_not_bundled() {
 
 #[test]
 fn the_declared_sizes_limit_a_bundle() {
+    // The declared size of each node, and the requests sent. The sizes in one bundle may add up to
+    // about 1 MB.
     let table: [(usize, &[&str]); 4] = [
         (0, &["(abcde)"]),
         (300_000, &["(abc)", "(de)"]),
@@ -230,6 +236,7 @@ fn an_oversized_node_stops_bundling_for_smaller_declared_sizes() {
 
     assert_eq!(pair.take_events(), ["a: Ok", "b: Ok"]);
     assert_eq!(pair.session().metrics().oversized_node_bytes, 101);
+    // Reads that declare 100 bytes are now sent singly. Those that declare 101 are still bundled.
     read(&mut pair, "ef");
     read_with_max_size(&mut pair, "gh", 101);
     for expected in [&["c", "d"][..], &["e", "f"]] {
@@ -246,11 +253,13 @@ fn after_a_lost_bundle_bundles_grow_by_one_read_in_32() {
     read(&mut pair, "ab");
     pair.flush();
     pair.reconnect();
-    read(&mut pair, &"cdefgh".repeat(12)[..67]);
+    read(&mut pair, &"cdefgh".repeat(12)[..32 + 32 + 3]);
 
     let shapes = shape(&pair.take_requests());
 
     let reads: Vec<_> = shapes.iter().map(|shape| shape.trim_matches(['(', ')']).len()).collect();
+    // The two lost reads and the next 32 are sent singly, 32 more in pairs, and the last three
+    // together.
     assert_eq!(reads, [vec![1; 2 + 32], vec![2; 16], vec![3]].concat());
 }
 
@@ -313,6 +322,7 @@ fn the_reads_of_a_lost_bundle_are_resent_singly_and_in_order() {
     assert_eq!(pair.session().metrics().queued_bytes, 0);
 }
 
+/// A server without `multiRead` closes the connection, which would lose other requests in flight.
 #[test]
 fn nothing_follows_the_first_bundle_for_a_server_before_its_reply() {
     let mut pair = Pair::connected();
@@ -444,8 +454,10 @@ fn reads_are_never_repeated_behind_a_later_request() {
 
         pair.deliver(&reply(sent[0].xid, 200, err, &body));
 
+        // Resent reads would see the later write, so both fail instead.
         let is_failed = |event: &Event<_, _>| match event {
-            Event::Reply { result, .. } => result.clone().map_or(true, |reply| reply.decode::<GetData<'_>>().is_err()),
+            Event::Reply { result: Err(_), .. } => true,
+            Event::Reply { result: Ok(reply), .. } => reply.clone().decode::<GetData<'_>>().is_err(),
             _ => false,
         };
         assert_eq!(pair.take_raw_events().iter().filter(|event| is_failed(event)).count(), 2, "{err}");
@@ -472,6 +484,8 @@ fn a_result_with_an_error_in_its_header_is_no_data() {
     assert_eq!(record(&decoded), body);
 }
 
+/// An empty `multiRead` can crash ClickHouse Keeper, so the session adds a read of a node that is
+/// small or missing.
 #[test]
 fn an_empty_multi_read_is_sent_with_one_read() {
     let mut pair = supporting_bundles();

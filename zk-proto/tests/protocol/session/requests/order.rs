@@ -1,6 +1,8 @@
 //! What the session sends, and in which order.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
+//! The session timeout is 30 s unless a test sets another.
 
 use zk_proto::{
     acl::Perms,
@@ -60,6 +62,7 @@ fn a_blocked_writer_still_handles_replies_and_bounds_the_send_queue() {
     }
     let sent = pair.take_requests();
 
+    // For 20 s, replies arrive but the test takes no output, as if the socket were full.
     for request in &sent {
         pair.answer(request, &data(&[0; 1000]));
         pair.submit(&GetData::new("/b"), 'b');
@@ -83,18 +86,20 @@ fn operations_that_own_their_paths_are_sent_like_those_that_borrow() {
         Op::Delete(Delete { path: &path, version: Version::Any }),
         Op::Check { path: &path, version: Version::Exactly(4) },
     ];
+    // The second `into_owned` covers operations that are already owned.
     let owned: Vec<_> = borrowed.iter().cloned().map(Op::into_owned).map(Op::into_owned).collect();
-    let short =
+    let shorthand =
         vec![Op::create("/a", b"x"), Op::set_data("/a", b"y", 3), Op::delete("/a", None), Op::check(path.clone(), 4)];
 
     let mut pair = Pair::connected();
-    let sent = [borrowed, owned, short].map(|ops| {
+    let sent = [borrowed, owned, shorthand].map(|ops| {
         pair.submit(&Multi { ops }, 'm');
         let sent = pair.take_request();
         pair.answer(&sent, &[]);
         sent.record::<MultiRequest>()
     });
     assert_eq!(sent[0], sent[1]);
+    // The shorthand create has no TTL or ACL, so only the other operations are equal.
     assert_eq!(sent[0].entries[1..], sent[2].entries[1..]);
     assert_eq!(sent[2].entries[0].header.op, OpCode::Create2);
     let refused = pair.submit_with(&Multi { ops: vec![Op::create("a", b"")] }, 'm', Default::default());
@@ -107,6 +112,7 @@ fn payloads_that_are_not_copied_are_sent_in_their_places() {
     let payloads = [vec![1; 9_000], vec![2; 7_000], vec![3; 8_000]];
     let write = |data| Op::SetData(SetData { path: "/a", data, version: Version::Any });
 
+    // The session copies borrowed payloads into the frame, but not large owned ones.
     pair.submit(&Multi { ops: payloads.iter().map(|data| write(data.into())).collect() }, 'c');
     pair.submit(&Multi { ops: payloads.iter().map(|data| write(data.clone().into())).collect() }, 's');
 

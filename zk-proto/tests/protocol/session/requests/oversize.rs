@@ -1,7 +1,13 @@
 //! A reply above `receive_frame_bytes` is discarded. Its request fails, and the connection stays
 //! open.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
+//! server. The session timeout is 30 s unless a test sets another.
+//!
+//! A reply to `getData` is 88 bytes larger than its data: 16 for the header, 4 for the length of
+//! the data, and 68 for the `Stat`.
 
 use zk_proto::session::RequestError;
 
@@ -98,7 +104,7 @@ fn the_link_stays_after_the_last_piece_of_a_reply_that_was_discarded() {
 
 #[test]
 fn a_reply_that_makes_no_progress_causes_a_disconnect() {
-    for len in [200_000_i32, 1 << 28] {
+    for (len, piece_bytes) in [(200_000_i32, 1), (1 << 28, 16 << 10)] {
         let mut pair = with_small_limit();
         let sent = pair.send_read("/large", 'l');
         let mut head = reply(sent.xid, 200, ErrorCode::Ok, &[0; 4]).to_vec();
@@ -106,14 +112,14 @@ fn a_reply_that_makes_no_progress_causes_a_disconnect() {
         pair.deliver(&head);
         pair.take_events();
 
-        // A byte now and then does not count as progress. Nor does the progress that suffices for a
-        // short reply count for a long one.
+        // Progress means 16 KiB or 1/256 of the frame, whichever is more. These pieces are too
+        // small, so the limit of 20 s for silence passes in the third round.
         let mut reported = Vec::new();
         let mut rounds = 0;
         while reported.is_empty() {
             pair.advance(9 * SECOND);
             if pair.link().is_some() {
-                pair.deliver(&vec![0; if len > 1 << 20 { 16 << 10 } else { 1 }]);
+                pair.deliver(&vec![0; piece_bytes]);
             }
             reported = pair.take_events();
             rounds += 1;
@@ -129,7 +135,8 @@ fn a_large_frame_that_is_not_a_reply_breaks_the_protocol() {
     let notification = event(EventType::NodeDataChanged, &format!("/{}", "x".repeat(100)), 7);
     let ping = reply(PING_XID, 7, ErrorCode::Ok, &[0; 100]);
     let other = reply(77, 7, ErrorCode::Ok, &[0; 100]);
-    // No reply has the last three lengths, so the session waits for no header.
+    // The last three are text, a TLS record and a huge number. As length fields, they are too large
+    // for any reply, so the session disconnects without waiting for a header.
     for frame in [&notification[..], &ping, &other, b"HTTP", &[22, 3, 3, 0], &i32::MAX.to_be_bytes()] {
         let mut pair = with_small_limit();
         pair.submit(&GetData::new("/a"), 'a');
@@ -224,7 +231,7 @@ fn no_event_is_lost_where_there_is_room_for_one_at_a_time() {
         config.limits.events = 1;
     }));
     pair.watch(&AddWatch { path: "/w", mode: AddWatchMode::Persistent }, 'w', "w");
-    pair.answer_next(&stat()[..0]);
+    pair.answer_next(&[]);
     pair.take_events();
     pair.submit(&GetData::new("/large"), 'l');
     pair.submit(&GetData::new("/a"), 'a');

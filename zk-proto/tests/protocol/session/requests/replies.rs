@@ -1,6 +1,10 @@
 //! Matching replies to requests, and their contents.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
+//!
+//! `answer` and `refuse` increment `pair.zxid`, and put the result into the reply.
 
 use zk_proto::{
     request::{self, MultiRead, ReadOp},
@@ -25,6 +29,7 @@ fn a_reply_out_of_order_causes_a_disconnect_and_reaches_no_caller() {
 
 #[test]
 fn a_reply_to_no_request_causes_a_disconnect() {
+    // -2, -4 and -8 are reserved for pings, auth packets and setWatches.
     for xid in [1, 0, -2, -4, -8, -3, i32::MAX, i32::MIN] {
         let mut pair = Pair::connected();
         pair.deliver(&reply(xid, 1, ErrorCode::Ok, &[]));
@@ -70,6 +75,8 @@ fn the_refusal_of_a_write_by_a_read_only_server_overtakes() {
 
 #[test]
 fn no_other_reply_may_overtake() {
+    // Only `Unimplemented` with zxid -1, and `NotReadOnly` from a read-only server, may arrive
+    // before the replies to earlier requests. Each row just misses these conditions.
     for (zxid, error) in
         [(7, ErrorCode::Unimplemented), (7, ErrorCode::NotReadOnly), (-1, ErrorCode::NoNode), (-1, ErrorCode::Ok)]
     {
@@ -99,6 +106,7 @@ fn an_error_with_a_body_or_without_a_name_fails_its_request_alone() {
 #[test]
 fn a_multi_reply_needs_a_matching_result_for_each_operation() {
     use OpCode::{Check, Delete, Error, GetChildren};
+    // Encodes a multi reply with one minimal result of each given type.
     let body = |results: &[OpCode]| {
         let result = |op: &OpCode| {
             let rest = match op {
@@ -118,25 +126,25 @@ fn a_multi_reply_needs_a_matching_result_for_each_operation() {
     struct Case {
         write_results: &'static [OpCode],
         read_results: &'static [OpCode],
-        fits: bool,
+        is_match: bool,
     }
     let cases = [
-        Case { write_results: &[Check, Delete], read_results: &[OpCode::GetData, GetChildren], fits: true },
-        Case { write_results: &[Error, Error], read_results: &[Error, GetChildren], fits: true },
-        Case { write_results: &[], read_results: &[], fits: false },
-        Case { write_results: &[Check], read_results: &[OpCode::GetData], fits: false },
+        Case { write_results: &[Check, Delete], read_results: &[OpCode::GetData, GetChildren], is_match: true },
+        Case { write_results: &[Error, Error], read_results: &[Error, GetChildren], is_match: true },
+        Case { write_results: &[], read_results: &[], is_match: false },
+        Case { write_results: &[Check], read_results: &[OpCode::GetData], is_match: false },
         Case {
             write_results: &[Check, Delete, Delete],
             read_results: &[OpCode::GetData, GetChildren, GetChildren],
-            fits: false,
+            is_match: false,
         },
-        Case { write_results: &[Delete, Check], read_results: &[GetChildren, OpCode::GetData], fits: false },
-        Case { write_results: &[Error], read_results: &[Error], fits: false },
-        Case { write_results: &[Error, Error, Error], read_results: &[Error, Error, Error], fits: false },
+        Case { write_results: &[Delete, Check], read_results: &[GetChildren, OpCode::GetData], is_match: false },
+        Case { write_results: &[Error], read_results: &[Error], is_match: false },
+        Case { write_results: &[Error, Error, Error], read_results: &[Error, Error, Error], is_match: false },
     ];
-    for Case { write_results, read_results, fits } in cases {
+    for Case { write_results, read_results, is_match } in cases {
         let mut pair = Pair::connected();
-        let expected = (!fits).then_some(DecodeErrorKind::ResultsMismatch);
+        let expected = (!is_match).then_some(DecodeErrorKind::ResultsMismatch);
 
         pair.submit(&writes, 'w');
         pair.answer_next(&body(write_results));
@@ -180,7 +188,8 @@ fn only_replies_to_callers_advance_last_zxid() {
     let seen = pair.session().last_zxid();
     assert_eq!(seen, Zxid(pair.zxid));
 
-    // Another event of the same transaction may still arrive.
+    // An event's zxid does not count as seen: a reconnect could then lose other events of the same
+    // transaction.
     pair.deliver(&event(EventType::NodeDataChanged, "/a", 0x500));
     assert_eq!(pair.session().last_zxid(), seen, "a watch event");
     pair.zxid = 0x600;
@@ -212,6 +221,7 @@ fn a_header_that_cannot_be_read_leaves_the_last_transaction_alone() {
     let sent = pair.send_read("/a", 'a');
     let whole = reply(sent.xid, 0x999, ErrorCode::Ok, &[]);
 
+    // Only 11 of the 16 header bytes, taken from behind the length field.
     pair.deliver(&frame(&whole[4..15]));
 
     assert_eq!(pair.session().last_zxid(), Zxid(0));
@@ -258,6 +268,7 @@ fn a_server_that_requires_authentication_ends_the_session() {
     );
 
     let mut pair = Pair::connected();
+    // The same error in reply to a ping.
     pair.advance(Duration::from_secs(10));
     pair.refuse_next(error);
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]);

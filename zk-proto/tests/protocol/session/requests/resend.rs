@@ -1,6 +1,8 @@
 //! Reads with `SubmitOptions::resend`, which are resent if the connection is lost before the reply.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! *link* is one connection to a server.
 
 use zk_proto::request::{MultiRead, ReadOp};
 
@@ -38,6 +40,8 @@ fn a_read_that_meets_five_restarts_succeeds() {
     assert_eq!(pair.take_events().last().map(String::as_str), Some("1: Ok"));
 }
 
+/// A huge reply may have crashed the server. So the session gets the nodes' sizes with `exists`
+/// before it resends the read to the next one.
 #[test]
 fn a_lost_read_of_more_than_32_nodes_asks_for_their_sizes_first() {
     for (nodes, first) in [(32, vec![OpCode::MultiRead]), (33, vec![OpCode::Exists; 33])] {
@@ -71,25 +75,27 @@ fn a_read_is_not_sent_again_after_its_reply_has_broken_two_links() {
     assert_eq!(pair.take_request().path(), "/a");
 }
 
+/// The session keeps the frame of a sent read in order to resend it. The frame counts against
+/// `backlog_bytes`, the size limit of the send queue, which here has room for one such read.
 #[test]
 fn frames_that_are_kept_count_against_the_backlog_until_they_are_answered() {
     let mut pair = Pair::connected_with(config_with(|config| config.limits.backlog_bytes = 100));
     let path = format!("/{}", "x".repeat(80));
     pair.submit_with(&GetData::new(&path), '1', with_resend()).unwrap();
     let sent = pair.take_request();
-    let is_full = |pair: &mut Pair| {
+    let submit_is_refused = |pair: &mut Pair| {
         let refused = pair.submit_with(&GetData::new(&path), '2', with_resend());
         refused.is_err_and(|refused| refused.reason == SubmitErrorKind::Full)
     };
-    assert!(is_full(&mut pair));
+    assert!(submit_is_refused(&mut pair));
     pair.reconnect();
-    assert!(is_full(&mut pair), "still full after the reconnect");
+    assert!(submit_is_refused(&mut pair), "still full after the reconnect");
     assert_eq!(pair.take_request().xid, sent.xid);
-    assert!(is_full(&mut pair));
+    assert!(submit_is_refused(&mut pair));
 
     pair.answer(&sent, &data(b""));
 
-    assert!(!is_full(&mut pair));
+    assert!(!submit_is_refused(&mut pair));
 }
 
 #[test]
@@ -126,6 +132,7 @@ fn a_read_is_not_sent_again_in_another_session() {
     pair.submit_with(&GetData::new("/2"), '2', with_resend()).unwrap();
     pair.disconnect();
 
+    // A session from a read-only server cannot be resumed, so a new one begins.
     pair.connect(&Handshake { session: 0x77, ..Handshake::default() });
 
     assert_eq!(pair.take_events(), ["Connected new read-only", "Suspended(Hangup)", "1: Lost", "Connected new"]);

@@ -1,6 +1,8 @@
 //! Request timeouts (`SubmitOptions::timeout`), and whether they report the request as sent.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
 
 use crate::session::support::*;
 
@@ -13,7 +15,7 @@ fn a_time_limit_starts_when_the_session_next_learns_the_time() {
     pair.advance_clock_only(SECOND);
     pair.flush();
 
-    // The limit starts one second after the call, and is not shortened by that.
+    // `submit` takes no timestamp, so the 5 s count from the flush, which does.
     pair.advance_quietly(5 * SECOND);
     assert_eq!(pair.take_events(), ["a: TimedOut { sent: Perhaps }"]);
 }
@@ -86,8 +88,8 @@ fn many_limits_run_side_by_side_and_each_ends_its_own_request() {
     let mut pair = NumberedPair::new(without_window());
     pair.connect(&Handshake::default());
     pair.take_events();
-    // The requests end in an order that differs from that of their limits: some answered, some
-    // withdrawn.
+    // Submit 200 requests with scattered limits of 1 to 13 s. Withdraw every third (67 in all), and
+    // answer 50 of the rest.
     for tag in 0..200 {
         let id = pair.submit_with(&GetData::new("/a"), tag, with_timeout((1 + tag * 7 % 13) * SECOND)).unwrap();
         if tag % 3 == 0 {
@@ -117,6 +119,7 @@ fn a_limit_ends_with_its_request() {
     pair.answer(&sent[0], &[]);
     assert_eq!(pair.session().poll_timeout(), Some(pair.now + 3 * SECOND));
     pair.answer(&sent[1], &[]);
+    // Only the ping timer remains, at a quarter of the session timeout.
     assert_eq!(pair.session().poll_timeout(), Some(pair.now + 30 * SECOND / 4), "the ping");
 }
 

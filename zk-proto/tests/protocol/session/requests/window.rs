@@ -1,7 +1,11 @@
 //! The *window* limits the requests in flight. It starts at a minimum of 32 reads, and grows with
-//! the server's recent replies.
+//! the server's recent replies: by one read for each read that was answered within the last
+//! sixteenth of the session timeout plus one round trip. The minimum assumes messages of up to
+//! 16 KiB, and admits fewer if they are larger.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
 
 use crate::session::support::*;
 
@@ -30,6 +34,7 @@ fn the_window_doubles_with_each_round_trip_and_shrinks_when_idle() {
     let mut pair = Pair::connected();
     queue_reads(&mut pair, 1_000);
 
+    // The last round has only the 8 reads that remain.
     assert_eq!(window_sizes::<6>(&mut pair, SECOND / 20), [32, 64, 128, 256, 512, 8]);
 
     pair.advance_answering_pings(2 * SECOND);
@@ -46,6 +51,7 @@ fn the_window_grows_on_a_link_that_is_slower_than_a_sixteenth_of_the_timeout() {
     pair.deliver(&Handshake::default().frame());
     queue_reads(&mut pair, 1_000);
 
+    // From the fourth round on, the oldest replies no longer count as recent.
     assert_eq!(window_sizes::<5>(&mut pair, 3 * SECOND), [32, 64, 128, 224, 384]);
 }
 
@@ -68,6 +74,7 @@ fn a_small_write_weighs_a_sixteenth_of_a_read() {
         pair.submit(&SetData { path: "/a", data: Bytes::new().into(), version: Version::Any }, 'w');
     }
 
+    // The two reads leave room for 30 more, or for 16 times as many writes.
     assert_eq!(pair.take_requests().len(), 2 + 30 * 16);
 }
 
@@ -79,6 +86,7 @@ fn one_large_reply_does_not_lower_the_minimum() {
 
     queue_reads(&mut pair, 100);
 
+    // The minimum, plus the one read that was answered.
     assert_eq!(pair.take_requests().len(), 32 + 1);
 }
 
@@ -105,6 +113,7 @@ fn large_writes_count_by_their_size() {
         pair.submit(&SetData { path: "/a", data: data.clone().into(), version: Version::Any }, 'w');
     }
 
+    // The sixth write exceeds the minimum of 32 times 16 KiB.
     assert_eq!(window_sizes::<3>(&mut pair, NANOSECOND), [6, 12, 24]);
 }
 
@@ -114,17 +123,20 @@ fn a_read_that_keeps_causing_disconnects_is_sent_alone_and_then_fails() {
     for (path, tag) in [("/before", 'b'), ("/fatal", 'f'), ("/after", 'a')] {
         pair.submit_with(&GetData::new(path), tag, with_resend()).unwrap();
     }
+    // The three reads are lost together twice.
     for _ in 0..2 {
         assert_eq!(pair.take_requests().len(), 3);
         pair.reconnect();
     }
 
+    // Now they are sent one at a time. `/before` succeeds, and `/fatal` is lost four more times.
     pair.answer_next(&data(b""));
     for _ in 0..4 {
         assert_eq!(pair.take_request().path(), "/fatal");
         pair.reconnect();
     }
-    // Connections that answer nothing do not count against the read.
+    // Before the seventh and last attempt, the session tests the connection with a `sync`.
+    // Connections that do not even answer that do not count against the read.
     for _ in 0..10 {
         pair.expect_request(OpCode::Sync);
         pair.reconnect();
@@ -134,7 +146,8 @@ fn a_read_that_keeps_causing_disconnects_is_sent_alone_and_then_fails() {
     pair.reconnect();
     pair.answer_next(&data(b""));
 
-    let replies: Vec<_> = pair.take_events().into_iter().filter(|line| line.contains(':')).collect();
+    let mut replies = pair.take_events();
+    replies.retain(|line| ["b: ", "f: ", "a: "].iter().any(|tag| line.starts_with(tag)));
     assert_eq!(replies, ["b: Ok", "f: LostRepeatedly { connections: 7 }", "a: Ok"]);
 }
 

@@ -4,6 +4,9 @@
 //! whole, and the other one byte for each read. All outputs must be equal. So each test also shows
 //! that the size of the pieces does not matter, and that the same calls give the same outputs.
 //! After each call of `handle_timeout`, the harness checks that the next deadline is in the future.
+//!
+//! A *link* is one connection to a server. The *wanted* link is the one that `Session::wants`
+//! currently asks its driver to keep open.
 
 use std::{collections::BTreeMap, fmt::Debug, thread, time::Duration};
 
@@ -33,7 +36,8 @@ pub(crate) fn config_with(change: impl FnOnce(&mut Config)) -> Config {
     config
 }
 
-/// Returns a configuration for tests that send much before they answer.
+/// Returns a configuration without the adaptive limit on requests in flight (the *window*), for
+/// tests that send many requests before they answer any.
 pub(crate) fn without_window() -> Config {
     config_with(|config| config.limits.min_in_flight_requests = usize::MAX)
 }
@@ -63,22 +67,27 @@ pub(crate) type Action = fn(&mut Pair);
 /// A harness for many requests and watches, which are numbered.
 pub(crate) type NumberedPair = Harness<u32, u32>;
 
-/// Two copies of a session, and the server's side of their links.
+/// Two copies of a session, and the server's side of their links. `T` tags requests, and `W` tags
+/// watches.
 pub(crate) struct Harness<T, W> {
+    /// Receives each delivery in one read.
     whole: Session<T, W>,
+    /// Receives each delivery one byte at a time.
     bytewise: Session<T, W>,
     seed: u8,
     pub(crate) now: Instant,
     links: BTreeMap<LinkId, Wire>,
-    /// The transaction id of the next reply.
+    /// The latest transaction id. `answer` and `refuse` increment it before they reply.
     pub(crate) zxid: i64,
 }
 
 /// A transport.
 #[derive(Default)]
 struct Wire {
-    /// What each session has received and not taken yet.
-    inputs: [BytesMut; 2],
+    /// What `Harness::whole` has received and not consumed yet.
+    whole_input: BytesMut,
+    /// What `Harness::bytewise` has received and not consumed yet.
+    bytewise_input: BytesMut,
     /// What the sessions have sent and the test has not read yet.
     sent: BytesMut,
 }
@@ -120,7 +129,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
 
     // The application's side.
 
-    /// Makes a call on both sessions.
+    /// Makes a call on both sessions, and asserts that their results and states are equal.
     pub(crate) fn with_session<R: Debug>(&mut self, call: impl Fn(&mut Session<T, W>) -> R) -> R {
         let left = call(&mut self.whole);
         let right = call(&mut self.bytewise);
@@ -296,21 +305,22 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     pub(crate) fn deliver_on(&mut self, link: LinkId, bytes: &[u8]) {
         let now = self.now;
         let wire = self.links.entry(link).or_default();
-        wire.inputs[0].extend_from_slice(bytes);
-        self.whole.handle_input(link, &mut wire.inputs[0], now);
+        wire.whole_input.extend_from_slice(bytes);
+        self.whole.handle_input(link, &mut wire.whole_input, now);
         // An empty read also gives the session a chance to take left-over frames.
         let pieces = if bytes.is_empty() { vec![bytes] } else { bytes.chunks(1).collect() };
         for byte in pieces {
-            wire.inputs[1].extend_from_slice(byte);
-            self.bytewise.handle_input(link, &mut wire.inputs[1], now);
+            wire.bytewise_input.extend_from_slice(byte);
+            self.bytewise.handle_input(link, &mut wire.bytewise_input, now);
         }
+        // The empty call only compares the state of the two sessions.
         self.with_session(|_| ());
         self.tick();
     }
 
     /// Returns how many received bytes the session has not taken.
     pub(crate) fn unread_bytes(&self) -> usize {
-        self.links.get(&self.link_id()).map_or(0, |wire| wire.inputs[0].len())
+        self.links.get(&self.link_id()).map_or(0, |wire| wire.whole_input.len())
     }
 
     /// Takes all output of the session for the wanted link.
@@ -408,6 +418,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.refuse_unknown(&request);
     }
 
+    /// Answers a ping.
     pub(crate) fn pong(&mut self) {
         self.deliver(&reply(PING_XID, self.zxid, ErrorCode::Ok, &[]));
     }

@@ -1,6 +1,8 @@
 //! Which watches get an event.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! watch is tagged with a string, which prefixes its events.
 
 use zk_proto::record::{ReplyHeader, WatcherEvent};
 
@@ -27,6 +29,7 @@ fn a_watch_is_set_on_success_and_by_exists_on_a_missing_node() {
     for (row, Case { submit, error, is_set }) in table.into_iter().enumerate() {
         let mut pair = Pair::connected();
         submit(&mut pair);
+        // With `ErrorCode::Ok`, this is a successful reply.
         pair.refuse_next(error);
         pair.take_events();
 
@@ -144,18 +147,19 @@ fn unknown_events_are_ignored() {
     let mut pair = Pair::connected();
     set_watch(&mut pair, &persistent("/a"));
     let header = ReplyHeader { xid: -1, ..ReplyHeader::default() };
-    let odd = |event: WatcherEvent| frame(&[record(&header), record(&event)].concat());
+    let event_frame = |event: WatcherEvent| frame(&[record(&header), record(&event)].concat());
 
     for kind in [EventType::None, EventType::DataWatchRemoved, EventType::Unknown(99)] {
         pair.deliver(&event(kind, "/a", 7));
     }
     pair.deliver(&event(EventType::NodeCreated, "/nobody/watches", 7));
-    pair.deliver(&odd(WatcherEvent { event_type: EventType::NodeCreated, path: None, ..WatcherEvent::default() }));
+    pair.deliver(&event_frame(WatcherEvent { event_type: EventType::NodeCreated, path: None, ..WatcherEvent::default() }));
     for path in ["", "a", "//", "/a/", "/a//b"] {
         pair.deliver(&event(EventType::NodeDeleted, path, 7));
     }
+    // An unknown state alone does not invalidate an event, so this one is delivered.
     let state = zk_proto::code::KeeperState::Unknown(-77);
-    pair.deliver(&odd(WatcherEvent { event_type: EventType::NodeDeleted, state, path: Some("/a".into()) }));
+    pair.deliver(&event_frame(WatcherEvent { event_type: EventType::NodeDeleted, state, path: Some("/a".into()) }));
 
     assert_eq!(pair.take_events(), ["w: NodeDeleted /a"]);
 }
@@ -166,15 +170,15 @@ fn watches_above_the_limit_are_refused() {
     set_watch(&mut pair, &GetData::new("/a"));
     let (request, _) = pair.watch_with(&GetData::new("/b"), 'b', "w", Default::default());
 
-    let is_full = |pair: &mut Pair| {
+    let new_watch_is_refused = |pair: &mut Pair| {
         let refused =
             pair.with_session(|session| session.submit_watched(&GetData::new("/c"), 'c', "w", Default::default()));
         refused
             .is_err_and(|refused| refused.tag == 'c' && refused.reason == SubmitErrorKind::TooManyWatches { limit: 2 })
     };
-    assert!(is_full(&mut pair));
+    assert!(new_watch_is_refused(&mut pair));
     pair.with_session(|session| session.withdraw(request));
-    assert!(!is_full(&mut pair));
+    assert!(!new_watch_is_refused(&mut pair));
 }
 
 fn submit_watch(pair: &mut Pair, request: &impl Watched) {

@@ -8,7 +8,13 @@
 //! A recursive watch cannot carry a child watch, because it gets no events for *hidden* children,
 //! which the session may not read. The session recognises an old server by events without a zxid.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! watch is tagged with a string, which prefixes its events.
+//!
+//! `Pair::connected()` and events with `NO_ZXID` stand for an old server. `new_server()` and
+//! `EVENT_ZXID` stand for 3.9 or later. On an old server, the session requests a persistent watch
+//! as recursive if its path also has a recursive watch, which it would otherwise replace.
 
 use zk_proto::record::ExistsRequest;
 
@@ -111,7 +117,7 @@ fn a_child_watch_does_not_replace_a_persistent_one_when_the_recursive_one_is_wit
 #[test]
 fn a_recursive_watch_gets_events_of_children_for_a_one_shot_watch_on_the_list() {
     for zxid in [NO_ZXID, EVENT_ZXID] {
-        let mut pair = if zxid == EVENT_ZXID { new_server() } else { Pair::connected() };
+        let mut pair = connected_for(zxid);
         set_watch(&mut pair, &recursive("/a"), "tree");
         set_watch(&mut pair, &GetChildren::new("/a"), "once");
 
@@ -129,25 +135,26 @@ fn a_recursive_watch_gets_events_of_children_for_a_one_shot_watch_on_the_list() 
 fn a_one_shot_watch_beside_a_recursive_one_reports_children_that_its_session_may_not_read() {
     for recursive_first in [true, false] {
         for zxid in [NO_ZXID, EVENT_ZXID] {
-            let mut pair = if zxid == EVENT_ZXID { new_server() } else { Pair::connected() };
-            let known = if recursive_first {
+            let mut pair = connected_for(zxid);
+            let child_watch_zxid = if recursive_first {
                 set_watch(&mut pair, &recursive("/a"), "tree");
                 set_watch(&mut pair, &GetChildren::new("/a"), "once");
                 None
             } else {
                 set_watch(&mut pair, &GetChildren::new("/a"), "once");
-                let known = pair.session().last_zxid();
+                let child_watch_zxid = pair.session().last_zxid();
                 set_watch(&mut pair, &recursive("/a"), "tree");
-                Some(known)
+                Some(child_watch_zxid)
             };
 
             let sent = pair.take_requests();
-            // An old server has replaced the other watch by the recursive one. A change in the
-            // meantime fires at once.
-            match known.filter(|_| zxid == NO_ZXID) {
-                Some(known) => {
+            // If the child watch came first, an old server has replaced it with the recursive one.
+            // The session sets it again with its original zxid, so that a change in between still
+            // fires.
+            match child_watch_zxid.filter(|_| zxid == NO_ZXID) {
+                Some(child_watch_zxid) => {
                     assert_eq!(ops(&sent), [OpCode::SetWatches]);
-                    assert_eq!(sent[0].relative_zxid(), known);
+                    assert_eq!(sent[0].relative_zxid(), child_watch_zxid);
                     assert_eq!(sent[0].watch_paths(), WatchPaths { child: vec!["/a".into()], ..WatchPaths::default() });
                     pair.answer(&sent[0], &[]);
                 }
@@ -164,17 +171,17 @@ fn a_one_shot_watch_beside_a_recursive_one_reports_children_that_its_session_may
 fn an_unanswered_set_watches_keeps_its_zxid_across_reconnects() {
     let mut pair = Pair::connected();
     set_watch(&mut pair, &GetChildren::new("/a"), "once");
-    let known = pair.session().last_zxid();
+    let child_watch_zxid = pair.session().last_zxid();
     set_watch(&mut pair, &recursive("/a"), "tree");
     assert_eq!(pair.take_ops(), [OpCode::SetWatches]);
-    assert!(pair.session().last_zxid() > known);
+    assert!(pair.session().last_zxid() > child_watch_zxid);
 
     for _ in 0..2 {
         pair.reconnect();
 
         let sent = pair.take_requests();
         assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::SetWatches]);
-        assert!(sent.iter().all(|request| request.relative_zxid() == known), "the zxid is unchanged");
+        assert!(sent.iter().all(|request| request.relative_zxid() == child_watch_zxid), "the zxid is unchanged");
     }
 }
 
@@ -186,7 +193,7 @@ fn on_an_old_server_a_persistent_watch_beside_a_recursive_one_still_reports_its_
         let mut pair = Pair::connected();
         let (first, second) = if recursive_first { (&recursive, &persistent) } else { (&persistent, &recursive) };
         pair.watch(first, '1', if recursive_first { "tree" } else { "node" });
-        let other = pair.watch(second, '2', if recursive_first { "node" } else { "tree" });
+        let second_id = pair.watch(second, '2', if recursive_first { "node" } else { "tree" });
         let sent = pair.take_requests();
         let last = sent.last().unwrap().record::<AddWatchRequest>();
         assert_eq!(last.mode, AddWatchMode::PersistentRecursive, "the recursive mode has to be the last");
@@ -200,11 +207,12 @@ fn on_an_old_server_a_persistent_watch_beside_a_recursive_one_still_reports_its_
         pair.deliver(&event(EventType::NodeCreated, "/a/child/below", NO_ZXID));
         assert_eq!(pair.take_events(), ["tree: NodeCreated /a/child/below"]);
 
-        // This is also necessary on a server that still has the recursive mode, because a removal
-        // by type would remove both.
+        // After the caller removes the recursive watch, the server keeps the recursive mode: a
+        // removal would take the persistent watch with it. So the session still derives
+        // `NodeChildrenChanged` from the events of children.
         if !recursive_first {
             assert_eq!(pair.take_ops(), [OpCode::Exists]);
-            unwatch(&mut pair, other).unwrap();
+            unwatch(&mut pair, second_id).unwrap();
             assert_eq!(pair.take_ops(), []);
             pair.deliver(&event(EventType::NodeCreated, "/a/child", NO_ZXID));
             assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
@@ -222,27 +230,29 @@ fn on_an_old_server_a_persistent_watch_beside_a_recursive_one_reports_hidden_chi
         for (request, name) in if recursive_first { [both[1], both[0]] } else { both } {
             set_watch(&mut pair, request, name);
         }
+        // To notice hidden children, the session sets its own one-shot child watch. Each time, it
+        // first reads `cversion`, which counts the changes of the child list.
         answer_child_check(&mut pair, 7);
         assert_eq!(pair.take_events(), [] as [&str; 0], "nothing has changed since");
 
         pair.deliver(&event(EventType::NodeChildrenChanged, "/a", NO_ZXID));
         assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
 
-        // While there is no watch on the list, the server reports only readable children. Here both
-        // are reported.
+        // The child watch has fired, so the server now reports only readable children. Two changes
+        // were reported, but `cversion` rises by three: the third was a hidden child.
         pair.deliver(&event(EventType::NodeCreated, "/a/seen", NO_ZXID));
         assert_eq!(pair.take_events(), ["tree: NodeCreated /a/seen", "node: NodeChildrenChanged /a"]);
         answer_child_check(&mut pair, 10);
         assert_eq!(pair.take_events(), ["node: NodeChildrenChanged /a"]);
 
-        // Both watches report the same change.
+        // The recursive watch and the child watch report the same change, which counts once.
         pair.deliver(&event(EventType::NodeDeleted, "/a/seen", NO_ZXID));
         pair.deliver(&event(EventType::NodeChildrenChanged, "/a", NO_ZXID));
         assert_eq!(pair.take_events(), ["tree: NodeDeleted /a/seen", "node: NodeChildrenChanged /a"]);
         answer_child_check(&mut pair, 11);
         assert_eq!(pair.take_events(), [] as [&str; 0]);
 
-        // A new node has a new list.
+        // A recreated node starts at `cversion` 0, so 1 reveals a change.
         pair.deliver(&event(EventType::NodeDeleted, "/a", NO_ZXID));
         assert_eq!(pair.take_ops(), []);
         pair.deliver(&event(EventType::NodeCreated, "/a", NO_ZXID));
@@ -267,6 +277,8 @@ fn on_a_new_server_that_keeps_both_modes_a_persistent_watch_reports_its_children
     assert_eq!(pair.take_events(), ["tree: NodeCreated /a/child", "node: NodeChildrenChanged /a"]);
 }
 
+/// A new server omits the zxid only in the catch-up events that setWatches triggers for one-shot
+/// watches.
 #[test]
 fn on_a_new_server_a_persistent_watch_does_not_get_the_older_change_of_a_list_again() {
     let mut pair = new_server();
@@ -293,7 +305,7 @@ fn on_an_old_server_a_child_watch_beside_a_recursive_one_is_removed_by_type() {
 #[test]
 fn a_one_shot_watch_that_came_first_is_carried_from_then_on() {
     for zxid in [NO_ZXID, EVENT_ZXID] {
-        let mut pair = if zxid == EVENT_ZXID { new_server() } else { Pair::connected() };
+        let mut pair = connected_for(zxid);
         set_watch(&mut pair, &GetData::new("/a"), "once");
         let tree = set_watch(&mut pair, &recursive("/a"), "tree");
         unwatch(&mut pair, tree).unwrap();
@@ -373,9 +385,14 @@ fn answer_child_check(pair: &mut Pair, cversion: i32) {
     pair.answer(&set, &[]);
 }
 
+/// Returns a session on a new server for `EVENT_ZXID`, and on an old one for `NO_ZXID`.
+fn connected_for(zxid: i64) -> Pair {
+    if zxid == EVENT_ZXID { new_server() } else { Pair::connected() }
+}
+
 /// Sets a persistent and a one-shot watch on `/a`, on an old or a new server.
 fn with_both_watches(zxid: i64) -> (Pair, WatchId, WatchId) {
-    let mut pair = if zxid == EVENT_ZXID { new_server() } else { Pair::connected() };
+    let mut pair = connected_for(zxid);
     let persistent_id = set_watch(&mut pair, &persistent("/a"), "persistent");
     let once = set_watch(&mut pair, &GetData::new("/a"), "once");
     (pair, persistent_id, once)

@@ -1,9 +1,16 @@
 //! A persistent watch can *carry* one-shot watches on its path: the session fires them from its
 //! events, and does not set them on the server (see [`mixed`](super::mixed)).
 //!
-//! Here the carrier is refused, withdrawn, or lost with its connection.
+//! This is necessary because a server before 3.9 keeps only the last watch mode set on a path. In
+//! these tests, the persistent watch (the *carrier*) is refused, withdrawn, or lost with its
+//! connection. A one-shot watch that is left without a carrier is then set *by itself*, with
+//! setWatches. The server fires it at once if the node has changed since the `relative_zxid` of
+//! that request.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
+//! server. The session timeout is 30 s unless a test sets another.
 
 use super::{NO_ZXID, assert_removes, new_server, persistent, recursive, set_watch, unwatch};
 use crate::session::support::*;
@@ -14,7 +21,7 @@ fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
     pair.submit(&GetData::new("/elsewhere"), 'x');
     pair.zxid = 0x20;
     pair.answer_next(&data(b""));
-    let known = pair.session().last_zxid();
+    let zxid_before_read = pair.session().last_zxid();
     pair.watch(&persistent("/a"), 'p', "persistent");
     pair.watch(&GetChildren::new("/a"), 'o', "once");
     let sent = pair.take_requests();
@@ -25,7 +32,7 @@ fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
     let sent = pair.expect_request(OpCode::SetWatches);
     let relative = sent.relative_zxid();
     assert_eq!(sent.watch_paths().child, ["/a"]);
-    assert!(relative >= known && relative < pair.session().last_zxid(), "changes since the read must fire");
+    assert!(relative >= zxid_before_read && relative < pair.session().last_zxid(), "changes since the read must fire");
     pair.answer(&sent, &[]);
 
     pair.deliver(&event(EventType::NodeChildrenChanged, "/a", NO_ZXID));
@@ -37,19 +44,20 @@ fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
 fn one_deferred_watch_does_not_make_the_next_link_repeat_older_changes() {
     let mut pair = Pair::connected();
     pair.complete_read("/earlier", 'x');
-    let known = pair.session().last_zxid();
+    let zxid_before_read = pair.session().last_zxid();
     pair.watch(&persistent("/a"), 'p', "persistent");
     pair.watch(&GetChildren::new("/a"), 'o', "once");
     let sent = pair.take_requests();
     pair.refuse(&sent[0], ErrorCode::ThrottledOp);
     pair.answer(&sent[1], &[0; 4]);
+    // The setWatches for the child watch is throttled too, which defers it to the next link.
     let deferred = pair.take_request();
     pair.refuse(&deferred, ErrorCode::ThrottledOp);
 
     pair.reconnect();
 
     let relative = pair.take_request().relative_zxid();
-    assert!(relative >= known && relative == deferred.relative_zxid(), "{relative}");
+    assert!(relative >= zxid_before_read && relative == deferred.relative_zxid(), "{relative}");
 }
 
 #[test]
@@ -75,14 +83,14 @@ fn all_watches_are_set_by_themselves_when_their_carrier_was_refused() {
 #[test]
 fn a_withdrawn_persistent_watch_is_still_set_for_the_watches_that_depend_on_it() {
     type Cancel = fn(&mut Pair, RequestId);
-    let cancel: [(&str, Cancel); 2] = [
+    let ways_to_cancel: [(&str, Cancel); 2] = [
         ("withdrawn", |pair, request| assert_eq!(pair.with_session(|session| session.withdraw(request)), Some('p'))),
         ("timed out", |pair, _| {
             pair.advance(Duration::from_secs(1));
             assert_eq!(pair.take_events(), ["p: TimedOut { sent: No }"]);
         }),
     ];
-    for (how, cancel) in cancel {
+    for (how, cancel) in ways_to_cancel {
         let mut pair = Pair::connected();
         assert_eq!(pair.take_ops(), []);
         let add = persistent("/a");
@@ -105,7 +113,8 @@ fn a_withdrawn_persistent_watch_is_still_set_for_the_watches_that_depend_on_it()
 
 #[test]
 fn a_persistent_watch_lost_with_its_link_is_set_again_for_the_watches_that_depend_on_it() {
-    // Otherwise, a reply could show a change before its event, or the event might never come.
+    // The resent read sets no watch of its own. Without its carrier, a reply could show a change
+    // before its event, or the event might never come.
     let mut pair = Pair::connected();
     pair.watch(&persistent("/a"), 'p', "persistent");
     pair.watch_with(&GetData::new("/a"), 'o', "once", with_resend());
@@ -232,6 +241,7 @@ fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
         pair.connect(&Handshake::default());
 
         let sent = pair.take_requests();
+        // The first request is the setWatches2 that restores the persistent watch.
         let [_, children, second] = &sent[..] else { panic!("{sent:?}") };
         assert!(!children.record::<GetChildrenRequest>().watch);
         assert_eq!(second.record::<AddWatchRequest>().mode, AddWatchMode::Persistent);
@@ -247,6 +257,8 @@ fn a_persistent_watch_for_a_new_server_does_not_replace_a_recursive_one_on_the_n
     pair.reconnect();
 
     let sent = pair.take_requests();
+    // The next server may be older than 3.9. So after the setWatches2 that restores the recursive
+    // watch, the queued watch is requested as recursive too.
     let [_, persistent] = &sent[..] else { panic!("{sent:?}") };
     assert_eq!(persistent.record::<AddWatchRequest>().mode, AddWatchMode::PersistentRecursive);
 }

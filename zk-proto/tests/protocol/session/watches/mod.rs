@@ -1,6 +1,6 @@
 //! Watches: which of them get an event, and what a lost connection means for them.
 //!
-//! Begin with `take_raw_events`, and read `replay` next.
+//! Begin with `events`, and read `replay` next.
 
 pub(crate) mod events;
 mod mixed;

@@ -1,7 +1,10 @@
 //! `Session::unwatch`: removing the last watch on a path also removes it on the server, even when
 //! that races with events, other watches and reconnects.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
+//! server. The session timeout is 30 s unless a test sets another.
 
 use super::{assert_removes, persistent, recursive, set_watch, unwatch};
 use crate::session::support::*;
@@ -29,6 +32,7 @@ fn throttled_removals_are_retried_one_at_a_time_with_back_off() {
         pair.refuse_next(ErrorCode::ThrottledOp);
     }
 
+    // Each back-off is over within 200 ms, and only one removal is retried after it.
     for _ in 0..3 {
         assert_eq!(pair.take_ops(), []);
         pair.advance(Duration::from_millis(200));
@@ -47,7 +51,8 @@ fn throttled_removals_are_retried_one_at_a_time_with_back_off() {
 
 #[test]
 fn a_throttled_removal_spares_a_new_watcher_of_its_path() {
-    // Only servers that send transactions in events can remove one of a path's modes.
+    // From 3.9, events have a zxid, and the server can remove the recursive watch alone. On an
+    // older server (zxid -1), the removal has to wait until the new watch has fired.
     for zxid in [-1, 7] {
         let mut pair = Pair::connected();
         let old = set_watch(&mut pair, &recursive("/a"), "old");
@@ -148,7 +153,9 @@ fn a_removal_names_its_watcher_type_if_other_watches_remain() {
         (|pair| set_watch(pair, &persistent("/a"), "w"), WatcherType::Persistent),
         (|pair| set_watch(pair, &recursive("/a"), "w"), WatcherType::PersistentRecursive),
     ];
-    // One-shot watches keep persistent ones on the server, which carry them.
+    // Each row has the watches to set, and the index of the one to remove. The last two rows set no
+    // one-shot watches: those rely on the events of a persistent watch on their path, so the
+    // session would keep it on the server.
     for (watches, removed) in [(&watches[..], 0), (&watches[..], 1), (&watches[2..], 0), (&watches[2..], 1)] {
         let mut pair = Pair::connected();
         pair.deliver(&event(EventType::NodeCreated, "/elsewhere", 7));
@@ -162,8 +169,9 @@ fn a_removal_names_its_watcher_type_if_other_watches_remain() {
 
 #[test]
 fn one_shot_watches_of_two_kinds_are_removed_one_by_one() {
-    // On 3.9, which the session recognises by transaction ids in events; and on older servers if
-    // there is no persistent watch that a removal by type would remove too.
+    // Removal by type works from 3.9 (`is_new`), which the session recognises by zxids in events.
+    // It also works on older servers here, because the path has no persistent watch that they would
+    // remove too.
     for is_new in [true, false] {
         let mut pair = Pair::connected();
         if is_new {

@@ -1,13 +1,24 @@
 //! After a reconnect, the session *replays* its watches with setWatches. Persistent watches get a
 //! `Resync` event, because they may have missed changes.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
+//! server. The session timeout is 30 s unless a test sets another.
+//!
+//! A busy server refuses setWatches with `ThrottledOp`. Those watches are *deferred*: the session
+//! sends them again after a back-off, for which the tests wait 200 ms.
 
 use std::collections::BTreeMap;
 
 use super::{persistent, recursive};
 use crate::session::support::*;
 use crate::size::sized;
+
+/// The default maximum size of a setWatches frame.
+const CHUNK_BYTES: usize = 128 << 10;
+/// The length field and the request header.
+const HEADER_BYTES: usize = 4 + 8;
 
 #[test]
 fn all_five_kinds_are_set_again_each_in_its_list() {
@@ -146,6 +157,8 @@ fn a_watch_that_relies_on_a_deferred_persistent_one_catches_up() {
     set_watch(&mut pair, &persistent("/b"), ErrorCode::Ok);
     pair.reconnect();
     pair.take_events();
+    // This read sets no watch on the server, because the persistent watch on `/a` covers it. When
+    // that one is deferred, a second setWatches has to catch changes since the read.
     pair.watch(&Exists::new("/a"), 'a', "once");
     let sent = pair.take_requests();
     pair.refuse(&sent[0], ErrorCode::ThrottledOp);
@@ -194,7 +207,8 @@ fn catch_up_events_precede_the_reply_and_use_up_watches() {
 
 #[test]
 fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
-    for total_bytes in [0, 1, 128 << 10, sized(512 << 10, 10 << 20)] {
+    for total_bytes in [0, 1, CHUNK_BYTES, sized(512 << 10, 10 << 20)] {
+        // Set data, exist and recursive watches in turn.
         let paths = paths_of_total(total_bytes);
         let mut pair = NumberedPair::connected_with(without_window());
         for (index, path) in paths.iter().enumerate() {
@@ -214,12 +228,14 @@ fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
         }
         let seen = pair.session().last_zxid();
         pair.reconnect();
+        // The two other events report the disconnect and the reconnect.
         assert_eq!(pair.take_events().len(), 2 + paths.len() / 3, "a resync for each recursive watch");
 
+        // Count how often each path appears in each of the five lists of setWatches2.
         let frames: Vec<_> = std::iter::from_fn(|| pair.next_frame()).collect();
         let mut found: BTreeMap<String, [usize; 5]> = BTreeMap::new();
         for frame in &frames {
-            assert!(frame.len() + 4 <= 128 << 10, "{} bytes", frame.len() + 4);
+            assert!(frame.len() + 4 <= CHUNK_BYTES, "{} bytes", frame.len() + 4);
             let request = ReceivedRequest::read(frame.clone());
             assert_eq!(request.relative_zxid(), seen);
             for (list, paths) in request.watch_paths().into_lists().into_iter().enumerate() {
@@ -233,11 +249,12 @@ fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
             let expected = [[1, 0, 0, 0, 0], [0, 1, 0, 0, 0], [0, 0, 0, 0, 1]][index % 3];
             assert_eq!(found[path], expected, "{path}");
         }
-        let least = total_bytes / (128 << 10);
+        // The frames are well filled: there are only a few more than the paths alone need.
+        let least = total_bytes / CHUNK_BYTES;
         assert!((least..=least + least / 8 + 2).contains(&frames.len()), "{} frames", frames.len());
 
-        // They share an xid, so each is matched by its order, and none counts as a transaction that
-        // was seen.
+        // All frames have the same xid, so replies are matched by order. Their zxid does not
+        // advance `last_zxid`.
         for index in 0..frames.len() {
             assert_eq!(pair.session().in_flight_len(), frames.len() - index);
             pair.deliver(&reply(SET_WATCHES_XID, 0x9_9999, ErrorCode::Ok, &[]));
@@ -262,10 +279,11 @@ fn a_long_path_that_is_watched_in_every_way_is_spread_over_frames() {
 
     pair.reconnect();
 
+    // How often the path appears in each of the five lists.
     let mut times = [0; 5];
     let sent = pair.take_requests();
     for request in sent.iter().filter(|request| request.op != OpCode::Exists) {
-        assert!(request.body.len() + 12 <= 128 << 10, "{} bytes", request.body.len());
+        assert!(request.body.len() + HEADER_BYTES <= CHUNK_BYTES, "{} bytes", request.body.len());
         let lists = request.watch_paths().into_lists();
         lists.iter().zip(&mut times).for_each(|(list, times)| *times += list.len());
     }
@@ -367,6 +385,7 @@ fn watches_that_were_removed_meanwhile_are_not_set_again() {
     assert!(left.iter().all(|request| request.op == OpCode::SetWatches));
     let set: Vec<_> = left.drain(..).flat_map(|request| request.watch_paths().all()).collect();
     assert_eq!(set, paths[..8], "the removed watch is not replayed");
+    // The harness starts at zxid 100, and has answered nine reads.
     assert_eq!(pair.session().last_zxid(), Zxid(109));
 }
 
@@ -396,6 +415,7 @@ fn no_watch_is_left_out_behind_a_path_that_was_removed_during_the_replay() {
 
 #[test]
 fn a_child_watch_is_set_again_when_the_recursive_watch_beside_it_is_removed_during_the_replay() {
+    // `helping_bytes` is the target size of a transmit, so each transmit has one frame.
     let mut pair = Pair::connected_with(config_with(|config| config.limits.helping_bytes = 1));
     let recursive = pair.watch(&recursive("/a"), 'a', "w");
     pair.take_requests().iter().for_each(|request| pair.answer(request, &stat()));
@@ -424,7 +444,7 @@ fn set_watch(pair: &mut Pair, request: &impl Watched, error: ErrorCode) {
     pair.take_events();
 }
 
-/// Returns different paths with an encoded length of about `bytes` in all.
+/// Returns distinct paths with an encoded length of about `bytes` in all. For 1, returns the root.
 fn paths_of_total(bytes: usize) -> Vec<String> {
     let each = 2000;
     match bytes {
@@ -449,6 +469,7 @@ fn replay_frames_shrink_after_a_disconnect() {
         frames.push(sent.len());
     }
 
+    // Each unanswered replay makes the frames smaller, until the fourth reaches the minimum size.
     assert!(frames[..4].is_sorted_by(|earlier, later| earlier < later), "{frames:?}");
     assert_eq!((frames[0], frames[3]), (1, frames[4]), "down to 2 KiB");
 }
@@ -456,17 +477,19 @@ fn replay_frames_shrink_after_a_disconnect() {
 #[test]
 fn a_frame_of_watches_of_2_kib_does_not_shrink() {
     let mut pair = Pair::connected();
+    // The two paths are just long enough for a frame of exactly 2 KiB.
     (0..2).for_each(|node| set_watch(&mut pair, &GetData::new(&format!("/{node:01003}")), ErrorCode::Ok));
 
     for _ in 0..2 {
         pair.reconnect();
-        assert_eq!(pair.take_request().body.len() + 12, 2048);
+        assert_eq!(pair.take_request().body.len() + HEADER_BYTES, 2048);
     }
 }
 
 /// Returns a session that replays its watches in small frames, one in each transmit.
 fn in_small_chunks() -> Pair {
     let mut config = default_config();
+    // The target size of a transmit.
     config.limits.helping_bytes = 1;
     config.limits.watch_chunk_bytes = 64;
     Pair::connected_with(config)

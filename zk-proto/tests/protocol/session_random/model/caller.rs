@@ -1,5 +1,7 @@
 //! The application's side of a [`RandomRun`]: submits random requests, withdraws some, and removes
 //! watches.
+//!
+//! Each call is recorded in the *ledger*, which later checks the events of the session.
 
 use std::time::Duration;
 
@@ -25,6 +27,7 @@ impl RandomRun {
             1 => self.submit(&Delete { path, version: Version::Any }, None),
             2 => self.submit(&SetData { path, data: (&[7; 50]).into(), version: Version::Any }, None),
             3 | 4 => self.submit(&GetData::new(path), Some((Read::Data, path))),
+            // An invalid path, which the session refuses.
             5 => self.submit(&GetData::new("no path"), None),
             6 | 7 => self.submit_watched(&GetData::new(path), Some(Read::Data)),
             8 => self.submit_watched(&Exists::new(path), Some(Read::Exists)),
@@ -60,6 +63,7 @@ impl RandomRun {
         let tag = self.new_tag();
         let options = self.options(read.is_some());
         let read = read.map(|(read, path)| (read, self.server_path(&options, path)));
+        // Reads with a small declared size may be batched. `usize::MAX` rules that out.
         let max_node_bytes = if options.resend { self.rng.choose(&[0, 1000, 1000, usize::MAX]) } else { usize::MAX };
         if let Ok(id) = self.session.submit_small(request, max_node_bytes, tag, options) {
             self.ledger.on_submit(tag, PendingRequest { id: Some(id), read, watch: None });

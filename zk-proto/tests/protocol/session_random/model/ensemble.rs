@@ -58,8 +58,9 @@ pub(crate) struct Connection {
     session: Option<i64>,
     is_read_only: bool,
     closed: bool,
-    /// The modes of watches by path: those on data, and those on lists of children.
+    /// The data watches: mode flags by path.
     data: BTreeMap<String, u8>,
+    /// The child watches: mode flags by path.
     child: BTreeMap<String, u8>,
     /// What the server has sent and the client has not received.
     pub(crate) outgoing: BytesMut,
@@ -113,7 +114,7 @@ impl Ensemble {
         self.zxid
     }
 
-    /// The next change belongs to the same transaction as the last one.
+    /// Makes the next change reuse the last zxid, as if both were in one transaction.
     pub(crate) fn same_transaction(&mut self) {
         self.zxid -= 1;
     }
@@ -298,12 +299,12 @@ impl Ensemble {
 
     fn add_watch(&self, connection: &mut Connection, request: &AddWatchRequest) -> Bytes {
         let path = required_path(request.path.clone());
-        let (mode, child) = match request.mode {
+        let (mode, watches_children) = match request.mode {
             AddWatchMode::PersistentRecursive => (RECURSIVE, self.is_before_3_9),
             _ => (PERSISTENT, true),
         };
         add_mode(&mut connection.data, &path, mode, self.is_before_3_9);
-        if child {
+        if watches_children {
             add_mode(&mut connection.child, &path, mode, self.is_before_3_9);
         }
         record(&ErrorCode::Ok)
@@ -312,11 +313,13 @@ impl Ensemble {
     fn remove_watches(&self, connection: &mut Connection, request: &RemoveWatchesRequest) -> Answer {
         let path = required_path(request.path.clone());
         let all = ONCE | PERSISTENT | RECURSIVE;
-        let typed = if self.is_before_3_9 { all } else { ONCE };
+        // Before 3.9, removing data or child watches removes the persistent modes too.
+        let removed_by_type = if self.is_before_3_9 { all } else { ONCE };
+        // The modes to remove from the data watches and from the child watches.
         let (data, child) = match request.watcher_type {
             WatcherType::Any => (all, all),
-            WatcherType::Data => (typed, 0),
-            WatcherType::Children => (0, typed),
+            WatcherType::Data => (removed_by_type, 0),
+            WatcherType::Children => (0, removed_by_type),
             WatcherType::Persistent if !self.is_before_3_9 => (PERSISTENT, PERSISTENT),
             WatcherType::PersistentRecursive if !self.is_before_3_9 => (RECURSIVE, RECURSIVE),
             _ => return Err(ErrorCode::MarshallingError),
@@ -326,35 +329,36 @@ impl Ensemble {
         if removed { Ok(Bytes::new()) } else { Err(ErrorCode::NoWatcher) }
     }
 
+    /// Restores watches. A one-shot watch that has missed a change fires at once instead.
     fn set_watches(&self, connection: &mut Connection, received: &ReceivedRequest) -> Bytes {
         let Zxid(relative) = received.relative_zxid();
-        let lists = received.watch_paths().into_lists();
-        for (list, paths) in lists.iter().enumerate() {
-            for path in paths {
-                let node = self.nodes.get(path);
-                // The lists are, by index: data, exist, child, persistent, recursive.
-                let missed = match (list, node) {
-                    (0 | 2, None) => Some(EventType::NodeDeleted),
-                    (0, Some(node)) if node.mzxid > relative => Some(EventType::NodeDataChanged),
-                    (1, Some(_)) => Some(EventType::NodeCreated),
-                    (2, Some(node)) if node.pzxid > relative => Some(EventType::NodeChildrenChanged),
+        let lists = received.watch_paths();
+        for (kind, paths) in [(WatchKind::Data, lists.data), (WatchKind::Exist, lists.exist), (WatchKind::Child, lists.child)] {
+            for path in &paths {
+                let missed = match (kind, self.nodes.get(path)) {
+                    (WatchKind::Data | WatchKind::Child, None) => Some(EventType::NodeDeleted),
+                    (WatchKind::Data, Some(node)) if node.mzxid > relative => Some(EventType::NodeDataChanged),
+                    (WatchKind::Exist, Some(_)) => Some(EventType::NodeCreated),
+                    (WatchKind::Child, Some(node)) if node.pzxid > relative => Some(EventType::NodeChildrenChanged),
                     _ => None,
                 };
-                match (missed, list) {
-                    (Some(kind), _) => connection.send(&event(kind, path, -1)),
-                    (None, 0 | 1) => add_mode(&mut connection.data, path, ONCE, self.is_before_3_9),
-                    (None, 2) => add_mode(&mut connection.child, path, ONCE, self.is_before_3_9),
-                    (None, list) => {
-                        let mode = [AddWatchMode::Persistent, AddWatchMode::PersistentRecursive][list - 3];
-                        self.add_watch(connection, &AddWatchRequest { path: Some(path.as_str().into()), mode });
-                    }
+                match missed {
+                    Some(event_type) => connection.send(&event(event_type, path, -1)),
+                    None if kind == WatchKind::Child => add_mode(&mut connection.child, path, ONCE, self.is_before_3_9),
+                    None => add_mode(&mut connection.data, path, ONCE, self.is_before_3_9),
                 }
+            }
+        }
+        for (mode, paths) in [(AddWatchMode::Persistent, lists.persistent), (AddWatchMode::PersistentRecursive, lists.recursive)] {
+            for path in &paths {
+                self.add_watch(connection, &AddWatchRequest { path: Some(path.as_str().into()), mode });
             }
         }
         Bytes::new()
     }
 
-    /// Sends an event to the connection, once for each list that has a watch on the node.
+    /// Uses up the matching one-shot watches. Sends one event if any watch matches, unless the node
+    /// is hidden.
     fn fire(&self, connection: &mut Connection, kind: EventType, path: &str) {
         let mut data = false;
         let mut child = false;

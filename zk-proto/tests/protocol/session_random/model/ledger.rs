@@ -1,5 +1,8 @@
 //! The test oracle: records a caller's requests and watches, and checks each of the session's
 //! events against them.
+//!
+//! *Honest* servers follow the protocol. *Hostile* servers send corrupted bytes, so the checks of
+//! order and node state are skipped for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +25,7 @@ pub(crate) struct PendingRequest {
     pub(crate) id: Option<RequestId>,
     /// What it reads, and the path as the server names it.
     pub(crate) read: Option<(Read, String)>,
+    /// The tag of the watch that the request sets.
     pub(crate) watch: Option<u32>,
 }
 
@@ -55,7 +59,8 @@ impl Watch {
         self.is_set && (above || self.path == path)
     }
 
-    /// Returns the part of a node's state that this watch reports.
+    /// Returns the `mzxid` and the `pzxid`. Each is `None` if the node is missing, or if this watch
+    /// does not report such changes.
     fn view(&self, zxids: Option<NodeZxids>) -> (Option<i64>, Option<i64>) {
         let (data, children) = zxids.unzip();
         match self.kind {
@@ -83,14 +88,15 @@ pub(crate) struct Ledger {
     pub(crate) ended: bool,
     /// Whether a request was lost since the state last changed.
     has_lost: bool,
-    /// Whether a hostile server has replied `Unimplemented`. If an earlier such reply was
-    /// corrupted, the session has sent further requests, which are lost.
+    /// Whether a hostile server has replied `Unimplemented`, which makes the session disconnect.
+    /// Normally that loses no request. But a corrupted earlier reply may have convinced the session
+    /// that the operation is supported, so that other requests are in flight.
     saw_hostile_refusal: bool,
     /// Transactions that only created or deleted a child that the session may not read.
     pub(crate) hidden_zxids: BTreeSet<i64>,
-    /// Watches that must get the event of such a transaction although a reply has shown it first.
-    /// Before 3.9, a recursive watch that is being set replaces one on the list of children for a
-    /// moment.
+    /// Watches that still need the event for a transaction in `hidden_zxids`, which a reply has
+    /// already shown. This order is allowed because, before 3.9, setting a recursive watch briefly
+    /// replaces a child watch on the same path.
     pub(crate) overdue_watches: BTreeSet<u32>,
     /// Ids of watches that have fired, were removed, or ended with their session.
     pub(crate) ended_watches: Vec<WatchId>,
@@ -138,7 +144,8 @@ impl Ledger {
         self.ended_watches.clear();
     }
 
-    /// Notes the bytes that the session gets. The refusal of a withdrawn request causes no event.
+    /// Scans the input for an `Unimplemented` reply. Events are not enough to detect one, because
+    /// the reply to a withdrawn request causes none.
     pub(crate) fn on_input(&mut self, input: &[u8]) {
         self.saw_hostile_refusal |= !self.honest
             && input.windows(UNIMPLEMENTED_REPLY_TAIL.len()).any(|bytes| bytes == UNIMPLEMENTED_REPLY_TAIL);
@@ -150,6 +157,7 @@ impl Ledger {
                 assert!(!self.ended, "a reply after the end");
                 let pending =
                     self.pending.remove(&tag).unwrap_or_else(|| panic!("{tag} got a reply but was not pending"));
+                // The loss of a withdrawn request does not count towards `has_lost`.
                 let had_lost = self.has_lost;
                 self.on_reply(&pending, result);
                 if self.withdrawn_too_late.remove(&tag) {
@@ -162,10 +170,11 @@ impl Ledger {
                 let is_persistent = |watch: &Watch| watch.is_set && watch.kind.is_persistent();
                 self.awaiting_resync =
                     self.watches.iter().filter(|(_, watch)| is_persistent(watch)).map(|(tag, _)| *tag).collect();
-                // They do not get the events that they missed.
+                // Persistent watches get no events for changes during the outage.
                 self.watches.values_mut().filter(|watch| is_persistent(watch)).for_each(|watch| watch.known.clear());
             }
             Event::State(State::Suspended { cause, .. }) => {
+                // A deliberate disconnect (`Left`) must not lose requests.
                 assert!(
                     cause != DisconnectReason::Left || !self.has_lost || self.saw_hostile_refusal,
                     "left with requests in flight"
@@ -175,6 +184,7 @@ impl Ledger {
             }
             Event::State(State::Ended(_)) => {
                 assert!(self.pending.is_empty(), "open at the end: {:?}", self.pending);
+                // Reset everything except the fields that outlive a session.
                 let Self { honest, saw_hostile_refusal, removed, recently_removed, mut ended_watches, watches, .. } =
                     std::mem::take(self);
                 ended_watches.extend(watches.values().map(|watch| watch.id));
@@ -207,6 +217,7 @@ impl Ledger {
             Some((Read::Exists, _)) => missing || result.is_ok(),
             _ => result.is_ok(),
         };
+        // The path and node state that a trustworthy read shows. The state is `None` for `NoNode`.
         let shown = pending.read.as_ref().filter(|_| self.honest && (missing || result.is_ok()));
         let shown = shown.map(|(read, path)| (path.clone(), result.ok().map(|reply| node_zxids(*read, reply))));
         if let Some((path, zxids)) = &shown {
@@ -256,7 +267,8 @@ impl Ledger {
         if !watch.kind.is_persistent() || kind == WatchedEventKind::Unsupported {
             self.ended_watches.extend(self.watches.remove(&tag).map(|watch| watch.id));
         } else {
-            // The chroot of the event does not matter here.
+            // Forget the node's state, because its change is now reported. The event's path lacks
+            // the chroot, so match by suffix.
             watch.known.retain(|path, _| !path.ends_with(event.path.trim_end_matches('/')));
         }
     }

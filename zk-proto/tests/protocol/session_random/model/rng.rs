@@ -29,12 +29,12 @@ impl Rng {
         self.input.len() - self.used
     }
 
-    /// Returns a number below `n`, which is not 0.
+    /// Returns a number below `n`. Panics if `n` is 0.
     pub(crate) fn below(&mut self, n: usize) -> usize {
-        let wanted = if n <= 1 << 8 { 1 } else { 3 };
-        match self.input[self.used..].split_at_checked(wanted) {
+        let byte_count = if n <= 1 << 8 { 1 } else { 3 };
+        match self.input[self.used..].split_at_checked(byte_count) {
             Some((bytes, _)) => {
-                self.used += wanted;
+                self.used += byte_count;
                 bytes.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)) % n
             }
             None => (split_mix(&mut self.state) % n as u64) as usize,

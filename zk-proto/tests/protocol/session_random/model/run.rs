@@ -1,4 +1,8 @@
 //! One randomized run: a session, a model ensemble, unreliable connections, and random calls.
+//!
+//! `run` takes random steps: calls of the application (see `caller.rs`), partial I/O, faults, and
+//! jumps in time. The `Ledger` checks every event. Then `settle` runs without faults, and `finish`
+//! checks that nothing has leaked. A *link* is one connection.
 
 use std::{
     collections::BTreeMap,
@@ -92,6 +96,7 @@ impl RandomRun {
         }
     }
 
+    /// Takes one random action. The width of each range is its probability in percent.
     fn step(&mut self) {
         match self.rng.below(100) {
             0..18 => self.submit_random(),
@@ -171,6 +176,7 @@ impl RandomRun {
         }
     }
 
+    /// Completes a pending dial, which fails one time in five.
     fn connect(&mut self) {
         for id in self.wanted_links() {
             let link = self.links.entry(id).or_default();
@@ -204,14 +210,16 @@ impl RandomRun {
 
     /// Lets another client change something.
     fn write_as_other_client(&mut self) {
+        // The last two of `PATHS` are the roots, which this client leaves alone.
         let [path, other] = [(); 2].map(|()| {
             let root = self.rng.choose(&["", "/app"]);
             format!("{root}{}", self.rng.choose(&PATHS[..6]))
         });
-        let mut other_client = Connection::default();
+        // Watch events go to the session's connection, or to a dummy if it has none.
+        let mut dummy = Connection::default();
         let link = self.wanted_links().first().copied();
         let connection =
-            link.and_then(|link| self.links.get_mut(&link)).map_or(&mut other_client, |link| &mut link.connection);
+            link.and_then(|link| self.links.get_mut(&link)).map_or(&mut dummy, |link| &mut link.connection);
         let _ = match self.rng.below(6) {
             0 | 1 => self.ensemble.set_data(connection, &path, b"other"),
             4 => {
@@ -222,6 +230,7 @@ impl RandomRun {
             2 => self.ensemble.create(connection, &path, b"other"),
             3 => self.ensemble.delete(connection, &path),
             _ => {
+                // Create or delete a child that the session may not read.
                 let hidden = format!("{path}/{HIDDEN}");
                 let changed = self.ensemble.create(connection, &hidden, b"secret");
                 let changed = changed.or_else(|_| self.ensemble.delete(connection, &hidden));
@@ -258,6 +267,7 @@ impl RandomRun {
             3 if is_old => assert!(self.session.poll_transmit(id, earlier).is_none(), "bytes for an old link"),
             _ if is_old || self.behaviour == ServerBehaviour::Hostile => {
                 let garbage: Vec<u8> = (0..self.rng.below(40)).map(|_| self.rng.below(256) as u8).collect();
+                // A plausible length field, which the garbage may fall short of or exceed.
                 let mut input = BytesMut::from(&[&[0, 0, 0, 30][..], &garbage].concat()[..]);
                 self.ledger.on_input(&input);
                 self.session.handle_input(id, &mut input, earlier);
@@ -278,6 +288,7 @@ impl RandomRun {
             }
             20..30 => self.ensemble.expire(),
             40..55 => {
+                // Start or end a partition, but only if the client accepts read-only servers.
                 self.ensemble.is_partitioned ^= self.session.config().read_only;
                 self.break_link();
             }
@@ -322,6 +333,7 @@ impl RandomRun {
             self.note(format_args!("{wants:?} {probe:?} {deadline:?} {numbers:?} {valid_until:?}"));
         }
         let limits = &self.session.config().limits;
+        // The slack allows for the session's own requests, such as setWatches.
         assert!(in_flight <= limits.in_flight_requests + 100, "{in_flight} in flight");
         assert!(watches <= limits.watches);
     }
@@ -359,6 +371,7 @@ impl RandomRun {
         let Some((probe, _)) = self.session.wants_probe() else { return };
         self.session.handle_connected(probe, self.now);
         if self.session.poll_transmit(probe, self.now).is_some() {
+            // A partition heals at half of the probes.
             self.ensemble.is_partitioned &= self.rng.once_in(2);
             let answer = if self.ensemble.is_partitioned { "ro" } else { "rw" };
             self.session.handle_input(probe, &mut BytesMut::from(answer), self.now);
@@ -370,7 +383,8 @@ impl RandomRun {
         if self.behaviour == ServerBehaviour::Hostile {
             self.break_link();
         }
-        // On which connection, and since when.
+        // The link on which the session is idle, and since when. Any activity or reconnect resets
+        // it.
         let mut idle_since = None;
         for _ in 0..2_000 {
             self.drain_events();
@@ -385,7 +399,7 @@ impl RandomRun {
                 _ => {}
             }
             if let Some(due) = self.session.poll_timeout().filter(|_| idle_since.is_some()) {
-                // Nothing happens before that.
+                // An idle session does nothing until its next deadline, so skip ahead.
                 self.now = due;
                 self.tick();
             }
@@ -439,7 +453,8 @@ impl RandomRun {
         );
     }
 
-    /// Returns the link that the session wants, if any.
+    /// Returns the link that the session wants open, as a list of zero or one for callers to loop
+    /// over.
     fn wanted_links(&self) -> Vec<LinkId> {
         match self.session.wants() {
             Wants::Link { id, .. } => vec![id],

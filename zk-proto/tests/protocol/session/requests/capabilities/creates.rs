@@ -1,7 +1,10 @@
-//! Creates. Servers before 3.5 do not support those with a `Stat` in the reply, so a plain create
-//! replaces them.
+//! Servers before 3.5 do not support `create2`, whose reply has a `Stat`. The session sends them a
+//! plain `create` instead.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
+//! The session timeout is 30 s unless a test sets another. `Handshake::default()` grants the
+//! session id `0x5E55`.
 
 use zk_proto::record::CreateRequest;
 
@@ -29,6 +32,7 @@ fn a_plain_create_replaces_create2_on_servers_without_it() {
         });
         let created = created.expect("the reply was reported");
         assert_eq!(created.path, "/job-0000000007");
+        // The session derives the missing `Stat` from the request and the reply's zxid.
         let zxid = Zxid(pair.zxid);
         let expected = Stat {
             czxid: zxid,

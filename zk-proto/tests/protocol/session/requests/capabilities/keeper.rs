@@ -1,10 +1,13 @@
 //! ClickHouse Keeper, which publishes its features in a node. It does not answer an unknown
 //! operation, but closes the connection.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
+//! The session timeout is 30 s unless a test sets another.
 
 use crate::session::support::*;
 
+/// Returns Keeper's connect response, which the session recognizes by the missing `read_only` flag.
 fn keeper() -> Handshake {
     Handshake { read_only: None, ..Handshake::default() }
 }
@@ -54,6 +57,8 @@ fn keeper_is_pinged_while_the_feature_read_is_pending() {
 #[test]
 fn keeper_gets_only_operations_that_it_supports() {
     let watched = AddWatch { path: "/a", mode: AddWatchMode::Persistent };
+    // The feature flags, and the requests that are sent. The lowest bit of the first byte enables
+    // `addWatch` and `removeWatches`. The highest bit of the second byte enables `create2`.
     let cases: [(&[u8], &[OpCode]); 4] = [
         (&[], &[OpCode::Create]),
         (&[0b1111_1110], &[OpCode::Create]),
@@ -86,7 +91,7 @@ fn recursive_watches_are_refused_on_keeper_if_events_lack_the_changed_node() {
 fn on_keeper_reads_do_not_keep_the_session_alive() {
     let mut pair = connected(&[0xFF, 0xFF]);
     let valid_until = |pair: &Pair| pair.session().valid_until().unwrap();
-    let accepted = valid_until(&pair);
+    let initial_validity = valid_until(&pair);
 
     let mut pings = 0;
     for _ in 0..30 {
@@ -98,16 +103,17 @@ fn on_keeper_reads_do_not_keep_the_session_alive() {
                 _ => pair.answer(&request, &data(b"")),
             }
         }
-        assert_eq!(valid_until(&pair), accepted);
+        assert_eq!(valid_until(&pair), initial_validity);
     }
     assert_eq!(pings, 3, "one in each third of the timeout");
 
+    // A write does extend the validity, by the 30 s that have passed since the handshake.
     pair.submit(&SetData { path: "/a", data: b""[..].into(), version: Version::Any }, 's');
     pair.answer_next(&record(&Stat::default()));
-    assert_eq!(valid_until(&pair), accepted + Duration::from_secs(30));
+    assert_eq!(valid_until(&pair), initial_validity + Duration::from_secs(30));
     pair.advance(Duration::from_secs(1));
     pair.pong();
-    assert_eq!(valid_until(&pair), accepted + Duration::from_secs(30), "that ping was sent earlier");
+    assert_eq!(valid_until(&pair), initial_validity + Duration::from_secs(30), "that ping was sent earlier");
 }
 
 #[test]

@@ -1,9 +1,12 @@
 //! How the session learns what a server supports, and what it remembers.
 //!
-//! A server may close the connection instead of answering the first request of a kind, so no write
-//! is in flight beside such a request.
+//! A server closes the connection if it does not support an operation. So the session keeps other
+//! writes out of flight during the *first use* of a newer operation on a server. An *old* server
+//! here is one that lacks the operation: for example, `create2` needs ZooKeeper 3.5, and `whoAmI`
+//! needs 3.7.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
 
 use super::{create_reply, create2_reply, on_an_old_server, set_data};
 use crate::session::support::*;
@@ -51,7 +54,7 @@ fn the_first_create2_is_never_in_flight_with_another_write() {
     pair.answer(&sent, &create2_reply("/a"));
     assert_eq!(pair.take_ops(), [OpCode::SetData, OpCode::GetData]);
 
-    // From now on, no request waits. The session remembers the server when it comes back.
+    // Now `create2` is known to work, so all three writes are sent at once, even after a reconnect.
     for _ in 0..2 {
         pair.submit(&set_data("/1"), 'x');
         pair.submit(&Create2::new("/b", b""), 'x');
@@ -127,7 +130,7 @@ fn a_persistent_watch_that_is_set_again_on_an_old_server_costs_no_write() {
     pair.answer_next(&record(&ErrorCode::Ok));
     pair.disconnect();
     pair.dial();
-    // The server comes back with another release.
+    // This dial fails, so the session assumes that the server may come back with another release.
     pair.reconnect();
     pair.take_events();
 
@@ -200,6 +203,7 @@ fn a_server_that_was_down_may_be_a_newer_one() {
     pair.disconnect();
     pair.dial();
 
+    // The dial fails, and the next one succeeds.
     pair.reconnect();
 
     pair.submit(&Create2::new("/a", b""), 'a');

@@ -1,6 +1,7 @@
 //! Multis with operations that an old server cannot decode.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
 
 use super::{on_an_old_server, set_data};
 use crate::session::support::*;

@@ -1,6 +1,8 @@
 //! Persistent watches, and removing watches, on servers that support neither.
 //!
-//! Through a [`Pair`], each test plays both the application and the server of a session.
+//! Through a [`Pair`], each test plays both the application and the server of a session. Each
+//! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
+//! watch is tagged with a string, which prefixes its events.
 
 use super::on_an_old_server;
 use crate::session::support::*;
