@@ -9,12 +9,13 @@ use crate::{error::SettingsError, field};
 
 /// A Kerberos login. It needs this crate's feature `kerberos`.
 ///
-/// Tickets from a keytab stay in memory, apart from the user's, unless a ticket cache is named too.
-/// If a `jaas.conf` has `useTicketCache=true` and its `keyTab` cannot be opened, the client uses
-/// the ticket cache.
+/// Tickets from a keytab are kept in memory, separate from the user's own tickets, unless
+/// `ticket_cache` is set too. If a `jaas.conf` has `useTicketCache=true` and its `keyTab` cannot be
+/// opened, the client uses the ticket cache.
 ///
-/// Heimdal 7 and Apple's GSS take these files only from environment variables. With them,
-/// connecting fails unless the variables name the same files, and says what to set.
+/// Heimdal 7 and Apple's GSS take the keytab and the ticket cache only from environment variables.
+/// With these libraries, connecting fails unless the variables name the same files as this login.
+/// The error says what to set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KerberosLogin {
@@ -50,8 +51,10 @@ pub struct KerberosSettings {
 }
 
 impl KerberosSettings {
+    /// Takes unset fields from `lower`, the settings of lower precedence.
     pub(crate) fn or(self, mut lower: Self) -> Self {
-        // A whole principal would override its parts.
+        // `server_principal` (`service/host@REALM`) overrides `service` and `server_realm`. So that
+        // `self` wins, drop the lower principal, or cut off its realm.
         if self.service.is_some() {
             lower.server_principal = None;
         }
@@ -102,18 +105,27 @@ mod with_library {
         gssapi: Gssapi,
         servers: KerberosSettings,
         client_realm: Option<String>,
-        /// Why the login does without its keytab.
+        /// Why an optional keytab could not be opened. If set, the login uses the user's tickets.
         keytab_error: Option<String>,
     }
 
     impl Kerberos {
         pub(super) fn new(login: &KerberosLogin, servers: &KerberosSettings) -> Self {
             let principal = login.principal.as_deref();
-            let gssapi = principal.into_iter().fold(Gssapi::new(), Gssapi::principal);
-            let gssapi = servers.service.as_deref().into_iter().fold(gssapi, Gssapi::service);
             let keytab_error = optional_keytab_error(login);
-            let gssapi = login.keytab.iter().filter(|_| keytab_error.is_none()).fold(gssapi, Gssapi::keytab);
-            let gssapi = login.ticket_cache.iter().fold(gssapi, Gssapi::ticket_cache);
+            let mut gssapi = Gssapi::new();
+            if let Some(principal) = principal {
+                gssapi = gssapi.principal(principal);
+            }
+            if let Some(service) = servers.service.as_deref() {
+                gssapi = gssapi.service(service);
+            }
+            if let (Some(keytab), None) = (&login.keytab, &keytab_error) {
+                gssapi = gssapi.keytab(keytab);
+            }
+            if let Some(cache) = &login.ticket_cache {
+                gssapi = gssapi.ticket_cache(cache);
+            }
             let client_realm = principal.and_then(|name| name.rsplit_once('@')).map(|(_, realm)| realm.into());
             Self { gssapi, servers: servers.clone(), client_realm, keytab_error }
         }
@@ -146,13 +158,18 @@ mod with_library {
         }
     }
 
-    /// Returns why the keytab cannot be opened, if the user's tickets may replace it. With a named
-    /// cache, the library itself reads the keytab only when it needs new tickets.
+    /// Tries to open an optional keytab, and returns the error message if that fails.
+    ///
+    /// A login that names a ticket cache needs no such check: the library then reads the keytab
+    /// only when it needs new tickets.
     fn optional_keytab_error(login: &KerberosLogin) -> Option<String> {
         let keytab = login.keytab.as_ref().filter(|_| login.is_keytab_optional && login.ticket_cache.is_none())?;
-        // Opening a pipe would block.
-        let open = |found: fs::Metadata| found.is_file().then(|| File::open(keytab)).transpose();
-        let error = fs::metadata(keytab).and_then(open).err()?;
+        let error = match fs::metadata(keytab) {
+            Ok(metadata) if metadata.is_file() => File::open(keytab).err()?,
+            // It may be a pipe, and opening a pipe would block.
+            Ok(_) => return None,
+            Err(error) => error,
+        };
         Some(format!("cannot read the keytab {}: {error}", display_name(keytab)))
     }
 

@@ -1,4 +1,6 @@
 //! The settings of a client, how sources combine, and the builder that they make.
+//!
+//! Sources are stacked as layers: in `a.or(b)`, `a` is the higher layer and takes precedence.
 
 use std::{
     fmt,
@@ -104,7 +106,8 @@ pub struct Settings {
     /// TLS.
     #[serde(deserialize_with = "field::table")]
     pub tls: TlsSettings,
-    /// Whether TLS was turned on by a higher layer than servers that are all marked `tcp://`.
+    /// Whether one layer turns TLS on, while the servers come from a lower layer that marks them
+    /// all `tcp://`. TLS would then apply to no server, so `builder` fails.
     #[serde(skip)]
     pub(crate) is_tls_over_plain: bool,
     /// Whether `default_acl` comes from `zookeeper.set.acl`.
@@ -129,8 +132,8 @@ impl Settings {
     /// | `jaas`, `jaas_section`, `kerberos` | `jaas_enabled = false` |
     ///
     /// `auth` is replaced as a whole. `kerberos.service` replaces a lower `server_principal`, and
-    /// `server_realm` the realm in it. TLS over lower `servers` that are all marked `tcp://` makes
-    /// [`builder`](Self::builder) fail.
+    /// `server_realm` replaces the realm in that principal. If `self` turns TLS on, but the servers
+    /// come from `lower` and are all marked `tcp://`, [`builder`](Self::builder) fails.
     #[must_use]
     pub fn or(self, mut lower: Self) -> Self {
         if self.sasl.is_some() || self.jaas.is_some() {
@@ -177,7 +180,8 @@ impl Settings {
         &self.warnings
     }
 
-    /// Returns whether the default ACL is Kafka's, which does not apply to its secrets. For `zk`.
+    /// Returns whether the default ACL comes from Kafka's `zookeeper.set.acl`. That ACL is
+    /// world-readable, so nodes with Kafka's secrets need another. Public for the `zk` command.
     #[doc(hidden)]
     pub fn has_acl_of_kafka(&self) -> bool {
         self.is_kafka_acl && self.default_acl == Some(Acl::creator_all_others_read())
@@ -236,17 +240,22 @@ impl Settings {
         Ok(self)
     }
 
-    /// Reads `client_config`, and takes from it what these settings do not set. For `zk`.
+    /// Reads `client_config`, and takes from it what these settings do not set. `is_tls_decided`
+    /// says whether a higher layer already turns TLS on or off. Public for the `zk` command.
     #[doc(hidden)]
     pub fn over_client_config(mut self, is_tls_decided: bool) -> Result<Self, SettingsError> {
         let Some(path) = self.client_config.take() else { return Ok(self) };
         let (name, bytes) = file::read(&path, self.connect_timeout)?;
-        let from_java = java::client_config::parse(&name, &bytes, is_tls_decided)?;
-        Ok(self.or(from_java.map_or_else(|| Self::from_file_without_settings(&path, &bytes), Ok)?))
+        let from_java = match java::client_config::parse(&name, &bytes, is_tls_decided)? {
+            Some(settings) => settings,
+            None => Self::from_file_without_settings(&path, &bytes)?,
+        };
+        Ok(self.or(from_java))
     }
 
-    /// Warns of a file that sets nothing on purpose. Refuses a blank one, which may have lost its
-    /// settings to a failed writer.
+    /// Handles a file that sets nothing. `/dev/null`, or a file with some text such as a comment,
+    /// counts as deliberate and only causes a warning. A blank file is an error, because the
+    /// program that wrote it may have failed.
     pub(crate) fn from_file_without_settings(path: &Path, bytes: &[u8]) -> Result<Self, SettingsError> {
         let name = file::name_of(path);
         if bytes.iter().any(u8::is_ascii_graphic) || path == Path::new("/dev/null") {
@@ -279,6 +288,7 @@ impl Settings {
             SettingsError::new("servers", "none are set: set ZK_SERVERS, or `servers` in the file of settings")
         })?;
         let mut builder = Builder::from_config(servers.into()).limits(settings.limits.build());
+        // Each `fold` calls the setter once per value, so an unset option keeps its default.
         builder = settings.session_timeout.into_iter().fold(builder, Builder::session_timeout);
         builder = settings.connect_timeout.into_iter().fold(builder, Builder::connect_timeout);
         builder = settings.request_timeout.into_iter().fold(builder, Builder::request_timeout);
@@ -345,8 +355,8 @@ impl fmt::Debug for Settings {
     }
 }
 
-/// Returns whether an entry of the scheme `digest` has something else than a hash, such as a
-/// password. Servers accept that, and show it.
+/// Returns whether a `digest` ACL entry has something other than a Base64 hash after `USER:`, such
+/// as a password. Servers accept such an entry, and show it to clients that read the ACL.
 pub fn lacks_hash(entry: &Acl) -> bool {
     /// The unpadded Base64 lengths of MD5, SHA-1, SHA-2 and SHA-3 hashes. A server's `digestAlg`
     /// selects one of them.
@@ -355,6 +365,7 @@ pub fn lacks_hash(entry: &Acl) -> bool {
     let digits = hash.trim_end_matches('=');
     let is_base64 = digits.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte));
     let has_size = LENGTHS.contains(&digits.len()) && hash.len() == digits.len().next_multiple_of(4);
+    // Hex digits are valid Base64 too, so a hex string could pass both checks above.
     let is_hex = hash.bytes().all(|byte| byte.is_ascii_hexdigit());
     entry.id.scheme.as_deref() == Some("digest") && (!is_base64 || !has_size || is_hex)
 }

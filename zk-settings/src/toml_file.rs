@@ -33,15 +33,15 @@ impl Settings {
 
 fn parse(name: &str, bytes: &[u8]) -> Result<Settings, SettingsError> {
     let text = file::decode(name, bytes, DefaultEncoding::Utf8)?;
-    let at = |offset, reason: &str| {
+    let error_at = |offset, reason: &str| {
         let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         SettingsError::at_line(name, line, reason)
     };
     if let Some(offset) = text.find(char::REPLACEMENT_CHARACTER) {
-        return Err(at(offset, "this is not UTF-8: save the file as UTF-8"));
+        return Err(error_at(offset, "this is not UTF-8: save the file as UTF-8"));
     }
     // The error's `Display` would quote the line, which may have a password.
-    toml::from_str(&text).map_err(|error| at(error.span().map_or(0, |span| span.start), &reason(error.message())))
+    toml::from_str(&text).map_err(|error| error_at(error.span().map_or(0, |span| span.start), &reason(error.message())))
 }
 
 /// Makes a message of the parser safe to show.

@@ -1,4 +1,6 @@
 //! Distinguishes a misnamed security setting in the environment from another program's variable.
+//!
+//! Ignoring a typo such as `ZK_TLSCA` would leave the client unprotected, so it is an error.
 
 use std::{cell::RefCell, env};
 
@@ -25,15 +27,18 @@ const SECURITY_WORDS: [&str; 14] = [
     "_TRUST_STORE",
 ];
 
-/// With one of these, `false` asks for protection, as in `ZK_TLS_DISABLED=false`.
+/// In a name with one of these words, `false` turns security on: `ZK_TLS_DISABLED=false`.
 const NEGATIONS: [&str; 4] = ["_DISABLE", "_NO_", "_SKIP", "_WITHOUT"];
 
-/// Words of a switch that do not say what it turns on.
+/// Words that name no feature, such as all but `TLS` in `ZK_CLIENT_USE_TLS`.
 const FILLERS: [&str; 5] = ["ZK", "CLIENT", "ENABLE", "ENABLED", "USE"];
 
 impl Settings {
-    /// Refuses the unknown variables that may ask for protection which these settings lack, and
-    /// warns of similar ones. For `zk`, whose options replace variables.
+    /// Fails if an unknown variable looks like a security setting. Only warns if the variable seems
+    /// to be another program's, or turns on what these settings already enable.
+    ///
+    /// Public for the `zk` command: `is_replaced` returns true for a variable that one of its
+    /// options overrides, and such a variable is not checked.
     #[doc(hidden)]
     pub fn check_unknown_variables(mut self, is_replaced: impl Fn(&str) -> bool) -> Result<Self, SettingsError> {
         let known = RefCell::new(Vec::new());
@@ -78,6 +83,7 @@ impl Settings {
     }
 }
 
+/// Returns whether the variable `name` is set to one of `values`, ignoring case.
 fn has_value(name: &str, values: &[&str]) -> bool {
     env::var(name).is_ok_and(|text| values.iter().any(|value| text.trim().eq_ignore_ascii_case(value)))
 }
@@ -85,6 +91,7 @@ fn has_value(name: &str, values: &[&str]) -> bool {
 /// Returns whether a name is only about ACLs or authorization, for which tools and servers have
 /// variables of their own.
 fn belongs_to_another_program(name: &str) -> bool {
+    // `_AUTHOR` is the start of `_AUTHORIZATION`, which would otherwise match `_AUTH`.
     let rest = name.replace("_ACL", "").replace("_AUTHOR", "");
     !name.contains("_DEFAULT_ACL") && !SECURITY_WORDS.iter().any(|word| rest.contains(word))
 }
@@ -101,8 +108,9 @@ fn is_security_setting(name: &str, present: &[String]) -> bool {
     // `ZK_TLS_PORT_2281_TCP_ADDR` and the like.
     let is_container_variable =
         name.ends_with("_SERVICE_HOST") || name.split('_').any(|word| matches!(word, "PORT" | "ENV"));
-    // A script may build `ZK_SASL` from parts such as `ZK_SASL_PASSWORD`.
-    let is_composed = |whole: &String| matches!(&**whole, "ZK_AUTH" | "ZK_SASL") && name.starts_with(whole);
-    let is_part = present.iter().any(is_composed) && !name.ends_with("_FILE");
+    // A script may build `ZK_SASL` from parts such as `ZK_SASL_PASSWORD`, so the parts are harmless
+    // if the whole is set. A name such as `ZK_SASL_FILE` does not count as a part.
+    let is_part_of = |whole: &String| matches!(whole.as_str(), "ZK_AUTH" | "ZK_SASL") && name.starts_with(whole);
+    let is_part = present.iter().any(is_part_of) && !name.ends_with("_FILE");
     !is_off && !is_container_variable && !is_part
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The protocol counts milliseconds in an `i32`.
+/// 24 days: the protocol counts milliseconds in an `i32`, which overflows on the 25th day.
 const MAX_DURATION: Duration = Duration::from_secs(24 * 24 * 3600);
 
 /// Parses `10s`, `500ms`, `1.5s` or `1m 30s`. A bare number is refused, because it means
@@ -49,8 +49,8 @@ pub(crate) fn boolean(text: &str) -> Result<bool, &'static str> {
     text.trim().to_ascii_lowercase().parse().map_err(|_| "expected true or false")
 }
 
-/// Drops the final line breaks of a secret, which `echo` and editors add. They would make another
-/// identity.
+/// Drops the final line breaks of a secret, which `echo` and editors add. As part of a password,
+/// they would authenticate the client as a different identity.
 pub(crate) fn secret(text: &str) -> &str {
     text.trim_end_matches(['\r', '\n'])
 }

@@ -57,6 +57,7 @@ impl Sasl {
     }
 }
 
+/// Returns the login in `section` of a `jaas.conf`. `name` is the file's name in errors.
 pub(crate) fn parse(
     name: &str,
     bytes: &[u8],
@@ -81,29 +82,27 @@ pub(crate) fn parse(
     let login = match options.module.class.as_str() {
         KERBEROS_MODULE => kerberos(&mut options, warnings)?,
         class if DIGEST_MODULES.contains(&class) => {
-            Sasl::DigestMd5 { user: options.required("username")?, password: options.required("password")? }
+            Sasl::DigestMd5 { user: options.take_required("username")?, password: options.take_required("password")? }
         }
         class => return Err(options.error(class, "this login module is not supported")),
     };
-    match options
-        .module
-        .options
-        .keys()
-        .find(|key| !IGNORED_OPTIONS.contains(&key.as_str()) && !key.starts_with("user_"))
-    {
+    // The login has taken the options that it uses. Any that remain must be safe to ignore.
+    let is_ignored = |key: &str| IGNORED_OPTIONS.contains(&key) || key.starts_with("user_");
+    match options.module.options.keys().find(|key| !is_ignored(key.as_str())) {
         Some(key) => Err(options.error(key, "this option is unknown or not supported")),
         None => Ok(login),
     }
 }
 
+/// Takes the options of a `Krb5LoginModule`, and returns their login.
 fn kerberos(options: &mut Options<'_>, warnings: &mut Vec<SettingsError>) -> Result<Sasl, SettingsError> {
     for (key, supported) in [("isInitiator", true), ("tryFirstPass", false), ("useFirstPass", false)] {
-        if options.boolean(key)? == Some(!supported) {
+        if options.take_boolean(key)? == Some(!supported) {
             return Err(options.error(key, format_args!("only {supported} is supported")));
         }
     }
-    let uses_keytab = options.boolean("useKeyTab")? == Some(true);
-    let uses_cache = options.boolean("useTicketCache")? == Some(true);
+    let uses_keytab = options.take_boolean("useKeyTab")? == Some(true);
+    let uses_cache = options.take_boolean("useTicketCache")? == Some(true);
     let login = KerberosLogin {
         principal: options.take("principal")?,
         keytab: options.take("keyTab")?.as_deref().map(without_scheme),
@@ -120,7 +119,7 @@ fn kerberos(options: &mut Options<'_>, warnings: &mut Vec<SettingsError>) -> Res
         let reason = "asking for a password is not supported: set useKeyTab=true or useTicketCache=true";
         return Err(options.error(KERBEROS_MODULE, reason));
     }
-    if options.boolean("renewTGT")? == Some(true) && !uses_keytab {
+    if options.take_boolean("renewTGT")? == Some(true) && !uses_keytab {
         let reason = "this client cannot renew the tickets in a cache: use a keytab, or delete this option and let \
                       another program renew them, such as `kinit -R`";
         warnings.push(options.error("renewTGT", reason));
@@ -128,7 +127,8 @@ fn kerberos(options: &mut Options<'_>, warnings: &mut Vec<SettingsError>) -> Res
     Ok(Sasl::Kerberos(login))
 }
 
-/// Drops `file:`, which Java accepts in any case, and the system's library only in capitals.
+/// Strips the prefix `file:`. Java accepts it in upper or lower case, but the system's Kerberos
+/// library accepts only `FILE:`.
 fn without_scheme(keytab: &str) -> String {
     match keytab.split_once(':') {
         Some((scheme, path)) if scheme.eq_ignore_ascii_case("file") => path.into(),
@@ -143,6 +143,7 @@ struct Options<'a> {
 }
 
 impl Options<'_> {
+    /// Removes an option, and returns its value with each `${name}` expanded.
     fn take(&mut self, key: &str) -> Result<Option<String>, SettingsError> {
         let Some(value) = self.module.options.remove(key) else { return Ok(None) };
         if value.contains(char::REPLACEMENT_CHARACTER) {
@@ -152,11 +153,11 @@ impl Options<'_> {
         expand(&value).map(Some).ok_or_else(|| self.error(key, reason))
     }
 
-    fn required(&mut self, key: &str) -> Result<String, SettingsError> {
+    fn take_required(&mut self, key: &str) -> Result<String, SettingsError> {
         self.take(key)?.ok_or_else(|| self.error(key, "this option is missing"))
     }
 
-    fn boolean(&mut self, key: &str) -> Result<Option<bool>, SettingsError> {
+    fn take_boolean(&mut self, key: &str) -> Result<Option<bool>, SettingsError> {
         self.take(key)?.as_deref().map(value::boolean).transpose().map_err(|reason| self.error(key, reason))
     }
 
@@ -166,6 +167,8 @@ impl Options<'_> {
 }
 
 /// Replaces `${name}` by a system property. `${{…}}`, and `${` without an end, stay as they are.
+///
+/// Returns `None` if a property is not set, or if the result outgrows the size limit of a file.
 fn expand(mut rest: &str) -> Option<String> {
     let mut expanded = String::new();
     while let Some((before, after)) = rest.split_once("${") {
@@ -186,6 +189,7 @@ fn expand(mut rest: &str) -> Option<String> {
     Some(expanded + rest)
 }
 
+/// Returns the value that a JVM would have for one of the supported system properties.
 fn system_property(name: &str) -> Option<String> {
     let variable = |unix, windows| env::var(if cfg!(windows) { windows } else { unix }).ok();
     match name {

@@ -21,7 +21,8 @@ const SECURITY_PREFIXES: [&str; 7] = [
 pub(super) struct Property {
     pub(super) line: usize,
     pub(super) key: String,
-    /// The words that were meant as the key, joined by dots. A stray blank ends `key` earlier.
+    /// The key that the author probably meant. In `zookeeper.client secure=true`, the stray blank
+    /// makes `key` just `zookeeper.client`, and this is `zookeeper.client.secure`.
     pub(super) intended_key: String,
     pub(super) value: String,
     /// The value with its escapes.
@@ -30,18 +31,12 @@ pub(super) struct Property {
     pub(super) continuations: Vec<String>,
 }
 
-/// Parses a text whose lines end with LF.
+/// Parses a text whose lines end with LF. `name` is the file's name in errors.
 pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsError> {
     let property = |(line, mut parts): (usize, Vec<String>)| {
-        let text = parts.concat();
-        let (key, raw_value) = split(&text);
-        // Detects a key that a stray blank has cut short, as in `zookeeper.client secure true`.
-        let letters = text.replace(BLANKS, "").replace('.', "");
-        let broken_prefix = SECURITY_PREFIXES
-            .into_iter()
-            .find(|prefix| key.len() < prefix.len() && letters.starts_with(&prefix.replace('.', "")));
-        let head = broken_prefix.unwrap_or_else(|| text.split_once(['=', ':']).map_or(key, |(head, _)| head));
-        let intended_key = head.split_whitespace().collect::<Vec<_>>().join(".");
+        let joined = parts.concat();
+        let (key, raw_value) = split(&joined);
+        let intended_key = guess_intended_key(&joined, key);
         match (unescape(key), unescape(raw_value)) {
             (Some(key), Some(value)) => Ok(Property {
                 line,
@@ -57,7 +52,19 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsErr
     logical_lines(text).into_iter().map(property).collect()
 }
 
+/// Returns `Property::intended_key` for a line whose key, by Java's rules, is `key`.
+fn guess_intended_key(line: &str, key: &str) -> String {
+    // A security key is recognized even without `=` or `:`, as in `zookeeper.client secure true`.
+    let letters = line.replace(BLANKS, "").replace('.', "");
+    let broken_prefix = SECURITY_PREFIXES
+        .into_iter()
+        .find(|prefix| key.len() < prefix.len() && letters.starts_with(&prefix.replace('.', "")));
+    let before_separator = line.split_once(['=', ':']).map_or(key, |(before, _)| before);
+    broken_prefix.unwrap_or(before_separator).split_whitespace().collect::<Vec<_>>().join(".")
+}
+
 /// Drops comments and empty lines, and groups a line that ends with a backslash with the next one.
+/// Returns each group with the number of its first line.
 fn logical_lines(text: &str) -> Vec<(usize, Vec<String>)> {
     let mut lines = Vec::new();
     let mut parts = Vec::new();
@@ -71,6 +78,7 @@ fn logical_lines(text: &str) -> Vec<(usize, Vec<String>)> {
             }
             first = number;
         }
+        // Each pair of backslashes is an escaped backslash. An unpaired one continues the line.
         let backslashes = line.len() - line.trim_end_matches('\\').len();
         if backslashes % 2 == 0 {
             parts.push(line.into());
@@ -95,6 +103,7 @@ pub(super) fn split(line: &str) -> (&str, &str) {
     (key, rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(BLANKS))
 }
 
+/// Decodes backslash escapes. Returns `None` if one is incomplete.
 fn unescape(text: &str) -> Option<String> {
     // In UTF-16, because two escapes may be the halves of one character.
     let mut units = Vec::new();

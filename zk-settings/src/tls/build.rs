@@ -24,7 +24,7 @@ impl TlsSettings {
         self.build_within(None)
     }
 
-    /// As [`build`](Self::build), with the time to wait for a pipe.
+    /// As [`build`](Self::build). If a file is a pipe, `timeout` limits the wait for its contents.
     pub(crate) fn build_within(&self, timeout: Option<Duration>) -> Result<Option<Tls>, SettingsError> {
         if !self.is_enabled() {
             return Ok(None);
@@ -37,7 +37,11 @@ impl TlsSettings {
         if self.name.is_some() && self.dangerous_without_name_check == Some(true) {
             return Err(tls_error("set either tls.name or tls.dangerous_without_name_check, not both"));
         }
-        let mut builder = self.with_stores(timeout.into_iter().fold(Tls::builder(), TlsBuilder::pipe_timeout))?;
+        let mut builder = Tls::builder();
+        if let Some(timeout) = timeout {
+            builder = builder.pipe_timeout(timeout);
+        }
+        builder = self.with_stores(builder)?;
         if let Some(path) = &self.ca {
             builder = builder.roots_file(path);
         }
@@ -71,6 +75,7 @@ impl TlsSettings {
         }
     }
 
+    /// Adds the trust store, the key store and the key's password to `builder`.
     #[cfg(feature = "tls-stores")]
     fn with_stores(&self, mut builder: TlsBuilder) -> Result<TlsBuilder, SettingsError> {
         use zk_proto::tls::KeyStore;
@@ -86,9 +91,13 @@ impl TlsSettings {
             builder = builder.roots_store(store(path, &self.trust_store_password));
         }
         if let Some(path) = &self.key_store {
-            let store = store(path, &self.key_store_password);
-            builder = builder.identity_store(self.key_alias.iter().fold(store, KeyStore::alias));
+            let mut identity = store(path, &self.key_store_password);
+            if let Some(alias) = &self.key_alias {
+                identity = identity.alias(alias);
+            }
+            builder = builder.identity_store(identity);
         }
+        // A password without a key has no effect.
         match self.key_password.as_ref().filter(|_| self.key.is_some() || self.key_store.is_some()) {
             None => Ok(builder),
             Some(Password::Text(text)) => Ok(builder.key_password(text)),
@@ -96,6 +105,7 @@ impl TlsSettings {
         }
     }
 
+    /// Fails if a setting needs the feature `tls-stores`, which this build lacks.
     #[cfg(not(feature = "tls-stores"))]
     fn with_stores(&self, builder: TlsBuilder) -> Result<TlsBuilder, SettingsError> {
         let needs_feature = |setting| Err(tls_error(format_args!("{setting} needs the feature `tls-stores`")));

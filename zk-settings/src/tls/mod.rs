@@ -49,8 +49,8 @@ pub struct TlsSettings {
     /// Which key of `key_store` to use, if it has several.
     #[serde(deserialize_with = "field::text")]
     pub key_alias: Option<String>,
-    /// Lists of revoked certificates, in PEM. The newest of each authority's key and scope counts,
-    /// also after it has expired.
+    /// Certificate revocation lists, in PEM. Of several lists with the same issuer key and scope,
+    /// the newest applies, even after it has expired.
     #[serde(deserialize_with = "field::path")]
     pub crl: Option<PathBuf>,
     /// The name to expect in the certificates of all servers, instead of their host names.
@@ -70,7 +70,8 @@ pub struct TlsSettings {
     /// uses those that it has, and needs at least one.
     #[serde(deserialize_with = "field::names")]
     pub cipher_suites: Option<Vec<String>>,
-    /// Whether `accept_common_name` comes with a trust store of Java's properties.
+    /// Whether `accept_common_name` was not set explicitly, but implied by a trust store in Java's
+    /// properties. Replacing that trust store then unsets it.
     #[serde(skip)]
     pub(crate) is_common_name_implied: bool,
 }
@@ -97,6 +98,7 @@ impl TlsSettings {
     /// Takes unset fields from `lower`, except those that conflict with a field of `self`.
     pub(crate) fn or(self, mut lower: Self) -> Self {
         let enabled = self.decision().or(lower.enabled);
+        // The trusted authorities come from one source only.
         if self.ca.is_some() || self.trust_store.is_some() {
             lower.ca = None;
             lower.trust_store = None;
@@ -107,6 +109,8 @@ impl TlsSettings {
         if self.accept_common_name.is_some() {
             lower.is_common_name_implied = false;
         }
+        // The client's identity is either a key store, or `cert` and `key`. A replaced `key` takes
+        // its password with it.
         if self.key_store.is_some() && lower.key.is_some() {
             lower.key_password = None;
         }
@@ -119,6 +123,7 @@ impl TlsSettings {
             lower.key_store = None;
             lower.key_alias = None;
         }
+        // Configuring the name check conflicts with turning it off.
         if self.name.is_some() || self.accept_common_name.is_some() {
             lower.dangerous_without_name_check = None;
         }

@@ -56,8 +56,10 @@ fn compare(format: &str, files: &[String], read: fn(&[u8]) -> Option<String>) {
 
     let printed = run(Command::new("java").args(["Read.java", format]).current_dir(&directory.0));
 
+    // The JVM prints "Picked up …" if a variable such as `JAVA_TOOL_OPTIONS` is set.
     let by_java: Vec<_> = printed.lines().filter(|line| !line.starts_with("Picked up ")).collect();
     assert_eq!(by_java.len(), files.len(), "{printed}");
+    // The comparison would prove little if nearly all random files were invalid.
     assert!(by_java.iter().filter(|line| **line != "refused").count() > files.len() / 4);
     for (file, by_java) in files.iter().zip(by_java) {
         let digits = |text: String| text.bytes().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat();

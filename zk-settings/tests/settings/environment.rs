@@ -55,6 +55,7 @@ fn an_invalid_variable_is_named() {
         assert_refused(from_variables(&[(name, value)]), &[name, "several lines"]);
     }
     assert_refused(from_variables(&[("ZK_AUTH", "digest:bob:")]), &["ZK_AUTH", "the password is empty"]);
+    // The last two have the length of a Base64 hash, but one lacks the padding and one is hex.
     for password in ["secret".into(), "Zz".repeat(14), "0a".repeat(32)] {
         let with_password = from_variables(&[("ZK_DEFAULT_ACL", &format!("digest:bob:{password}:cdrwa"))]).unwrap();
         assert_refused(with_password.resolve(), &["ZK_DEFAULT_ACL", "not a password"]);
@@ -68,6 +69,7 @@ fn each_adapter_reads_the_environment() {
     let mut process = own_process("environment::connects_by_each_adapter");
     process.env("ZK_SERVERS", server.connect_string()).env("ZK_SASL", "digest-md5:bob:secret");
 
+    // The client reads none of these, and takes them for variables of other programs.
     let tolerated = [
         "ZK_ACL",
         "ZK_NODE",
@@ -78,6 +80,7 @@ fn each_adapter_reads_the_environment() {
         "ZK_TLS_SERVICE_PORT_A",
         "ZK_TLS_PORT_1_TCP",
     ];
+    // These look like misnamed security settings, so the client refuses them.
     let unknown = [
         "ZK_AUTH_FILE",
         "ZK_CLIENT_SECURE",
@@ -93,10 +96,12 @@ fn each_adapter_reads_the_environment() {
         "ZK_USE_TLS",
     ];
 
+    // Unknown variables that turn a feature off are tolerated too.
     process.env("ZK_SASL_CLIENT", "false").env("ZK_SSL_ENABLED", "False");
     run(process.envs(tolerated.map(|name| (name, "a"))));
     let refused = process.envs(unknown.map(|name| (name, "a"))).output().unwrap();
 
+    // In the first run, each adapter created its node. The second run names all unknown variables.
     assert_eq!(server.children("/").unwrap(), ["async-std", "blocking", "tokio", "zookeeper"]);
     let message = String::from_utf8_lossy(&refused.stderr);
     assert!(message.contains(&format!(": {}: unknown variable: unset it", unknown.join(", "))), "{message}");

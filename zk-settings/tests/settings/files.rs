@@ -40,6 +40,7 @@ fn settings_apply_to_the_client() {
     assert_eq!(client.get_acl("/a").wait().unwrap().0, [Acl::sasl(Perms::ALL, "bob"), Acl::anyone(Perms::READ)]);
     let ids = format!("{:?}", client.who_am_i().wait().unwrap());
     assert!(ids.contains("bob") && ids.contains("ann"), "{ids}");
+    // With its header, this request exceeds `send_frame_bytes`.
     assert!(client.create("/b", vec![0; 1024]).wait().is_err());
 }
 
@@ -63,6 +64,7 @@ fn times_and_sizes_have_units() {
     for (text, bytes) in [("1000", 1000), ("'10k'", 10_240), ("'4 MiB'", 4 << 20), ("'1gb'", 1 << 30)] {
         assert_eq!(toml(&format!("limits.backlog_bytes = {text}")).limits.build().backlog_bytes, bytes, "{text}");
     }
+    // The limit for replies grows with the limit for requests.
     assert_eq!(toml("limits.send_frame_bytes = '100M'").limits.build().receive_frame_bytes, 100 << 20);
 }
 
@@ -76,6 +78,7 @@ fn an_error_names_the_problem_and_its_line() {
         (r#""\u001b[2J" = 1"#, r"unknown key `\u{1b}[2J`"),
         ("session_timeout = 30000", "a time with a unit"),
         ("session_timeout = '0s'", "greater than zero"),
+        // A capital `M` means months.
         ("session_timeout = '5M'", "limit of 24 days"),
         ("limits.send_frame_bytes = '2G'", "less than 2 GiB"),
         ("limits.watches = -1", "above zero"),
@@ -123,14 +126,16 @@ fn a_file_has_a_size_limit() {
     assert_eq!(Settings::from_file(directory.write("a.toml", largest)), Ok(toml(setting)));
     assert_refused(Settings::from_file(directory.write("b.toml", larger)), &["b.toml: ", "1048576 bytes"]);
     assert_refused(Settings::from_file(directory.0.join("c.toml")), &["c.toml: cannot read it"]);
+    // Deep nesting within the size limit is an error, not a stack overflow.
     assert_refused(Settings::from_toml(format!("auth = {}", "[".repeat(100_000)).as_bytes()), &["line 1"]);
 }
 
 #[test]
 fn a_final_line_break_is_no_part_of_a_secret() {
-    for line in ["auth = \"digest:a:b@\"", "sasl = \"digest-md5:a:b@\"", "tls.key_password = \"b@\""] {
+    for (key, secret) in [("auth", "digest:a:b"), ("sasl", "digest-md5:a:b"), ("tls.key_password", "b")] {
+        let ending_with = |end: &str| toml(&format!("{key} = \"{secret}{end}\""));
         for end in [r"\n", r"\r\n", r"\n\n"] {
-            assert_eq!(toml(&line.replace('@', end)), toml(&line.replace('@', "")), "{line}");
+            assert_eq!(ending_with(end), ending_with(""), "{key}");
         }
     }
 }
@@ -173,6 +178,7 @@ fn the_java_files_fill_in_what_is_not_set() {
     assert_eq!(resolved.sasl, "digest-md5:bob:secret".parse().ok());
     assert_eq!(resolved.tls.key_store, Some("a.jks".into()));
     assert_eq!(resolved.tls.key_store_password, Some(Password::Text("new".into())));
+    // Resolving a second time changes nothing.
     assert_eq!(resolved.clone().resolve(), Ok(resolved));
 }
 

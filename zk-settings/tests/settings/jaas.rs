@@ -34,11 +34,13 @@ Client {
 fn values_are_read_as_java_reads_them() {
     for (written, password) in [
         (r#""a\"b\\c\d\t""#, "a\"b\\cd\t"),
+        // Octal escapes end at `\377`, so `\477` is `\47` followed by `7`.
         (r#""\101\60\477""#, "A0'7"),
         ("a1.b-c$_*", "a1.b-c$_*"),
         (r#""""#, ""),
         (r#""${{a}}b${c""#, "${{a}}b${c"),
         (r#""a${/}""#, &format!("a{}", std::path::MAIN_SEPARATOR)),
+        // Of a repeated option, the last value counts.
         ("old password=new", "new"),
     ] {
         assert_eq!(

@@ -16,8 +16,11 @@ enum Layer {
 /// In order of precedence, the highest first.
 const LAYERS: [Layer; 4] = [Layer::Code, Layer::Environment, Layer::File, Layer::Properties];
 
-/// A setting as TOML, as a variable and as a property; empty where a layer does not have it. `@`
-/// stands for a value, and `&` for a `jaas.conf` with that user.
+/// One setting as TOML, as an environment variable and as a Java property. A text is empty if that
+/// format cannot express the setting.
+///
+/// `fill_in` replaces the placeholders `<value>` and `<jaas_file>`, so that two layers can give the
+/// same setting different values.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Setting {
     toml: &'static str,
@@ -35,36 +38,38 @@ impl Setting {
     }
 }
 
-const AUTH: Setting = Setting { toml: "auth = 'digest:@:p'", env: "ZK_AUTH=digest:@:p", property: "" };
-const ACL: Setting = Setting { toml: "default_acl = 'sasl:@:r'", env: "ZK_DEFAULT_ACL=sasl:@:r", property: "" };
+const AUTH: Setting = Setting { toml: "auth = 'digest:<value>:p'", env: "ZK_AUTH=digest:<value>:p", property: "" };
+const ACL: Setting = Setting { toml: "default_acl = 'sasl:<value>:r'", env: "ZK_DEFAULT_ACL=sasl:<value>:r", property: "" };
 const CREATOR_ACL: Setting =
     Setting { toml: "default_acl = 'auth::cdrwa,world:anyone:r'", env: "", property: "zookeeper.set.acl=true" };
-const SASL: Setting = Setting { toml: "sasl = 'digest-md5:@:p'", env: "ZK_SASL=digest-md5:@:p", property: "" };
-const JAAS: Setting = Setting { toml: "jaas = '&'", env: "ZK_JAAS=&", property: "java.security.auth.login.config=&" };
+const SASL: Setting = Setting { toml: "sasl = 'digest-md5:<value>:p'", env: "ZK_SASL=digest-md5:<value>:p", property: "" };
+const JAAS: Setting = Setting { toml: "jaas = '<jaas_file>'", env: "ZK_JAAS=<jaas_file>", property: "java.security.auth.login.config=<jaas_file>" };
 const SASL_ON: Setting = Setting { toml: "jaas_enabled = true", env: "", property: "zookeeper.sasl.client=true" };
 const SASL_OFF: Setting = Setting { toml: "jaas_enabled = false", env: "", property: "zookeeper.sasl.client=false" };
 const TLS_ON: Setting =
     Setting { toml: "tls.enabled = true", env: "ZK_TLS=true", property: "zookeeper.client.secure=true" };
 const TLS_OFF: Setting =
     Setting { toml: "tls.enabled = false", env: "ZK_TLS=false", property: "zookeeper.client.secure=false" };
-const CA: Setting = Setting { toml: "tls.ca = '@'", env: "ZK_TLS_CA=@", property: "" };
+const CA: Setting = Setting { toml: "tls.ca = '<value>'", env: "ZK_TLS_CA=<value>", property: "" };
+/// In Java properties, a trust store implies `accept_common_name`. The other formats spell it out.
 const TRUST_STORE: Setting = Setting {
-    toml: "tls = { trust_store = '@', accept_common_name = true }",
-    env: "ZK_TLS_TRUST_STORE=@\nZK_TLS_ACCEPT_COMMON_NAME=true",
-    property: "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=@",
+    toml: "tls = { trust_store = '<value>', accept_common_name = true }",
+    env: "ZK_TLS_TRUST_STORE=<value>\nZK_TLS_ACCEPT_COMMON_NAME=true",
+    property: "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=<value>",
 };
-const ONLY_TRUST_STORE: Setting = Setting { toml: "tls.trust_store = '@'", env: "ZK_TLS_TRUST_STORE=@", property: "" };
+/// A trust store without `accept_common_name`.
+const ONLY_TRUST_STORE: Setting = Setting { toml: "tls.trust_store = '<value>'", env: "ZK_TLS_TRUST_STORE=<value>", property: "" };
 const JAVA_TRUST_STORE: Setting = Setting { toml: "", env: "", property: TRUST_STORE.property };
 const CERT: Setting =
-    Setting { toml: "tls = { cert = '@', key = '@' }", env: "ZK_TLS_CERT=@\nZK_TLS_KEY=@", property: "" };
+    Setting { toml: "tls = { cert = '<value>', key = '<value>' }", env: "ZK_TLS_CERT=<value>\nZK_TLS_KEY=<value>", property: "" };
 const KEY_STORE: Setting = Setting {
-    toml: "tls.key_store = '@'",
-    env: "ZK_TLS_KEY_STORE=@",
-    property: "zookeeper.client.secure=true\nzookeeper.ssl.keyStore.location=@",
+    toml: "tls.key_store = '<value>'",
+    env: "ZK_TLS_KEY_STORE=<value>",
+    property: "zookeeper.client.secure=true\nzookeeper.ssl.keyStore.location=<value>",
 };
-const ALIAS: Setting = Setting { toml: "tls.key_alias = '@'", env: "ZK_TLS_KEY_ALIAS=@", property: "" };
-const CRL: Setting = Setting { toml: "tls.crl = '@'", env: "ZK_TLS_CRL=@", property: "" };
-const NAME: Setting = Setting { toml: "tls.name = '@'", env: "ZK_TLS_NAME=@", property: "" };
+const ALIAS: Setting = Setting { toml: "tls.key_alias = '<value>'", env: "ZK_TLS_KEY_ALIAS=<value>", property: "" };
+const CRL: Setting = Setting { toml: "tls.crl = '<value>'", env: "ZK_TLS_CRL=<value>", property: "" };
+const NAME: Setting = Setting { toml: "tls.name = '<value>'", env: "ZK_TLS_NAME=<value>", property: "" };
 const COMMON_NAME: Setting =
     Setting { toml: "tls.accept_common_name = true", env: "ZK_TLS_ACCEPT_COMMON_NAME=true", property: "" };
 const NO_COMMON_NAME: Setting = Setting {
@@ -80,32 +85,33 @@ const ANY_NAME: Setting = Setting {
 const NAME_CHECK: Setting =
     Setting { toml: "tls = { enabled = true, dangerous_without_name_check = false }", env: "", property: "" };
 const VERSIONS: Setting =
-    Setting { toml: "tls.versions = '@'", env: "", property: "zookeeper.client.secure=true\nzookeeper.ssl.protocol=@" };
+    Setting { toml: "tls.versions = '<value>'", env: "", property: "zookeeper.client.secure=true\nzookeeper.ssl.protocol=<value>" };
 const SUITES: Setting = Setting {
-    toml: "tls.cipher_suites = '@'",
+    toml: "tls.cipher_suites = '<value>'",
     env: "",
-    property: "zookeeper.client.secure=true\nzookeeper.ssl.ciphersuites=@",
+    property: "zookeeper.client.secure=true\nzookeeper.ssl.ciphersuites=<value>",
 };
 
 const PASSWORDS: [Setting; 3] = [
-    Setting { toml: "tls.key_password = '@'", env: "ZK_TLS_KEY_PASSWORD=@", property: "" },
+    Setting { toml: "tls.key_password = '<value>'", env: "ZK_TLS_KEY_PASSWORD=<value>", property: "" },
     Setting {
-        toml: "tls.key_store_password = '@'",
-        env: "ZK_TLS_KEY_STORE_PASSWORD=@",
-        property: "zookeeper.ssl.keyStore.password=@",
+        toml: "tls.key_store_password = '<value>'",
+        env: "ZK_TLS_KEY_STORE_PASSWORD=<value>",
+        property: "zookeeper.ssl.keyStore.password=<value>",
     },
     Setting {
-        toml: "tls.trust_store_password.file = '@'",
-        env: "ZK_TLS_TRUST_STORE_PASSWORD_FILE=@",
-        property: "zookeeper.ssl.trustStore.passwordPath=@",
+        toml: "tls.trust_store_password.file = '<value>'",
+        env: "ZK_TLS_TRUST_STORE_PASSWORD_FILE=<value>",
+        property: "zookeeper.ssl.trustStore.passwordPath=<value>",
     },
 ];
+/// Settings that ask for SASL, but provide no credentials.
 const NEED_A_LOGIN: [Setting; 6] = [
     SASL_ON,
     Setting { toml: "jaas_section = 'Client'", env: "", property: "zookeeper.sasl.clientconfig=Client" },
-    Setting { toml: "kerberos.service = '@'", env: "", property: "zookeeper.sasl.client.username=@" },
-    Setting { toml: "kerberos.server_principal = '@'", env: "", property: "zookeeper.server.principal=@" },
-    Setting { toml: "kerberos.server_realm = '@'", env: "", property: "zookeeper.server.realm=@" },
+    Setting { toml: "kerberos.service = '<value>'", env: "", property: "zookeeper.sasl.client.username=<value>" },
+    Setting { toml: "kerberos.server_principal = '<value>'", env: "", property: "zookeeper.server.principal=<value>" },
+    Setting { toml: "kerberos.server_realm = '<value>'", env: "", property: "zookeeper.server.realm=<value>" },
     Setting {
         toml: "kerberos.canonicalize_host = false",
         env: "",
@@ -115,39 +121,60 @@ const NEED_A_LOGIN: [Setting; 6] = [
 const TURN_TLS_ON: [Setting; 11] =
     [TLS_ON, CA, TRUST_STORE, CERT, KEY_STORE, ALIAS, CRL, NAME, COMMON_NAME, VERSIONS, SUITES];
 
-/// Puts settings with their values into layers, and returns what is in effect. `None` if a layer
-/// does not have its setting.
-fn in_effect(directory: &Directory, entries: &[(Layer, Setting, &str)]) -> Option<Result<Settings, SettingsError>> {
-    let mut all = Settings::default();
-    for (layer, setting, value) in entries {
-        let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
-        let jaas = directory.write(value, format!("Client {{ {module} username={value} password=p; }};"));
-        let text = setting.text_in(*layer).replace('@', value);
-        let text = text.replace('&', &jaas.display().to_string().replace('\\', "/"));
-        let variable =
-            |name: &str| text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix('=')?.into()));
-        match layer {
-            _ if text.is_empty() => return None,
-            Layer::Environment => all = all.or(Settings::from_variables(variable).unwrap()),
-            Layer::Properties => all.client_config = Some(directory.write("client.properties", &text)),
-            Layer::Code | Layer::File => all = all.or(toml(&text)),
-        }
-    }
-    // `or` makes `tls.enabled` explicit.
-    Some(all.resolve().map(|settings| settings.or(Settings::default())))
+/// Replaces `<value>` by `value`, and `<jaas_file>` by the path of a new `jaas.conf` whose user
+/// name is `value`.
+fn fill_in(directory: &Directory, template: &str, value: &str) -> String {
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+    let jaas_file = directory.write(value, format!("Client {{ {module} username={value} password=p; }};"));
+    // In a properties file, the backslashes of a Windows path would be escapes.
+    let jaas_file = jaas_file.display().to_string().replace('\\', "/");
+    template.replace("<value>", value).replace("<jaas_file>", &jaas_file)
 }
 
-/// Calls `check` for each pair of layers that has the two settings, with what is in effect then,
-/// and with `higher` alone.
-fn in_each_pair(directory: &Directory, higher: Setting, lower: Setting, check: impl Fn(Settings, Settings) -> bool) {
+/// Reads lines of the form `NAME=value` as environment variables.
+fn from_env_lines(text: &str) -> Settings {
+    let variable = |name: &str| text.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix('=')?.into()));
+    Settings::from_variables(variable).unwrap()
+}
+
+/// Merges `(layer, setting, value)` entries, the highest layer first, and resolves the result.
+/// Returns `None` if a layer cannot express its setting.
+fn resolve_layers(directory: &Directory, entries: &[(Layer, Setting, &str)]) -> Option<Result<Settings, SettingsError>> {
+    let mut merged = Settings::default();
+    for (layer, setting, value) in entries {
+        let text = fill_in(directory, setting.text_in(*layer), value);
+        if text.is_empty() {
+            return None;
+        }
+        match layer {
+            Layer::Environment => merged = merged.or(from_env_lines(&text)),
+            Layer::Properties => merged.client_config = Some(directory.write("client.properties", &text)),
+            Layer::Code | Layer::File => merged = merged.or(toml(&text)),
+        }
+    }
+    Some(merged.resolve().map(normalized))
+}
+
+/// Sets `tls.enabled` where another TLS setting implies it. Every `or` does that, so without this,
+/// settings from one layer would not compare equal to the same settings from two.
+fn normalized(settings: Settings) -> Settings {
+    settings.or(Settings::default())
+}
+
+/// Puts `higher` above `lower` in every pair of layers that can express them, and asserts
+/// `check(merged, higher_only)`. These are the resolved settings with and without `lower`.
+fn assert_in_all_layer_pairs(directory: &Directory, higher: Setting, lower: Setting, check: impl Fn(Settings, Settings) -> bool) {
     let mut pairs = 0;
-    let layers_below = |layer: Layer| LAYERS.into_iter().skip(layer as usize + 1);
-    for (high, low) in LAYERS.into_iter().flat_map(|high| layers_below(high).map(move |low| (high, low))) {
-        let Some(both) = in_effect(directory, &[(high, higher, "high"), (low, lower, "low")]) else { continue };
-        let both = both.unwrap();
-        let alone = in_effect(directory, &[(high, higher, "high")]).unwrap().unwrap();
-        assert!(check(both.clone(), alone), "{higher:?} in {high:?} over {lower:?} in {low:?}: {both:?}");
-        pairs += 1;
+    for (index, &high_layer) in LAYERS.iter().enumerate() {
+        for &low_layer in &LAYERS[index + 1..] {
+            let high_entry = (high_layer, higher, "high");
+            let low_entry = (low_layer, lower, "low");
+            let Some(merged) = resolve_layers(directory, &[high_entry, low_entry]) else { continue };
+            let merged = merged.unwrap();
+            let higher_only = resolve_layers(directory, &[high_entry]).unwrap().unwrap();
+            assert!(check(merged.clone(), higher_only), "{higher:?} in {high_layer:?} over {lower:?} in {low_layer:?}: {merged:?}");
+            pairs += 1;
+        }
     }
     assert!(pairs > 0, "{higher:?} over {lower:?}");
 }
@@ -155,6 +182,7 @@ fn in_each_pair(directory: &Directory, higher: Setting, lower: Setting, check: i
 #[test]
 fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
     let directory = Directory::new("replaces");
+    // Each list has pairs `(higher, lower)` in which `lower` must leave no trace.
     let same =
         [AUTH, ACL, SASL, JAAS].into_iter().chain(TURN_TLS_ON).chain(PASSWORDS).map(|setting| (setting, setting));
     let alternatives = [
@@ -169,8 +197,8 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
         (COMMON_NAME, NO_COMMON_NAME),
     ];
     let both_ways = alternatives.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]);
-    let over_off = TURN_TLS_ON.map(|setting| (setting, TLS_OFF));
-    let others = [
+    let over_tls_off = TURN_TLS_ON.map(|setting| (setting, TLS_OFF));
+    let one_way = [
         (CA, JAVA_TRUST_STORE),
         (ONLY_TRUST_STORE, JAVA_TRUST_STORE),
         (JAAS, SASL_OFF),
@@ -179,8 +207,8 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
         (NO_COMMON_NAME, ANY_NAME),
     ];
 
-    for (higher, lower) in same.chain(both_ways).chain(over_off).chain(others) {
-        in_each_pair(&directory, higher, lower, |both, alone| both == alone && both != Settings::default());
+    for (higher, lower) in same.chain(both_ways).chain(over_tls_off).chain(one_way) {
+        assert_in_all_layer_pairs(&directory, higher, lower, |merged, higher_only| merged == higher_only && merged != Settings::default());
     }
 }
 
@@ -190,10 +218,10 @@ fn a_lower_setting_stays_in_effect_beside_any_other() {
     let independent = [AUTH, ACL, JAAS, TLS_ON, CA, KEY_STORE, CRL, NAME, VERSIONS, SUITES];
 
     for lower in independent {
-        let alone = in_effect(&directory, &[(Layer::Code, lower, "low")]).unwrap().unwrap();
+        let lower_only = resolve_layers(&directory, &[(Layer::Code, lower, "low")]).unwrap().unwrap();
         for higher in independent.into_iter().filter(|higher| *higher != lower) {
-            // It is in effect if it changes nothing as the highest layer.
-            in_each_pair(&directory, higher, lower, |both, _| alone.clone().or(both.clone()) == both);
+            // If `merged` still contains `lower`, then applying `lower` again changes nothing.
+            assert_in_all_layer_pairs(&directory, higher, lower, |merged, _| lower_only.clone().or(merged.clone()) == merged);
         }
     }
 }
@@ -203,12 +231,13 @@ fn only_a_higher_switch_turns_protection_off() {
     let directory = Directory::new("switches");
 
     for lower in TURN_TLS_ON {
-        in_each_pair(&directory, TLS_OFF, lower, |both, _| !both.tls.is_enabled());
+        assert_in_all_layer_pairs(&directory, TLS_OFF, lower, |merged, _| !merged.tls.is_enabled());
     }
     for lower in NEED_A_LOGIN.into_iter().chain([JAAS]) {
-        in_each_pair(&directory, SASL_OFF, lower, |both, _| both.sasl.is_none());
+        assert_in_all_layer_pairs(&directory, SASL_OFF, lower, |merged, _| merged.sasl.is_none());
     }
-    in_each_pair(&directory, SASL, SASL_OFF, |both, alone| both.sasl == alone.sasl);
+    // In a lower layer, the switch leaves the login in place.
+    assert_in_all_layer_pairs(&directory, SASL, SASL_OFF, |merged, higher_only| merged.sasl == higher_only.sasl);
 }
 
 #[test]
@@ -216,18 +245,21 @@ fn a_sasl_setting_is_an_error_unless_some_layer_has_a_login() {
     let directory = Directory::new("login");
 
     for setting in NEED_A_LOGIN {
+        // The error must name the setting by its TOML key and by its property key.
         let names = [setting.toml, setting.property].map(|text| text.split([' ', '=']).next().unwrap());
         for layer in [Layer::Code, Layer::File, Layer::Properties] {
-            assert_refused(in_effect(&directory, &[(layer, setting, "a")]).unwrap(), &names);
+            assert_refused(resolve_layers(&directory, &[(layer, setting, "a")]).unwrap(), &names);
         }
+        // Turning SASL off in a lower layer does not help.
         assert_refused(
-            in_effect(&directory, &[(Layer::File, setting, "a"), (Layer::Properties, SASL_OFF, "a")]).unwrap(),
+            resolve_layers(&directory, &[(Layer::File, setting, "a"), (Layer::Properties, SASL_OFF, "a")]).unwrap(),
             &names,
         );
-        in_each_pair(&directory, JAAS, setting, |both, alone| both.sasl == alone.sasl);
-        let below =
-            in_effect(&directory, &[(Layer::File, setting, "a"), (Layer::Properties, JAAS, "a")]).unwrap().unwrap();
-        assert_eq!(below.sasl, "digest-md5:a:p".parse().ok());
+        // A login does, whether it is in a higher layer or in a lower one.
+        assert_in_all_layer_pairs(&directory, JAAS, setting, |merged, higher_only| merged.sasl == higher_only.sasl);
+        let with_lower_login =
+            resolve_layers(&directory, &[(Layer::File, setting, "a"), (Layer::Properties, JAAS, "a")]).unwrap().unwrap();
+        assert_eq!(with_lower_login.sasl, "digest-md5:a:p".parse().ok());
     }
 }
 
@@ -255,7 +287,7 @@ fn nothing_of_a_replaced_setting_overrides_the_higher_one() {
         },
         Case { higher: "tls.key_store = 'a'", lower: "tls.key_password = 'p'", kept: "tls.key_password = 'p'" },
     ] {
-        let expected = toml(&format!("{higher}\n{kept}")).or(Settings::default());
+        let expected = normalized(toml(&format!("{higher}\n{kept}")));
         assert_eq!(toml(higher).or(toml(lower)), expected, "{higher} over {lower}");
     }
 }
@@ -263,17 +295,18 @@ fn nothing_of_a_replaced_setting_overrides_the_higher_one() {
 #[test]
 fn tls_fails_if_a_lower_layer_leaves_it_no_server() {
     let directory = Directory::new("plain");
-    let servers =
-        Setting { toml: "servers = 'tcp://@'", env: "ZK_SERVERS=tcp://@", property: "zookeeper.connect=tcp://@" };
+    // A server marked `tcp://` never uses TLS. The unmarked server `b` does if TLS is on.
+    let all_plain =
+        Setting { toml: "servers = 'tcp://<value>'", env: "ZK_SERVERS=tcp://<value>", property: "zookeeper.connect=tcp://<value>" };
     let mixed =
-        Setting { toml: "servers = 'tcp://@,b'", env: "ZK_SERVERS=tcp://@,b", property: "zookeeper.connect=tcp://@,b" };
+        Setting { toml: "servers = 'tcp://<value>,b'", env: "ZK_SERVERS=tcp://<value>,b", property: "zookeeper.connect=tcp://<value>,b" };
     let is_tls_unused =
         |settings: Settings| settings.builder().is_err_and(|error| error.reason().contains("to no server"));
 
     for tls in [TLS_ON, CA] {
-        in_each_pair(&directory, tls, servers, |both, _| is_tls_unused(both));
-        in_each_pair(&directory, tls, mixed, |both, _| !is_tls_unused(both));
-        in_each_pair(&directory, servers, tls, |both, _| !is_tls_unused(both));
+        assert_in_all_layer_pairs(&directory, tls, all_plain, |merged, _| is_tls_unused(merged));
+        assert_in_all_layer_pairs(&directory, tls, mixed, |merged, _| !is_tls_unused(merged));
+        assert_in_all_layer_pairs(&directory, all_plain, tls, |merged, _| !is_tls_unused(merged));
     }
 }
 
@@ -298,6 +331,7 @@ fn a_file_of_comments_causes_a_warning() {
 
     let settings = settings.resolve().unwrap();
 
+    // The file was read twice: as TOML, and as Java properties.
     assert_eq!(
         settings.warnings().iter().map(|warning| warning.reason()).collect::<Vec<_>>(),
         ["it has no settings"; 2]

@@ -4,6 +4,7 @@ use zk_settings::{Password, Settings, SettingsError};
 
 use crate::support::{assert_refused, editor_variants, toml};
 
+/// TLS settings with the keys of ZooKeeper's Java client.
 const ZOOKEEPER: &str = "zookeeper.client.secure=true
 zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty
 zookeeper.ssl.keyStore.location=/etc/a.p12
@@ -20,6 +21,7 @@ zookeeper.ssl.crl=false
 zookeeper.ssl.ocsp=false
 ";
 
+/// The same settings with Kafka's keys, after some broker settings that a client ignores.
 const KAFKA: &str = "broker.id=1
 ssl.keystore.location=/etc/of-the-listener.jks
 authorizer.zookeeper.ssl.protocol=TLSv1
@@ -38,7 +40,8 @@ zookeeper.ssl.crl.enable=false
 zookeeper.ssl.ocsp.enable=false
 ";
 
-const MEANING: &str = "[tls]
+/// The equivalent of `ZOOKEEPER` and `KAFKA` in TOML.
+const AS_TOML: &str = "[tls]
 enabled = true
 key_store = '/etc/a.p12'
 key_store_password = 'one'
@@ -57,11 +60,12 @@ fn read(text: &str) -> Result<Settings, SettingsError> {
 #[test]
 fn both_spellings_mean_the_same_however_they_were_saved() {
     for contents in [ZOOKEEPER, KAFKA].into_iter().flat_map(editor_variants) {
-        let read = Settings::from_properties(&contents).unwrap();
-        assert_eq!([read.tls.accept_common_name, read.tls.dangerous_without_name_check], [Some(true); 2]);
-        // An implied setting is not equal to an explicit one.
+        let parsed = Settings::from_properties(&contents).unwrap();
+        assert_eq!([parsed.tls.accept_common_name, parsed.tls.dangerous_without_name_check], [Some(true); 2]);
+        // A Java trust store implies `accept_common_name`, and `==` tells an implied value from an
+        // explicit one. So set the two values that were just checked explicitly before comparing.
         let explicit = toml("tls = { accept_common_name = true, dangerous_without_name_check = true }");
-        assert_eq!(explicit.or(read), toml(MEANING), "{contents:?}");
+        assert_eq!(explicit.or(parsed), toml(AS_TOML), "{contents:?}");
     }
 }
 
@@ -123,6 +127,7 @@ fn the_syntax_is_that_of_java() {
 #[test]
 fn a_security_setting_is_never_ignored() {
     for (key, value) in [
+        // Unsupported, invalid, or in conflict with the first line.
         ("zookeeper.ssl.ocsp", "true"),
         ("zookeeper.ssl.crl.enable", "true"),
         ("zookeeper.fips-mode", "true"),
@@ -133,6 +138,7 @@ fn a_security_setting_is_never_ignored() {
         ("zookeeper.ssl.hostnameVerification", "yes"),
         ("zookeeper.ssl.client.enable", "false"),
         ("zookeeper.sasl.client", "true # comment"),
+        // Misspelled or unknown keys.
         ("zookeeper.ssl.keyStore.locaton", "a"),
         ("zookeeper.sasl.mechanism", "PLAIN"),
         ("zookeper.client.secure", "true"),
@@ -142,6 +148,7 @@ fn a_security_setting_is_never_ignored() {
         ("ZooKeeper.Client.Secure", "true"),
         ("-Dzookeeper.client.secure", "true"),
         ("ssl.trustStore.location", "a"),
+        // Settings of the JVM, and a size that is not a Java integer.
         ("javax.net.ssl.trustStore", "a"),
         ("java.security.krb5.conf", "a"),
         ("jute.maxbuffer", "4M"),
@@ -149,6 +156,7 @@ fn a_security_setting_is_never_ignored() {
         assert_refused(read(&format!("zookeeper.client.secure=true\n{key}={value}")), &[&format!("line 2: {key}: ")]);
     }
     assert_refused(read("zookeeper.ssl.trustStore.location=a"), &["without zookeeper.client.secure"]);
+    // A stray blank cuts a security key short.
     assert_refused(read("zookeeper.client secure=true"), &["line 1: zookeeper.client: this security setting"]);
     for rest in [".client secure true", ".client.sec ure true # on", " set\tacl\ttrue ", ".server realm A"] {
         assert_refused(read(&format!("zookeeper{rest}")), &["line 1: zookeeper", "this security setting"]);
@@ -161,6 +169,7 @@ fn a_security_setting_is_never_ignored() {
 
 #[test]
 fn a_stray_backslash_swallows_no_property() {
+    // A backslash at the end of `first` would make `next` part of its value.
     for (first, next) in [
         ("zookeeper.ssl.trustStore.location=a ", "zookeeper.ssl.trustStore.password=secret"),
         ("zookeeper.ssl.trustStore.location=a", "  -Dzookeeper.ssl.trustStore.password : secret"),
@@ -176,6 +185,7 @@ fn a_stray_backslash_swallows_no_property() {
         let error = read(&format!("\n{first}\\\n{next}\n")).unwrap_err().to_string();
         assert!(error.contains("line 2: a backslash") && !error.contains("secret"), "{next}: {error}");
     }
+    // Two properties on one line are refused too.
     for line in [
         "zookeeper.connect=a:1 -Dzookeeper.ssl.keyStore.password=secret",
         "zookeeper.connect=a:1 '-Ddb.token=secret'",
@@ -190,6 +200,7 @@ fn a_stray_backslash_swallows_no_property() {
         let error = read(line).unwrap_err().to_string();
         assert!(error.contains("line 1: the value contains another") && !error.contains("secret"), "{line}: {error}");
     }
+    // These only resemble the mistakes above. They mean the same as without continuation lines.
     for text in [
         "zookeeper.ssl.keyStore.password=my password: -Da=b",
         "zookeeper.connect=a:1,\\\n zookeeper.tls.example.com:2281,\\\n 10.0.0.1:2281",
@@ -217,6 +228,7 @@ fn kafkas_default_acl_is_world_readable_except_for_secrets() {
         client.create(path, b"").parents().wait().unwrap();
 
         let (acl, _) = client.get_acl(path).wait().unwrap();
+        // The first entry is the creator's.
         assert_eq!(acl[1..], if is_public { Acl::read_only() } else { Vec::new() }, "{path}");
     }
 }

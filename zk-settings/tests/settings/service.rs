@@ -1,4 +1,7 @@
-//! The example `service`, as a process, beside the Java client.
+//! Runs the example `service` as a process, and checks that it and the Java client can use the same
+//! configuration files.
+//!
+//! Instances of the service elect a leader, which writes to `/orders` and logs "swept the orders".
 
 // Cargo cannot link a test against an example, so this includes its source.
 #[path = "../../../zk-tokio/examples/service.rs"]
@@ -66,18 +69,21 @@ fn the_service_and_the_java_client_use_the_same_files() {
     first.wait_for("connected");
     first.wait_for("swept the orders");
     let mut second = Service::start("second", &directory, &servers);
+    // The Java client sees the leader's data, its SASL-only ACL and the election's nodes.
     let java = java_client(&directory, &servers, "get /orders\ngetAcl /orders\nls /orders/leader\nquit\n");
     assert!(java.contains("swept") && java.contains("'sasl,'orders") && java.contains("latch-"), "{java}");
     assert!(!java.contains("'world,'anyone"), "{java}");
     let metrics = fs::read_to_string(first.directory.0.join("service.prom")).unwrap();
     assert!(metrics.contains("# TYPE "), "{metrics}");
 
+    // When the leader stops, the second instance takes over.
     first.stop();
     second.wait_for("swept the orders");
 
-    // A server that does not answer is the worst case: the service waits for its confirmation.
+    // Shutdown is slowest with a paused server: the service waits for the reply to its close.
     server.pause().unwrap();
     second.stop();
+    // A service that has never connected stops in time too.
     server.kill().unwrap();
     let mut third = Service::start("third", &directory, &servers);
     third.wait_for("could not connect");
@@ -114,10 +120,12 @@ fn java_client(directory: &Directory, servers: &str, commands: &str) -> String {
     run(java.current_dir(&directory.0).stdin(fs::File::open(directory.write("commands", commands)).unwrap()))
 }
 
+/// A running process of the example.
 struct Service {
     child: Child,
     output: Lines<BufReader<ChildStdout>>,
     directory: Directory,
+    /// Dropping this ends the thread that would kill the process after `LIFETIME`.
     _watchdog: Sender<()>,
 }
 
@@ -142,6 +150,7 @@ impl Service {
         Self { child, output, directory, _watchdog: watchdog }
     }
 
+    /// Reads the output until `text` appears, and asserts that it shows no password.
     #[track_caller]
     fn wait_for(&mut self, text: &str) {
         let mut printed = String::new();
@@ -152,6 +161,7 @@ impl Service {
         assert!(!printed.contains("secret"), "{printed}");
     }
 
+    /// Sends SIGTERM, and asserts a clean exit within `SHUTDOWN_LIMIT`.
     #[track_caller]
     fn stop(mut self) {
         let start = Instant::now();

@@ -67,7 +67,7 @@ pub(crate) fn editor_variants(text: &str) -> Vec<Vec<u8>> {
     ]
 }
 
-/// Returns a command that runs an ignored test of this binary, without the variables of settings.
+/// Returns a command that runs an ignored test of this binary, without any `ZK_…` variable.
 pub(crate) fn own_process(test: &str) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
     command.args(["--ignored", "--exact", "--nocapture", test]).env(IS_OWN_PROCESS, "1");

@@ -15,13 +15,15 @@ impl Server {
         if self.may_have_overdue_nodes() { self.poll_timeout() } else { self.next_deadline() }
     }
 
-    /// Returns whether an access control list may have kept an event from a client.
+    /// Returns whether any ACL so far has restricted reading. If so, the server may have withheld a
+    /// watch event from a client.
     pub fn may_withhold_events(&self) -> bool {
         self.tree.has_denied_reads
     }
 
     /// Keeps the session of a connection alive without heartbeats, until
-    /// [`resume_heartbeats`](Self::resume_heartbeats). Returns false if the server has to see them.
+    /// [`resume_heartbeats`](Self::resume_heartbeats). Returns false, and does nothing, if the
+    /// connection has no session, the server is read-only, or an injected fault waits for a ping.
     pub fn skip_heartbeats(&mut self, connection: ConnectionId) -> bool {
         let connection = self.connections.slot(connection).and_then(|slot| self.connections.get(slot));
         let Some(session) = connection.and_then(|connection| connection.session()) else { return false };
@@ -32,8 +34,8 @@ impl Server {
         true
     }
 
-    /// Counts the skipped heartbeats of a connection, and restarts its session's timeout from the
-    /// last message.
+    /// Adds `count` skipped heartbeats to the statistics, and restarts the session's timeout from
+    /// `last`, the time of the client's last message.
     pub fn resume_heartbeats(&mut self, connection: ConnectionId, count: u64, last: Instant) {
         let Some(connection) = self.connections.slot(connection).and_then(|slot| self.connections.get(slot)) else {
             return;

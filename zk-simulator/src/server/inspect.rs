@@ -50,7 +50,7 @@ pub struct SessionInfo {
 pub enum WatchList {
     /// Data and existence. Persistent watches are in this list too.
     Data,
-    /// Children. Plain persistent watches are in this list too.
+    /// Children. Non-recursive persistent watches are in this list too.
     Children,
 }
 
@@ -176,7 +176,7 @@ impl Server {
     }
 
     /// Restarts the server with all its data: connections are dropped, sessions stay and get their
-    /// full timeout from now on, and the ids of new sessions follow from the time.
+    /// full timeout from now on, and the ids of new sessions are derived from the restart time.
     pub fn restart(&mut self, now: Instant) {
         self.advance(now);
         self.cut_all();
@@ -194,8 +194,9 @@ impl Server {
         self.zxid = Zxid(((self.zxid.0 >> 32) + 1) << 32);
     }
 
-    /// Cuts the server off from its ensemble, or lets it rejoin. All connections are dropped, local
-    /// sessions are forgotten, and no other session expires meanwhile.
+    /// With `Some`, cuts the server off from its ensemble; with `None`, lets it rejoin. Either way,
+    /// all connections are dropped and local sessions are forgotten. Global sessions do not expire
+    /// while the server is cut off.
     pub fn set_read_only(&mut self, read_only: Option<ReadOnly>, now: Instant) {
         self.read_only = read_only;
         self.restart(now);
@@ -206,8 +207,9 @@ impl Server {
     /// The counter is the number of children that the node ever had. The `cversion` that clients
     /// see follows from it.
     pub fn set_sequence(&mut self, path: &str, next: i32) -> bool {
-        let node = self.tree.get_mut(path);
-        node.map(|node| node.cversion = next).is_some()
+        let Some(node) = self.tree.get_mut(path) else { return false };
+        node.cversion = next;
+        true
     }
 }
 
@@ -230,6 +232,7 @@ mod tests {
         harness.server.restart(harness.now);
 
         assert!(harness.wants_close(connection));
+        // 18 s have passed after this, and the session timeout is 10 s.
         harness.advance(Duration::from_secs(9));
         assert!(harness.server.node("/e").is_some(), "the timeout has restarted");
         assert_eq!(harness.resume_session(&session.unwrap()).1.map(|answer| answer.timeout_ms), Some(10_000));

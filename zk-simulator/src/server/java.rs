@@ -56,6 +56,7 @@ pub(super) fn write(text: &str) -> Text {
     Text::from_wire(Bytes::from(raw))
 }
 
+/// Encodes a UTF-16 surrogate in the three-byte form of UTF-8.
 fn surrogate(unit: u16) -> [u8; 3] {
     let low_six = |bits: u16| 0x80 | u8::try_from(bits & 0x3F).unwrap_or_default();
     [0xED, low_six(unit >> 6), low_six(unit)]
@@ -64,20 +65,23 @@ fn surrogate(unit: u16) -> [u8; 3] {
 /// Returns the parts between colons, without the empty ones at the end: `String.split`.
 pub(super) fn split_colons(text: &str) -> impl Iterator<Item = &str> {
     let kept = text.trim_end_matches(':');
-    // A text without a colon is one part, even if it is empty.
+    // Java splits `":"` into no parts, but `""` into one empty part.
     let is_only_colons = kept.is_empty() && !text.is_empty();
     kept.split(':').skip(usize::from(is_only_colons))
 }
 
 /// Returns a session's password: sixteen bytes of `java.util.Random`, seeded by the session's id.
 pub(super) fn password(session: i64) -> [u8; 16] {
+    // `SECRET` is ZooKeeper's. The other numbers define Java's 48-bit linear congruential
+    // generator, of whose state each step outputs the upper 32 bits.
     const SECRET: u64 = 0xB341_5C00;
     const MULTIPLIER: u64 = 0x5_DEEC_E66D;
+    const INCREMENT: u64 = 11;
     const MASK: u64 = (1 << 48) - 1;
     let mut state = (session as u64 ^ SECRET ^ MULTIPLIER) & MASK;
     let mut password = [0; 16];
     for word in password.chunks_exact_mut(4) {
-        state = state.wrapping_mul(MULTIPLIER).wrapping_add(11) & MASK;
+        state = state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & MASK;
         word.copy_from_slice(&(state >> 16).to_le_bytes()[..4]);
     }
     password

@@ -1,8 +1,12 @@
-//! Serves a session from a follower that is behind. For `zk_testing::tokio::explore`, and not part
-//! of the API.
+//! Lets a standalone server imitate what a session can see in an ensemble: stale reads from a
+//! lagging follower, and a session timeout that restarts after an election. The fault injection of
+//! `zk_testing::tokio::explore` uses these hooks, and two queries (`news`, `has_ephemerals`) to
+//! choose its faults. None of this is public API.
 //!
-//! The follower is a second server, which has applied a prefix of the transactions and has the
-//! session's watches. It catches up before the session writes or syncs, and after [`LAG`].
+//! The main server acts as the leader, and records its transactions in a [`History`]. A follower is
+//! a second `Server` that has replayed only the older ones. It holds one session's watches and
+//! answers that session's reads. It catches up and is discarded when the session writes, syncs or
+//! closes, or after [`LAG`].
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
@@ -16,15 +20,20 @@ use super::{
     writes::txn::{Action, Txn},
 };
 
-/// How far a follower falls behind, and for how long it then applies nothing. By default, a leader
-/// drops a follower only after 10 s.
+/// Limits the lag in two ways: a new follower misses only transactions of at most this age, and it
+/// catches up after this time. Together, that stays below the 10 s after which a real leader drops
+/// a follower by default.
 const LAG: Duration = Duration::from_secs(3);
 
-/// The first tree of a server, its transactions since, and the followers of sessions.
+/// A snapshot and a transaction log, from which a follower can be built at any later zxid.
 pub(super) struct History {
+    /// The tree when recording began.
     tree: Tree,
+    /// The zxid of `tree`.
     zxid: Zxid,
+    /// All later transactions, oldest first, each with the time at which it was applied.
     txns: Vec<(Instant, Txn)>,
+    /// The follower of each session that currently lags.
     followers: BTreeMap<SessionId, Follower>,
 }
 
@@ -32,7 +41,7 @@ struct Follower {
     server: Server,
     /// How many transactions of the history it has applied.
     applied: usize,
-    until: Instant,
+    catches_up_at: Instant,
 }
 
 impl History {
@@ -53,18 +62,20 @@ impl History {
 
 #[doc(hidden)]
 impl Server {
-    /// Begins to keep the transactions, without which no session can fall behind.
+    /// Starts recording transactions, which `fall_behind` and `news` need.
     pub fn keep_history(&mut self) {
         let history =
             History { tree: self.tree.clone(), zxid: self.zxid, txns: Vec::new(), followers: BTreeMap::new() };
         self.history = Some(Box::new(history));
     }
 
-    /// Returns the transactions after this one that have changed nodes, so recently that a follower
-    /// may not know them. The newest comes first.
+    /// Returns the zxids of the node changes that a lagging follower could hide from a client,
+    /// newest first. They are newer than `seen`, the client's last zxid, and no older than `LAG`.
     pub fn news(&self, seen: Zxid) -> impl Iterator<Item = Zxid> {
-        let recent =
-            self.history.as_ref().map_or(&[][..], |history| &history.txns[history.min_applied(seen, self.now)..]);
+        let recent: &[(Instant, Txn)] = match &self.history {
+            Some(history) => &history.txns[history.min_applied(seen, self.now)..],
+            None => &[],
+        };
         let changes = recent.iter().rev().filter(|(_, txn)| match &txn.action {
             Action::Change(_) | Action::Multi(_) => true,
             Action::End { ephemerals } => !ephemerals.is_empty(),
@@ -73,11 +84,13 @@ impl Server {
         changes.map(|(_, txn)| txn.zxid)
     }
 
-    /// Moves a session to a follower that has no recent transaction after this one.
+    /// Moves a session to a new follower, which lacks the transactions that are newer than `seen`
+    /// and no older than `LAG`. Does nothing without `keep_history`, or if the session lags now.
     pub fn fall_behind(&mut self, session: SessionId, seen: Zxid) {
-        let Some(history) = self.history.as_mut().filter(|history| !history.followers.contains_key(&session)) else {
+        let Some(history) = &mut self.history else { return };
+        if history.followers.contains_key(&session) {
             return;
-        };
+        }
         let mut server = Self::new(self.options.clone(), 0);
         server.tree = history.tree.clone();
         server.zxid = history.zxid;
@@ -86,13 +99,14 @@ impl Server {
         if let Some(slot) = self.sessions.get(session).and_then(|session| session.connection) {
             move_watches(slot, &mut self.watches, &mut server.watches);
         }
-        history.followers.insert(session, Follower { server, applied, until: self.now + LAG });
+        history.followers.insert(session, Follower { server, applied, catches_up_at: self.now + LAG });
     }
 
-    /// Lets the timeout of a session run from this time, as a new leader does.
+    /// Restarts the timeout of a session at `from`, as a new leader does.
     pub fn renew_session(&mut self, id: SessionId, from: Instant) {
         if let Some(timeout_ms) = self.sessions.get(id).map(|session| session.timeout_ms) {
-            self.sessions.touch(id, timeout_ms, from.as_nanos() / 1_000_000);
+            let from_ms = from.as_nanos() / 1_000_000;
+            self.sessions.touch(id, timeout_ms, from_ms);
         }
     }
 
@@ -104,7 +118,7 @@ impl Server {
 
 impl Server {
     /// Lets the session's follower answer a request. Returns false if there is no follower, or if
-    /// it had to catch up for the request.
+    /// the request ends the lag. The caller must then answer the request itself.
     pub(super) fn serve_on_follower(
         &mut self,
         slot: Slot,
@@ -116,6 +130,7 @@ impl Server {
         let Some(follower) = self.history.as_mut().and_then(|history| history.followers.get_mut(&session)) else {
             return false;
         };
+        // `is_write` includes `sync`.
         if is_write(op) || op == OpCode::CloseSession {
             self.end_lag(session);
             return false;
@@ -129,14 +144,15 @@ impl Server {
 
     /// Returns when the next follower catches up, and its session.
     pub(super) fn next_end_of_lag(&self) -> Option<(Instant, SessionId)> {
-        self.history.as_ref()?.followers.iter().map(|(session, follower)| (follower.until, *session)).min()
+        self.history.as_ref()?.followers.iter().map(|(session, follower)| (follower.catches_up_at, *session)).min()
     }
 
-    /// Sends a session the events that it has missed, and takes it back from its follower.
+    /// Lets a session's follower catch up, and moves the session back to this server.
     pub(super) fn end_lag(&mut self, session: SessionId) {
         let Some(history) = &mut self.history else { return };
         let Some(Follower { mut server, applied, .. }) = history.followers.remove(&session) else { return };
         let Some(slot) = self.sessions.get(session).and_then(|session| session.connection) else { return };
+        // Lends the connections to the follower, so that it sends the missed watch events.
         mem::swap(&mut self.connections, &mut server.connections);
         server.apply_all(&history.txns[applied..]);
         mem::swap(&mut self.connections, &mut server.connections);
@@ -145,12 +161,13 @@ impl Server {
 
     fn apply_all(&mut self, txns: &[(Instant, Txn)]) {
         for (_, txn) in txns {
-            // Its client has got the answer from the leader.
+            // The result is not needed: the leader has already replied to the client that wrote.
             _ = self.apply_txn(txn.clone());
         }
     }
 }
 
+/// Moves all watches of the connection in `slot`.
 fn move_watches(slot: Slot, from: &mut Watches, to: &mut Watches) {
     for Watch { path, list, mode, .. } in from.all().into_iter().filter(|watch| watch.connection == slot) {
         to.add(list, &path, slot, mode);

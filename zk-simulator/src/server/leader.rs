@@ -1,5 +1,7 @@
 //! The leader's side of a simulated ensemble. A follower forwards a [`Proposal`], and the leader
 //! answers with a transaction or a [`Verdict`]. `replica.rs` has the follower's side.
+//!
+//! The `propose_*` methods only build the next transaction. `confirm` then applies it.
 
 use std::sync::Arc;
 
@@ -90,11 +92,12 @@ impl Server {
         self.decide_end(session)
     }
 
-    /// Returns the transaction of a write. The session may have moved to another server since.
+    /// Returns the transaction of a write. `has_moved` says that the session has since been resumed
+    /// at another server, which makes the write fail.
     ///
     /// # Errors
     ///
-    /// When the request cannot be decoded and takes no zxid.
+    /// When the request is malformed, and the imitated version refuses it without a transaction.
     pub(crate) fn propose_write(
         &mut self,
         session: SessionId,
@@ -120,12 +123,14 @@ impl Server {
         self.decide_end(session)
     }
 
-    /// Returns the overdue containers and TTL nodes, when the check for them is due.
+    /// Runs the periodic check for expired containers and TTL nodes, if it is due. Returns the
+    /// nodes to delete.
     pub(crate) fn overdue_nodes(&mut self, now: Instant) -> Vec<Arc<str>> {
         self.advance(now);
         self.take_overdue_nodes()
     }
 
+    /// Returns the transaction that deletes one of the `overdue_nodes`.
     pub(crate) fn propose_reaping(&mut self, path: &Arc<str>) -> Txn {
         self.decide_reaping(path)
     }

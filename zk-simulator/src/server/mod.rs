@@ -39,8 +39,8 @@
 //! ```
 //!
 //! After each call, call [`poll_ready`](Server::poll_ready) until it returns `None`. Each
-//! connection that it returns has something to send, is to be closed, or takes input again. A
-//! caller that does not poll loses liveness and memory, never correctness.
+//! connection that it returns has something to send, is to be closed, or takes input again. If the
+//! caller does not poll, connections stall and output piles up, but the state stays correct.
 //!
 //! # Limits
 //!
@@ -133,6 +133,7 @@ pub struct Server {
     faults: RequestFaults,
     /// The state of a server that is part of an ensemble.
     replica: Option<Box<Replica>>,
+    /// Recorded transactions, if a test imitates lagging followers. See `lag.rs`.
     history: Option<Box<lag::History>>,
 }
 
@@ -213,6 +214,7 @@ impl Server {
     /// that make no progress.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.advance(now);
+        // Simulated followers whose lag is over catch up.
         while let Some((_, session)) = self.next_end_of_lag().filter(|(due, _)| *due <= self.now) {
             self.end_lag(session);
         }
@@ -235,15 +237,14 @@ impl Server {
     }
 
     /// Returns a connection for which [`poll_transmit`](Self::poll_transmit) or
-    /// [`wants_close`](Self::wants_close) has changed, each once for any number of changes.
+    /// [`wants_close`](Self::wants_close) has changed. Several changes are reported only once.
     pub fn poll_ready(&mut self) -> Option<ConnectionId> {
         self.connections.poll_ready()
     }
 
     /// Returns the next bytes to send on a connection, a bounded amount at a time.
     ///
-    /// After that, the server may take input that it has left because of
-    /// [`wants_input`](Self::wants_input).
+    /// This frees room for replies, so [`wants_input`](Self::wants_input) may become true again.
     pub fn poll_transmit(&mut self, connection: ConnectionId) -> Option<Bytes> {
         self.connections.slot(connection).and_then(|slot| self.connections.poll_transmit(slot))
     }
@@ -351,7 +352,8 @@ impl Server {
         }
     }
 
-    /// Records that a session has sent something.
+    /// Restarts a session's timeout. In an ensemble, the leader expires sessions, so a member only
+    /// notes the session for its next report to the leader.
     fn touch(&mut self, session: SessionId, timeout_ms: i32) {
         match &mut self.replica {
             Some(replica) if self.read_only.is_none() => _ = replica.touched.insert(session, timeout_ms),
@@ -402,12 +404,14 @@ mod tests {
         harness.create(connection, "/e", CreateMode::Ephemeral);
         harness.server.handle_disconnected(connection);
 
+        // The timeout is 10 s, and a tick is 500 ms.
         harness.advance(Duration::from_millis(10_499));
         assert!(harness.server.node("/e").is_some());
         harness.advance(Duration::from_millis(1));
 
         assert_eq!(harness.server.node("/e"), None);
         assert_eq!(harness.server.sessions().len(), 0);
+        // Zxids 1 and 2 created the session and the node.
         assert_eq!(harness.server.zxid(), Zxid(3), "its end is a transaction");
     }
 

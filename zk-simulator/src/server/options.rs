@@ -7,24 +7,26 @@ use super::requests::sasl::Users;
 /// The release that the server imitates where releases differ.
 ///
 /// Versions are ordered by their features: an earlier one has no feature that a later one lacks.
+/// `Keeper26` is the exception.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Version {
     /// ClickHouse Keeper before its feature flags (23.2 and earlier).
     ///
-    /// It resumes no sessions: each connection gets a new one, and the old one expires with its
-    /// ephemeral nodes. A connect request must have a password of 16 bytes. The response has no
-    /// read-only flag, and a password of zeros. The server closes the connection on an unknown or
-    /// invalid request, without an answer. It supports the operations of 3.4 except `setWatches`
-    /// and SASL, and answers a `check` outside of a multi. It does not answer the request that
-    /// closes a session. Clients authenticate by digest, and a refusal leaves the connection open.
-    /// A deleted node fires the watches on its data and on its children separately, whether the
-    /// client may read it or not. There is a node `/keeper`, and no `/zookeeper`. Null data is read
-    /// as empty data.
-    ///
-    /// An access control list loses all entries but those of `digest` and `auth`, and an empty one
-    /// is open. No hash is hidden. A change of a child's data counts in the parent's `cversion`,
-    /// and a deletion leaves its `pzxid`.
+    /// * Sessions: none is resumed. Each connection gets a new one, and the old one expires with
+    ///   its ephemeral nodes. The request that closes a session gets no reply.
+    /// * Handshake: the request must have a password of 16 bytes. The response has no read-only
+    ///   flag, and a password of zeros.
+    /// * Operations: those of 3.4 except `setWatches` and SASL. A `check` outside of a multi is
+    ///   answered. An unknown or invalid request closes the connection, without an answer.
+    /// * Authentication: by digest. A refusal leaves the connection open.
+    /// * Watches: a deleted node fires its data watches and its child watches separately, whether
+    ///   the client may read it or not.
+    /// * Nodes: there is `/keeper`, and no `/zookeeper`. Null data is read as empty data.
+    /// * ACLs: only `digest` and `auth` entries are kept, and an empty ACL allows everything.
+    ///   `getACL` never hides a digest's hash.
+    /// * Stats: setting a child's data increments the parent's `cversion`. Deleting a child does
+    ///   not change the parent's `pzxid`.
     ///
     /// Not imitated: its own operations (500 and above), replies to pings that overtake others, its
     /// four-letter words, and its handling of create modes that 3.4 does not have.
@@ -36,28 +38,35 @@ pub enum Version {
     /// 3.5.10: as 3.8, without persistent watches, `multiRead`, `getEphemerals`,
     /// `getAllChildrenNumber` and `whoAmI`. A client gets events of a node that it may not read.
     V3_5,
-    /// 3.8.0 with the security fix that filters watch events by ACL: one watch mode per path and
-    /// connection, of which the last one set wins; no zxid in watch events; no removal types 4 and
-    /// 5; `exists` needs no READ permission; a create2 in a multi is answered as a create; and a
-    /// successful `check` outside of a multi is never answered.
+    /// 3.8.0 with the security fix that filters watch events by ACL. Unlike in 3.9:
+    ///
+    /// * A connection has one watch mode per path: the last one set.
+    /// * Watch events have no zxid.
+    /// * `removeWatches` lacks the types for persistent and recursive watches (4 and 5).
+    /// * `exists` needs no READ permission.
+    /// * A `create2` in a multi is answered as a `create`.
+    /// * A successful `check` outside of a multi is never answered.
     V3_8,
     /// 3.9.3.
     #[default]
     V3_9,
     /// Current ClickHouse Keeper (26.6 and later) with all feature flags on, reached at a follower.
-    /// It is not part of the order: it lacks `getEphemerals`, `getAllChildrenNumber`, `whoAmI` and
-    /// SASL, and has all other features of 3.9.
+    /// It has the features of 3.9 except `getEphemerals`, `getAllChildrenNumber`, `whoAmI` and
+    /// SASL. The node `/keeper/feature_flags` lists them.
     ///
-    /// ACLs keep `world:anyone` too, but one that only grants everything to it is stored as empty.
-    /// Sessions, the handshake, authentication, stats and invalid requests are as in
-    /// [`Keeper`](Self::Keeper). Each kind of watch is kept separately and sends its own event,
-    /// whether the client may read the node or not. The event of a recursive watch has the watched
-    /// path, not that of the changed node. Reads do not keep a session alive; pings and writes do.
-    /// Nodes with TTL cannot have children. `/keeper/feature_flags` lists its features. A failed
-    /// read of a `multiRead` has its own operation and the error in its header, and no body. In a
-    /// multi, the result of a container or a node with TTL has the operation of its request.
+    /// * Sessions, the handshake, authentication, stats and invalid requests are as in
+    ///   [`Keeper`](Self::Keeper). Reads do not keep a session alive; pings and writes do.
+    /// * ACLs keep `world:anyone` entries too, but the fully open ACL is stored as an empty one.
+    /// * Each kind of watch is kept separately and sends its own event, whether the client may read
+    ///   the node or not. The event of a recursive watch has the watched path, not that of the
+    ///   changed node.
+    /// * TTL nodes cannot have children.
+    /// * In a `multiRead`, the result of a failed read has no body. Its header has the read's
+    ///   operation code and the error.
+    /// * In a multi, the result for a container or TTL node has the operation code of its request.
     ///
-    /// Not imitated, in addition to the points there: a container's `Stat` has an owner.
+    /// Not imitated, besides what `Keeper` lists: the real server reports an owner in a container's
+    /// `Stat`.
     Keeper26,
 }
 
@@ -157,7 +166,7 @@ pub struct Options {
     /// The wall clock at `Instant::ORIGIN`, since 1970. `ctime` and
     /// `mtime` follow from it.
     pub wall_clock: Duration,
-    /// The order of lists that have none on real servers.
+    /// The order of child lists and ephemeral nodes, which real servers leave undefined.
     pub order: Order,
     /// While this many bytes wait to be sent to a connection, its requests are not handled.
     pub output_pause_bytes: usize,

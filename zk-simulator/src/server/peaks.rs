@@ -18,15 +18,16 @@
 pub struct Peaks {
     /// The largest reply, without its length field.
     pub reply_bytes: usize,
-    /// The largest transaction, as large as in the log of a real server. There, an entry of the
-    /// scheme `auth` has become every id of the client, and the end of a session lists its
-    /// ephemeral nodes.
+    /// The size that the largest transaction would have in a real server's log. It can exceed that
+    /// of the request: an `auth` ACL entry expands to every id of the client, and the end of a
+    /// session lists its ephemeral nodes.
     pub transaction_bytes: usize,
 }
 
 impl Peaks {
     /// What every real server with default settings and a heap of 256 MB can handle: a reply of
-    /// sixteen of the largest nodes, and a transaction that the followers of 3.4 read.
+    /// sixteen 1 MiB nodes plus overhead, and the largest transaction that followers of 3.4 can
+    /// read (the default `jute.maxbuffer` plus 1 KiB).
     pub const BUDGET: Self = Self { reply_bytes: 17 << 20, transaction_bytes: 0xf_ffff + 1024 };
 
     /// Returns whether neither size exceeds that of the budget.

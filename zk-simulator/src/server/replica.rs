@@ -1,9 +1,11 @@
 //! A server that follows a leader: its requests to the leader, and how it handles the answers.
 //!
-//! The server answers reads from the transactions that it has applied. It forwards requests that
-//! need the leader as soon as it has decoded them, several of a connection in a row. All other
-//! requests of a connection wait until the earlier ones are answered, so that replies come in the
-//! order of requests. Only authentication is answered at once, as on real servers.
+//! The server answers reads from the transactions that it has applied. It forwards writes, syncs
+//! and session requests to the leader at once, without waiting for earlier ones. Any other request
+//! waits until all earlier ones of its connection are answered, so that replies come in the order
+//! of requests. Only authentication is answered at once, as on real servers.
+//!
+//! Without a leader, the server refuses all clients or is read-only: see [`ServerRole`].
 
 use std::{collections::BTreeMap, mem};
 
@@ -30,7 +32,7 @@ pub(super) struct Replica {
     pub(super) touched: BTreeMap<SessionId, i32>,
     /// Whether the server refuses all clients.
     refuses_clients: bool,
-    /// The first id of a local session.
+    /// While the server is read-only: the id from which it numbers its local sessions.
     first_local: Option<SessionId>,
 }
 
@@ -102,6 +104,7 @@ impl Server {
         self.replica.as_mut().map(|replica| mem::take(&mut replica.proposals)).unwrap_or_default()
     }
 
+    /// Returns whether `take_touched` would return any session.
     pub(crate) fn has_touched(&self) -> bool {
         self.replica.as_ref().is_some_and(|replica| !replica.touched.is_empty())
     }
@@ -115,6 +118,7 @@ impl Server {
     pub(crate) fn commit(&mut self, txn: &Txn, requester: Option<ConnectionId>, now: Instant) {
         self.advance(now);
         let requester = requester.and_then(|connection| self.connections.slot(connection));
+        // A session that ends loses its connection, unless that waits for the reply to its close.
         if let Action::End { .. } = txn.action {
             let bound = self.sessions.get(txn.session).and_then(|session| session.connection);
             if let Some(other) = bound.filter(|slot| Some(*slot) != requester) {
@@ -145,8 +149,9 @@ impl Server {
             (Some(Pending::Handshake(handshake)), Verdict::Unknown | Verdict::Synced | Verdict::Refused(_)) => {
                 self.refuse_session(slot, handshake.read_only);
             }
+            // For example a sync. It needs no transaction, so this server writes the reply.
             (Some(Pending::Request(request)), Verdict::Alive | Verdict::Unknown | Verdict::Synced) => {
-                self.serve_waiting(slot, request);
+                self.serve_locally(slot, request);
                 self.serve_queued(slot);
             }
             (Some(Pending::Request(request)), Verdict::Refused(error)) => {
@@ -164,6 +169,7 @@ enum Pending {
     Request(Received),
 }
 
+/// A connect request that waits for the leader to create or confirm its session.
 struct Handshake {
     id: SessionId,
     timeout_ms: i32,
@@ -180,8 +186,8 @@ impl Server {
         self.replica.as_ref().is_some_and(|replica| !replica.proposals.is_empty())
     }
 
-    /// Returns whether an unknown session may have been a local one that has ended. A server that
-    /// is cut off cannot know whether any other session has ended.
+    /// Returns whether `id` may be a local session that this server has created. Only then can a
+    /// read-only server report an unknown session as expired: for others, it would need the leader.
     pub(super) fn may_be_local(&self, id: SessionId) -> bool {
         match &self.replica {
             Some(replica) => replica.first_local.is_some_and(|first| (first..self.sessions.peek_id()).contains(&id)),
@@ -189,7 +195,8 @@ impl Server {
         }
     }
 
-    /// Closes a connection to a server without a leader.
+    /// Closes a new connection because there is no leader. If `input` begins with a four-letter
+    /// word, sends the answer of a server that is not serving first.
     pub(super) fn reject_without_leader(&mut self, slot: Slot, input: &mut BytesMut) {
         let text = match &input[..4] {
             b"ruok" => "imok",
@@ -223,13 +230,13 @@ impl Server {
 
     /// Forwards a request to the leader, or answers it once the earlier ones are answered.
     pub(super) fn serve_in_order(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
-        let received = Received { xid, op, body, is_throttled: self.faults.is_too_busy(op, self.now) };
+        let received = Received { xid, op, body, is_throttled: self.faults.draw_throttling(op, self.now) };
         let is_forwarded =
             !received.is_throttled && self.read_only.is_none() && (is_write(op) || op == OpCode::CloseSession);
         let Some(connection) = self.connections.get_mut(slot) else { return };
         if !is_forwarded {
             match connection.waiting.is_empty() {
-                true => self.serve_waiting(slot, received),
+                true => self.serve_locally(slot, received),
                 false => connection.waiting.push_back(Waiting::Queued(received)),
             }
             return;
@@ -250,7 +257,8 @@ impl Server {
         }
     }
 
-    /// Takes the request that a connection waits for.
+    /// Takes the request that the leader's next answer belongs to: the connection's handshake, or
+    /// its oldest request if that was forwarded.
     fn take_pending(&mut self, slot: Slot) -> Option<Pending> {
         let connection = self.connections.get_mut(slot)?;
         match connection.phase {
@@ -284,7 +292,7 @@ impl Server {
     fn serve_queued(&mut self, slot: Slot) {
         while let Some(connection) = self.connections.get_mut(slot) {
             match connection.waiting.pop_front() {
-                Some(Waiting::Queued(request)) => self.serve_waiting(slot, request),
+                Some(Waiting::Queued(request)) => self.serve_locally(slot, request),
                 Some(waiting @ Waiting::Forwarded(_)) => {
                     connection.waiting.push_front(waiting);
                     break;
@@ -296,7 +304,8 @@ impl Server {
         self.connections.mark_ready(slot);
     }
 
-    fn serve_waiting(&mut self, slot: Slot, request: Received) {
+    /// Answers one request on this server, now that all earlier ones are answered.
+    fn serve_locally(&mut self, slot: Slot, request: Received) {
         let Some(session) = self.connections.get(slot).and_then(|connection| connection.session()) else { return };
         if request.is_throttled {
             return self.refuse(slot, request.xid, request.op, self.zxid, ErrorCode::ThrottledOp);

@@ -19,7 +19,8 @@ pub(super) struct Session {
     /// Whether this is a local session, created while the server was read-only.
     pub(super) is_local: bool,
     pub(super) ephemerals: BTreeSet<Arc<str>>,
-    /// The size of those paths in the transaction that ends the session, each with its length.
+    /// The size of `ephemerals` in the transaction that ends the session. Each path takes its bytes
+    /// and a 4-byte length.
     pub(super) ephemeral_bytes: usize,
     /// Zero while its timer is stopped.
     expires_ms: u64,
@@ -57,9 +58,12 @@ impl Sessions {
         Self { tick_ms, next_id: 1, by_id: FixedMap::default(), ticks: BTreeMap::new() }
     }
 
-    /// Sets the first id: the server's id in the upper byte, and then the time of its start.
+    /// Restarts the numbering of sessions as a real server does at startup, but never lowers it.
+    /// From the top, an id has 8 bits of `server_id`, the low 40 bits of `time_ms`, and a 16-bit
+    /// counter.
     pub(super) fn count_from(&mut self, server_id: u8, time_ms: i64) {
-        let first = (time_ms as u64) << 24 >> 8 | u64::from(server_id) << 56;
+        let time_bits = ((time_ms as u64) << 24) >> 8;
+        let first = (u64::from(server_id) << 56) | time_bits;
         self.next_id = self.next_id.max(first);
     }
 
@@ -75,7 +79,7 @@ impl Sessions {
         SessionId(self.next_id as i64)
     }
 
-    /// Adds a global session unless the id exists. It does not expire before it was first touched.
+    /// Adds a global session unless the id exists. Its timer starts only with the first `touch`.
     pub(super) fn add(&mut self, id: SessionId, timeout_ms: i32) {
         self.insert(id, timeout_ms, false);
     }
@@ -115,7 +119,7 @@ impl Sessions {
         ids
     }
 
-    /// Records that a session has sent something.
+    /// Restarts a session's timeout, because its client has sent something.
     pub(super) fn touch(&mut self, id: SessionId, timeout_ms: i32, now_ms: u64) {
         let expires_ms = expiry_ms(now_ms, timeout_ms, self.tick_ms);
         let Some(session) = self.by_id.get_mut(&id).filter(|session| session.expires_ms != expires_ms) else { return };
@@ -130,6 +134,7 @@ impl Sessions {
         Some(session)
     }
 
+    /// Removes a session from the set of those that expire at `expires_ms`.
     fn leave_tick(&mut self, expires_ms: u64, id: SessionId) {
         if let Some(ids) = self.ticks.get_mut(&expires_ms) {
             ids.remove(&id);
@@ -168,7 +173,7 @@ impl Sessions {
         self.by_id.retain(|_, session| !session.is_local);
     }
 
-    /// Gives every session its full timeout from now on.
+    /// Forgets the local sessions, and gives all others their full timeout from now on.
     pub(super) fn resume(&mut self, now_ms: u64) {
         self.forget_local();
         for id in self.ids() {

@@ -7,7 +7,7 @@ use zk_proto::code::OpCode;
 /// The smallest operation code.
 const FIRST_OP: i32 = -11;
 
-/// How many operation codes from there on have their own count.
+/// How many operation codes, from `FIRST_OP` upwards, have their own counter.
 const OPS: usize = 128;
 
 pub(super) struct Statistics {
@@ -19,7 +19,9 @@ pub(super) struct Statistics {
     pub(super) largest_transaction: usize,
     /// The highest `ephemeral_bytes` that any session has had.
     pub(super) peak_ephemeral_bytes: usize,
+    /// Request counts, indexed by the operation code minus `FIRST_OP`.
     requests: [u64; OPS],
+    /// The number of requests whose code is outside of `requests`.
     unknown: u64,
 }
 
@@ -39,7 +41,8 @@ impl Statistics {
         }
     }
 
-    /// Returns the number of requests of each operation. Codes out of range count as −12.
+    /// Returns the number of requests of each operation. All codes without their own counter are
+    /// reported together under the unused code `FIRST_OP - 1` (−12).
     pub(super) fn requests(&self) -> BTreeMap<OpCode, u64> {
         let ops = (FIRST_OP..).map(OpCode::from).zip(self.requests);
         ops.chain([(OpCode::from(FIRST_OP - 1), self.unknown)]).filter(|(_, count)| *count > 0).collect()

@@ -92,6 +92,7 @@ impl Harness {
 
     /// Returns the frames that the server has for a connection.
     pub(super) fn output(&mut self, connection: ConnectionId) -> Vec<Bytes> {
+        // Empties the server's queue of ready connections, which the harness does not use.
         while self.server.poll_ready().is_some() {}
         let mut output = BytesMut::new();
         while let Some(bytes) = self.server.poll_transmit(connection) {
@@ -102,6 +103,7 @@ impl Harness {
         frames
     }
 
+    /// Like `output`, with each frame split into its 16-byte reply header and its body.
     pub(super) fn frames(&mut self, connection: ConnectionId) -> Vec<Frame> {
         let frame = |mut body: Bytes| {
             let header = Decoder::new(body.split_to(16)).get().unwrap();
@@ -160,7 +162,7 @@ impl Harness {
     }
 }
 
-/// The body of a request that has none.
+/// An empty request body: an absent optional flag encodes to no bytes.
 pub(crate) const NO_BODY: Option<bool> = None;
 
 /// Returns what `write` encodes, with a length prefix.

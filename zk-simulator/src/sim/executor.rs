@@ -53,7 +53,7 @@ pub(crate) struct Executor {
     queue: Queue,
     new: NewJobs,
     next_task: u64,
-    /// Tasks that were woken while their process was paused.
+    /// The paused processes, each with its tasks that were woken during the pause.
     paused: BTreeMap<u32, Vec<u64>>,
 }
 
@@ -80,8 +80,8 @@ impl Executor {
             self.start_new_jobs();
             let id = {
                 let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-                // Prefers the first task, so that a task that wakes itself cannot starve the
-                // others.
+                // Three times in four, takes the task that has waited longest, so that a task that
+                // wakes itself cannot starve the others.
                 let index = if queue.len() > 1 && rng.once_in(4) { rng.below(queue.len()) } else { 0 };
                 queue.remove(index)?
             };

@@ -11,8 +11,9 @@ pub enum Fault {
     Reset,
     /// A connection is cut right after a request was delivered, so that its reply is lost.
     CutBehindRequest,
-    /// Bytes to the server are held back for some time. In the workloads of recipes, a server may
-    /// instead hold back a write and a handshake, so that the write lands after later requests.
+    /// Bytes to the server are held back for some time. In workloads that test recipes, the server
+    /// may instead delay a write on its way to the leader, together with a handshake of the same
+    /// session. That write can then be committed after the session's later requests.
     StallUp,
     /// Bytes to the client are held back for some time.
     StallDown,
@@ -182,6 +183,7 @@ impl Refusal {
         }
     }
 
+    /// Returns its bit in `Faults`, where refusals come after the bits of all `Fault`s.
     const fn bit(self) -> u64 {
         1 << (Fault::ALL.len() + self as usize)
     }

@@ -1,5 +1,8 @@
 //! The first message of a connection: a four-letter word, or a connect request that creates or
 //! resumes a session.
+//!
+//! The `read_only` parameters are the optional flag of the connect request. If the client omits it
+//! (`None`), the response omits it too. `self.read_only` is the server's own mode.
 
 use std::time::Duration;
 
@@ -19,10 +22,15 @@ use crate::server::{
     requests::answer::header,
 };
 
-/// How long a connection may stay without a session, rounded up to a multiple of this.
+/// How long a connection may stay without a session. Its deadline is then rounded up to the next
+/// multiple of this, so it gets 10 to 20 s.
 const FIRST_MESSAGE_MS: u64 = 10_000;
 
+/// The length of a session's password.
+const PASSWORD_BYTES: usize = 16;
+
 impl Server {
+    /// Sets the deadline by which a new connection must have sent its first message.
     pub(crate) fn await_first_message(&mut self, slot: Slot) {
         let due_ms = ((self.now_ms() + FIRST_MESSAGE_MS) / FIRST_MESSAGE_MS + 1) * FIRST_MESSAGE_MS;
         self.connections.set_deadline(slot, Some(from_ms(due_ms)));
@@ -52,10 +60,10 @@ impl Server {
             return self.close_connection(slot);
         };
         if self.options.version.is_keeper() {
-            return self.create_new_session(slot, &request);
+            return self.start_keeper_session(slot, &request);
         }
         if self.options.version == Version::V3_4 && request.passwd.0.is_none() {
-            // Such a server fails internally, and never answers.
+            // ZooKeeper 3.4 fails internally on a null password, and never answers.
             return self.stop_serving(slot, self.options.negotiate(request.timeout_ms));
         }
         let client_accepts_mode = self.read_only.is_none() || request.read_only == Some(true);
@@ -70,13 +78,14 @@ impl Server {
     }
 
     /// Creates a new session even if the client asks to resume one, as ClickHouse Keeper does.
-    fn create_new_session(&mut self, slot: Slot, request: &ConnectRequest) {
-        if request.passwd.as_bytes().len() != 16 {
+    fn start_keeper_session(&mut self, slot: Slot, request: &ConnectRequest) {
+        if request.passwd.as_bytes().len() != PASSWORD_BYTES {
             return self.close_connection(slot);
         }
         self.start_session(slot, None, self.options.negotiate(request.timeout_ms));
     }
 
+    /// Creates a session. A member of an ensemble (`self.replica`) first has to ask its leader.
     fn start_session(&mut self, slot: Slot, read_only: Option<bool>, timeout_ms: i32) {
         let is_local = match self.read_only {
             None => false,
@@ -100,6 +109,7 @@ impl Server {
         let id = request.session_id;
         let session = self.sessions.get(id).map(|session| (session.connection, session.is_local));
         let may_be_local = session.map_or(self.may_be_local(id), |(_, is_local)| is_local);
+        // A read-only server has no leader to ask, so it can resume only its local sessions.
         if self.read_only.is_some() && !may_be_local {
             return self.close_connection(slot);
         }
@@ -118,6 +128,7 @@ impl Server {
         self.bind(slot, id, request.read_only, timeout_ms);
     }
 
+    /// Tells the client that its session has expired, by a zero timeout and id, and disconnects.
     pub(crate) fn refuse_session(&mut self, slot: Slot, read_only: Option<bool>) {
         self.send_connect_response(slot, read_only, 0, SessionId(0));
         self.close_connection(slot);
@@ -142,7 +153,7 @@ impl Server {
 
     fn send_connect_response(&mut self, slot: Slot, read_only: Option<bool>, timeout_ms: i32, id: SessionId) {
         let passwd =
-            if id == SessionId(0) || self.options.version.is_keeper() { [0; 16] } else { java::password(id.0) };
+            if id == SessionId(0) || self.options.version.is_keeper() { [0; PASSWORD_BYTES] } else { java::password(id.0) };
         let response = ConnectResponse {
             protocol_version: 0,
             timeout_ms,
@@ -164,6 +175,7 @@ impl Server {
             .send(slot, self.options.output_limit_bytes, |out| header(out, 0, zxid, ErrorCode::NotReadOnly));
     }
 
+    /// Ignores all further input of a connection, and drops it after `timeout_ms`.
     fn stop_serving(&mut self, slot: Slot, timeout_ms: i32) {
         if let Some(connection) = self.connections.get_mut(slot) {
             connection.phase = Phase::Ignored;
@@ -183,11 +195,11 @@ mod tests {
     #[test]
     fn keeper_always_creates_a_new_session_and_lets_the_old_one_expire() {
         let mut harness = Harness::with(|options| options.version = Version::Keeper);
-        let request = ConnectRequest { passwd: Secret::from(vec![0; 16]), ..connect_request() };
+        let request = ConnectRequest { passwd: Secret::from(vec![0; PASSWORD_BYTES]), ..connect_request() };
         let (_, first) = harness.connect_with(&request);
         let first = first.unwrap();
         assert_eq!(first.read_only, None);
-        assert_eq!(first.passwd.as_bytes(), &[0; 16][..]);
+        assert_eq!(first.passwd.as_bytes(), &[0; PASSWORD_BYTES][..]);
 
         let seen = Zxid(i64::MAX);
         let again = ConnectRequest { session_id: first.session_id, last_zxid_seen: seen, ..request.clone() };
@@ -195,6 +207,7 @@ mod tests {
 
         assert_ne!(second.unwrap().session_id, first.session_id);
         assert_eq!(harness.server.sessions().len(), 2);
+        // The password must still have the right length.
         let (refused, answer) = harness.connect_with(&ConnectRequest { passwd: Secret::from(Vec::new()), ..request });
         assert!(answer.is_none() && harness.wants_close(refused));
     }

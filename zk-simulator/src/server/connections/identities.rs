@@ -41,6 +41,7 @@ impl Identity {
 }
 
 /// Returns the identities that result from an auth packet, or `None` if the server refuses it.
+/// `known` has the identities that the connection already has.
 ///
 /// Passwords are not checked: another password simply results in another identity. If the digest
 /// equals the server's super digest, the connection gets the super user's identity too.
@@ -55,8 +56,12 @@ pub(crate) fn authenticate(
         "digest" => {
             let digest = digest(packet.auth.0.as_ref()?);
             let is_super = super_digest == Some(digest.as_str());
-            let super_user = is_super.then(|| Identity { scheme: "super", id: String::new() });
-            Some(super_user.into_iter().chain([Identity { scheme: "digest", id: digest }]).collect())
+            let mut identities = Vec::new();
+            if is_super {
+                identities.push(Identity { scheme: "super", id: String::new() });
+            }
+            identities.push(Identity { scheme: "digest", id: digest });
+            Some(identities)
         }
         // The identity of the certificate that the client has presented already.
         "x509" => known.iter().find(|identity| identity.scheme == "x509").map(|identity| vec![identity.clone()]),
@@ -130,16 +135,16 @@ impl Network {
             Some((address, bits)) => (address, bits.parse::<u32>().ok().filter(|bits| *bits <= 32)?),
         };
         let mask = u32::MAX.checked_shl(32 - bits).unwrap_or(0);
-        Some(Self { address: v4(address)?, mask })
+        Some(Self { address: parse_ipv4(address)?, mask })
     }
 
     fn contains(&self, address: &str) -> bool {
-        v4(address).is_some_and(|address| address & self.mask == self.address & self.mask)
+        parse_ipv4(address).is_some_and(|address| address & self.mask == self.address & self.mask)
     }
 }
 
 /// Parses four numbers as Java does, which accepts `+1` and `001` too.
-fn v4(text: &str) -> Option<u32> {
+fn parse_ipv4(text: &str) -> Option<u32> {
     let mut address = 0;
     let mut parts = text.split('.');
     for _ in 0..4 {

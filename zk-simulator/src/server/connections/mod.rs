@@ -1,4 +1,5 @@
-//! The connections with their input and output, and the list of those that are ready.
+//! The table of connections, with their output and deadlines. A connection is *ready* when the
+//! driver has to act on it: it has output, or is to be closed.
 //!
 //! `handshake` handles the first message of a connection, and `words` those that are four-letter
 //! words. `identities` has the ids of a client that ACLs are checked against.
@@ -21,8 +22,8 @@ use identities::Identity;
 /// The most bytes that `poll_transmit` returns at once.
 const TRANSMIT_BYTES: usize = 256 * 1024;
 
-/// The largest buffer that is reserved for replies. Its size follows from the last transmitted one.
-const ROOM_LIMIT_BYTES: usize = 64 * 1024;
+/// The most bytes that `reserve_output` allocates in advance.
+const MAX_RESERVE_BYTES: usize = 64 * 1024;
 
 /// The most requests of a connection that may wait for the leader. Further ones stay unread.
 const WAITING_LIMIT: usize = 1000;
@@ -84,7 +85,9 @@ pub(super) struct Connection {
     pub(super) record: Record,
     /// When the server drops it for lack of progress.
     deadline: Option<Instant>,
+    /// Whether it is queued in `Connections::ready`.
     is_ready: bool,
+    /// The size of `out` when `poll_transmit` last emptied it.
     last_transmit: usize,
 }
 
@@ -114,15 +117,16 @@ impl Connection {
         }
     }
 
-    /// Returns whether there is room for one more request and its reply.
+    /// Returns whether the server may read another request. It pauses once `pause_bytes` of output
+    /// are unsent, or too many requests wait for the leader.
     pub(super) fn has_room(&self, pause_bytes: usize) -> bool {
         self.out.len() < pause_bytes && self.waiting.len() < WAITING_LIMIT
     }
 
-    /// Reserves room for replies, about as much as the last ones took.
-    fn make_room(&mut self) {
+    /// Allocates a new output buffer, about as large as the one that `poll_transmit` took.
+    fn reserve_output(&mut self) {
         if self.out.capacity() == 0 {
-            self.out.reserve(self.last_transmit.min(ROOM_LIMIT_BYTES));
+            self.out.reserve(self.last_transmit.min(MAX_RESERVE_BYTES));
         }
     }
 }
@@ -213,9 +217,10 @@ impl Connections {
             Phase::New | Phase::AwaitingLeader { .. } | Phase::Open { .. } | Phase::Ignored => {}
             Phase::Closing | Phase::Closed => return,
         }
-        connection.make_room();
+        connection.reserve_output();
         connection.record.sent += 1;
         let start = connection.out.len();
+        // A placeholder for the 4-byte length, which is known only after `write`.
         connection.out.put_i32(0);
         write(&mut Encoder::new(&mut connection.out));
         let bytes = connection.out.len() - start - 4;

@@ -20,19 +20,18 @@ pub(crate) fn known(first: [u8; 4]) -> Option<&'static str> {
 }
 
 impl Server {
+    /// Sends the answer to a word, and closes the connection.
     pub(crate) fn answer_word(&mut self, slot: Slot, word: &'static str) {
-        let text = match self.options.answers_word(word).then(|| self.text(slot, word)).flatten() {
-            Some(text) => text,
-            None => format!("{word} is not executed because it is not in the whitelist.\n"),
-        };
+        let answer = if self.options.answers_word(word) { self.execute_word(slot, word) } else { None };
+        let text = answer.unwrap_or_else(|| format!("{word} is not executed because it is not in the whitelist.\n"));
         if let Some(connection) = self.connections.get_mut(slot) {
             connection.out.extend_from_slice(text.as_bytes());
         }
         self.close_connection(slot);
     }
 
-    /// Returns the answer to a word, or `None` if this server has none.
-    fn text(&mut self, requester: Slot, word: &str) -> Option<String> {
+    /// Executes a word and returns its answer, or `None` if this server does not implement it.
+    fn execute_word(&mut self, requester: Slot, word: &str) -> Option<String> {
         let mut text = String::new();
         match word {
             "ruok" => text.push_str("imok"),
@@ -48,6 +47,7 @@ impl Server {
             "wchc" => self.watches_by_connection(&mut text).ok()?,
             "wchp" => self.watches_by_path(&mut text).ok()?,
             "dirs" => text.push_str("datadir_size: 0\nlogdir_size: 0\n"),
+            // ZooKeeper's default trace mask.
             "gtmk" => text.push_str("306"),
             "crst" => {
                 for slot in self.connections.slots() {
@@ -83,7 +83,8 @@ impl Server {
         if self.read_only.is_some() { "read-only" } else { "standalone" }
     }
 
-    /// Writes the common part of `srvr` and `stat`. `stat` also lists all connections.
+    /// Writes the answer to `srvr`. With a `requester`, writes the answer to `stat`, which also
+    /// lists all connections.
     fn status(&self, text: &mut String, requester: Option<Slot>) -> std::fmt::Result {
         let product = if self.options.version.is_keeper() { "ClickHouse Keeper" } else { "Zookeeper" };
         writeln!(text, "{product} version: {}", self.version_text())?;
@@ -107,8 +108,8 @@ impl Server {
         writeln!(text, "Node count: {}", self.reported_node_count())
     }
 
-    /// Returns the number of nodes as real servers count them: they count the root twice, for its
-    /// two names.
+    /// Returns the number of nodes as real servers count them: the root counts twice, as `""` and
+    /// as `"/"`.
     fn reported_node_count(&self) -> usize {
         self.tree.len() + 1
     }
@@ -189,7 +190,7 @@ impl Server {
             writeln!(text, "{id}:")?;
             session.ephemerals.iter().try_for_each(|path| writeln!(text, "\t{path}"))?;
         }
-        // Real servers count the expiry ticks of connections here, which this server does not have.
+        // Real servers group connections into sets by expiry time. This server reports one set.
         let count = self.connections.len();
         writeln!(text, "Connections dump:\nConnections Sets ({})/({count}):", usize::from(count > 0))?;
         if count > 0 {
@@ -233,9 +234,11 @@ fn signed(ms: u64) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }
 
-/// Returns the first part of a connection's line, without the details.
+/// Returns the start of a connection's line in `stat` and `cons`. The caller closes the
+/// parenthesis.
 fn brief(connection: &Connection, is_requester: bool) -> String {
     let record = connection.record;
+    // Java NIO's interest set: 1 is `OP_READ`. The server reads no more from the requester.
     let interest = if is_requester { 0 } else { 1 };
     format!(" /{}[{interest}](queued=0,recved={},sent={}", connection.peer, record.received, record.sent)
 }

@@ -23,9 +23,10 @@ pub(crate) enum Answer<'a> {
     Count(i32),
     Paths(Vec<Arc<str>>),
     Identities(Vec<ClientInfo>),
-    /// The path of the request, unchanged.
+    /// The path of the request, decoded and encoded again as Java would. The reply to `sync`.
     Echo(Option<Text>),
     Created(Arc<str>, Option<Stat>),
+    /// An error code as the body, as in a failed result of a multi.
     Error(ErrorCode),
     /// A failed result of a multi that has its error in the header only.
     BareError(ErrorCode),
@@ -34,7 +35,8 @@ pub(crate) enum Answer<'a> {
 }
 
 impl Answer<'_> {
-    /// Estimates the encoded length: at least a tenth of the real one.
+    /// Roughly estimates the encoded length of one `multiRead` result, so that the server can give
+    /// up on a huge reply. The estimate is at least a tenth of the real length.
     pub(crate) fn estimated_len(&self) -> usize {
         match self {
             // 72 bytes for the data's length field and the `Stat`.

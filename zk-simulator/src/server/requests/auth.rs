@@ -17,6 +17,7 @@ impl Server {
     pub(super) fn serve_auth(&mut self, slot: Slot, xid: i32, body: Bytes) {
         let Ok(packet) = decode::<AuthPacket>(body) else { return self.close_connection(slot) };
         let Some(connection) = self.connections.get_mut(slot) else { return };
+        // ClickHouse Keeper supports only `digest`, and keeps the connection open after a refusal.
         let is_keeper = self.options.version.is_keeper();
         let is_understood = !is_keeper || packet.scheme.as_deref() == Some("digest");
         let known = &connection.identities;
@@ -62,6 +63,7 @@ mod tests {
         let mut harness = Harness::new();
         let connection = harness.connect();
         let packet = AuthPacket { auth_type: 0, scheme: text("digest"), auth: Secret::from("a:b") };
+        // 12 s in all, which exceeds the session timeout of 10 s.
         for _ in 0..3 {
             harness.advance(Duration::from_secs(4));
             harness.exchange(connection, OpCode::Auth, &packet);

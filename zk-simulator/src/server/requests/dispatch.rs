@@ -23,6 +23,7 @@ impl Server {
         if self.faults.take_throttling(op) {
             return self.refuse(slot, xid, op, self.zxid, ErrorCode::ThrottledOp);
         }
+        // A test may have moved the session to a lagging follower: see `lag.rs`.
         if self.serve_on_follower(slot, session, xid, op, &body) {
             return;
         }
@@ -44,6 +45,7 @@ impl Server {
             OpCode::CheckWatches | OpCode::RemoveWatches => decode(body).and_then(|request: CheckWatchesRequest| {
                 self.check_or_remove_watch(slot, &request, op == OpCode::RemoveWatches)
             }),
+            // `is_write` includes `sync`, which has no transaction and is answered like a read.
             _ if is_write(op) && op != OpCode::Sync => {
                 let identities = self.connections.get(slot).map(|connection| connection.identities.clone());
                 let txn = self.decide(session, &identities.unwrap_or_default(), op, body);
@@ -68,10 +70,11 @@ impl Server {
         if let Some((list, path)) = watch {
             self.watches.add(list, &path, slot, WatchMode::OneShot);
         }
-        // The reply to a `multiRead` has exceeded the output limit.
+        // `Reader` returns this error only when a `multiRead` exceeds the output limit.
         if err == ErrorCode::SystemError {
             return self.drop_connection(slot);
         }
+        // The rest mirrors `Server::reply`, which cannot be called while `answer` borrows the tree.
         if err == ErrorCode::MarshallingError && self.options.version.is_keeper() {
             return self.close_connection(slot);
         }

@@ -1,4 +1,5 @@
-//! Faults that a test injects into the next request of an operation.
+//! Faults that a test injects into requests: one-off faults for the next request of an operation,
+//! and periods of random throttling.
 
 use zk_proto::{Instant, code::OpCode};
 
@@ -38,12 +39,12 @@ impl RequestFaults {
         lists.iter().any(|list| list.contains(&OpCode::Ping))
     }
 
-    /// Returns whether the session expires before a request.
+    /// Uses up a pending `expire_before` for `op`. Returns whether there was one.
     pub(super) fn take_expiry_before(&mut self, op: OpCode) -> bool {
         take(&mut self.expire_before, op)
     }
 
-    /// Returns whether the session expires after a request.
+    /// Uses up a pending `expire_after` for `op`. Returns whether there was one.
     pub(super) fn take_expiry_after(&mut self, op: OpCode) -> bool {
         take(&mut self.expire_after, op)
     }
@@ -56,13 +57,13 @@ impl RequestFaults {
         take(&mut self.swallowed, op).then_some(ReplyFault::Swallow)
     }
 
-    /// Returns whether to refuse a request as throttled.
+    /// Uses up a pending `throttle_request` for `op`. Returns whether there was one.
     pub(super) fn take_throttling(&mut self, op: OpCode) -> bool {
         is_throttlable(op) && take(&mut self.throttled, op)
     }
 
-    /// Returns whether the server is too busy for a request that arrives now.
-    pub(crate) fn is_too_busy(&mut self, op: OpCode, now: Instant) -> bool {
+    /// Decides at random whether to throttle a request. Always false outside of an overload.
+    pub(crate) fn draw_throttling(&mut self, op: OpCode, now: Instant) -> bool {
         let overload = self.overload.as_mut().filter(|overload| now < overload.until && is_throttlable(op));
         overload.is_some_and(|overload| overload.rng.below(100) < overload.percent)
     }
@@ -72,8 +73,8 @@ fn is_throttlable(op: OpCode) -> bool {
     !matches!(op, OpCode::Ping | OpCode::CloseSession)
 }
 
-/// Removes an operation from a list. Returns whether the list had it. All operations that create a
-/// node count as one.
+/// Removes an operation from a list. Returns whether the list had it. Any create operation
+/// matches any other.
 fn take(list: &mut Vec<OpCode>, op: OpCode) -> bool {
     let is_create = |op| matches!(op, OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl);
     let position = list.iter().position(|other| *other == op || (is_create(*other) && is_create(op)));
@@ -81,37 +82,42 @@ fn take(list: &mut Vec<OpCode>, op: OpCode) -> bool {
 }
 
 impl Server {
-    /// Drops the reply to the next request of this operation that is carried out. The connection
-    /// stays open, which cannot happen on a real network: see [`cut_after`](Self::cut_after).
-    /// Several calls add up. All operations that create a node count as one.
+    /// Carries out the next request of this operation, and drops its reply. The connection stays
+    /// open, which cannot happen on a real network: see [`cut_after`](Self::cut_after).
+    ///
+    /// Each call affects one more request. Any create operation matches any other.
     pub fn swallow_reply(&mut self, op: OpCode) {
         self.faults.swallowed.push(op);
     }
 
     /// Carries out the next request of this operation, and closes its connection instead of
-    /// answering. Earlier replies are still sent. Several calls add up; all operations that create
-    /// a node count as one.
+    /// answering. Earlier replies are still sent.
+    ///
+    /// Each call affects one more request. Any create operation matches any other.
     pub fn cut_after(&mut self, op: OpCode) {
         self.faults.cut_after.push(op);
     }
 
     /// Expires the session that sends the next request of this operation, instead of carrying the
-    /// request out. Earlier replies are still sent. Several calls add up; all operations that
-    /// create a node count as one.
+    /// request out. Earlier replies are still sent.
+    ///
+    /// Each call affects one more request. Any create operation matches any other.
     pub fn expire_before(&mut self, op: OpCode) {
         self.faults.expire_before.push(op);
     }
 
     /// Carries out and answers the next request of this operation, and then expires its session.
-    /// Several calls add up; all operations that create a node count as one.
+    ///
+    /// Each call affects one more request. Any create operation matches any other.
     pub fn expire_after(&mut self, op: OpCode) {
         self.faults.expire_after.push(op);
     }
 
     /// Refuses the next request of this operation with `ThrottledOp`, as a real server does with a
-    /// request that has waited longer than its `throttled_op_wait_time`. Several calls add up.
-    /// `ping` and `closeSession` are never refused, and all operations that create a node count as
-    /// one.
+    /// request that has waited longer than its `throttled_op_wait_time`. `ping` and `closeSession`
+    /// are never refused.
+    ///
+    /// Each call affects one more request. Any create operation matches any other.
     pub fn throttle_request(&mut self, op: OpCode) {
         self.faults.throttled.push(op);
     }
@@ -137,16 +143,18 @@ mod tests {
         harness.server.cut_after(OpCode::SetData);
         harness.server.cut_after(OpCode::Create2);
 
+        // `Create2` matches the first create, so no request is answered. `SetData` matches none.
         assert!(harness.create_at_once(connection, &nodes).is_empty());
 
         assert!(harness.wants_close(connection));
         assert!(harness.server.node("/a").is_some() && harness.server.node("/b").is_none());
+        // The fault is used up: on a new connection, both requests (xids 1 and 2) are answered.
         let connection = harness.connect();
         assert_eq!(harness.create_at_once(connection, &nodes[1..]), [1, 2], "once for each call");
     }
 
     #[test]
-    fn a_throttled_request_is_refused_once_and_neither_applied_nor_counted() {
+    fn a_throttled_request_is_refused_once_and_takes_no_zxid() {
         let mut harness = Harness::new();
         let connection = harness.connect();
         harness.server.throttle_request(OpCode::Create);

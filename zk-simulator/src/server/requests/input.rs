@@ -28,16 +28,19 @@ impl Server {
             match connection.phase {
                 Phase::New => {
                     self.handle_first_message(slot, input);
-                    // The first message is incomplete, or the frames after it come next.
+                    // If the phase has not changed, the first message is still incomplete.
                     if self.connections.get(slot).is_some_and(|connection| connection.phase == Phase::New) {
                         return;
                     }
                 }
                 Phase::AwaitingLeader { .. } => return,
                 Phase::Open { session, timeout_ms } => {
+                    // In an ensemble, input also pauses until the requests for the leader
+                    // (proposals) have been collected.
                     if !connection.has_room(self.options.output_pause_bytes) || self.has_proposals() {
                         return;
                     }
+                    // After an unknown operation, at most one more request is carried out.
                     let is_last = connection.has_sent_unknown_op;
                     match split_frame(input, self.options.jute_max_buffer) {
                         Ok(None) if is_last => self.close_connection(slot),
@@ -54,6 +57,7 @@ impl Server {
         }
     }
 
+    /// Reads a request's header, and refuses the request or passes it on.
     fn serve(&mut self, slot: Slot, session: SessionId, timeout_ms: i32, mut body: Bytes) {
         let xid = body.get_i32();
         let op = OpCode::from(body.get_i32());
@@ -114,15 +118,19 @@ impl Server {
         self.refuse(slot, xid, op, UNKNOWN_ZXID, ErrorCode::Unimplemented);
     }
 
-    /// Carries out the request that was sent right after an unknown operation. Real servers do so
-    /// (those since 3.6 even with some more requests), and close the connection before they answer.
+    /// Carries out the request that was sent right after an unknown operation, and closes the
+    /// connection without answering it. Real servers do the same; since 3.6, they even carry out
+    /// several more requests.
     fn serve_last(&mut self, slot: Slot, session: SessionId, timeout_ms: i32, frame: Bytes) {
+        // The operation code comes after the 4-byte xid.
         let op = OpCode::from((&frame[4..]).get_i32());
-        let sent = self.connections.get(slot).map_or(0, |connection| connection.out.len());
+        let output_len_before = self.connections.get(slot).map_or(0, |connection| connection.out.len());
         self.serve(slot, session, timeout_ms, frame);
-        let is_answered = !self.options.supports(op);
-        if let Some(connection) = self.connections.get_mut(slot).filter(|_| !is_answered) {
-            connection.out.truncate(sent);
+        // Discards the reply, unless it refuses another unknown operation.
+        if self.options.supports(op) {
+            if let Some(connection) = self.connections.get_mut(slot) {
+                connection.out.truncate(output_len_before);
+            }
         }
         self.close_connection(slot);
     }
@@ -175,10 +183,11 @@ mod tests {
             (OpCode::Create, "/late"),
         ];
 
+        // Only xid 2 is answered: the `create2`, which 3.4 does not support.
         assert_eq!(harness.create_at_once(connection, &nodes), [2]);
 
         assert!(harness.wants_close(connection));
-        let names = ["/before", "/unknown", "/behind", "/late"].map(|path| harness.server.node(path).is_some());
-        assert_eq!(names, [true, false, true, false]);
+        let exists = ["/before", "/unknown", "/behind", "/late"].map(|path| harness.server.node(path).is_some());
+        assert_eq!(exists, [true, false, true, false]);
     }
 }

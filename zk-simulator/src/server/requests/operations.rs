@@ -5,7 +5,8 @@ use zk_proto::code::OpCode;
 use crate::server::options::{Options, Version};
 
 impl Options {
-    /// Returns whether the server supports an operation.
+    /// Returns whether the server supports an operation. Versions compare in the order `Keeper`
+    /// (old ClickHouse Keeper), 3.4, 3.5, 3.8, 3.9, `Keeper26` (current ClickHouse Keeper).
     pub(super) fn supports(&self, op: OpCode) -> bool {
         let version = self.version;
         match op {
@@ -20,11 +21,13 @@ impl Options {
             OpCode::MultiRead | OpCode::GetEphemerals | OpCode::GetAllChildrenNumber | OpCode::WhoAmI => {
                 version >= Version::V3_8
             }
+            // Outside of a multi.
             OpCode::Check => version < Version::V3_9 || version.is_keeper(),
             OpCode::AddWatch | OpCode::SetWatches2 => self.persistent_watches && version >= Version::V3_8,
             // An internal operation, which real servers carry out for any client, or refuse as a
             // bad argument.
             OpCode::DeleteContainer => false,
+            // Supported auth and SASL packets are handled before this check.
             OpCode::Notification | OpCode::Error | OpCode::Auth | OpCode::Sasl | OpCode::Unknown(_) => false,
             _ => true,
         }
@@ -95,6 +98,8 @@ mod tests {
                     let mut harness = Harness::with(|options| options.version = version);
                     let connection = harness.connect();
                     let answers = harness.exchange(connection, *op, &NO_BODY);
+                    // On an unsupported operation, ZooKeeper replies `Unimplemented` and
+                    // disconnects. Keeper disconnects without a reply.
                     let says_unknown = answers.iter().any(|reply| reply.header.err == ErrorCode::Unimplemented);
                     assert_eq!(says_unknown, version > Version::Keeper && version < since, "{op} on {version:?}");
                     if version < since {

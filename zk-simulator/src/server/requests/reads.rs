@@ -76,7 +76,8 @@ impl<'a> Reader<'a, '_> {
         Some(read)
     }
 
-    /// Carries out a read that can set a watch. All of these have the same record.
+    /// Carries out a read that can set a watch. All four have the same fields, a path and a watch
+    /// flag, so each is decoded as a `GetDataRequest`.
     fn watched(&mut self, op: OpCode, body: Bytes) -> Read<'a> {
         let request = match decode(body) {
             Ok(request) => request,
@@ -100,6 +101,7 @@ impl<'a> Reader<'a, '_> {
         read
     }
 
+    /// Returns a node if the client has at least one of the `wanted` permissions on it.
     fn node(&self, path: &str, wanted: Perms) -> Result<&'a Node, ErrorCode> {
         let node = self.tree.get(path).ok_or(ErrorCode::NoNode)?;
         if allows(&node.acl, wanted, self.identities) { Ok(node) } else { Err(ErrorCode::NoAuth) }
@@ -128,6 +130,7 @@ impl<'a> Reader<'a, '_> {
 
     fn children(&mut self, path: &str, with_stat: bool) -> Result<Answer<'a>, ErrorCode> {
         let node = self.node(path, Perms::READ)?;
+        // Children are stored by full path, so cut off the parent's path and the slash.
         let prefix = path.trim_end_matches('/').len() + 1;
         let mut names: Vec<_> = node.children.paths().map(|child| &child[prefix..]).collect();
         self.shuffle.apply(&mut names);
@@ -136,8 +139,8 @@ impl<'a> Reader<'a, '_> {
 
     fn acl(&self, request: &GetAclRequest) -> Result<Answer<'a>, ErrorCode> {
         let node = self.node(&required(request.path.as_ref())?, Perms::READ | Perms::ADMIN)?;
-        let is_shown = self.options.version.is_keeper() || allows(&node.acl, Perms::ADMIN, self.identities);
-        let list = if is_shown { node.acl.to_vec() } else { node.acl.iter().map(masked).collect() };
+        let shows_hashes = self.options.version.is_keeper() || allows(&node.acl, Perms::ADMIN, self.identities);
+        let list = if shows_hashes { node.acl.to_vec() } else { node.acl.iter().map(masked).collect() };
         Ok(Answer::Acl(list, node.stat()))
     }
 
@@ -149,16 +152,16 @@ impl<'a> Reader<'a, '_> {
 
     fn ephemerals(&mut self, request: &GetEphemeralsRequest) -> Answer<'a> {
         let prefix = request.prefix_path.as_ref().map(java::read).unwrap_or_default();
-        // Java trims all characters up to the space.
-        let is_all = matches!(prefix.trim_matches(|character| character <= ' '), "" | "/");
+        // Java's `trim` removes spaces and control characters: everything up to U+0020.
+        let matches_every_path = matches!(prefix.trim_matches(|character| character <= ' '), "" | "/");
         let own = self.session.into_iter().flat_map(|session| &session.ephemerals);
-        let mut paths: Vec<_> = own.filter(|path| is_all || path.starts_with(&*prefix)).cloned().collect();
+        let mut paths: Vec<_> = own.filter(|path| matches_every_path || path.starts_with(&*prefix)).cloned().collect();
         self.shuffle.apply(&mut paths);
         Answer::Paths(paths)
     }
 
-    /// Carries out a multiRead, in which each operation has its own result. An operation that is
-    /// not a read ends it, but the answer still has the results before that.
+    /// Carries out a `multiRead`, in which each read succeeds or fails on its own. A null path
+    /// stops it with an error, but the answer still has the earlier results.
     fn multi(&mut self, body: Bytes) -> Read<'a> {
         let request: MultiRequest = match decode(body) {
             Ok(request) => request,
@@ -167,7 +170,9 @@ impl<'a> Reader<'a, '_> {
         let is_write = |op: &MultiOp| !matches!(op, MultiOp::GetData(_) | MultiOp::GetChildren(_));
         let writes = request.entries.iter().filter(|entry| is_write(&entry.body)).count();
         let is_known = request.entries.iter().all(|entry| is_sub_operation(&entry.body));
-        if !is_known || writes != 0 && writes != request.entries.len() {
+        let mixes_reads_and_writes = writes != 0 && writes != request.entries.len();
+        // A request of only writes passes here, and fails at its first entry in the loop.
+        if !is_known || mixes_reads_and_writes {
             return Err(ErrorCode::MarshallingError).into();
         }
         let mut results = Vec::new();
@@ -191,7 +196,8 @@ impl<'a> Reader<'a, '_> {
             });
             estimated_len += results.last().map_or(0, |(_, answer)| answer.estimated_len());
             if estimated_len > self.options.output_limit_bytes {
-                // A short request may ask for gigabytes, which no client could receive.
+                // A short request may ask for gigabytes, which no client could receive. On this
+                // error, the caller drops the connection.
                 err = ErrorCode::SystemError;
                 break;
             }

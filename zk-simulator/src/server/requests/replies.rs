@@ -23,6 +23,7 @@ pub(super) struct Reply<'a> {
 }
 
 impl Reply<'_> {
+    /// Queues the reply. If more than `limit` bytes are then unsent, the connection is dropped.
     pub(super) fn send(self, slot: Slot, time_ms: u64, limit: usize, connections: &mut Connections) {
         connections.send(slot, limit, |out| {
             header(out, self.xid, self.zxid, self.err);

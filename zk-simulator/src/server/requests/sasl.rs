@@ -82,8 +82,7 @@ impl Server {
         match exchange {
             Exchange::NotBegun if token.is_empty() => {
                 self.nonces += 1;
-                // The nonce only has to differ each time in a test. That of a real server cannot be
-                // guessed.
+                // A real server's nonce is unpredictable. For tests, a unique one is enough.
                 let nonce = format!("{:016x}{:016x}", self.now.as_nanos(), self.nonces);
                 let mut challenge = Vec::new();
                 quote(&mut challenge, "realm", REALM.as_bytes());
@@ -112,11 +111,13 @@ impl Server {
 }
 
 impl Users {
-    /// Returns the user that has made a response, and the server's own proof, or `None` if the
+    /// Checks a client's response to the challenge with `nonce`. Returns the user's name and
+    /// `rspauth`, which proves that the server knows the password too. Returns `None` if the
     /// response is wrong.
     fn verify(&self, response: &[u8], nonce: &str) -> Option<(String, [u8; 32])> {
         let directives = Directives::parse(response).ok()?;
         let value = |name| directives.once(name).ok().flatten();
+        // Without `charset`, names and passwords are ISO 8859-1.
         let is_utf8 = value("charset").is_some();
         let name = value("username")?;
         let user = if is_utf8 {
@@ -219,6 +220,7 @@ mod tests {
             let connection = harness.connect();
             let request = GetSaslRequest { token: bytes.to_vec().into() };
             assert_eq!(harness.call(connection, OpCode::Sasl, &request).header.err, ErrorCode::AuthFailed);
+            // A request without any token gets no reply at all.
             let connection = harness.connect();
             assert_eq!(harness.exchange(connection, OpCode::Sasl, &NO_BODY), []);
         }

@@ -20,7 +20,7 @@ pub(crate) fn allows(list: &[Acl], wanted: Perms, identities: &[Identity]) -> bo
         return true;
     }
     list.iter().filter(|acl| acl.perms.0 & wanted.0 != 0).any(|acl| {
-        let (scheme, id) = parts(&acl.id);
+        let (scheme, id) = scheme_and_id(&acl.id);
         scheme == "world" && id == "anyone"
             || identities.iter().any(|identity| identities::matches(identity, scheme, id))
     })
@@ -76,7 +76,7 @@ pub(crate) fn checked(list: Option<&[Acl]>, identities: &[Identity], options: &O
 fn checked_by_keeper(list: &[Acl], identities: &[Identity], version: Version) -> Result<Vec<Acl>, ErrorCode> {
     let mut stored = Vec::new();
     for acl in list {
-        match parts(&acl.id) {
+        match scheme_and_id(&acl.id) {
             ("auth", _) => {
                 let authenticated = identities.iter().filter(|identity| identity.is_authenticated());
                 stored.extend(authenticated.map(|identity| entry(acl.perms, identity.scheme, &identity.id)));
@@ -89,8 +89,9 @@ fn checked_by_keeper(list: &[Acl], identities: &[Identity], version: Version) ->
     if stored.is_empty() && !list.is_empty() {
         return Err(ErrorCode::InvalidAcl);
     }
+    // Old Keeper (up to 23.2) stores no `world` entries at all.
     if version == Version::Keeper {
-        stored.retain(|acl| parts(&acl.id).0 != "world");
+        stored.retain(|acl| scheme_and_id(&acl.id).0 != "world");
     } else if stored.iter().all(|acl| *acl == Acl::anyone(Perms::ALL)) {
         stored.clear();
     }
@@ -101,19 +102,19 @@ fn checked_by_keeper(list: &[Acl], identities: &[Identity], version: Version) ->
 fn without_duplicates(list: &[Acl]) -> Result<Vec<&Acl>, ErrorCode> {
     let mut kept: Vec<&Acl> = Vec::with_capacity(list.len());
     for acl in list {
-        let mut is_known = false;
+        let mut is_duplicate = false;
         for other in &kept {
-            is_known = is_known || equals(acl, other)?;
+            is_duplicate = is_duplicate || equals(acl, other)?;
         }
-        if !is_known {
+        if !is_duplicate {
             kept.push(acl);
         }
     }
     Ok(kept)
 }
 
-/// Returns whether two entries are equal. Real servers compare field by field until one differs,
-/// and fail on null.
+/// Returns whether two entries are equal. Like real servers, compares field by field until one
+/// differs, and fails if it reaches a null field of `acl`.
 fn equals(acl: &Acl, other: &Acl) -> Result<bool, ErrorCode> {
     if acl.perms != other.perms {
         return Ok(false);
@@ -129,7 +130,7 @@ fn equals(acl: &Acl, other: &Acl) -> Result<bool, ErrorCode> {
 
 /// Returns an entry as clients without the ADMIN permission see it: digests lack their hash.
 pub(crate) fn masked(acl: &Acl) -> Acl {
-    match parts(&acl.id) {
+    match scheme_and_id(&acl.id) {
         ("digest", id) => entry(acl.perms, "digest", &format!("{}:x", id.split(':').next().unwrap_or_default())),
         _ => acl.clone(),
     }
@@ -139,7 +140,8 @@ fn entry(perms: Perms, scheme: &str, id: &str) -> Acl {
     Acl { perms, id: Id { scheme: Some(Text::from(scheme)), id: Some(java::write(id)) } }
 }
 
-fn parts(id: &Id) -> (&str, &str) {
+/// Returns the scheme and the id, with null as the empty string.
+fn scheme_and_id(id: &Id) -> (&str, &str) {
     (id.scheme.as_deref().unwrap_or_default(), id.id.as_deref().unwrap_or_default())
 }
 

@@ -68,6 +68,7 @@ pub(super) struct Tree {
     pub(super) containers: BTreeSet<Arc<str>>,
     pub(super) with_ttl: BTreeSet<Arc<str>>,
     ephemerals: usize,
+    /// Whether to update a parent's `Stat` as ClickHouse Keeper does.
     is_keeper: bool,
 }
 
@@ -77,11 +78,12 @@ pub(super) struct Creation {
     pub(super) data: Option<Bytes>,
     pub(super) acl: AclList,
     pub(super) owner: Owner,
-    /// The parent's sequence counter after the creation. A counter at its maximum stays there.
+    /// The parent's sequence counter after the creation. It is ignored if it has wrapped around, so
+    /// a counter at `i32::MAX` stays there.
     pub(super) parent_cversion: i32,
 }
 
-/// The remains of a deleted node.
+/// What the caller needs to know of a deleted node to fire watches and update its session.
 pub(super) struct Deleted {
     pub(super) acl: AclList,
     pub(super) parent_acl: AclList,
@@ -89,6 +91,7 @@ pub(super) struct Deleted {
 }
 
 impl Tree {
+    /// Creates a tree with the root and the system nodes of `version`.
     pub(super) fn new(version: Version) -> Self {
         let mut tree = Self {
             nodes: FixedMap::default(),
@@ -119,7 +122,7 @@ impl Tree {
             api.data = Some(Box::from(*b"0"));
         }
         if let Some(flags) = tree.get_mut(KEEPER_FLAGS_PATH) {
-            // All flags up to `CREATE_CONTAINER`, highest bit first.
+            // One bit per feature, highest bit first. The 14 up to `CREATE_CONTAINER` are on.
             flags.data = Some(Box::from([0b1111_1111, 0b1111_1100]));
         }
         if let Some(config) = tree.get_mut(CONFIG_PATH) {
@@ -197,8 +200,8 @@ impl Tree {
         self.nodes.insert(path, Box::new(node));
     }
 
-    /// Adds a node to its parent, without changing the parent's counters. Replaces an existing node
-    /// but keeps its children.
+    /// Inserts a node from a snapshot. Unlike `create`, updates neither the parent's counters nor
+    /// quotas. Replaces an existing node but keeps its children.
     pub(super) fn put(&mut self, path: Arc<str>, mut node: Node) {
         match node.owner {
             Owner::None => {}
@@ -254,9 +257,11 @@ impl Tree {
         let acl = node.acl.clone();
         let after = node.data_len();
         self.quota_changed(path, before, after);
-        if let Some(parent) = parent(path).filter(|_| self.is_keeper && path != "/").and_then(|path| self.get_mut(path))
-        {
-            parent.child_sets = parent.child_sets.wrapping_add(1);
+        // Keeper counts a change of a child's data in the parent's `cversion`.
+        if self.is_keeper && path != "/" {
+            if let Some(parent) = parent(path).and_then(|path| self.get_mut(path)) {
+                parent.child_sets = parent.child_sets.wrapping_add(1);
+            }
         }
         Some((stat, acl))
     }
@@ -286,12 +291,14 @@ impl Tree {
             let (path, node) = stack.pop()?;
             let first = stack.len();
             stack.extend(node.children.paths().filter_map(|child| self.nodes.get_key_value(child)));
+            // Reverses the new entries, so that the children are popped in order of name.
             stack[first..].reverse();
             Some((&**path, &**node))
         })
     }
 }
 
+/// Returns a path's key in `Tree::nodes`.
 fn key(path: &str) -> &str {
     if path.is_empty() { "/" } else { path }
 }
@@ -333,6 +340,7 @@ mod tests {
         tree.delete("/a/b", Zxid(8)).unwrap();
 
         let node = tree.get("/a").unwrap();
+        // Clients see the create, the set and the delete. The sequence counter has only the create.
         assert_eq!(node.stat().cversion, 3);
         assert_eq!(node.pzxid, Zxid(6));
         assert_eq!(node.cversion, 1);

@@ -86,7 +86,8 @@ impl Node {
             ctime: self.ctime,
             mtime: self.mtime,
             version: self.version,
-            // Creations plus deletions, where the deletions are the creations minus the children.
+            // Creations plus deletions. Since deletions = creations - children, that is 2 *
+            // creations - children.
             cversion: self.cversion.wrapping_mul(2).wrapping_sub(num_children).wrapping_add(self.child_sets),
             aversion: self.aversion,
             ephemeral_owner: match self.owner {

@@ -3,6 +3,8 @@
 //! A client creates `/zookeeper/quota<path>/zookeeper_limits`, which starts the quota, and
 //! `…/zookeeper_stats`, which the server keeps up to date without events or changes of the node's
 //! `Stat`. Real servers only log violations of soft limits, so only the hard limits matter here.
+//!
+//! In this file, `covered` is that `<path>`: the root of the subtree that a quota covers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,8 +34,8 @@ impl Quotas {
     }
 }
 
-/// The content of one of a quota's two nodes: counts, limits, and other text. An absent number is
-/// −1.
+/// The `key=number` pairs in a limits node or a stats node. An absent key reads as −1, which for a
+/// limit means "unlimited".
 #[derive(Debug, Default, PartialEq, Eq)]
 struct QuotaValues(BTreeMap<String, i64>);
 
@@ -42,7 +44,8 @@ impl QuotaValues {
     fn parse(data: Option<&[u8]>) -> Self {
         let text = std::str::from_utf8(data.unwrap_or_default()).unwrap_or_default();
         let pairs = text.split([',', ';']).filter_map(|pair| {
-            // A second `=` follows some values, which hides the rest from old servers.
+            // The format has an extra `=` after `bytes=2`, so that old servers ignore the hard
+            // limits that come after it.
             let mut words = pair.split('=');
             Some((words.next()?.to_owned(), words.next()?.parse().ok()?))
         });
@@ -58,6 +61,7 @@ impl QuotaValues {
         self.0.insert(key.to_owned(), value);
     }
 
+    /// Writes the format that `parse` reads.
     fn to_data(&self) -> Box<[u8]> {
         let mut text = format!("{COUNT}={},{BYTES}={}", self.value(COUNT), self.value(BYTES));
         let others = self.0.iter().filter(|(key, _)| !matches!(key.as_str(), COUNT | BYTES));
@@ -70,7 +74,8 @@ impl QuotaValues {
 }
 
 impl Tree {
-    /// Returns whether a change would exceed a hard limit.
+    /// Returns whether adding `bytes` of data and `count` nodes at `path` would exceed a hard
+    /// limit.
     pub(crate) fn exceeds_quota(&self, path: &str, bytes: i64, count: i64) -> bool {
         let Some(covered) = self.quotas.covering(path) else { return false };
         let values = |node| self.get(&quota_node(covered, node)).map(|node| QuotaValues::parse(node.data.as_deref()));
@@ -81,6 +86,8 @@ impl Tree {
             || exceeds(limits.value(BYTE_HARD_LIMIT), usage.value(BYTES), bytes)
     }
 
+    /// Accounts for a new node with `len` bytes of data. A new limits node starts its quota, and a
+    /// new stats node gets the current usage.
     pub(crate) fn quota_created(&mut self, path: &str, len: usize) {
         if let Some((covered, node)) = quota_of(path) {
             match node {
@@ -92,6 +99,7 @@ impl Tree {
         self.add_usage(path, signed(len), 1);
     }
 
+    /// Accounts for a deleted node. Deleting a limits node ends its quota.
     pub(crate) fn quota_deleted(&mut self, path: &str, len: usize) {
         if let Some((covered, LIMITS_NODE)) = quota_of(path) {
             self.quotas.0.remove(covered);
@@ -99,6 +107,7 @@ impl Tree {
         self.add_usage(path, -signed(len), -1);
     }
 
+    /// Accounts for a change in the length of a node's data.
     pub(crate) fn quota_changed(&mut self, path: &str, before: usize, after: usize) {
         self.add_usage(path, signed(after) - signed(before), 0);
     }
@@ -124,6 +133,7 @@ impl Tree {
         node.data = Some(values.to_data());
     }
 
+    /// Counts the nodes and bytes of a subtree, and writes them to its stats node.
     fn recount(&mut self, covered: &str) {
         let mut count = 0;
         let mut bytes = 0;
@@ -140,7 +150,8 @@ impl Tree {
     }
 }
 
-/// Splits the path of a quota's node into the path with the quota and the node's name.
+/// Splits `/zookeeper/quota/a/zookeeper_stats` into `/a` and `zookeeper_stats`. The first part is
+/// empty for a direct child of `/zookeeper/quota`, which belongs to no quota.
 fn quota_of(path: &str) -> Option<(&str, &str)> {
     path.strip_prefix(QUOTA_PATH)?.rsplit_once('/')
 }

@@ -1,8 +1,9 @@
-//! Watch events: those of changes, and those that a reconnecting client has missed.
+//! Sends watch events, and handles the requests that restore, add, check and remove watches.
 //!
-//! A connection gets an event only if it may read the node, by its ACL before a deletion. A
-//! one-shot watch is used up in any case. Events that a reconnecting client has missed carry no
-//! zxid, and their ACL is checked only with `withhold_replayed_events`.
+//! From 3.8 on, a connection gets an event only if it may read the node. For a deletion, the node's
+//! last ACL decides. A one-shot watch is used up even if its event is withheld. Events that a
+//! reconnecting client has missed have no zxid, and their ACL is checked only with the option
+//! `withhold_replayed_events`.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +43,8 @@ impl Server {
         self.notify_watchers(watchers, path, event, acl, zxid);
     }
 
-    /// Sends the deletion of a node to all connections that watch it in either list, once to each.
+    /// Sends `NodeDeleted` for the data watches and the child watches on a node. If a connection
+    /// has both, ZooKeeper sends it one event, and ClickHouse Keeper one per watch.
     pub(crate) fn fire_deleted(&mut self, path: &str, acl: &AclList, zxid: Zxid) {
         if self.options.version == Version::Keeper26 {
             self.fire(List::Data, path, EventType::NodeDeleted, acl, zxid);
@@ -84,7 +86,8 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// At the first null path. The watches before it are set.
+    /// At the first null list or null path of a one-shot watch, and for persistent watches with
+    /// `optimized_watches`. The watches before the error stay set.
     pub(crate) fn set_watches(&mut self, slot: Slot, request: &SetWatches2) -> Result<(), ErrorCode> {
         let since = request.relative_zxid;
         for path in paths(&request.data_watches)? {
@@ -110,12 +113,15 @@ impl Server {
                 Some(false) => self.watches.add(List::Children, &path, slot, WatchMode::OneShot),
             }
         }
-        let [persistent, recursive] = [&request.persistent_watches, &request.persistent_recursive_watches]
-            .map(|list| paths(list).map(Iterator::count));
-        if self.options.optimized_watches && (persistent? > 0 || recursive? > 0) {
-            return Err(ErrorCode::MarshallingError);
+        if self.options.optimized_watches {
+            // ZooKeeper's `WatchManagerOptimized` does not support persistent watches.
+            for list in [&request.persistent_watches, &request.persistent_recursive_watches] {
+                if paths(list)?.next().is_some() {
+                    return Err(ErrorCode::MarshallingError);
+                }
+            }
         }
-        // Here real servers treat null as the path of a missing node.
+        // `flatten` skips null paths, which real servers accept here as paths of missing nodes.
         for path in paths(&request.persistent_watches)?.flatten() {
             self.watches.add_persistent(&java::read(path), slot, WatchMode::Persistent);
         }
@@ -166,12 +172,13 @@ impl Server {
         if !is_known {
             return Err(ErrorCode::MarshallingError);
         }
+        // Before 3.9, `checkWatches` fails internally on a null path and on some malformed ones.
+        let is_check_before_3_9 = self.options.version < Version::V3_9 && !should_remove;
         let Some(path) = &request.path else {
-            let fails_on_null = self.options.version < Version::V3_9 && !should_remove;
-            return Err(if fails_on_null { ErrorCode::MarshallingError } else { ErrorCode::NoWatcher });
+            return Err(if is_check_before_3_9 { ErrorCode::MarshallingError } else { ErrorCode::NoWatcher });
         };
         let path = java::read(path);
-        if self.options.version < Version::V3_9 && !should_remove && self.watches.fails_on(&path, kind) {
+        if is_check_before_3_9 && self.watches.fails_on(&path, kind) {
             return Err(ErrorCode::MarshallingError);
         }
         let is_found = match should_remove {
@@ -182,7 +189,8 @@ impl Server {
     }
 }
 
-/// Returns the paths of one of the lists, none of which may be null.
+/// Iterates over a path list of `setWatches`. Fails if the list is null, and yields an error for
+/// each null path.
 fn paths(list: &Option<Vec<Option<Text>>>) -> Result<impl Iterator<Item = Result<&Text, ErrorCode>>, ErrorCode> {
     let list = list.as_ref().ok_or(ErrorCode::MarshallingError)?;
     Ok(list.iter().map(|path| path.as_ref().ok_or(ErrorCode::MarshallingError)))
@@ -237,7 +245,8 @@ mod tests {
         ] {
             assert_eq!(err(&list), ErrorCode::MarshallingError, "{list:?}");
         }
-        // The paths after the null are watched, the plain persistent one in both tables.
+        // Only the first request set watches on `/a`: a recursive one, and a persistent one that
+        // counts twice, as a data watch and as a child watch.
         assert_eq!(harness.server.watches().len(), 3);
     }
 

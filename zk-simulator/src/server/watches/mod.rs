@@ -1,11 +1,12 @@
 //! The watches of all connections.
 //!
-//! There are two tables, as on real servers: one for data, existence and persistent recursive
-//! watches, one for children. A plain persistent watch is in both. An entry has a connection, a
-//! path and the modes of the watch. A connection gets an event once for each table, whichever
-//! number of modes match. 3.8 has a single mode for each entry, so the last one set replaces the
-//! others, and keeps recursive watches in both tables. ClickHouse Keeper sends an event for each
-//! mode.
+//! As on real servers, there are two tables, also called lists. The data table has data, existence
+//! and recursive watches; the child table has child watches. A non-recursive persistent watch is in
+//! both. An entry maps a path and a connection to a set of [`WatchMode`]s. Versions differ:
+//!
+//! * 3.9 sends a connection one event per table, however many modes match.
+//! * 3.8 keeps only the mode that was set last, and puts recursive watches into both tables.
+//! * ClickHouse Keeper sends one event per matching mode.
 //!
 //! This module is the tables. `events` sends the events of changes, and handles requests that set
 //! or remove watches.
@@ -76,6 +77,7 @@ impl Table {
         self.by_path.get(path).and_then(|watchers| watchers.get(&connection)).copied().unwrap_or_default()
     }
 
+    /// Replaces the modes of an entry. An empty set removes the entry.
     fn set_modes(&mut self, path: &str, connection: Slot, modes: Modes) {
         let before = self.modes(path, connection);
         self.recursive += usize::from(modes.contains(WatchMode::PersistentRecursive));
@@ -85,6 +87,7 @@ impl Table {
             return;
         }
         if before == Modes::default() {
+            // A new entry shares the path's allocation with other watchers, if there are any.
             let path: Arc<str> = self.by_path.get_key_value(path).map_or_else(|| path.into(), |(path, _)| path.clone());
             self.by_connection.entry(connection).or_default().insert(path.clone());
             self.by_path.entry(path).or_default().insert(connection, modes);
@@ -130,7 +133,9 @@ impl Table {
         }
         report(self, path, WatchMode::OneShot);
         report(self, path, WatchMode::Persistent);
-        for connection in self.by_path.get(path).into_iter().flatten().map(|(slot, _)| *slot).collect::<Vec<_>>() {
+        // The one-shot watches are now used up.
+        let watchers: Vec<Slot> = self.by_path.get(path).into_iter().flatten().map(|(slot, _)| *slot).collect();
+        for connection in watchers {
             self.set_modes(path, connection, self.modes(path, connection).without(WatchMode::OneShot));
         }
         reported
@@ -142,7 +147,8 @@ impl Table {
         let mut reported = BTreeSet::new();
         let mut used_up = Vec::new();
         for (connection, modes) in self.by_path.get(path).into_iter().flatten() {
-            // Only 3.8 keeps recursive watches in the table of children.
+            // A recursive watch never reports `NodeChildrenChanged`, although 3.8 keeps it in the
+            // child table.
             if *modes != Modes::of(WatchMode::PersistentRecursive) || event != EventType::NodeChildrenChanged {
                 reported.insert(*connection);
             }
@@ -164,7 +170,7 @@ impl Table {
     }
 }
 
-/// Returns the parent's path, with `/` for the root.
+/// Returns the parent's path: `/` for `/a`, and `None` for the root.
 fn parent_path(path: &str) -> Option<&str> {
     match parent(path)? {
         "" if path.len() > 1 => Some("/"),
@@ -243,8 +249,9 @@ impl Watches {
         }
     }
 
-    /// Returns whether 3.8 fails while it looks for watches on this path: it may search the
-    /// ancestors, and assumes that the path has a slash.
+    /// Returns whether `checkWatches` fails internally in 3.8, which assumes that every non-empty
+    /// path has a slash. So `a` always fails. `a/b` fails if the server searches its ancestors for
+    /// recursive watches, and so reaches `a`.
     pub(super) fn fails_on(&self, path: &str, kind: WatcherType) -> bool {
         let fails = |table: &Table| {
             let searches_ancestors = table.recursive > 0 && !table.by_path.contains_key(path);
@@ -260,7 +267,7 @@ impl Watches {
     /// Removes watches of a connection. Returns whether it had any.
     pub(super) fn remove(&mut self, path: &str, connection: Slot, kind: WatcherType) -> bool {
         let modes: &[WatchMode] = match kind {
-            // In 3.8 an entry has only one mode, so the whole entry is removed.
+            // In 3.9, these types remove only one-shot watches. In 3.8, they reach the last arm.
             WatcherType::Children | WatcherType::Data if self.version >= Version::V3_9 => &[WatchMode::OneShot],
             WatcherType::Persistent => &[WatchMode::Persistent],
             WatcherType::PersistentRecursive => &[WatchMode::PersistentRecursive],
@@ -358,9 +365,11 @@ mod tests {
             watches.add_persistent("/a", ME, WatchMode::Persistent);
             watches.add(List::Data, "/a", ME, WatchMode::OneShot);
 
+            // Of three changes, a one-shot watch reports one and a persistent watch all.
             let reported = (0..3).filter(|_| watches.fire(List::Data, "/a", NodeDataChanged).contains(&ME)).count();
 
             assert_eq!(reported, expected, "{version:?}");
+            // The one-shot data watch has not affected the entry in the child table.
             assert_eq!(watches.fire(List::Children, "/a", NodeChildrenChanged), [ME].into(), "{version:?}");
         }
     }
@@ -374,6 +383,7 @@ mod tests {
             is_removed: bool,
             entries_left: usize,
         }
+        // Each case begins with one persistent watch, which has an entry in both tables.
         let cases = [
             Case { version: Version::V3_9, kind: Children, is_removed: false, entries_left: 2 },
             Case { version: Version::V3_9, kind: Data, is_removed: false, entries_left: 2 },
@@ -397,8 +407,10 @@ mod tests {
         let fails = |watches: &Watches| ["a", "a/b", "/a", ""].map(|path| watches.fails_on(path, WatcherType::Any));
         assert_eq!(fails(&watches), [true, false, false, false]);
 
+        // Any recursive watch makes the server search the ancestors of `a/b`.
         watches.add_persistent("/x", OTHER, WatchMode::PersistentRecursive);
         assert_eq!(fails(&watches), [true, true, false, false]);
+        // A watch on `a/b` itself ends the search before that.
         watches.add_persistent("a/b", OTHER, WatchMode::Persistent);
         assert_eq!(fails(&watches), [true, false, false, false]);
     }

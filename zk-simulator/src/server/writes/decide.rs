@@ -1,7 +1,7 @@
 //! Turns write requests into transactions, on the leader or on a single server.
 //!
-//! Each write takes the next zxid, whether it succeeds or fails. Deciding changes no nodes. The
-//! server must apply a transaction before it decides the next one.
+//! A write takes the next zxid even if it fails, except for some malformed requests. Deciding
+//! changes no nodes. The server must apply a transaction before it decides the next one.
 
 use std::sync::Arc;
 
@@ -25,7 +25,8 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// When the request cannot be decoded and takes no zxid.
+    /// When the request is malformed, and the imitated version refuses it without using a zxid.
+    /// Every other failure is an `Ok` transaction that records the error.
     pub(crate) fn decide(
         &self,
         session: SessionId,
@@ -56,11 +57,12 @@ impl Server {
         Some(self.txn(session, Action::End { ephemerals }))
     }
 
-    /// Returns the transaction that deletes an overdue container or TTL node.
+    /// Returns the transaction that deletes an expired container or TTL node. It has no session.
     pub(crate) fn decide_reaping(&self, path: &Arc<str>) -> Txn {
         self.txn(SessionId(0), Action::Change(Change::Delete { path: path.as_ref().to_owned() }))
     }
 
+    /// Wraps an action in a transaction with the next zxid.
     pub(crate) fn txn(&self, session: SessionId, action: Action) -> Txn {
         Txn { zxid: Zxid(self.zxid.0.wrapping_add(1)), wall_ms: self.wall_ms(), session, action }
     }
@@ -75,7 +77,7 @@ impl Server {
         let Ok(operation) = decode(op, body) else {
             // 3.8 assigns the zxid before it decodes the request, except for `reconfig`.
             let takes_zxid = self.options.version < Version::V3_9 && op != OpCode::Reconfig;
-            return if takes_zxid { Ok(UNREADABLE) } else { Err(ErrorCode::MarshallingError) };
+            return if takes_zxid { Ok(MALFORMED) } else { Err(ErrorCode::MarshallingError) };
         };
         let prepared = Preparation::new(&self.tree, &self.options, session, identities).prepare(&operation);
         Ok(prepared.map_or_else(Action::Failure, Action::Change))
@@ -85,7 +87,7 @@ impl Server {
         let request = Decoder::new(body).get::<MultiRequest>().map_err(|_| Refusal::WithZxid);
         let operations = match request.and_then(|request| multi::operations(request, &self.options)) {
             Ok(operations) => operations,
-            Err(Refusal::WithZxid) => return Ok(UNREADABLE),
+            Err(Refusal::WithZxid) => return Ok(MALFORMED),
             Err(Refusal::WithoutZxid) => return Err(ErrorCode::MarshallingError),
         };
         let mut preparation = Preparation::new(&self.tree, &self.options, session, identities);
@@ -96,7 +98,7 @@ impl Server {
                     preparation.record_pending(&change);
                     changes.push(change);
                 }
-                Err(ErrorCode::MarshallingError) => return Ok(UNREADABLE),
+                Err(ErrorCode::MarshallingError) => return Ok(MALFORMED),
                 Err(error) => return Ok(Action::FailedMulti { len: operations.len(), at: changes.len(), error }),
             }
         }
@@ -104,7 +106,8 @@ impl Server {
     }
 }
 
-const UNREADABLE: Action = Action::Failure(ErrorCode::MarshallingError);
+/// The action of a malformed request that still takes a zxid.
+const MALFORMED: Action = Action::Failure(ErrorCode::MarshallingError);
 
 fn decode(op: OpCode, body: Bytes) -> Result<Operation, DecodeError> {
     let mut body = Decoder::new(body);
@@ -118,6 +121,7 @@ fn decode(op: OpCode, body: Bytes) -> Result<Operation, DecodeError> {
         OpCode::SetAcl => Operation::SetAcl(body.get()?),
         OpCode::Check => Operation::Check(body.get()?),
         OpCode::Reconfig => body.get::<ReconfigRequest>().map(|_| Operation::Reconfig)?,
+        // The remaining writes are the creates without a TTL.
         _ => {
             let CreateRequest { path, data, acl, mode } = body.get()?;
             let kind = match op {

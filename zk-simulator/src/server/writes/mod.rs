@@ -1,9 +1,9 @@
 //! Writes, from the request to its effects.
 //!
 //! `decide` turns a request into a transaction, after the checks of `prepare`. `multi` does so for
-//! several operations at once, and `reaper` for nodes that are overdue. This module applies
-//! transactions: their effects on nodes, sessions and watches, and their answers. The server queues
-//! events while it applies a change, so they come before the reply.
+//! several operations at once, and `reaper` finds expired containers and TTL nodes. This module
+//! applies transactions to nodes, sessions and watches, and returns the body of the reply. The
+//! server queues watch events while it applies a change, so they come before the reply.
 
 mod decide;
 pub(super) mod multi;
@@ -42,7 +42,7 @@ impl Server {
             Action::End { ephemerals } => {
                 self.sessions.remove(session);
                 for path in ephemerals {
-                    // A missing node would be a bug here, and is ignored.
+                    // This cannot fail: the transaction lists only nodes that exist.
                     _ = self.delete(&path, zxid);
                 }
                 Ok(Answer::Nothing)
@@ -60,7 +60,7 @@ impl Server {
         }
     }
 
-    /// Applies a prepared change. An error would be a bug here.
+    /// Applies a change that has passed all checks. It fails only if this server has a bug.
     fn apply(&mut self, change: Change, zxid: Zxid, time: i64) -> Result<Answer<'static>, ErrorCode> {
         let answer = match change {
             Change::Create { kind, path, data, acl, owner, parent_cversion } => {
@@ -99,7 +99,7 @@ impl Server {
         Ok(answer)
     }
 
-    /// Deletes a node: on request, with its session, or because it is overdue.
+    /// Deletes a node and fires its watches. Returns `None` if the node does not exist.
     fn delete(&mut self, path: &str, zxid: Zxid) -> Option<()> {
         let deleted = self.tree.delete(path, zxid)?;
         if let Owner::Session(session) = deleted.owner {
@@ -133,6 +133,7 @@ mod tests {
 
     #[test]
     fn an_invalid_write_takes_a_zxid_only_in_3_8() {
+        // Creating the session takes zxid 1.
         for (version, zxid) in [(Version::V3_8, 2), (Version::V3_9, 1)] {
             let mut harness = Harness::with(|options: &mut Options| options.version = version);
             let connection = harness.connect();
@@ -165,6 +166,7 @@ mod tests {
     fn a_malformed_ttl_is_refused_without_a_crash() {
         let mut harness = Harness::new();
         let connection = harness.connect();
+        // Modes 0, 1 and 4 take no TTL. Modes 5 and 6 need one from 1 to 2^40 - 1. 9 is no mode.
         for (mode, ttl) in [(0, -1), (1, i64::MIN), (4, -5), (5, 0), (6, -1), (5, 1 << 40), (9, 5)] {
             let CreateRequest { path, data, acl, .. } = create("/a", CreateMode::Persistent);
             let request = CreateTtlRequest { path, data, acl, mode: CreateMode::from(mode), ttl };

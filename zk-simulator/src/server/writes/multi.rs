@@ -1,8 +1,8 @@
 //! The operation `multi`: its sub-operations and its results.
 //!
-//! The real server first decodes the sub-operations into classes of its client. These decide the
-//! kind of each create by its mode, not by its header, which explains a few oddities and the
-//! differences between 3.8 and 3.9.
+//! A real server decodes the sub-operations into the Java client's classes, which choose the kind
+//! of a create by its mode, not by the operation code in its header. For example, 3.8 treats a
+//! `create2` as a plain `create`. This module imitates such quirks, and the order of the checks.
 
 use zk_proto::{
     code::{CreateMode, ErrorCode, OpCode},
@@ -40,7 +40,8 @@ pub(crate) fn operations(request: MultiRequest, options: &Options) -> Result<Vec
     let mut operations = Vec::with_capacity(request.entries.len());
     let mut has_reads = false;
     for entry in request.entries {
-        // Reads are accepted until a write comes, which the server only decodes after this check.
+        // A read always makes the multi fail. But after leading reads, a real server still decodes
+        // the first write, and an error in that write takes precedence.
         if operations.is_empty() && matches!(entry.body, MultiOp::GetData(_) | MultiOp::GetChildren(_)) {
             has_reads = true;
             continue;
@@ -57,6 +58,7 @@ pub(crate) fn operations(request: MultiRequest, options: &Options) -> Result<Vec
     if operations.iter().any(Operation::has_null_path) { Err(Refusal::WithZxid) } else { Ok(operations) }
 }
 
+/// Converts one entry of a multi, which must be a write. A `ttl` of -1 means none.
 fn operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Operation, Refusal> {
     let op = entry.header.op;
     let needs_3_5 = matches!(op, OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl);
@@ -64,6 +66,8 @@ fn operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Operation,
         return Err(Refusal::WithZxid);
     }
     Ok(match entry.body {
+        // The mode needs a TTL, but this record has none. 3.5 and 3.8 notice that only later, when
+        // they check the operation against the tree.
         MultiOp::Create(request)
             if request.mode.has_ttl() && (Version::V3_5..Version::V3_9).contains(&options.version) =>
         {
@@ -71,7 +75,7 @@ fn operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Operation,
         }
         MultiOp::Create(request) => Operation::Create(create(op, request, options.version)?),
         MultiOp::CreateTtl(request) => {
-            // With a mode without TTL it is a plain create, and the TTL is dropped.
+            // If the mode takes no TTL, the request's TTL is ignored.
             let (kind, ttl) = match request.mode {
                 mode if mode.has_ttl() => (Kind::Ttl, request.ttl),
                 CreateMode::Container => (Kind::Container, -1),
@@ -90,19 +94,20 @@ fn operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Operation,
 /// Returns the meaning of a create, create2 or createContainer.
 fn create(op: OpCode, request: CreateRequest, version: Version) -> Result<Create, Refusal> {
     let CreateRequest { path, data, acl, mode } = request;
-    let version = if version == Version::Keeper26 { Version::V3_9 } else { version };
-    let kind = match (version, op) {
-        (Version::Keeper | Version::V3_4 | Version::V3_5 | Version::V3_8, _) => match mode {
+    let kind = match version {
+        Version::Keeper | Version::V3_4 | Version::V3_5 | Version::V3_8 => match mode {
             CreateMode::Container => Kind::Container,
             _ => Kind::Plain,
         },
-        (Version::V3_9, _) if matches!(mode, CreateMode::Unknown(_)) => return Err(Refusal::WithZxid),
-        (Version::V3_9, _) if acl.is_none() => return Err(Refusal::WithoutZxid),
-        (Version::V3_9, _) if mode.has_ttl() => return Err(Refusal::WithZxid),
-        (Version::V3_9, _) if mode == CreateMode::Container => Kind::Container,
-        (Version::V3_9, OpCode::Create2) => Kind::WithStat,
-        (Version::V3_9, OpCode::CreateContainer) => Kind::Container,
-        (Version::V3_9 | Version::Keeper26, _) => Kind::Plain,
+        // The arms are in the order of the real server's checks.
+        Version::V3_9 | Version::Keeper26 => match (mode, op) {
+            (CreateMode::Unknown(_), _) => return Err(Refusal::WithZxid),
+            _ if acl.is_none() => return Err(Refusal::WithoutZxid),
+            _ if mode.has_ttl() => return Err(Refusal::WithZxid),
+            (CreateMode::Container, _) | (_, OpCode::CreateContainer) => Kind::Container,
+            (_, OpCode::Create2) => Kind::WithStat,
+            _ => Kind::Plain,
+        },
     };
     Ok(Create { kind, path, data, acl, mode, ttl: -1 })
 }
@@ -121,8 +126,8 @@ pub(crate) fn result_type(change: &Change, version: Version) -> OpCode {
     }
 }
 
-/// Returns the results of a multi of `len` operations of which one failed. Nothing was applied, so
-/// all results are errors.
+/// Returns the results of a multi of `len` operations that failed at index `at`. Nothing was
+/// applied, so every result is an error record. Those before `at` have the code `Ok`.
 pub(crate) fn failed(len: usize, at: usize, error: ErrorCode) -> Answer<'static> {
     let result = |position: usize| match position.cmp(&at) {
         std::cmp::Ordering::Less => ErrorCode::Ok,
@@ -196,6 +201,8 @@ mod tests {
             harness.call(connection, OpCode::Multi, &request).header.err
         };
 
+        // The first create fails for lack of a parent, so the second is never checked. A multi
+        // reports such a failure in its results, and has `Ok` in its header.
         assert_eq!(err([CreateMode::Persistent, CreateMode::PersistentWithTtl]), ErrorCode::Ok);
         assert_eq!(err([CreateMode::PersistentWithTtl, CreateMode::Persistent]), ErrorCode::MarshallingError);
     }

@@ -35,7 +35,8 @@ pub(crate) enum Operation {
     SetAcl(SetAclRequest),
     Check(CheckVersionRequest),
     Reconfig,
-    /// A create in a multi, without the TTL that its mode needs. 3.8 fails when it reaches it.
+    /// A create in a multi whose mode needs a TTL, but whose record has none. 3.8 refuses it only
+    /// after the earlier operations have passed their checks.
     WithoutTtl(Option<Text>),
 }
 
@@ -96,6 +97,7 @@ struct NodeFacts {
     acl: AclList,
 }
 
+/// Checks one write, or the operations of one multi, on behalf of a session.
 pub(crate) struct Preparation<'a> {
     tree: &'a Tree,
     options: &'a Options,
@@ -179,6 +181,7 @@ impl<'a> Preparation<'a> {
         }
     }
 
+    /// Looks up a node as it will be after the pending changes.
     fn facts(&self, path: &str) -> Result<NodeFacts, ErrorCode> {
         let path = if path.is_empty() { "/" } else { path };
         if let Some(pending) = self.pending.get(path) {
@@ -200,18 +203,21 @@ impl<'a> Preparation<'a> {
         if acls::allows(&facts.acl, wanted, self.identities) { Ok(()) } else { Err(ErrorCode::NoAuth) }
     }
 
-    /// Returns the ACL to store. ZooKeeper refuses an invalid one before the remaining checks (the
-    /// outer error), and ClickHouse Keeper after them (the inner error).
-    fn checked_acl(&self, list: Option<&[Acl]>) -> Result<Result<Vec<Acl>, ErrorCode>, ErrorCode> {
-        let checked = acls::checked(list, self.identities, self.options);
-        if self.options.version.is_keeper() { Ok(checked) } else { checked.map(Ok) }
+    /// Fails at once on an invalid ACL, as ZooKeeper does. ClickHouse Keeper runs its other checks
+    /// first, so for it, the caller returns the error at the end.
+    fn refuse_invalid_acl_early(&self, acl: &Result<Vec<Acl>, ErrorCode>) -> Result<(), ErrorCode> {
+        match acl {
+            Err(error) if !self.options.version.is_keeper() => Err(*error),
+            _ => Ok(()),
+        }
     }
 
     fn create(&self, create: &Create) -> Result<Change, ErrorCode> {
         self.check_mode(create)?;
-        let mut path = required(create.path.as_ref())?.into_owned();
+        let mut path = non_null_path(create.path.as_ref())?.into_owned();
         let parent = parent(&path).filter(|_| !path.contains('\0')).ok_or(ErrorCode::BadArguments)?;
-        let acl = self.checked_acl(create.acl.as_deref())?;
+        let acl = acls::checked(create.acl.as_deref(), self.identities, self.options);
+        self.refuse_invalid_acl_early(&acl)?;
         let parent_node = self.facts(parent)?;
         self.check_permission(&parent_node, Perms::CREATE)?;
         if create.mode.is_sequential() {
@@ -246,8 +252,9 @@ impl<'a> Preparation<'a> {
         })
     }
 
-    /// Checks mode and TTL. Real servers accept a negative TTL with a mode without TTL, and never
-    /// recover from that.
+    /// Checks that the mode is supported and agrees with the TTL. This is stricter than real
+    /// servers in one case: they accept a `createTTL` with a negative TTL and a non-TTL mode, and
+    /// then crash for good.
     fn check_mode(&self, create: &Create) -> Result<(), ErrorCode> {
         let is_unsupported =
             self.options.version < Version::V3_5 && (create.mode == CreateMode::Container || create.mode.has_ttl());
@@ -266,7 +273,7 @@ impl<'a> Preparation<'a> {
     }
 
     fn delete(&self, request: &DeleteRequest) -> Result<Change, ErrorCode> {
-        let path = required(request.path.as_ref())?;
+        let path = non_null_path(request.path.as_ref())?;
         let parent = parent(&path).filter(|_| !path.contains('\0') && !is_special(&path, self.options.version));
         let parent_node = self.facts(parent.ok_or(ErrorCode::BadArguments)?)?;
         self.check_permission(&parent_node, Perms::DELETE)?;
@@ -279,7 +286,7 @@ impl<'a> Preparation<'a> {
     }
 
     fn set_data(&self, request: &SetDataRequest) -> Result<Change, ErrorCode> {
-        let path = valid(request.path.as_ref())?;
+        let path = valid_path(request.path.as_ref())?;
         let node = self.facts(&path)?;
         self.check_permission(&node, Perms::WRITE)?;
         let len = request.data.as_ref().map_or(0, Bytes::len);
@@ -289,8 +296,9 @@ impl<'a> Preparation<'a> {
     }
 
     fn set_acl(&self, request: &SetAclRequest) -> Result<Change, ErrorCode> {
-        let path = valid(request.path.as_ref())?;
-        let acl = self.checked_acl(request.acl.as_deref())?;
+        let path = valid_path(request.path.as_ref())?;
+        let acl = acls::checked(request.acl.as_deref(), self.identities, self.options);
+        self.refuse_invalid_acl_early(&acl)?;
         let node = self.facts(&path)?;
         self.check_permission(&node, Perms::ADMIN)?;
         let version = next_version(node.aversion, request.version)?;
@@ -298,7 +306,7 @@ impl<'a> Preparation<'a> {
     }
 
     fn check(&self, request: &CheckVersionRequest) -> Result<Change, ErrorCode> {
-        let path = valid(request.path.as_ref())?;
+        let path = valid_path(request.path.as_ref())?;
         let node = self.facts(&path)?;
         self.check_permission(&node, Perms::READ)?;
         next_version(node.version, request.version).map(|_| Change::Check)
@@ -310,13 +318,13 @@ impl<'a> Preparation<'a> {
     }
 }
 
-/// Returns a path. Real servers fail if it is null.
-fn required(path: Option<&Text>) -> Result<Cow<'_, str>, ErrorCode> {
+/// Decodes a path without validating it. Null makes real servers fail internally.
+fn non_null_path(path: Option<&Text>) -> Result<Cow<'_, str>, ErrorCode> {
     path.map(java::read).ok_or(ErrorCode::MarshallingError)
 }
 
-/// As [`required`], but null is just another invalid path.
-fn valid(path: Option<&Text>) -> Result<Cow<'_, str>, ErrorCode> {
+/// Decodes and validates a path. Null counts as an invalid path.
+fn valid_path(path: Option<&Text>) -> Result<Cow<'_, str>, ErrorCode> {
     let path = path.map(java::read).ok_or(ErrorCode::BadArguments)?;
     validate(&path).map(|()| path)
 }

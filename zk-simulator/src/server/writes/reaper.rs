@@ -39,10 +39,10 @@ impl Server {
         }
         self.checked_zxid = self.zxid;
         let now = self.wall_ms();
-        let limit = self.options.container_max_never_used.map(|limit| i64::try_from(millis(limit)).unwrap_or(i64::MAX));
+        let never_used_limit = self.options.container_max_never_used.map(|limit| i64::try_from(millis(limit)).unwrap_or(i64::MAX));
         let candidates = self.tree.containers.iter().chain(&self.tree.with_ttl);
-        let is_overdue = |path: &str| self.tree.get(path).is_some_and(|node| is_overdue(node, now, limit));
-        candidates.filter(|path| is_overdue(path)).cloned().collect()
+        let should_delete = |path: &str| self.tree.get(path).is_some_and(|node| is_overdue(node, now, never_used_limit));
+        candidates.filter(|path| should_delete(path)).cloned().collect()
     }
 }
 
@@ -52,6 +52,7 @@ fn is_overdue(node: &Node, now: i64, never_used_limit: Option<i64>) -> bool {
     let unchanged_ms = now.saturating_sub(node.mtime);
     let has_expired = match node.owner {
         Owner::None | Owner::Session(_) => false,
+        // `cversion` counts the children ever created.
         Owner::Container => node.cversion > 0 || never_used_limit.is_some_and(|limit| unchanged_ms > limit),
         Owner::Ttl(ttl) => unchanged_ms > ttl,
     };

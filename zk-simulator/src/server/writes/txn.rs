@@ -9,6 +9,9 @@ use zk_proto::{SessionId, Zxid, code::ErrorCode, record::Acl};
 use super::prepare::Change;
 use crate::server::tree::node::Owner;
 
+/// The size of an encoded `int`: a length, a version, an error code or a set of permissions.
+const INT_BYTES: usize = 4;
+
 /// A transaction.
 #[derive(Clone, Debug)]
 pub(crate) struct Txn {
@@ -25,6 +28,7 @@ pub(crate) struct Txn {
 /// The action of a transaction.
 #[derive(Clone, Debug)]
 pub(crate) enum Action {
+    /// Creates the session.
     Begin {
         timeout_ms: i32,
     },
@@ -36,7 +40,7 @@ pub(crate) enum Action {
     Multi(Vec<Change>),
     /// A write that was refused.
     Failure(ErrorCode),
-    /// A multi of `len` operations of which one was refused.
+    /// A multi of `len` operations, of which the one at index `at` was refused.
     FailedMulti {
         len: usize,
         at: usize,
@@ -65,19 +69,20 @@ pub(crate) enum Effect {
 impl Txn {
     /// Returns its size in the log of a real server.
     pub(crate) fn logged_bytes(&self) -> usize {
-        /// The header of a transaction, and the digest of the tree behind it.
+        /// The header of a transaction (32 bytes), and the tree digest after its record (12).
         const FRAME_BYTES: usize = 32 + 12;
         /// The type and the length of an operation in a multi.
         const OPERATION_BYTES: usize = 8;
         let body = match &self.action {
-            Action::Begin { .. } | Action::Failure(_) => 0,
-            Action::End { ephemerals } => ephemerals.iter().map(|path| 4 + path.len()).sum(),
-            Action::Change(change) => return FRAME_BYTES + logged_bytes(change),
-            Action::Multi(changes) => changes.iter().map(|change| OPERATION_BYTES + logged_bytes(change)).sum(),
-            Action::FailedMulti { len, .. } => len * (OPERATION_BYTES + 4),
+            // Only a timeout, or an error code.
+            Action::Begin { .. } | Action::Failure(_) => INT_BYTES,
+            Action::Change(change) => change_bytes(change),
+            // The rest are lists, which begin with their length.
+            Action::End { ephemerals } => INT_BYTES + ephemerals.iter().map(|path| INT_BYTES + path.len()).sum::<usize>(),
+            Action::Multi(changes) => INT_BYTES + changes.iter().map(|change| OPERATION_BYTES + change_bytes(change)).sum::<usize>(),
+            Action::FailedMulti { len, .. } => INT_BYTES + len * (OPERATION_BYTES + INT_BYTES),
         };
-        // Each of these begins with a number: a timeout, an error or a count.
-        FRAME_BYTES + 4 + body
+        FRAME_BYTES + body
     }
 
     /// Returns its effects on sessions and nodes, in order. A refused write has none.
@@ -95,20 +100,21 @@ impl Txn {
     }
 }
 
-/// Returns the size of a change's record. The path of a check is not known here. Lengths, versions
-/// and permissions take 4 bytes each. A create ends with 5 bytes: the ephemeral flag and the
-/// parent's `cversion`.
-fn logged_bytes(change: &Change) -> usize {
-    let data_bytes = |data: &Option<Bytes>| 4 + data.as_ref().map_or(0, Bytes::len);
-    let text_bytes = |text: Option<&str>| 4 + text.map_or(0, str::len);
-    let entry_bytes = |entry: &Acl| 4 + text_bytes(entry.id.scheme.as_deref()) + text_bytes(entry.id.id.as_deref());
-    let acl_bytes = |acl: &[Acl]| 4 + acl.iter().map(entry_bytes).sum::<usize>();
+/// Returns the size of a change's record in the log.
+fn change_bytes(change: &Change) -> usize {
+    /// The ephemeral flag and the parent's `cversion`.
+    const CREATE_TRAILER_BYTES: usize = 1 + INT_BYTES;
+    let data_bytes = |data: &Option<Bytes>| INT_BYTES + data.as_ref().map_or(0, Bytes::len);
+    let text_bytes = |text: Option<&str>| INT_BYTES + text.map_or(0, str::len);
+    let entry_bytes = |entry: &Acl| INT_BYTES + text_bytes(entry.id.scheme.as_deref()) + text_bytes(entry.id.id.as_deref());
+    let acl_bytes = |acl: &[Acl]| INT_BYTES + acl.iter().map(entry_bytes).sum::<usize>();
     match change {
-        Change::Create { path, data, acl, .. } => 4 + path.len() + data_bytes(data) + acl_bytes(acl) + 5,
-        Change::Delete { path } => 4 + path.len(),
-        Change::SetData { path, data, .. } => 4 + path.len() + data_bytes(data) + 4,
-        Change::SetAcl { path, acl, .. } => 4 + path.len() + acl_bytes(acl) + 4,
-        Change::Check => 8,
+        Change::Create { path, data, acl, .. } => INT_BYTES + path.len() + data_bytes(data) + acl_bytes(acl) + CREATE_TRAILER_BYTES,
+        Change::Delete { path } => INT_BYTES + path.len(),
+        Change::SetData { path, data, .. } => INT_BYTES + path.len() + data_bytes(data) + INT_BYTES,
+        Change::SetAcl { path, acl, .. } => INT_BYTES + path.len() + acl_bytes(acl) + INT_BYTES,
+        // A path length and a version. `Change::Check` does not keep the path, so it is left out.
+        Change::Check => 2 * INT_BYTES,
     }
 }
 

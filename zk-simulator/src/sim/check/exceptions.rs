@@ -1,18 +1,23 @@
-//! Allowed exceptions to the guarantees: results that the checks accept because a server has
-//! refused a request (see [`Refusal`](crate::sim::Refusal)).
+//! Records the requests that servers have refused because of an injected fault: throttling, a quota
+//! or an ACL change (see [`Refusal`](crate::sim::Refusal)). The checks use this log to tell an
+//! allowed exception to the guarantees from a bug.
 //!
 //! A call may fail with a refusal only if a session of the same client received it, during that
-//! call, for a node that the call uses. The whole life of a candidate or a view counts as one call.
+//! call, for a node that the call uses. For a long-lived recipe, such as an election candidate or a
+//! cached view, its whole life counts as one call.
+//!
+//! Some exceptions involve a *late write*. A stalled server can hold back a write, and leave a
+//! handshake of the same session unanswered. The write can then be committed after later requests.
 //!
 //! The workloads also allow these results:
-//! * An exactly-once addition or an acknowledgement may return `Unknown` after a refusal, if a
-//!   handshake of that session went unanswered during the call, before the refusal.
+//! * An exactly-once addition or an acknowledgement may return `Unknown` after a refusal, if a late
+//!   write is possible: see `has_refused_resend`.
 //! * A sequential `KeptNode` may have a duplicate node, if one session created both nodes, one of
 //!   them by a late write.
 //! * A barrier node may appear while its client is not calling `set`, if the client abandoned an
 //!   earlier `set` of that path. After a later call has succeeded, only one late write is allowed.
-//! * A guard may be presumed lost although a server was reachable in time, if a server throttled
-//!   that session within the last session timeout.
+//! * A guard, such as that of a lock, may be presumed lost although a server was reachable in time,
+//!   if a server throttled that session within the last session timeout.
 
 use std::collections::BTreeMap;
 
@@ -22,13 +27,14 @@ use zk_proto::{Instant, SessionId, code::ErrorCode, path};
 #[derive(Clone, Debug)]
 pub(crate) struct Scope {
     pub(crate) process: u32,
-    /// The call uses these trees and their companions, such as `/a-claims` of `/a`. It may also
-    /// create the nodes above them.
+    /// The roots of the subtrees that the call uses. A root `/a` also stands for siblings such as
+    /// `/a-claims`, and for its ancestors, which the call may create.
     pub(crate) roots: Vec<String>,
     pub(crate) since: Instant,
 }
 
 impl Scope {
+    /// Returns whether a refusal went to this call's client, for a node that the call uses.
     fn covers(&self, refused: &Refused) -> bool {
         let is_used = |root: &String| {
             refused.path.strip_prefix(root).is_some_and(|rest| rest.starts_with(['/', '-']))
@@ -70,8 +76,9 @@ impl RefusalLog {
         self.since(scope.since).any(|refused| refused.code == code && scope.covers(refused))
     }
 
-    /// Returns whether a quota or an ACL has kept a call from settling a write that can land late.
-    /// That takes an unanswered handshake during the call, and then a refusal in the same session.
+    /// Returns whether a call could not find out the outcome of a write. That takes two events in
+    /// one session during the call: a handshake goes unanswered, so that a late write is possible,
+    /// and then a quota or an ACL refuses a request.
     pub(crate) fn has_refused_resend(&self, scope: &Scope) -> bool {
         self.since(scope.since).any(|refused| {
             let mut handshakes = self.unanswered_handshakes.get(&refused.session).into_iter().flatten();

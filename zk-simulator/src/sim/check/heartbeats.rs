@@ -2,10 +2,12 @@
 //!
 //! The leader expires sessions by the heartbeats that it knows of. The other servers answer pings
 //! and reads by themselves, and report their active sessions to the leader every half tick. So a
-//! session may expire although its client got an answer, and the client cannot know: if the server
-//! that answered lost the leader before its report, or if the client had been silent for so long
-//! that the leader expired the session before the report. The checks do not blame a client for a
-//! session that ends like this.
+//! session may expire although its client got an answer. That happens in two cases:
+//!
+//! * The server that answered lost contact with the leader before its report.
+//! * The client had been silent for so long that the session expired before the report arrived.
+//!
+//! The client can detect neither, so the checks do not blame it for such an expiry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,8 +27,10 @@ struct Heartbeat {
     at: Instant,
     /// The server that got it; `None` for the handshake, which the leader itself answers.
     server: Option<usize>,
-    /// The first heartbeat after a long silence.
-    since: Instant,
+    /// When heartbeats last resumed after a long silence or a lost heartbeat. For `REPORT_DELAY`
+    /// from then on, the leader may still expire the session. `Instant::ORIGIN` if there was no
+    /// gap.
+    resumed_at: Instant,
     /// Whether the leader will not learn of it.
     is_lost: bool,
 }
@@ -43,7 +47,7 @@ impl Heartbeats {
     /// Records a session that was created or resumed, by a connect request that was written at
     /// `at`.
     pub(crate) fn connected(&mut self, session: SessionId, timeout: Duration, at: Instant) {
-        let heartbeat = Heartbeat { timeout, at, server: None, since: Instant::ORIGIN, is_lost: false };
+        let heartbeat = Heartbeat { timeout, at, server: None, resumed_at: Instant::ORIGIN, is_lost: false };
         self.by_session.insert(session, heartbeat);
     }
 
@@ -52,7 +56,7 @@ impl Heartbeats {
         let is_lost = self.cut_off.contains(&server);
         let Some(heartbeat) = self.by_session.get_mut(&session) else { return };
         if heartbeat.is_lost || at.saturating_since(heartbeat.at) > heartbeat.timeout * LONG_SILENCE_PERCENT / 100 {
-            heartbeat.since = at;
+            heartbeat.resumed_at = at;
         }
         *heartbeat = Heartbeat { at: heartbeat.at.max(at), server: Some(server), is_lost, ..*heartbeat };
     }
@@ -79,7 +83,7 @@ impl Heartbeats {
     /// Returns whether the leader may not have learned of the last heartbeat of a session.
     pub(crate) fn may_be_unreported(&self, session: SessionId, now: Instant) -> bool {
         let heartbeat = self.by_session.get(&session);
-        heartbeat.is_none_or(|heartbeat| heartbeat.is_lost || now.saturating_since(heartbeat.since) <= REPORT_DELAY)
+        heartbeat.is_none_or(|heartbeat| heartbeat.is_lost || now.saturating_since(heartbeat.resumed_at) <= REPORT_DELAY)
     }
 }
 
@@ -111,6 +115,7 @@ mod tests {
     #[test]
     fn a_heartbeat_after_a_long_silence_may_reach_the_leader_too_late() {
         let mut heartbeats = connected();
+        // 4 s of silence are 80 % of the timeout. The report may then take until 15.2 s.
         heartbeats.record_heartbeat(SESSION, 0, at(14_000));
         assert!(heartbeats.may_be_unreported(SESSION, at(15_000)));
         assert!(!heartbeats.may_be_unreported(SESSION, at(15_300)));

@@ -12,15 +12,16 @@ fn allowed(promised: Duration) -> Duration {
     promised * 100 / 93 + LATENCY
 }
 
-/// Checks that a guard was not presumed lost although its client had time to reconnect. A server
-/// with a quorum has been reachable for `served_for`.
+/// Checks a guard (of a lock, say) that its client has given up as lost. That must not happen if a
+/// server with a quorum was reachable for the last half of the session timeout. `served_for` is how
+/// long one has been reachable.
 pub(crate) fn check_presumed_loss(served_for: Duration, timeout: Duration) -> Result<(), Violation> {
     ensure(served_for <= allowed(timeout / 2), "guard", || {
         format!("loses a guard with a timeout of {timeout:?}, and could reach a server for the last {served_for:?}")
     })
 }
 
-/// Checks that a client has not stayed disconnected for too long after the last fault.
+/// Checks that a client reconnects within two session timeouts plus 5 s after the last fault.
 pub(crate) fn check_reconnected(process: u32, disconnected_for: Duration, timeout: Duration) -> Result<(), Violation> {
     ensure(disconnected_for <= allowed(timeout * 2 + Duration::from_secs(5)), "back", || {
         format!("client P{process} with a timeout of {timeout:?} is not back {disconnected_for:?} after the last fault")

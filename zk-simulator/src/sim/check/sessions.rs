@@ -1,4 +1,7 @@
-//! Checks on sessions, and on what is left after they have ended.
+//! Checks that clients keep and close their sessions, and checks the final state of a run: all
+//! trees agree with the committed history (the `Oracle`), and nothing is left behind.
+//!
+//! The short strings, such as `"validity"` and `"rest"`, name the failed check in a `Violation`.
 
 use std::time::Duration;
 
@@ -46,11 +49,12 @@ pub(crate) fn check_saved(process: u32, expired: Expired) -> Result<(), Violatio
     /// The time of a dial and the handshake.
     const LATENCY: Duration = Duration::from_millis(50);
     let Expired { session, timeout, silent_for, reachable_for, longest_dial, is_taken_over } = expired;
-    // After that time, the session can only survive if the ensemble was restarted, so the client
-    // tries less often.
+    // After a silence of 1.4 timeouts, the session can only have survived if the ensemble was
+    // restarted. So the client dials less often.
     let is_overdue = silent_for > timeout * 14 / 10;
     let time_to_reconnect = match (is_overdue, is_taken_over) {
-        // Every fourth round, one silent server gets as much time as a new client would give it.
+        // One round over all servers then takes up to 0.9 timeouts, of which 0.5 are for its
+        // longest dial. Every fourth round allows a longer dial, so add the excess.
         (true, _) => timeout * 9 / 10 + longest_dial.saturating_sub(timeout / 2),
         (false, true) => timeout / 2,
         (false, false) => timeout / 10,
@@ -84,13 +88,15 @@ pub(crate) fn check_tree(oracle: &Oracle, ensemble: &Ensemble) -> Result<(), Vio
 
 /// Checks that an idle client has no requests left.
 pub(crate) fn check_idle(process: u32, inspection: &Inspection) -> Result<(), Violation> {
+    // The first count in `slots` is that of the slots reserved for the outcomes of requests.
     let Inspection { backlog, in_flight, slots: [outcomes, ..], .. } = inspection;
     ensure(*backlog == 0 && *in_flight == 0 && *outcomes == 0, "rest", || {
         format!("client P{process} has {backlog} requests waiting, {in_flight} unanswered, {outcomes} slots")
     })
 }
 
-/// Checks that clients that were connected have closed their sessions.
+/// Checks that sessions were closed. `left` has the process and the session of each client that
+/// shut down while it was connected.
 pub(crate) fn check_closed(left: &[(u32, SessionId)], oracle: &Oracle) -> Result<(), Violation> {
     left.iter().try_for_each(|(process, session)| {
         ensure(!oracle.is_alive(*session), "close", || {
@@ -154,6 +160,7 @@ mod tests {
             is_taken_over: bool,
             is_valid: bool,
         }
+        // The limits are 0.1, 0.5 and 0.9 of the 10 s timeout, each plus 50 ms of latency.
         let cases = [
             Case { silent_ms: 10_200, reachable_ms: 1_050, is_taken_over: false, is_valid: true },
             Case { silent_ms: 10_200, reachable_ms: 1_051, is_taken_over: false, is_valid: false },

@@ -1,4 +1,5 @@
-//! Server faults in the simulated ensemble: crashes, isolation, overload and leader changes.
+//! Faults in the simulated ensemble: crashes, isolation, overload, an operator's writes and leader
+//! changes.
 
 use bytes::BytesMut;
 use zk_proto::{
@@ -16,7 +17,7 @@ impl Ensemble {
     pub(crate) fn crash(&mut self, server: usize, now: Instant) {
         self.advance(now);
         let Some(member) = self.members.get_mut(server).filter(|member| !member.is_crashed()) else { return };
-        member.leave(State::Crashed, ServerRole::NotServing, self.now);
+        member.reset_to(State::Crashed, ServerRole::NotServing, self.now);
         self.update_leadership(self.now);
     }
 
@@ -31,10 +32,10 @@ impl Ensemble {
 
     /// Cuts a server off from the other servers, but not from its clients.
     ///
-    /// It answers reads, and requests that need the leader wait. If it rejoins within the sync
-    /// limit, it continues as if messages had only been slow. After that, it drops its clients, and
-    /// messages in transit are lost. A leader without a majority, because it or too many others are
-    /// cut off, decides nothing meanwhile.
+    /// It still answers reads, while requests that need the leader wait. If it rejoins within the
+    /// sync limit, it continues as if messages had only been slow. Otherwise it drops its clients,
+    /// and messages in transit are lost. If the isolation leaves the leader without a majority,
+    /// nothing is committed meanwhile.
     pub(crate) fn isolate(&mut self, server: usize, now: Instant) {
         self.advance(now);
         let gives_up_at = self.now + self.options.sync_limit;
@@ -69,8 +70,8 @@ impl Ensemble {
         }
     }
 
-    /// Commits a write of an operator, who has no session and no credentials. Without a leader, it
-    /// counts as the last transaction of the former one.
+    /// Commits a write that bypasses all connections, with no session and no credentials. If there
+    /// is no leader, the write counts as the former leader's last transaction.
     pub(crate) fn write_as_operator(&mut self, op: OpCode, request: &impl Jute, now: Instant) {
         self.advance(now);
         let mut body = BytesMut::new();

@@ -30,6 +30,7 @@ impl Leadership {
         }
     }
 
+    /// Returns the current leader, or else the most recent one.
     fn last(self) -> Option<usize> {
         match self {
             Self::Led { by, .. } => Some(by),
@@ -39,7 +40,7 @@ impl Leadership {
 }
 
 impl Ensemble {
-    /// Returns whether there is a leader with a majority.
+    /// Returns whether writes can be decided, that is, whether there is a leader with a majority.
     pub(super) fn is_deciding(&self) -> bool {
         match self.leadership {
             Leadership::Led { gives_up_at, .. } => gives_up_at.is_none(),
@@ -83,11 +84,13 @@ impl Ensemble {
         let has_majority = self.is_majority(|member| member.is_connected());
         match self.leadership {
             Leadership::Led { by, gives_up_at } => {
+                // Crashes end the term at once. Isolation ends it only after the sync limit.
                 let has_failed = self.members[by].is_crashed() || !self.is_majority(|member| !member.is_crashed());
                 let has_quorum = has_majority && self.members[by].is_connected();
                 if has_failed {
                     return self.step_down(now);
                 }
+                // The leader had no quorum until now, so its unbroken period with one restarts.
                 if gives_up_at.is_some() {
                     self.decides_since = now;
                 }
@@ -126,6 +129,7 @@ impl Ensemble {
         }
     }
 
+    /// Ends an election: picks a random connected server, if possible not the `last` leader.
     fn elect(&mut self, last: Option<usize>, now: Instant) {
         let mut candidates: Vec<_> = self.members.iter().filter(|member| member.is_connected()).collect();
         if candidates.len() > 1 {
@@ -136,18 +140,19 @@ impl Ensemble {
         self.decides_since = now;
         self.session_owners.clear();
         self.committed.begin_epoch();
+        // Gives every session its full timeout.
         self.committed.restart(now);
         self.members[by].join(&self.log, &self.committed, now);
         self.admit_followers(now);
     }
 
-    /// Lets all servers join the leader that can reach it.
+    /// Starts the join of every server that looks for a leader and can reach it.
     fn admit_followers(&mut self, now: Instant) {
         for member in &mut self.members {
             if member.is_connected() && member.state == State::Looking {
-                // A round trip.
+                // Catching up takes one round trip to the leader.
                 let delay = member.delay(&mut self.rng) + member.delay(&mut self.rng);
-                member.leave(State::Joining(now + delay), ServerRole::NotServing, now);
+                member.reset_to(State::Joining(now + delay), ServerRole::NotServing, now);
             }
         }
     }
@@ -155,7 +160,7 @@ impl Ensemble {
     /// Puts a server into the `Looking` state, in which it serves read-only clients if it may.
     pub(super) fn start_looking(&mut self, index: usize, now: Instant) {
         let role = self.role_without_leader(index);
-        self.members[index].leave(State::Looking, role, now);
+        self.members[index].reset_to(State::Looking, role, now);
     }
 
     /// Starts or ends read-only service at the servers without a leader.
@@ -164,7 +169,7 @@ impl Ensemble {
             let role = self.role_without_leader(index);
             let member = &mut self.members[index];
             if member.state == State::Looking && member.machine.role() != role {
-                member.leave(State::Looking, role, now);
+                member.reset_to(State::Looking, role, now);
             }
         }
     }
@@ -174,7 +179,10 @@ impl Ensemble {
             Leadership::Led { .. } | Leadership::Electing { .. } => self.members[index].is_isolated,
             Leadership::Vacant { .. } => true,
         };
-        self.options.read_only.filter(|_| is_without_quorum).map_or(ServerRole::NotServing, ServerRole::ReadOnly)
+        match self.options.read_only {
+            Some(mode) if is_without_quorum => ServerRole::ReadOnly(mode),
+            _ => ServerRole::NotServing,
+        }
     }
 
     fn is_majority(&self, counts: impl Fn(&super::Member) -> bool) -> bool {

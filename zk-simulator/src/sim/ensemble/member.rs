@@ -16,6 +16,9 @@ use crate::{
     sim::Rng,
 };
 
+/// A server with a longer lag than this counts as faulty.
+const MAX_HEALTHY_LAG: Duration = Duration::from_millis(20);
+
 pub(super) struct Member {
     pub(super) index: usize,
     pub(super) machine: Server,
@@ -24,12 +27,14 @@ pub(super) struct Member {
     pub(super) is_isolated: bool,
     pub(super) to_leader: Channel<ToLeader>,
     pub(super) from_leader: Channel<FromLeader>,
+    /// An injected fault that holds back one session's requests to the leader.
     pub(super) stall: Option<Stall>,
     /// When it next reports its active sessions to the leader.
     pub(super) report_due: Option<Instant>,
     /// The maximum latency of its messages to and from the leader.
     pub(super) lag: Duration,
-    /// When the last change in how it serves clients takes full effect.
+    /// Since when its state, its connectivity and its lag have been unchanged. After a change of
+    /// lag, this is in the future until the messages with the old lag have arrived.
     pub(super) stable_since: Instant,
     /// The position in the log up to which it has applied transactions.
     pub(super) applied: Position,
@@ -44,7 +49,7 @@ pub(super) enum State {
     Looking,
     /// The server has found a leader, and will have caught up with it at this time.
     Joining(Instant),
-    /// The server serves clients. If it is cut off, it gives up at `gives_up_at`.
+    /// The server serves clients. If it is cut off, it drops them at `gives_up_at`.
     Serving { gives_up_at: Option<Instant> },
 }
 
@@ -127,7 +132,7 @@ impl Member {
 
     /// Returns whether it serves clients without any fault.
     pub(super) fn is_healthy(&self) -> bool {
-        let is_quick = self.lag <= Duration::from_millis(20);
+        let is_quick = self.lag <= MAX_HEALTHY_LAG;
         !self.is_isolated && is_quick && self.state == State::Serving { gives_up_at: None }
     }
 
@@ -136,8 +141,8 @@ impl Member {
         if self.lag.is_zero() { Duration::ZERO } else { rng.duration(self.lag / 2, self.lag) }
     }
 
-    /// Leaves the ensemble: drops all clients and all messages in transit.
-    pub(super) fn leave(&mut self, state: State, role: ServerRole, now: Instant) {
+    /// Enters a new state and role, and drops all clients and all messages in transit.
+    pub(super) fn reset_to(&mut self, state: State, role: ServerRole, now: Instant) {
         self.state = state;
         self.stable_since = now;
         self.to_leader.clear();
@@ -149,7 +154,7 @@ impl Member {
 
     /// Applies the rest of the log, and begins to serve.
     pub(super) fn join(&mut self, log: &Log, leader: &Server, now: Instant) {
-        self.leave(State::Serving { gives_up_at: None }, ServerRole::Member, now);
+        self.reset_to(State::Serving { gives_up_at: None }, ServerRole::Member, now);
         self.apply(log, log.end(), now);
         self.machine.set_zxid(leader.zxid());
     }

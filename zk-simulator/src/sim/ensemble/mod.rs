@@ -7,9 +7,9 @@
 //! answers. Each server answers reads from the transactions that it has applied. So a server can
 //! lag behind, and a request can be lost if the leader fails, but a committed transaction stays.
 //!
-//! The committed state is a `Server` of its own, without connections, whichever server leads. The
-//! choice of the leader only decides which messages take no time, and which failure stops all
-//! decisions.
+//! The committed state lives in an extra `Server` without connections, which all leaders share.
+//! Being the leader means only two things for a server: its messages to and from that state take no
+//! time, and its failure stops all commits.
 //!
 //! In an ensemble of one server nothing takes time, and it answers as a [`Server`] does.
 
@@ -55,8 +55,8 @@ pub(crate) struct EnsembleOptions {
     /// How long a server serves without contact to the others before it drops its clients.
     ///
     /// During this time, a server that is cut off answers pings that the leader does not learn of.
-    /// So a client can rely on its session for this time and half a tick longer than the leader
-    /// does. The same is true of real servers, with a limit of five or ten ticks.
+    /// So a client may still trust its session after the leader has expired it, for up to this time
+    /// plus half a tick. The same is true of real servers, with a limit of five or ten ticks.
     pub(crate) sync_limit: Duration,
     /// The duration of an election.
     pub(crate) election: Duration,
@@ -93,11 +93,13 @@ pub(crate) struct Ensemble {
     decides_since: Instant,
     /// The committed state, with all sessions and their deadlines.
     committed: Server,
-    /// The server of each session. A new leader learns it again.
+    /// The server that each session is connected to. Cleared at each election.
     session_owners: BTreeMap<SessionId, usize>,
-    /// Sessions of which a connection was broken because the session had moved to another server.
+    /// The sessions that have had a write refused with `SessionMoved`, which closes a connection.
     moved: BTreeSet<SessionId>,
+    /// The transactions that some server has yet to apply.
     log: Log,
+    /// The transactions that the checks have yet to collect with `take_history`.
     history: Vec<Transaction>,
     rng: Rng,
     now: Instant,
@@ -163,7 +165,8 @@ impl Ensemble {
             member.machine.handle_input(at.connection, input, self.now);
             self.forward(at.server);
             self.deliver();
-            // A server stops reading while it waits for the leader, and may have the answer by now.
+            // A server pauses its input when it needs the leader. `deliver` may have brought the
+            // answer, so retry as long as the server consumes input.
             if input.is_empty() || input.len() == before {
                 return;
             }
@@ -231,7 +234,7 @@ impl Ensemble {
     }
 }
 
-/// # The committed state
+/// # Inspection and settings
 impl Ensemble {
     /// Returns the committed state of a node.
     pub(crate) fn node(&self, path: &str) -> Option<NodeInfo> {
@@ -243,8 +246,8 @@ impl Ensemble {
         self.committed.dump("/").into_iter().map(|node| node.path).collect()
     }
 
-    /// Returns the sessions, by id. They have no connections here, and without a leader they expire
-    /// later than stated.
+    /// Returns the committed sessions, by id. Their `connection` is always `None`. While there is
+    /// no leader, they outlive their `expires`.
     pub(crate) fn sessions(&self) -> Vec<SessionInfo> {
         self.committed.sessions()
     }
@@ -256,8 +259,11 @@ impl Ensemble {
 
     /// Returns since when at least one server has served its clients normally, without a break.
     pub(crate) fn serves_since(&self) -> Option<Instant> {
+        if !self.is_deciding() {
+            return None;
+        }
         let healthy_since = self.members.iter().filter(|member| member.is_healthy()).map(|member| member.stable_since);
-        Some(healthy_since.min()?.max(self.decides_since)).filter(|_| self.is_deciding())
+        Some(healthy_since.min()?.max(self.decides_since))
     }
 
     /// Returns all watches of a server, by session and path.

@@ -1,4 +1,9 @@
 //! Replication: from a request at one server to a transaction on all of them.
+//!
+//! A server forwards a request as a `Proposal`. The leader answers with a transaction, which goes
+//! to all servers, or with a `Verdict` for the sender alone. Servers also report their active
+//! ("touched") sessions every half tick. The leader itself starts the transactions that expire
+//! sessions, containers and TTL nodes.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -74,6 +79,7 @@ impl Ensemble {
         let half_tick = (self.options.server.tick_time / 2).max(Duration::from_millis(1));
         let Some(member) = self.members.get_mut(from) else { return };
         for proposal in member.machine.take_proposals() {
+            // An injected stall may hold the proposal back: see `stall.rs`.
             let passed = match &mut member.stall {
                 Some(stall) => stall.pass(proposal),
                 None => Some(proposal),
@@ -177,8 +183,12 @@ impl Ensemble {
             Request::Sync => Verdict::Synced,
             Request::Write(write) => {
                 let has_moved = match self.session_owners.get(&session) {
-                    Some(home) => *home != from,
-                    None if self.committed.has_session(session) => self.session_owners.insert(session, from).is_some(),
+                    Some(owner) => *owner != from,
+                    // A new leader takes the first server that forwards a write as the owner.
+                    None if self.committed.has_session(session) => {
+                        self.session_owners.insert(session, from);
+                        false
+                    }
                     None => false,
                 };
                 if has_moved {

@@ -1,8 +1,9 @@
 //! A server whose messages about one session reach the leader late.
 //!
-//! A leader queues forwarded writes, but handles the handshake of a session at once
-//! (`LearnerHandler`). So a handshake can overtake an earlier write of the same follower. It makes
-//! that follower the session's owner again, and the leader accepts the write.
+//! A real leader queues forwarded writes, but handles the handshake of a session at once
+//! (`LearnerHandler`). So a handshake can overtake an earlier write from the same follower. Even if
+//! the session has moved on, the handshake makes that follower its owner again. The leader then
+//! accepts the old write instead of refusing it with `SessionMoved`.
 
 use zk_proto::{Instant, SessionId};
 
@@ -48,7 +49,8 @@ impl Ensemble {
         held.any(|proposal| proposal.connection == at.connection && is_handshake(proposal))
     }
 
-    /// Sends what a server has held back.
+    /// Sends what a server has held back. With `handshakes_first`, the handshakes overtake the
+    /// writes, and the resulting transactions are marked as late.
     pub(crate) fn end_stall(&mut self, server: usize, handshakes_first: bool, now: Instant) {
         self.advance(now);
         let member = &mut self.members[server];

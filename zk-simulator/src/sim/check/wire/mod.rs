@@ -4,6 +4,10 @@
 //! It decodes the protocol by its records alone. `requests` checks requests against what the client
 //! has read before. `replies` checks replies against the requests, and against what the ensemble
 //! has committed. Begin with [`Wire::sent`] and [`Wire::read`].
+//!
+//! A *process* is one simulated client. A *replay* is the `setWatches` request with which a client
+//! restores its watches after reconnecting. It names a zxid, and the server sends the events that
+//! the client has missed since then.
 
 mod refusals;
 mod replies;
@@ -70,11 +74,11 @@ struct Link {
     process: u32,
     stage: Stage,
     /// Bytes that the client has written, and that are not yet a whole frame.
-    up: BytesMut,
-    /// The same for bytes that it has read.
-    down: BytesMut,
+    partial_request: BytesMut,
+    /// Bytes that the client has read, and that are not yet a whole frame.
+    partial_reply: BytesMut,
     in_flight: VecDeque<InFlight>,
-    /// The positive xids in `in_flight`, which can have thousands of entries.
+    /// The positive xids in `in_flight`, to detect a duplicate without scanning thousands of them.
     open_xids: BTreeSet<i32>,
     /// The number of unanswered pings.
     pings: usize,
@@ -96,7 +100,7 @@ struct Link {
     has_sent_request: bool,
     /// The last seen zxid of the connect request.
     seen_at_connect: Zxid,
-    /// The earliest transaction from which the client may set watches again.
+    /// The lowest zxid that a replay on this connection may name.
     earliest_replay: Zxid,
     /// The last transaction that the process has seen on read-only servers.
     read_only_zxid: Zxid,
@@ -144,10 +148,10 @@ struct History {
     read_only_zxid: BTreeMap<u32, Zxid>,
     /// The sessions that a client has asked to close.
     closing: BTreeSet<SessionId>,
-    /// The processes whose last connection may have ended before all watches were set on it, and
-    /// the transaction from which they were to be set.
+    /// For each process whose last connection may have ended during a replay: that connection's
+    /// `earliest_replay`, which the next connection inherits.
     unfinished_replay: BTreeMap<u32, Zxid>,
-    /// The processes whose latest server was too busy to set watches again.
+    /// The processes whose replay was throttled on their latest connection.
     deferred: BTreeSet<u32>,
     refusal_log: RefusalLog,
 }
@@ -188,8 +192,9 @@ impl Wire {
             self.history.refusal_log.handle_unanswered_handshake(session, now);
         }
         if let Stage::Open(_) | Stage::OutOfOrder = link.stage {
-            // What the client has just read may have made it set a watch.
-            let is_busy = !link.in_flight.is_empty() || link.auths > 0 || !link.up.is_empty() || link.read_at == now;
+            // The replay is certainly complete only if the connection was idle. A read at this very
+            // instant counts as activity, because the client may react to it by setting a watch.
+            let is_busy = !link.in_flight.is_empty() || link.auths > 0 || !link.partial_request.is_empty() || link.read_at == now;
             if is_busy || self.history.deferred.contains(&link.process) {
                 self.history.unfinished_replay.insert(link.process, link.earliest_replay);
             } else {
@@ -205,10 +210,11 @@ impl Wire {
         }
     }
 
-    /// Checks that every client has left silent servers: after two thirds of the session timeout,
-    /// plus the most that its clock may be slow. While the server checks credentials, the client
-    /// waits as for a connection: for up to the timeout that it asks for, or 5 s. `was_paused`
-    /// returns whether a process was paused since then.
+    /// Checks that no client stays connected to a server that has been silent for too long.
+    ///
+    /// The limit is two thirds of the session timeout. While an auth packet is unanswered, it is
+    /// the requested session timeout, but at least 5 s. A process is exempt if it was paused after
+    /// its last read, as `was_paused(process, read_at)` tells.
     pub(crate) fn check_silence(
         &self,
         now: Instant,
@@ -219,6 +225,7 @@ impl Wire {
                 0 => link.timeout * 2 / 3,
                 _ => link.requested_timeout.max(Duration::from_secs(5)),
             };
+            // Allows for a client clock that is 10 % slow, plus a margin.
             let limit = time_limit * 11 / 10 + Duration::from_millis(100);
             let is_open = matches!(link.stage, Stage::Open(_));
             is_open && now.saturating_since(link.read_at) > limit && !was_paused(link.process, link.read_at)
@@ -259,13 +266,13 @@ impl Wire {
     pub(crate) fn sent(&mut self, id: u32, bytes: &[u8], mut recorder: Recorder<'_>) -> Result<(), Violation> {
         let Self { links, history, .. } = self;
         let Some(link) = links.get_mut(&id) else { return Ok(()) };
-        link.up.extend_from_slice(bytes);
-        // The leading number distinguishes writes (1) from reads (2) in the digest.
+        link.partial_request.extend_from_slice(bytes);
+        // The trace hashes all traffic, so that runs can be compared. 1 tags a write, 2 a read.
         recorder.trace.mix([1, u64::from(id), bytes.len() as u64, recorder.now.as_nanos()]);
         recorder.trace.mix_bytes(bytes);
-        if matches!(link.stage, Stage::New) && link.up.len() >= 4 {
+        if matches!(link.stage, Stage::New) && link.partial_request.len() >= 4 {
             for (word, name) in [(&b"isro"[..], "isro"), (b"srvr", "srvr")] {
-                if link.up.starts_with(word) {
+                if link.partial_request.starts_with(word) {
                     link.stage = Stage::FourLetterWord;
                     recorder.coverage.count("word", name);
                     recorder.note(|| format!("{link} > {name}"));
@@ -275,7 +282,7 @@ impl Wire {
         if matches!(link.stage, Stage::FourLetterWord) {
             return Ok(());
         }
-        while let Some(frame) = split_frame(&mut link.up, MAX_FRAME_BYTES).map_err(|error| link.violation(error))? {
+        while let Some(frame) = split_frame(&mut link.partial_request, MAX_FRAME_BYTES).map_err(|error| link.violation(error))? {
             link.check_request(frame, history, &mut recorder)?;
             if link.has_sent_request && !link.due_credentials.is_subset(&link.credentials) {
                 return Err(link.violation("writes a request before all of its credentials"));
@@ -291,13 +298,14 @@ impl Wire {
     pub(crate) fn read(&mut self, id: u32, bytes: &[u8], mut recorder: Recorder<'_>) -> Result<(), Violation> {
         let Self { links, oracle, heartbeats, history } = self;
         let Some(link) = links.get_mut(&id) else { return Ok(()) };
+        // 2 tags a read in the trace's hash.
         recorder.trace.mix([2, u64::from(id), bytes.len() as u64, recorder.now.as_nanos()]);
         if matches!(link.stage, Stage::FourLetterWord) {
             return Ok(());
         }
-        link.down.extend_from_slice(bytes);
+        link.partial_reply.extend_from_slice(bytes);
         link.read_at = recorder.now;
-        while let Some(frame) = split_frame(&mut link.down, MAX_FRAME_BYTES).map_err(|error| link.violation(error))? {
+        while let Some(frame) = split_frame(&mut link.partial_reply, MAX_FRAME_BYTES).map_err(|error| link.violation(error))? {
             let was_open = matches!(link.stage, Stage::Open(_));
             link.check_reply(frame, oracle, history, &mut recorder)?;
             if let (false, Stage::Open(session)) = (was_open, &link.stage) {

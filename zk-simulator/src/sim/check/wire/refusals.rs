@@ -13,16 +13,18 @@ use crate::sim::Refusal;
 
 impl InFlight {
     /// Returns the paths for which a reply refuses this request, each with its code.
+    /// `err` is the code in the reply's header, and `reply` is its body.
     pub(super) fn refusals(&self, err: ErrorCode, reply: &Bytes) -> Vec<(String, ErrorCode)> {
         if !matches!(self.op, OpCode::Multi | OpCode::MultiRead) {
-            return Vec::from_iter(is_refusal(err).then(|| (self.path.clone(), err)));
+            return if is_refusal(err) { vec![(self.path.clone(), err)] } else { Vec::new() };
         }
         let reply: MultiResponse = Decoder::new(reply.clone()).get().unwrap_or_default();
         let codes = reply.entries.iter().map(|entry| match &entry.body {
             MultiResult::Error(error) => error.err,
             _ => ErrorCode::Ok,
         });
-        let Some(code) = codes.clone().chain([err]).find(|code| is_refusal(*code)) else { return Vec::new() };
+        let first_refusal = codes.clone().chain([err]).find(|code| is_refusal(*code));
+        let Some(code) = first_refusal else { return Vec::new() };
         let request: MultiRequest = Decoder::new(self.body.clone()).get().unwrap_or_default();
         let paths = request.entries.into_iter().map(|entry| path_of(entry.body));
         // Reads fail one by one, and a transaction fails as a whole.

@@ -28,6 +28,7 @@ impl Link {
         match self.stage {
             Stage::Connecting(requested) => self.check_connect_response(requested, frame, history, recorder),
             Stage::Open(session) => self.check_session_frame(session, frame, oracle, history, recorder),
+            // An injected fault has dropped a reply, so later ones cannot be matched to requests.
             Stage::OutOfOrder => Ok(()),
             Stage::New | Stage::FourLetterWord | Stage::Refused => {
                 Err(self.violation("was told something that it did not ask"))
@@ -70,12 +71,14 @@ impl Link {
         history.deferred.remove(&self.process);
         self.timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
         if session != requested {
-            // The last zxid of a local session applies to the session that follows it.
+            // A new session starts from the zxid in its connect request. That is nonzero if the
+            // client comes from a local session on a read-only server.
             history.reported.insert(session, self.seen_at_connect);
         }
         Ok(())
     }
 
+    /// Checks a watch event or a reply on an established session.
     fn check_session_frame(
         &mut self,
         session: SessionId,
@@ -87,6 +90,7 @@ impl Link {
         let mut input = Decoder::new(frame.clone());
         let header: ReplyHeader = self.decode(&mut input)?;
         let ReplyHeader { xid, zxid, err } = header;
+        // Events, pings and auth packets have no entry in `in_flight`.
         match xid {
             NOTIFICATION => {
                 let event: WatcherEvent = self.decode(&mut input)?;
@@ -113,6 +117,7 @@ impl Link {
             }
             return Err(self.violation(format!("a reply to xid {xid} out of order")));
         };
+        // Records injected refusals, which other checks allow for.
         for (path, code) in request.refusals(err, &frame.slice(ReplyHeader::MIN_BYTES..)) {
             history.refusal_log.handle_refusal(Refused {
                 process: self.process,
@@ -127,13 +132,16 @@ impl Link {
         if (xid, err) == (SET_WATCHES, ErrorCode::ThrottledOp) {
             history.deferred.insert(self.process);
         }
+        // A SASL reply has no meaningful zxid.
         if op == OpCode::Sasl {
             return Ok(());
         }
+        // A session's zxids must not decrease. Zero and -1 mean that the reply has none.
         let last = history.reported.entry(session).or_default();
         if zxid < *last && zxid.0 > 0 {
             return Err(self.violation(format!("is told {zxid} behind {last}")));
         }
+        // The client does not advance its last seen zxid on a `setWatches` reply.
         if xid != SET_WATCHES {
             *last = zxid.max(*last);
         }
@@ -155,7 +163,8 @@ impl Link {
     }
 }
 
-/// Checks a reply against the committed history.
+/// Checks a reply against the committed history, which `oracle` holds. A read must show the node as
+/// it was at the reply's zxid. A write must agree with the transaction of that zxid.
 fn check_against_history(
     op: OpCode,
     path: &str,
@@ -209,12 +218,14 @@ fn check_against_history(
                 _ => input.get::<Create2Response>().map_err(malformed)?.path,
             };
             let created = created.map(|path| path.as_str().to_owned()).unwrap_or_default();
+            // A sequential node's path has a number appended.
             if !created.starts_with(path) {
                 return Err(format!("{op} {path} is answered by {created}"));
             }
             check_committed(oracle, zxid, session, &created)?;
         }
         (_, ErrorCode::Ok) if is_write => check_committed(oracle, zxid, session, path)?,
+        // A failed write must have had no effect. A `deed` is what a transaction did.
         _ if is_write && oracle.deed(zxid).is_some_and(|deed| deed.session == session && deed.is_effective) => {
             return Err(format!("{op} {path} is answered by {err}, but {zxid} did something"));
         }

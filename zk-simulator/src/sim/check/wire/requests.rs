@@ -46,13 +46,16 @@ impl Link {
         self.seen_at_connect = seen;
         self.connect_requested_at = recorder.now;
         self.requested_timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
+        // A replay restores watches after a reconnect, normally from `seen`. If the last connection
+        // ended during its replay, this one may start from that older zxid again.
         let unfinished_replay = history.unfinished_replay.get(&self.process).copied();
         self.earliest_replay = unfinished_replay.unwrap_or(seen).min(seen);
-        // Other servers do not know a local session of a read-only server, but the client must keep
-        // the last zxid that it has seen there.
-        let is_local = session == SessionId(0) && seen == self.read_only_zxid;
+        // `seen` must be the last zxid in the session's replies. The exception is a client that
+        // comes from a local session on a read-only server: it asks for a new session, but keeps
+        // the zxid that it saw there.
+        let follows_local_session = session == SessionId(0) && seen == self.read_only_zxid;
         let known = history.last_reported(session);
-        if seen != known && !is_local {
+        if seen != known && !follows_local_session {
             return Err(self.violation(format!("connects to {session} with zxid {seen}, the replies showed {known}")));
         }
         Ok(())
@@ -67,6 +70,7 @@ impl Link {
     ) -> Result<(), Violation> {
         let RequestHeader { xid, op } = self.decode(&mut Decoder::new(frame.clone()))?;
         recorder.coverage.count("operation", names::operation(op));
+        // Skips the header: the xid and the operation code.
         let body = frame.slice(8..);
         let path = path_of(op, &body);
         recorder.note(|| format!("{self} > #{xid} {op} {path}"));
@@ -96,11 +100,12 @@ impl Link {
         Ok(())
     }
 
-    /// Checks the transaction from which the client sets its watches again. `reported` is the last
-    /// one that the replies have shown.
+    /// Checks `since`, the zxid in a `setWatches` request. It must not be newer than what the
+    /// client has seen; `reported` is the last zxid in its replies. Before the application's first
+    /// request, it must also not be older than `earliest_replay`.
     fn check_replay(&self, since: Zxid, reported: Zxid) -> Result<(), Violation> {
-        if since > reported.max(self.seen_at_connect) {
-            let known = reported.max(self.seen_at_connect);
+        let known = reported.max(self.seen_at_connect);
+        if since > known {
             return Err(self.violation(format!("sets watches again from {since}, the replies showed {known}")));
         }
         if !self.has_sent_request && since < self.earliest_replay {

@@ -54,8 +54,8 @@ impl Tap {
     }
 
     fn accept_session(&mut self) -> Result<(), Violation> {
-        let accept_session = ConnectResponse { timeout_ms: 5_000, session_id: SESSION, ..ConnectResponse::default() };
-        self.read(&frame(|out| out.put(&accept_session)))
+        let response = ConnectResponse { timeout_ms: 5_000, session_id: SESSION, ..ConnectResponse::default() };
+        self.read(&frame(|out| out.put(&response)))
     }
 
     fn connected() -> Self {
@@ -77,6 +77,7 @@ impl Tap {
         self.request(xid, OpCode::GetData, &get)
     }
 
+    /// Lets the client read a successful `getData` reply with an all-zero `Stat`.
     fn reply(&mut self, xid: i32, zxid: i64) -> Result<(), Violation> {
         self.read(&frame(|out| {
             out.put(&ReplyHeader { xid, zxid: Zxid(zxid), err: ErrorCode::Ok });
@@ -121,7 +122,7 @@ fn replies_out_of_order_or_with_an_older_zxid_are_violations() {
 }
 
 #[test]
-fn watches_must_be_set_again_from_the_zxid_of_the_connect_request() {
+fn restoring_watches_from_a_zxid_that_the_client_has_not_seen_is_a_violation() {
     let mut tap = Tap::connected();
     let watches = |zxid| SetWatches { relative_zxid: Zxid(zxid), ..SetWatches::default() };
     assert!(violation_text(tap.request(SET_WATCHES, OpCode::SetWatches, &watches(9))).contains("sets watches again"));
@@ -131,9 +132,12 @@ fn watches_must_be_set_again_from_the_zxid_of_the_connect_request() {
 fn watches_that_were_not_set_on_the_last_connection_may_be_set_from_an_earlier_zxid() {
     let watches = |zxid| SetWatches { relative_zxid: Zxid(zxid), ..SetWatches::default() };
     for (is_answered, is_valid) in [(false, true), (true, false)] {
+        // On the first connection, the client sees zxid 5.
         let mut tap = Tap::connected();
         tap.get(1).unwrap();
         tap.reply(1, 5).unwrap();
+        // On the second, it restores its watches. If that is answered, it goes on to see zxid 7.
+        // Time passes before each reconnect, so that the old connection counts as idle.
         tap.now = tap.now + Duration::from_secs(1);
         tap.send_connect_request(SESSION, 5).unwrap();
         tap.accept_session().unwrap();
@@ -143,6 +147,7 @@ fn watches_that_were_not_set_on_the_last_connection_may_be_set_from_an_earlier_z
             tap.get(2).unwrap();
             tap.reply(2, 7).unwrap();
         }
+        // On the third, zxid 5 is valid only if the earlier `setWatches` was never answered.
         tap.now = tap.now + Duration::from_secs(1);
         tap.send_connect_request(SESSION, if is_answered { 7 } else { 5 }).unwrap();
         tap.accept_session().unwrap();
@@ -169,10 +174,12 @@ fn credentials_must_come_first_on_every_connection() {
 fn replies_must_agree_with_the_committed_history() {
     let mut tap = Tap::connected();
 
+    // In this history, zxid 1 creates `/b`, and zxid 2 creates `/a`.
     tap.wire.oracle = Oracle::with_history("+/b +/a");
     tap.get(1).unwrap();
     assert!(violation_text(tap.reply(1, 2)).contains("getData / shows"), "it has a child by now");
 
+    // The reply to a write must name a transaction that wrote its path. There is no zxid 3.
     for (zxid, is_valid) in [(2, true), (3, false)] {
         let mut tap = Tap::connected();
         tap.wire.oracle = Oracle::with_history("+/b +/a");
@@ -189,6 +196,7 @@ fn staying_with_a_silent_server_is_a_violation() {
     let at = |ms| Instant::ORIGIN + Duration::from_millis(ms);
     let check = |ms, was_paused: bool| tap.wire.check_silence(at(ms), |_, _| was_paused).is_ok();
 
+    // The limit is about 3.8 s: two thirds of the 5 s session timeout, plus a tolerance.
     assert!(check(3_400, false), "within the limit");
     assert!(!check(4_500, false), "past the limit");
     assert!(check(4_500, true), "past the limit, but the process was paused");

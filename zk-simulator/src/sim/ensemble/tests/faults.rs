@@ -1,4 +1,8 @@
 //! Servers that lag, crash, or are cut off.
+//!
+//! The ensemble has three servers, and sessions time out after 10 s. A server that is cut off drops
+//! its clients after the sync limit of 2.5 s. A new node contains `"data"`. A connect response with
+//! a timeout of 0 means that the session has expired.
 
 use std::time::Duration;
 
@@ -52,6 +56,7 @@ fn a_failing_leader_loses_writes_in_transit_but_no_committed_ones() {
     harness.ensemble.set_lag(slow, Duration::from_millis(500));
     harness.send(early, OpCode::Create, &create("/committed", CreateMode::Persistent));
     harness.send(late, OpCode::Create, &create("/lost", CreateMode::Persistent));
+    // Long enough for only the fast follower's write to reach the leader.
     harness.advance(Duration::from_millis(100));
     assert!(harness.committed("/committed").is_some());
 
@@ -86,10 +91,12 @@ fn another_server_becomes_leader_and_begins_an_epoch() {
     harness.advance(SETTLED);
 
     assert_ne!(harness.ensemble.leader(), Some(old));
+    // The epoch is the upper half of a zxid.
     assert_eq!(harness.ensemble.zxid().0, 1 << 32);
     let client = harness.connect(follower);
     let reply = harness.call(client, OpCode::SetData, &set("/a", "x"));
     assert_eq!(reply.header.err, ErrorCode::Ok);
+    // The new session took the epoch's first zxid, and this write its second.
     assert_eq!(reply.header.zxid.0, (1 << 32) + 2);
 }
 
@@ -194,6 +201,7 @@ fn pings_that_a_cut_off_server_answers_do_not_keep_a_session_alive() {
     let client = harness.connect(follower);
     harness.ensemble.isolate(follower, harness.now);
 
+    // For longer than the session timeout.
     for _ in 0..11 {
         harness.advance(Duration::from_secs(1));
         harness.call(client, OpCode::Ping, &NO_BODY);
@@ -213,6 +221,7 @@ fn a_leader_that_is_cut_off_decides_nothing_and_is_replaced() {
 
     harness.send(client, OpCode::Create, &create("/a", CreateMode::Persistent));
     harness.send(other, OpCode::Create, &create("/b", CreateMode::Persistent));
+    // 1 ms short of the sync limit.
     harness.advance(Duration::from_millis(2499));
     assert!(!harness.is_dropped(client) && !harness.is_dropped(other));
     harness.advance(SETTLED);
@@ -221,6 +230,7 @@ fn a_leader_that_is_cut_off_decides_nothing_and_is_replaced() {
     assert_eq!(harness.committed("/a"), None);
     assert_eq!(harness.committed("/b"), None);
     assert!(harness.followers().contains(&old));
+    // `connect` asserts success. The majority serves, and the old leader only after it rejoins.
     harness.connect(follower);
     assert!(harness.connect_with(old, &connect_request()).1.is_none());
     harness.ensemble.rejoin(old, harness.now);
@@ -241,6 +251,7 @@ fn a_leader_that_rejoins_in_time_stays_leader() {
     harness.advance(Duration::from_secs(5));
 
     assert_eq!(harness.ensemble.leader(), Some(leader));
+    // No new epoch has begun.
     assert_eq!(harness.ensemble.zxid().0 >> 32, 0);
     assert!(harness.committed("/a").is_some() && !harness.is_dropped(client));
 }
@@ -264,6 +275,7 @@ fn a_server_that_is_cut_off_may_serve_read_only_clients() {
     assert_eq!(session.read_only, Some(true));
     assert!(harness.data(reader, "/a").is_some());
     assert_eq!(harness.set(reader, "/a", "x"), ErrorCode::NotReadOnly);
+    // The server can resume its own local session, but not one of the ensemble.
     let again = ConnectRequest { session_id: session.session_id, passwd: session.passwd.clone(), ..reading.clone() };
     assert!(harness.connect_with(follower, &again).1.is_some_and(|answer| answer.timeout_ms > 0));
     let global = global.unwrap();
@@ -345,5 +357,6 @@ fn a_forwarded_write_keeps_the_identities_of_its_client() {
     assert_eq!(harness.call(stranger, OpCode::SetData, &set("/private", "x")).header.err, ErrorCode::NoAuth);
     assert_eq!(harness.set(client, "/private", "x"), ErrorCode::Ok);
     let known = harness.call(client, OpCode::WhoAmI, &NO_BODY).decode::<WhoAmIResponse>();
+    // The client's IP address, and its digest.
     assert_eq!(known.client_info.map(|info| info.len()), Some(2));
 }

@@ -1,7 +1,7 @@
 //! Tests of the ensemble in virtual time, with clients that exchange raw frames.
 //!
-//! They show that it can behave as badly as a real one. Every simulated run checks that it keeps
-//! ZooKeeper's guarantees.
+//! These tests show that the ensemble reproduces the failures of a real one, such as stale reads
+//! and lost requests. That it keeps ZooKeeper's guarantees is checked by every simulated run.
 
 mod faults;
 mod sessions;
@@ -26,7 +26,8 @@ use crate::{
 /// The longest latency between servers in these tests.
 const LAG: Duration = Duration::from_millis(100);
 
-/// How long to wait for a reply: less than the sync limit.
+/// How long to wait for a reply. It is less than the sync limit, after which an isolated server
+/// drops its clients.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An ensemble with a virtual clock.
@@ -110,6 +111,7 @@ impl Harness {
 
     /// Returns the frames that the server has for a connection.
     fn output(&mut self, endpoint: Endpoint) -> Vec<Bytes> {
+        // Empties the queues of ready connections, which the harness does not use.
         while self.ensemble.poll_ready().is_some() {}
         let mut output = BytesMut::new();
         while let Some(bytes) = self.ensemble.poll_transmit(endpoint) {
@@ -118,6 +120,7 @@ impl Harness {
         std::iter::from_fn(|| split_frame(&mut output, usize::MAX).unwrap()).collect()
     }
 
+    /// Like `output`, with each frame split into its 16-byte reply header and its body.
     fn frames(&mut self, endpoint: Endpoint) -> Vec<Frame> {
         let frame = |mut body: Bytes| {
             let header = Decoder::new(body.split_to(16)).get().unwrap();
@@ -141,8 +144,9 @@ impl Harness {
     /// Sends a request, and returns all frames up to its reply, which is the last. Returns nothing
     /// if no reply comes.
     fn exchange<T: Jute>(&mut self, endpoint: Endpoint, op: OpCode, request: &T) -> Vec<Frame> {
-        let xid = if op == OpCode::Ping { -2 } else { self.last_xid + 1 };
-        self.send(endpoint, op, request);
+        let sent_xid = self.send(endpoint, op, request);
+        // A ping is always answered with the reserved xid -2.
+        let xid = if op == OpCode::Ping { -2 } else { sent_xid };
         let until = self.now + REPLY_TIMEOUT;
         let mut frames = Vec::new();
         loop {

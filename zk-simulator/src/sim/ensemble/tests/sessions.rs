@@ -42,6 +42,7 @@ fn a_server_drops_the_writes_and_connection_of_a_session_that_has_moved() {
     assert_eq!(harness.frames(old), []);
     assert!(harness.is_dropped(old) && !harness.is_dropped(new));
     assert_eq!(harness.committed("/a"), None);
+    // The refused write still takes a zxid.
     assert_eq!(harness.ensemble.zxid(), Zxid(before.0 + 1));
     assert_eq!(harness.create(new, "/a", CreateMode::Persistent), ErrorCode::Ok);
 }
@@ -102,6 +103,7 @@ fn the_leader_learns_of_a_heartbeat_half_a_tick_late() {
 
         harness.call(client, OpCode::Ping, &NO_BODY);
         assert_eq!(harness.ensemble.expiry(session) > before, is_known_at_once, "server {server}");
+        // Half a tick until the follower reports, and the report's way to the leader.
         harness.advance(Duration::from_millis(250) + LAG);
 
         assert!(harness.ensemble.expiry(session) > before, "server {server}");
@@ -113,6 +115,7 @@ fn a_crashing_follower_loses_the_heartbeats_that_it_has_not_reported() {
     let mut harness = Harness::new();
     let follower = harness.followers()[0];
     let (client, session) = harness.connect_with(follower, &connect_request());
+    // Long enough that a reported ping would move the expiry.
     harness.advance(Duration::from_millis(5010));
     let before = harness.ensemble.expiry(session.clone().unwrap().session_id);
     harness.call(client, OpCode::Ping, &NO_BODY);
@@ -136,6 +139,7 @@ fn a_wrong_password_is_refused_without_asking_the_leader() {
     let (refused, answer) = harness.resume_session(other, &session);
 
     assert_eq!(answer.unwrap().timeout_ms, 0);
+    // Asking the leader would have taken virtual time.
     assert_eq!(harness.now, before);
     assert!(harness.is_dropped(refused) && !harness.is_dropped(client));
 }

@@ -1,4 +1,8 @@
 //! Makes calls in all the ways in which an application may, and checks their outcomes.
+//!
+//! The *oracle* knows what the ensemble has committed. The *ledger* records the clients' pending
+//! calls and their writes. `process.expect` ends the run if a check reports a violation. `what`
+//! describes a call in traces and messages.
 
 use std::future::{Future, IntoFuture};
 use std::time::Duration;
@@ -169,17 +173,18 @@ impl Actor {
 
     /// Checks the outcome of a write against the committed history.
     pub(super) fn record_outcome(&self, payload: &Bytes, outcome: WriteOutcome) {
-        let found =
+        let checked =
             self.process.oracle(|oracle| self.shared.borrow_mut().ledger.record_outcome(payload, outcome, oracle));
-        self.process.expect(found);
+        self.process.expect(checked);
     }
 
     pub(super) fn known_before_call(&self) -> KnownBeforeCall {
         KnownBeforeCall { session: self.client.session(), zxid: self.client.last_zxid() }
     }
 
-    /// Checks the state of a node that a reply has shown: it must have been committed at some time
-    /// since `before`.
+    /// Checks that a reply shows a state that the node really had, and none older than what the
+    /// client knew `before`. `stat` is `None` if the reply says that the node is missing. `data` is
+    /// `None` if the reply has no data to compare.
     pub(super) fn check_reply_state(
         &self,
         path: &str,
@@ -188,9 +193,10 @@ impl Actor {
         before: &KnownBeforeCall,
     ) {
         let path = self.server_path(path);
+        // Reads are monotonic only within a session. After a change of session, any state is valid.
         let is_same_session = before.session.is_some() && before.session == self.client.session();
         let from = if is_same_session { before.zxid } else { Zxid(0) };
-        let found = self.process.oracle(|oracle| {
+        let checked = self.process.oracle(|oracle| {
             let states = oracle.states(&path, from, oracle.last());
             let was_committed = states.iter().any(|state| match (state, stat) {
                 (None, None) => true,
@@ -201,18 +207,20 @@ impl Actor {
             });
             ensure(was_committed, "reads", || format!("{path} is shown as {stat:?}, since {from} it was {states:?}"))
         });
-        self.process.expect(found);
+        self.process.expect(checked);
+        // A watch must fire before a reply shows the change. That does not hold if the server has
+        // throttled the request that restores the client's watches.
         if let Some(stat) = stat.filter(|_| !self.process.has_deferred_watches()) {
             let mut watch_set = self.watch_set.borrow_mut();
             let events_checked = watch_set.poll_events(&self.process, self.client.session());
             self.process.expect(events_checked);
-            let found = self.process.oracle(|oracle| watch_set.check_reply_state(&path, stat, oracle));
-            self.process.expect(found);
+            let checked = self.process.oracle(|oracle| watch_set.check_reply_state(&path, stat, oracle));
+            self.process.expect(checked);
         }
     }
 }
 
-/// Checks that a call with a timeout ended in time, allowing for a slow clock.
+/// Checks that a call with a timeout ended in time. Allows 10 % for a slow clock, plus 10 ms.
 fn check_time(what: &str, limit: Option<Duration>, took: Duration) -> Result<(), Violation> {
     let is_in_time = limit.is_none_or(|limit| took <= limit * 11 / 10 + Duration::from_millis(10));
     ensure(is_in_time, "time limits", || format!("{what} took {took:?}, its limit is {limit:?}"))
@@ -223,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_may_be_as_late_as_its_clock_is_slow() {
+    fn a_call_may_exceed_its_timeout_by_a_tenth() {
         let limit = Some(Duration::from_secs(1));
         for (took_ms, is_valid) in [(1, true), (1_100, true), (1_200, false)] {
             assert_eq!(check_time("get", limit, Duration::from_millis(took_ms)).is_ok(), is_valid, "{took_ms}");

@@ -36,7 +36,7 @@ pub(super) struct Actor {
 impl Actor {
     /// Makes calls while faults happen.
     pub(super) async fn run(self) {
-        // Creates the nodes, so that most calls find one.
+        // Creates the nodes, so that most calls find one. A client with a chroot skips its `/`.
         let paths = if self.client.root().is_none() { &PATHS[..] } else { &PATHS_IN_CHROOT[1..] };
         let sent: Vec<_> = paths.iter().map(|path| self.client.create(path, "").send()).collect();
         sent.into_iter().for_each(ResponseFuture::detach);
@@ -50,7 +50,7 @@ impl Actor {
 
     /// Makes a random call. Breaks when the task ends.
     async fn step(&self) -> ControlFlow<()> {
-        let path = self.path();
+        let path = self.random_path();
         match self.process.below(100) {
             0..12 => self.create(&path).await,
             12..24 => self.set_data(&path).await,
@@ -68,13 +68,13 @@ impl Actor {
             83..86 => self.protected_call().await,
             86..95 => self.rare_call(&path).await,
             95..98 => self.track_pending("burst", self.burst(&path)).await,
-            _ => return self.leave().await,
+            _ => return self.leave_or_await_connection().await,
         }
         ControlFlow::Continue(())
     }
 
     /// Ends the client or this task in some way, or waits for a connection.
-    async fn leave(&self) -> ControlFlow<()> {
+    async fn leave_or_await_connection(&self) -> ControlFlow<()> {
         match self.process.below(8) {
             0 => {
                 self.process.count("close");
@@ -82,6 +82,7 @@ impl Actor {
                 ControlFlow::Break(())
             }
             1 => {
+                // Leaves the session open. A later process may resume it with the ticket.
                 if let Some(ticket) = self.client.detach() {
                     self.process.count("hand over");
                     self.shared.borrow_mut().tickets.push(ticket);
@@ -90,6 +91,7 @@ impl Actor {
             }
             2 => {
                 self.process.count("leave by dropping");
+                // Ends the task that polls the watches, without closing the client explicitly.
                 self.watch_set.borrow_mut().ask_to_close();
                 ControlFlow::Break(())
             }
@@ -106,7 +108,7 @@ impl Actor {
     }
 
     /// Returns a random path, as the client sees it.
-    fn path(&self) -> String {
+    fn random_path(&self) -> String {
         let paths = if self.client.root().is_none() { &PATHS[..] } else { &PATHS_IN_CHROOT[..] };
         self.process.choose(paths).to_owned()
     }
@@ -115,7 +117,8 @@ impl Actor {
         self.client.root().to_server(path).into_owned()
     }
 
-    /// Returns unique data, mostly small.
+    /// Returns data that identifies a write: a unique 8-byte number, and padding that is mostly
+    /// short.
     fn payload(&self) -> Bytes {
         let number = self.shared.borrow_mut().ledger.number();
         let padding = self

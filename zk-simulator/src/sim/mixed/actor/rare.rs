@@ -19,6 +19,7 @@ const SECRET: &str = "/secret";
 impl Actor {
     /// Makes a random call on the protected node.
     pub(super) async fn protected_call(&self) {
+        // A client with a chroot cannot reach the node.
         if !self.client.root().is_none() {
             return;
         }
@@ -38,7 +39,8 @@ impl Actor {
         }
     }
 
-    /// Makes one of the rare calls.
+    /// Makes one of the rare calls. Most results are discarded: `call` itself checks that each call
+    /// ends in time.
     pub(super) async fn rare_call(&self, path: &str) {
         let mode = self.mode();
         let client = &self.client;
@@ -59,12 +61,14 @@ impl Actor {
                 let check = CheckWatches { path, watcher_type: WatcherType::Any };
                 _ = self.call("check watches", client.request(check), mode).await;
             }
+            // 6 and 7 use the older operations, whose replies have no `Stat`.
             6 => _ = self.call("list plainly", client.request(GetChildren::new(path)), mode).await,
             7 => {
                 let payload = self.payload();
                 let create = Create(Create2::new(path, payload.clone()));
                 _ = self.write(format!("create {path} plainly"), &payload, client.request(create), mode).await;
             }
+            // 8 to 10 are invalid: a relative path, conflicting modes, and 2 MiB of data.
             8 => _ = self.call("something invalid", client.get_data("no/path"), mode).await,
             9 => _ = self.call("two modes", client.create(path, "").container().ephemeral(), mode).await,
             10 => {
@@ -78,19 +82,22 @@ impl Actor {
                 }
             }
             12 => {
-                let missing = client.session().map(|session| SessionId(session.0 ^ 1)).unwrap_or_default();
+                // Flips a bit to get an id that is not that of the current session.
+                let other_session = client.session().map(|session| SessionId(session.0 ^ 1)).unwrap_or_default();
                 let payload = self.payload();
-                let call = client.set_data(path, payload.clone()).in_session(missing);
+                let call = client.set_data(path, payload.clone()).in_session(other_session);
                 let mode = CallMode { is_pinned: false, ..mode };
                 _ = self.write(format!("set {path} in another session"), &payload, call, mode).await;
             }
+            // An operation code that no server supports.
             13 => _ = self.call("the unknown", client.request(Unknown), mode).await,
             14 => _ = self.call("get ACL", client.get_acl(path), mode).await,
             _ => _ = self.call("sync", client.sync(path), mode).await,
         }
     }
 
-    /// Checks a session's ephemeral nodes against the committed history.
+    /// Checks that `session` has at some time owned each of `paths`. Does nothing if the client's
+    /// session has changed since the request.
     pub(super) fn check_ephemerals(&self, session: Option<SessionId>, paths: &[String]) {
         let session = session.filter(|session| self.client.session() == Some(*session));
         let Some(session) = session else { return };

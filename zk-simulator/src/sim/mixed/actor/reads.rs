@@ -1,5 +1,8 @@
 //! Reads, which are checked against the committed history, and watches, which the process keeps in
 //! its [`WatchSet`](crate::sim::mixed::watch_set::WatchSet).
+//!
+//! `check_reply_state(path, stat, data, before)` checks that the node really had that state, no
+//! earlier than `before`. A `stat` of `None` means that the node is missing.
 
 use zk_proto::{
     client::{Error, Watcher},
@@ -51,9 +54,11 @@ impl Actor {
         }
     }
 
+    /// Reads `path`, a random child list and a node that never exists in one request. The first
+    /// result is checked against the history, and the last must be an error.
     pub(super) async fn multi_read(&self, path: &str) {
         let before = self.known_before_call();
-        let other = self.path();
+        let other = self.random_path();
         let scope = self.process.scope(&[&self.server_path(path)]);
         let call = self.client.multi_read().get_data(path).get_children(&other).get_data("/none");
         if let Some(results) = self.call_ok(&format!("multi read {path}"), call).await {
@@ -63,7 +68,9 @@ impl Actor {
                         let data = node.data.clone().unwrap_or_default();
                         self.check_reply_state(path, Some(&node.stat), Some(&data), &before);
                     }
+                    // An injected fault, such as an ACL change, explains the error.
                     ReadResult::Error(code) if self.process.is_refusal_in(&scope, &Error::Server(*code)) => {}
+                    // Any other error must mean that the node is missing.
                     ReadResult::Error(_) => self.check_reply_state(path, None, None, &before),
                     ReadResult::Children(_) => self.process.fail("reads", "children for data"),
                     _ => {}
@@ -92,13 +99,14 @@ impl Actor {
         }
     }
 
-    /// Removes a watch if there are too many.
+    /// Drops the oldest watches until there is room for another.
     fn make_room(&self) {
         while self.watch_set.borrow().len() >= MAX_WATCHES {
             self.unwatch();
         }
     }
 
+    /// Drops the oldest watch.
     pub(super) fn unwatch(&self) {
         let watcher = self.watch_set.borrow_mut().remove_oldest();
         drop(watcher);
@@ -138,6 +146,7 @@ impl Actor {
         }
     }
 
+    /// Hands a watcher to the `WatchSet`, which checks its events against the `known` state.
     fn track_watch(&self, path: &str, watcher: Watcher, known: KnownState, before: &KnownBeforeCall) {
         self.watch_set.borrow_mut().add(&self.process, &self.client, path, watcher, known, before.zxid);
     }
@@ -150,8 +159,9 @@ impl Actor {
         let call = self.client.add_watch(path, mode);
         if let Some(watcher) = self.call_ok(&format!("add watch on {path}"), call).await {
             let server_path = self.server_path(path);
-            let covered = self.client.last_zxid();
-            let stream = self.process.oracle(|oracle| Stream::new(&server_path, is_recursive, covered, oracle));
+            // The `Stream` expects events for the changes after this zxid.
+            let known_up_to = self.client.last_zxid();
+            let stream = self.process.oracle(|oracle| Stream::new(&server_path, is_recursive, known_up_to, oracle));
             self.track_watch(path, watcher, KnownState::Everything(stream), &before);
         }
     }

@@ -1,6 +1,7 @@
 //! The writes of the mixed workload: single ones, transactions, pipelines and bursts.
 //!
 //! Each created or set value is unique, so that the checks can find it in the committed history.
+//! The shared ledger records each such value, and what the client was told about its write.
 
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use crate::sim::futures::now_or_never;
 use crate::sim::mixed::{ledger::WriteOutcome, unusual::Unknown};
 
 impl Actor {
+    /// Creates `path` or one of three children of it, in a random mode.
     pub(super) async fn create(&self, path: &str) {
         let payload = self.payload();
         let kind = self.process.below(10);
@@ -35,6 +37,7 @@ impl Actor {
         };
         let mode = self.mode();
         if let Some((created, stat)) = self.write(format!("create {path}"), &payload, call, mode).await {
+            // With no session and zxid 0, any state in the node's history is accepted.
             self.check_reply_state(
                 &created,
                 Some(&stat),
@@ -64,6 +67,7 @@ impl Actor {
         self.call(&format!("delete {path}"), call, self.mode()).await;
     }
 
+    /// Commits one of five transactions on `path` and a child of it.
     pub(super) async fn multi(&self, path: &str) {
         let payload = self.payload();
         let second_payload = self.payload();
@@ -83,12 +87,13 @@ impl Actor {
                 .op(Op::Create(Create2::new(&child, payload.clone()).mode(CreateMode::Container)))
                 .check(path, None),
         };
-        // These two kinds also write the second payload.
+        // `self.write` records only `payload` in the ledger. Kinds 1 and 2 write a second value.
         if kind == 1 || kind == 2 {
             self.shared.borrow_mut().ledger.write(self.process.number(), &second_payload, "a part of a multi");
         }
         let results = self.write(format!("multi {kind} on {path}"), &payload, call, self.mode()).await;
         if let Some(results) = results {
+            // Setting data increments the version, so no such result can have version 0.
             let has_new_versions =
                 results.iter().all(|result| !matches!(result, OpResult::DataSet(stat) if stat.version == 0));
             if !has_new_versions || results.is_empty() {
@@ -102,28 +107,31 @@ impl Actor {
         let count = self.process.between(2, 9);
         let mut sent: Vec<(Bytes, ResponseFuture<Stat>)> = Vec::new();
         for _ in 0..count {
-            let path = self.path();
+            let path = self.random_path();
             let payload = self.payload();
             self.shared.borrow_mut().ledger.write(self.process.number(), &payload, "set in a pipeline");
             sent.push((payload.clone(), self.client.set_data(&path, payload).send()));
         }
+        // Sometimes appends an unsupported operation, on which the server closes the connection.
         let unknown = self.process.once_in(12).then(|| self.client.request(Unknown).send());
-        let mut last: Option<(usize, Zxid)> = None;
-        // Checked backwards: if the last reply is there, all earlier ones must be.
+        // Goes through the writes from last to first. Once one has succeeded, all earlier ones must
+        // already have their results, and lower zxids. This holds the index and the zxid of the
+        // nearest later write that has succeeded.
+        let mut later_success: Option<(usize, Zxid)> = None;
         for (index, (payload, pending)) in sent.into_iter().enumerate().rev() {
-            let result = if last.is_none() { Some(pending.await) } else { now_or_never(pending) };
+            let result = if later_success.is_none() { Some(pending.await) } else { now_or_never(pending) };
             let Some(result) = result else {
                 self.process
-                    .fail("order", format!("request {last:?} of a pipeline was answered before request {index}"));
+                    .fail("order", format!("request {later_success:?} of a pipeline was answered before request {index}"));
                 break;
             };
             self.record_outcome(&payload, WriteOutcome::of(&result));
             match &result {
                 Ok(stat) => {
-                    self.process.ensure(last.is_none_or(|(_, mzxid)| mzxid > stat.mzxid), "order", || {
-                        format!("request {last:?} of a pipeline was carried out before request {index}")
+                    self.process.ensure(later_success.is_none_or(|(_, mzxid)| mzxid > stat.mzxid), "order", || {
+                        format!("request {later_success:?} of a pipeline was carried out before request {index}")
                     });
-                    last = Some((index, stat.mzxid));
+                    later_success = Some((index, stat.mzxid));
                     self.process.count("pipeline");
                 }
                 Err(error) => self.count_error(error),
@@ -136,7 +144,7 @@ impl Actor {
         }
     }
 
-    /// Sends more requests than may fit into the queue, without waiting.
+    /// Sends 12 reads at once. That overflows the send queue of clients with small limits.
     pub(super) async fn burst(&self, path: &str) {
         let pending: Vec<_> = (0..12).map(|_| self.client.exists(path).send()).collect();
         for pending in pending {
