@@ -21,6 +21,8 @@
 //!
 //! # Guarantees of the client, and their checks
 //!
+//! The second column is the name that a failure has in [`Violation::check`].
+//!
 //! | guarantee | check |
 //! |---|---|
 //! | each call ends, and ends once | `pending`, `rest` |
@@ -32,7 +34,7 @@
 //! | no watch is lost: it fires, asks for a resync, or ends with its session | `watches`, `events` |
 //! | ephemeral nodes live as long as their session | `history` |
 //! | no client relies on a session that has expired | `validity` |
-//! | a client saves its session whenever it can | `saved` |
+//! | a client that can reach a server in time does not let its session expire | `saved` |
 //! | a [holder](Holders) keeps its guard if a server is reachable in time | `guard` |
 //! | a guard is lost from `valid_until` on, even in a paused process, and stays lost | `guard` |
 //! | every client is connected soon after the last fault | `back` |
@@ -40,7 +42,7 @@
 //! | a client that ends in an orderly way closes its session | `close` |
 //! | no reply and no transaction is larger than a real server can handle | `budget` |
 //! | [load](Load) alone loses no guard or connection; every call ends | `progress`, `liveness` |
-//! | under load, a server holds no more replies than a connection carries in 3 s | `held replies` |
+//! | under load, a server buffers at most 3 s worth of replies per connection | `held replies` |
 //! | timeouts hold | `time limits` |
 //! | bytes of one connection never reach another, and credentials come before requests | `wire` |
 //! | connections and queues are bounded, and nothing is left behind | `bounds`, `rest` |
@@ -111,8 +113,8 @@
 //! assert!(report.coverage.get("workload", "counted") > 0);
 //! ```
 //!
-//! A failing seed makes a test of one line. [`shrink`] finds the smallest run that fails in the
-//! same way.
+//! To turn a failure into a regression test, call [`run`] with its seed. [`shrink`] finds the
+//! smallest run that fails in the same way.
 //!
 //! # Where to begin reading
 //!

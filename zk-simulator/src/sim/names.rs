@@ -1,8 +1,8 @@
 //! The names under which [`Coverage`](super::Coverage) counts operations, errors and events, and
 //! the list of those that are [`expected`] to occur over many seeds.
 //!
-//! When the protocol or the client gains a new one, the tests here fail until it is classified as
-//! either expected or impossible in a simulation.
+//! A new operation, error or event is named `UNDECIDED`, which fails tests. To fix them, classify
+//! it here as either expected or impossible in a simulation.
 
 use super::{
     faults::{Fault, Refusal},
@@ -20,6 +20,7 @@ pub(crate) const UNDECIDED: &str = "undecided";
 /// The name of operations that no client sends.
 const NEVER: &str = "never";
 
+/// Expands each `A to B` to `("A", "B", "A to B")`.
 macro_rules! steps {
     ($($from:ident to $to:ident,)+) => {
         &[$((stringify!($from), stringify!($to), concat!(stringify!($from), " to ", stringify!($to)))),+]
@@ -163,7 +164,8 @@ pub(crate) fn end(end: End) -> &'static str {
 
 /// Returns the coverage counters, as `(class, name)`, that a workload must hit over many seeds.
 ///
-/// Comments in the source explain what a simulation cannot produce.
+/// Only a workload that makes every call of the client ([`Workload::is_thorough`]) must hit all
+/// operations, errors, states and events.
 pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
     const SESSION_ENDED: &str = "its session is over";
     let mut expected = Vec::new();
@@ -197,6 +199,7 @@ pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
     );
     class("code", &["NotReadOnly", "NoWatcher", "ReconfigDisabled", "ThrottledOp", "QuotaExceeded"]);
     class("connect response", &["new", "resumed", "refused", "read-only", "turned away"]);
+    // Four-letter words.
     class("word", &["isro", "srvr"]);
     class(
         "state",
@@ -212,7 +215,8 @@ pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
     );
     // Not `Rejected`: no ensemble loses what it has committed.
     class("end", &["Closed", "Expired", "AuthFailed"]);
-    // Not `Unsupported`: all servers support persistent watches.
+    // The remaining classes are the kinds of watches, each with the events that it must report. Not
+    // `Unsupported`: all servers support persistent watches.
     class("data", &["NodeDataChanged", "NodeDeleted", SESSION_ENDED]);
     class("exists", &["NodeCreated", SESSION_ENDED]);
     class("children", &["NodeChildrenChanged", "NodeDeleted", SESSION_ENDED]);
@@ -238,6 +242,7 @@ mod tests {
 
     #[test]
     fn every_state_transition_of_a_connection_has_a_name() {
-        assert!(TRANSITIONS.iter().eq(STEPS.iter().map(|(from, to, _)| (*from, *to)).collect::<Vec<_>>().iter()));
+        let named: Vec<_> = STEPS.iter().map(|(from, to, _)| (*from, *to)).collect();
+        assert!(TRANSITIONS.iter().eq(named.iter()));
     }
 }

@@ -3,6 +3,12 @@
 //! It is built from the committed transactions by the rules of the protocol, independently of the
 //! server's code, so that a bug in either shows as a difference. Every node keeps all its past
 //! states, so a check can ask for the state at any transaction.
+//!
+//! The oracle also records the effects of two faults, for which checks must allow:
+//!
+//! * A node is *hidden* while its ACL lets no client read it. Servers *withhold* its watch events.
+//! * A write is *late* if a stalled server held it back, so that it was committed after later
+//!   requests of its session.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -88,7 +94,7 @@ pub struct Deed {
 /// Everything that was committed in a run: the source of truth for all checks.
 #[derive(Debug, Default)]
 pub struct Oracle {
-    /// The lost writes that have reached the leader after later requests of their sessions.
+    /// The transactions of late writes.
     late: BTreeSet<Zxid>,
     /// The session whose writes a stalled server holds back.
     pub(crate) stalled: Option<SessionId>,
@@ -176,6 +182,7 @@ impl Oracle {
         let Some(states) = self.nodes.get(path) else { return vec![None] };
         let first = states.partition_point(|(since, _)| *since <= from);
         let after = states.partition_point(|(since, _)| *since <= to);
+        // The state at `from` is the result of the last change up to then.
         let before = if first == 0 { vec![None] } else { vec![states[first - 1].1.as_ref()] };
         before.into_iter().chain(states[first..after.max(first)].iter().map(|(_, state)| state.as_ref())).collect()
     }
@@ -242,13 +249,14 @@ impl Oracle {
         self.hidden.contains(path) || self.hidden_until.get(path).is_some_and(|until| *until >= zxid)
     }
 
-    /// Returns the nodes of which servers have withheld an event after a transaction.
+    /// Returns the path of each watch event that servers have withheld after `zxid`.
     pub(crate) fn withheld_since(&self, zxid: Zxid) -> impl Iterator<Item = &str> {
         self.withheld.iter().rev().take_while(move |(at, _)| *at > zxid).map(|(_, path)| &**path)
     }
 
     /// Records a change, and the watch events for it that servers withhold from clients.
     fn note_change(&mut self, zxid: Zxid, path: &Arc<str>, kind: WatchedEventKind) {
+        // A creation or deletion also triggers the child watches of the parent.
         let parent = path::parent(path).filter(|_| kind != WatchedEventKind::NodeDataChanged);
         let hidden = parent.into_iter().chain([&**path]).filter_map(|path| self.hidden.get(path));
         self.withheld.extend(hidden.map(|path| (zxid, path.clone())));
@@ -271,7 +279,9 @@ impl Oracle {
             return Err(violation(zxid, format!("it comes behind {}", self.last)));
         }
         self.last = zxid;
-        self.late.extend(is_late.then_some(zxid));
+        if *is_late {
+            self.late.insert(zxid);
+        }
         let mut deed = Deed { session, is_effective: !effects.is_empty(), paths: BTreeSet::new() };
         for effect in effects {
             match effect {
@@ -311,6 +321,7 @@ impl Oracle {
             }
         }
         self.deeds.insert(zxid, deed);
+        // The transaction that ends a session must delete all its ephemeral nodes.
         let just_ended = self.sessions.get(&session).filter(|life| life.ended.is_some_and(|(ended, _)| ended == zxid));
         match just_ended.and_then(|life| life.ephemerals.first()) {
             Some(left) => Err(violation(zxid, format!("{left} outlives its session {session}"))),

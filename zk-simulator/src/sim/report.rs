@@ -123,7 +123,8 @@ impl Trace {
     }
 }
 
-/// How often things happened, by class and name. It shows whether a run has tested what it should.
+/// Event counters, by class and name: `("operation", "create")`, for instance. They show whether a
+/// run has tested what it should.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     counts: BTreeMap<(&'static str, &'static str), u64>,
@@ -155,7 +156,8 @@ impl Coverage {
         expected.into_iter().filter(|key| !self.counts.contains_key(key)).collect()
     }
 
-    /// Returns whether something was counted that [`expected`](super::expected) does not classify.
+    /// Returns whether the run met an operation, error or event for which the simulator has no name
+    /// yet, so that [`expected`](super::expected) cannot list it.
     pub fn has_undecided(&self) -> bool {
         self.counts.keys().any(|(_, name)| *name == super::names::UNDECIDED)
     }

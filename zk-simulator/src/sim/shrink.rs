@@ -10,6 +10,7 @@ use super::{Config, Failure, Workload, faults::Faults, run};
 pub fn shrink(failure: &Failure, config: &Config, workload: &dyn Workload) -> (Config, Failure) {
     let mut smallest =
         SmallestFailure { config: Config { trace: false, ..config.clone() }, failure: failure.clone(), workload };
+    // Two passes, because one reduction can enable another that was tried before it.
     for _ in 0..2 {
         smallest.minimize_fault_limit();
         smallest.disable_unneeded_faults();
@@ -23,6 +24,7 @@ pub fn shrink(failure: &Failure, config: &Config, workload: &dyn Workload) -> (C
                 break;
             }
         }
+        // End the phase with faults (`trouble`) right after the failure.
         let until = smallest.failure.at + Duration::from_millis(1);
         if until < smallest.config.trouble {
             smallest.try_change(|config| config.trouble = until);
@@ -34,6 +36,7 @@ pub fn shrink(failure: &Failure, config: &Config, workload: &dyn Workload) -> (C
     (config, failure)
 }
 
+/// The smallest failing configuration found so far.
 struct SmallestFailure<'a> {
     config: Config,
     failure: Failure,

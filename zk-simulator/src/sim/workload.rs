@@ -104,13 +104,13 @@ pub enum Phase {
 /// after later requests of its session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LateWrites {
-    /// Its checks do not allow for one.
+    /// Never, because the workload's checks would fail on one.
     #[default]
     Never,
     /// As one fault among all others.
     Rare,
-    /// In some runs, most faults are server stalls, because few stalls hit a write that the recipe
-    /// has to guard against.
+    /// In some runs, most faults are server stalls, which cause late writes. It takes many stalls
+    /// to hit one of the writes that matter to a recipe.
     Frequent,
 }
 
@@ -119,8 +119,10 @@ pub(crate) enum LateWrites {
 pub(crate) struct Common {
     pub(crate) phase: Cell<Phase>,
     pub(crate) late_writes: Cell<LateWrites>,
-    /// Whether the workload is known to leave the servers, timeouts and back-off of clients alone.
+    /// Whether the workload keeps the clients' server list, timeouts and back-off unchanged. Only
+    /// then can a check know how soon they must reconnect.
     pub(crate) has_default_timing: Cell<bool>,
+    /// The tasks that wait for a later phase.
     waiting: RefCell<Vec<Waker>>,
 }
 
@@ -139,9 +141,10 @@ pub struct Process {
     pub(crate) session_timeout: Duration,
     /// How many processes run at a time in its run.
     pub(crate) concurrent_clients: usize,
-    /// The clock of the process, if its client can read that without the driver.
+    /// The clock of the process, if its client got it through `Driver::set_clock`.
     pub(crate) lent_clock: Option<Clock>,
     pub(crate) net: Rc<RefCell<Net>>,
+    /// Spawned futures that the executor has yet to pick up.
     pub(crate) jobs: NewJobs,
     pub(crate) rng: Rc<RefCell<Rng>>,
     pub(crate) common: Rc<Common>,
@@ -175,13 +178,13 @@ impl Process {
         self.net.borrow().refusals.refusals().any(|refusal| error.code() == Some(refusal.code()))
     }
 
-    /// Returns the scope of a call that begins now, and uses these trees.
+    /// Describes a call that begins now and uses the subtrees at `roots`. `is_refusal_in` needs
+    /// that to find the call's requests.
     pub(crate) fn scope(&self, roots: &[&str]) -> Scope {
         Scope { process: self.number, roots: roots.iter().map(ToString::to_string).collect(), since: self.now() }
     }
 
-    /// Returns whether a server has refused a request of a call with this error, and a fault
-    /// explains that.
+    /// Like `is_refusal`, but a server must also have returned this error to a request in `scope`.
     pub(crate) fn is_refusal_in(&self, scope: &Scope, error: &Error) -> bool {
         let net = self.net.borrow();
         self.is_refusal(error) && error.code().is_some_and(|code| net.wire.refusal_log().has_refused(scope, code))

@@ -16,15 +16,18 @@ struct Size {
     calls: usize,
     /// In a linear row, the larger burst costs at most this many times as much as the smaller one.
     max_ratio: usize,
+    /// A row is `NodePerCall` if the paths of its ephemeral nodes exceed this total size.
     max_ephemeral_bytes: usize,
 }
 
 const SMALL: Size = Size { calls: 200, max_ratio: 12, max_ephemeral_bytes: MAX_EPHEMERAL_BYTES };
 /// For superlinear rows, which are slow.
 const TINY: Size = Size { calls: 60, ..SMALL };
-/// Allows for costs that only large bursts have, such as the early delete of a receipt.
+/// For linear rows with `--large`. The higher ratio allows for costs that only large bursts have,
+/// such as extra requests to delete temporary nodes early.
 const LARGE: Size = Size { calls: 30_000, max_ratio: 20, ..SMALL };
-/// For rows with a node per call. A new holder scans the send queue, so 30,000 take minutes.
+/// For `NodePerCall` rows with `--large`. `LARGE` would take minutes, because the client scans its
+/// send queue for each new guard.
 const MEDIUM: Size = Size { calls: LARGE.calls / FACTOR, max_ephemeral_bytes: MAX_EPHEMERAL_BYTES / FACTOR, ..LARGE };
 
 /// How the cost of a burst grows. Unless it is `Linear`, the method's docs state a bound.
@@ -46,14 +49,15 @@ pub(crate) struct Row {
 impl Row {
     /// Prints the row's costs. Fails if they grow faster or slower than the row says.
     pub(crate) fn check(&self, is_large: bool) -> Fallible {
-        let nightly_size = match self.growth {
+        let large_size = match self.growth {
             Growth::Superlinear => return self.check_growth(TINY, Growth::Superlinear),
             Growth::NodePerCall => MEDIUM,
             Growth::Linear => LARGE,
         };
-        // The small size goes first, because a large superlinear burst would not end.
+        // The small size goes first, because a large superlinear burst would not end. It has too
+        // few nodes to reach `max_ephemeral_bytes`, so `NodePerCall` rows measure as `Linear` too.
         self.check_growth(SMALL, Growth::Linear)?;
-        if is_large { self.check_growth(nightly_size, self.growth) } else { Ok(()) }
+        if is_large { self.check_growth(large_size, self.growth) } else { Ok(()) }
     }
 
     fn check_growth(&self, size: Size, expected: Growth) -> Fallible {

@@ -2,6 +2,7 @@
 //! `table.txt`. The README beside this file explains the table.
 
 mod conditions;
+// Checks that the table detects injected bugs, which only a `zk_broken` build has.
 #[cfg(zk_broken)]
 mod mistakes;
 mod programs;
@@ -22,9 +23,11 @@ const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/costs/table.txt
 /// What to do with the figures. *Harm*, such as a lost lock or a wrong result, fails in each mode.
 #[derive(Clone, Copy)]
 enum Mode {
+    /// Compares them with the stored table, and fails on a regression.
     Compare,
+    /// Stores them in the table.
     Write,
-    /// Prints them, for programs and conditions that are so many times as large.
+    /// Prints them, with programs made larger and conditions harder by this factor.
     Scale(f64),
 }
 
@@ -54,9 +57,8 @@ fn find_problems() -> Fallible<Vec<String>> {
 
     let mut table = Table::default();
     let mut problems = Vec::new();
-    for (key, Measured { costs, harm }) in
-        measure_all(&programs, if let Mode::Scale(scale) = mode { scale } else { 1.0 })
-    {
+    let scale = if let Mode::Scale(scale) = mode { scale } else { 1.0 };
+    for (key, Measured { costs, harm }) in measure_all(&programs, scale) {
         problems.extend(harm.map(|harm| format!("{key}: harm: {harm}")));
         table.rows.insert(key, costs);
     }

@@ -39,7 +39,7 @@ struct Write {
 }
 
 #[derive(Clone, Debug)]
-struct Open {
+struct PendingCall {
     process: u32,
     what: String,
     since: Instant,
@@ -48,13 +48,15 @@ struct Open {
 /// All calls and writes of a run.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
+    /// The writes, by their unique payloads.
     writes: BTreeMap<Bytes, Write>,
-    open: BTreeMap<u64, Open>,
+    /// The calls that have not returned, by their numbers.
+    open: BTreeMap<u64, PendingCall>,
     next: u64,
 }
 
 impl Ledger {
-    /// Returns a number that no other call or write has.
+    /// Allocates a number that no other call or write has.
     pub(super) fn number(&mut self) -> u64 {
         self.next += 1;
         self.next
@@ -63,7 +65,7 @@ impl Ledger {
     /// Records that a call begins. Returns its number.
     pub(super) fn begin(&mut self, process: u32, what: &str, since: Instant) -> u64 {
         let call = self.number();
-        self.open.insert(call, Open { process, what: what.to_owned(), since });
+        self.open.insert(call, PendingCall { process, what: what.to_owned(), since });
         call
     }
 
@@ -72,7 +74,7 @@ impl Ledger {
         self.open.remove(&call);
     }
 
-    /// Forgets the calls of a process that was killed.
+    /// Forgets the calls of a process that was killed. Its unfinished writes are now in doubt.
     pub(super) fn killed(&mut self, process: u32) {
         self.open.retain(|_, open| open.process != process);
         self.writes
@@ -86,7 +88,7 @@ impl Ledger {
         self.writes.insert(payload.clone(), Write { process, what: what.to_owned(), outcome: WriteOutcome::Open });
     }
 
-    /// Records the outcome of a write that the application saw.
+    /// Records the outcome that the application saw, and checks it against the committed history.
     pub(super) fn record_outcome(
         &mut self,
         payload: &Bytes,
@@ -107,7 +109,7 @@ impl Ledger {
     pub(super) fn check_nothing_pending(&self) -> Result<(), Violation> {
         match self.open.values().next() {
             None => Ok(()),
-            Some(Open { process, what, since }) => {
+            Some(PendingCall { process, what, since }) => {
                 let what = format!("client P{process}: {what} is pending since {since:?}");
                 Err(Violation::new("pending", what))
             }
@@ -116,6 +118,7 @@ impl Ledger {
 }
 
 impl Write {
+    /// Checks that the outcome is right for a write that was applied `times` times.
     fn check(&self, times: usize) -> Result<(), Violation> {
         let is_valid = match self.outcome {
             WriteOutcome::Open | WriteOutcome::InDoubt => times <= 1,
@@ -140,6 +143,7 @@ mod tests {
 
     #[test]
     fn a_write_must_be_carried_out_as_often_as_its_outcome_says() {
+        // Whether each outcome is valid if the write was applied 0, 1 and 2 times.
         let table = [
             (WriteOutcome::Open, [true, true, false]),
             (WriteOutcome::Done, [false, true, false]),

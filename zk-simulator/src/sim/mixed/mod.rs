@@ -3,6 +3,9 @@
 //! Every write has a unique payload, which identifies it in the committed history. Every read is
 //! checked against that history too, and every watch is kept until it fires or its session ends.
 //! All clients share a few paths, so that they conflict.
+//!
+//! This file configures each client and starts its tasks: a few `Actor`s that make the calls, and
+//! one task that polls their watches.
 
 mod actor;
 mod ledger;
@@ -59,7 +62,7 @@ impl Workload for Mixed {
     }
 
     fn begin(&self, rng: Rng) -> Box<dyn Application> {
-        Box::new(MixedApp { rng, shared: Rc::default(), watch_sets: BTreeMap::new(), makes_tokens: BTreeSet::new() })
+        Box::new(MixedApp { rng, shared: Rc::default(), watch_sets: BTreeMap::new(), answers_challenges: BTreeSet::new() })
     }
 }
 
@@ -79,19 +82,21 @@ struct MixedApp {
     shared: Rc<RefCell<Shared>>,
     /// The watches of each process.
     watch_sets: BTreeMap<u32, Rc<RefCell<WatchSet>>>,
-    /// The processes that make the tokens of their SASL mechanisms.
-    makes_tokens: BTreeSet<u32>,
+    /// The processes in which the application answers SASL challenges, instead of the mechanism.
+    answers_challenges: BTreeSet<u32>,
 }
 
 impl Application for MixedApp {
     fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
         let rng = &mut self.rng;
+        // Some clients get tiny limits, so that a few calls reach them.
         let mut limits = Limits::default();
         if rng.once_in(3) {
             limits.in_flight_requests = rng.between(1, 4);
             limits.backlog_requests = rng.between(1, 6);
             limits.events = rng.between(1, 4);
             limits.watches = rng.between(2, 20);
+            // The size of a write batch.
             limits.helping_bytes = rng.between(1, 200);
             limits.send_frame_bytes = 5_000;
         }
@@ -105,10 +110,12 @@ impl Application for MixedApp {
         if rng.once_in(3) {
             builder = builder.auth(AuthInfo::digest("ann", "secret"));
         }
+        // An unknown scheme, which makes authentication fail.
         if rng.once_in(40) {
             builder = builder.auth(AuthInfo::new("nonsense", b"?"));
         }
         if rng.once_in(8) {
+            // Repeated entries are more likely.
             let sasl = rng.choose(&[
                 Sasl::OneWay,
                 Sasl::OneWay,
@@ -122,7 +129,7 @@ impl Application for MixedApp {
             ]);
             builder = builder.sasl(sasl.factory());
             if sasl == Sasl::ByApplication {
-                self.makes_tokens.insert(process.number());
+                self.answers_challenges.insert(process.number());
             }
         }
         if rng.once_in(5) {
@@ -134,8 +141,8 @@ impl Application for MixedApp {
         match self.shared.borrow_mut().tickets.pop() {
             Some(credentials) => {
                 process.count("session taken up");
-                // The timeout stays the same, because a connect request that is still in transit on
-                // an old connection would set the old one again.
+                // Keep the ticket's timeout. A connect request of the previous process may still be
+                // in transit, and would overwrite a different one on the server.
                 builder.session_timeout(credentials.timeout).resume(credentials)
             }
             None => builder,
@@ -151,7 +158,7 @@ impl Application for MixedApp {
             let client = client.chroot(root).expect("the root is valid");
             process.spawn(Actor { client, ..actor.clone() }.run());
         }
-        if self.makes_tokens.remove(&process.number()) {
+        if self.answers_challenges.remove(&process.number()) {
             process.spawn(answer_challenges(process.clone(), client.clone()));
         }
         process.spawn(poll_watches(actor));
@@ -178,7 +185,7 @@ impl Application for MixedApp {
     }
 }
 
-/// Makes the tokens that mechanisms leave to the application.
+/// Answers the SASL challenges of a client whose mechanism leaves that to the application.
 async fn answer_challenges(process: Process, client: Client) {
     let answering = async {
         while let Some(challenge) = client.next_challenge().await {
@@ -198,19 +205,21 @@ async fn poll_watches(actor: Actor) {
     let mut leave = pin!(process.reached(Phase::Leaving));
     poll_fn(|cx| {
         let session = client.session();
-        let found = {
+        let checked = {
             let mut watch_set = watch_set.borrow_mut();
             watch_set.waker = Some(cx.waker().clone());
             watch_set.poll_events(process, session)
         };
-        process.expect(found);
+        process.expect(checked);
         if watch_set.borrow().is_closed {
             return Poll::Ready(());
         }
+        // After a `Resync` event, the owner of a persistent watch must read again.
         let to_read = std::mem::take(&mut watch_set.borrow_mut().to_read);
         for (watch, resync) in to_read {
             process.spawn(read_again(actor.clone(), watch, resync));
         }
+        // Count the client's state changes. They end when the client has ended.
         loop {
             match pin!(states.next()).poll(cx) {
                 Poll::Pending => break,
@@ -227,13 +236,14 @@ async fn poll_watches(actor: Actor) {
         leave.as_mut().poll(cx)
     })
     .await;
-    let found = watch_set.borrow_mut().poll_events(process, None);
-    process.expect(found);
+    let checked = watch_set.borrow_mut().poll_events(process, None);
+    process.expect(checked);
     let watchers = watch_set.borrow_mut().close();
     drop(watchers);
 }
 
-/// Reads the nodes of a persistent watch again, to learn what it has missed.
+/// Reads the node of a persistent watch after a `Resync` event, so that the checks of its events
+/// can resume. `watch` is its id, and `resync` counts its `Resync` events so far.
 async fn read_again(Actor { process, client, shared, watch_set }: Actor, watch: u64, resync: u64) {
     let path = watch_set.borrow().path(watch);
     let Some((root, path)) = path else { return };
@@ -247,7 +257,7 @@ async fn read_again(Actor { process, client, shared, watch_set }: Actor, watch: 
     shared.borrow_mut().ledger.end(call);
     if read.is_ok() {
         let covered = client.last_zxid();
-        // Events from before the reply were delivered before it.
+        // Check the events that preceded the reply first: they belong to the resync.
         let events_checked = watch_set.borrow_mut().poll_events(&process, client.session());
         process.expect(events_checked);
         process.oracle(|oracle| watch_set.borrow_mut().read_again(watch, resync, covered, oracle));

@@ -1,7 +1,8 @@
 //! Checks that a persistent watch reports exactly the committed changes, in order.
 //!
-//! The expected events come from the [`Oracle`]. A `Resync` event interrupts the sequence: it asks
-//! the watch's owner to read the nodes again, and checking resumes from the zxid of that read.
+//! The expected events come from the [`Oracle`], the committed history. A `Resync` event interrupts
+//! the sequence: it asks the watch's owner to read the nodes again. That read *covers* all changes
+//! up to its zxid, so the watch only has to report the later ones.
 
 use std::collections::BTreeSet;
 
@@ -29,13 +30,14 @@ pub(super) struct Stream {
     expected: Vec<ExpectedEvent>,
     /// The last transaction that was taken from the oracle.
     loaded_until: Zxid,
-    /// Which events of `expected` may be next. Events of servers before 3.9 do not carry the zxid
-    /// of the change, so there may be several.
+    /// The indices into `expected` at which the watch may be now. There can be several, because
+    /// events of servers before 3.9 have no zxid, and so may match more than one change.
     next: Vec<usize>,
     /// Events since the owner was asked to read again.
     during_resync: Vec<(WatchedEventKind, String, Option<Zxid>)>,
-    /// Whether the children changed without an event before the owner read again. A session that
-    /// follows the list by its `cversion` may still report that, once.
+    /// Whether one extra `NodeChildrenChanged` is allowed, because the children changed without an
+    /// event before the owner read again. A client that compares the node's `cversion` may still
+    /// detect and report that change.
     may_catch_up: bool,
     /// How often the owner was asked to read again.
     pub(super) resyncs: u64,
@@ -70,6 +72,7 @@ impl Stream {
         path == self.path || (self.is_recursive && path::ancestors(path).any(|above| above == self.path))
     }
 
+    /// Returns false between a `Resync` event and the owner's next read.
     pub(super) fn is_covered(&self) -> bool {
         self.covered.is_some()
     }
@@ -88,7 +91,8 @@ impl Stream {
         let first = self.first_after(covered);
         let unreported = self.next.first().and_then(|next| self.expected.get(*next..first)).unwrap_or_default();
         self.may_catch_up = unreported.iter().any(|expected| expected.kind == WatchedEventKind::NodeChildrenChanged);
-        // The last events that arrived during the resync may be for changes after `covered`.
+        // The last `count` events of the resync may be for the first `count` changes after
+        // `covered`. Each `count` for which they match gives a possible position.
         let during_resync = std::mem::take(&mut self.during_resync);
         let is_reported = |count: &usize| {
             let reported = &during_resync[during_resync.len() - count..];
@@ -117,27 +121,28 @@ impl Stream {
         if !is_in_scope {
             return Err(self.unexpected_event(kind, path, zxid));
         }
-        // Late events for one-shot watches of the same path reach all watches. Without zxids they
-        // cannot be told from other events.
+        // If servers send zxids, an event without one may be a delayed event of a one-shot watch.
+        // All watches of the path get it, and it cannot be matched to a change.
         if zxid.is_none() && oracle.tells_zxid() {
             return Ok(());
         }
+        // During a resync the position is unknown, so the event only has to match some change.
         if self.covered.is_none() {
             self.during_resync.push((kind, path.to_owned(), zxid));
             let is_known = zxid.is_none() || self.expected.iter().any(|expected| is_match(expected, kind, path, zxid));
             return if is_known { Ok(()) } else { Err(self.unexpected_event(kind, path, zxid)) };
         }
-        let fits =
+        let is_expected_at =
             |index: &&usize| self.expected.get(**index).is_some_and(|expected| is_match(expected, kind, path, zxid));
-        // A change of a node's children may be reported twice if both a recursive watch and one on
-        // the node itself feed this one.
+        // A change of a node's children may be reported twice if the server has both a recursive
+        // watch and a watch on the node itself.
         let is_duplicate = |index: &&usize| {
             let before = index.checked_sub(1).and_then(|index| self.expected.get(index));
             before.is_some_and(|expected| {
                 kind == WatchedEventKind::NodeChildrenChanged && is_match(expected, kind, path, zxid)
             })
         };
-        let advanced = self.next.iter().filter(fits).map(|index| index + 1);
+        let advanced = self.next.iter().filter(is_expected_at).map(|index| index + 1);
         let next: BTreeSet<usize> = advanced.chain(self.next.iter().filter(is_duplicate).copied()).collect();
         if next.is_empty() {
             let is_child_event = kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none();
@@ -207,6 +212,7 @@ mod tests {
 
     use super::*;
 
+    /// Transactions 1 to 5: `+` creates a node, `=` sets its data, and `-` deletes it.
     const HISTORY: &str = "+/a +/a/b =/a -/a/b -/a";
 
     fn check_event(
@@ -217,6 +223,7 @@ mod tests {
         events.iter().try_for_each(|(kind, path, zxid)| stream.check_event(*kind, path, Some(Zxid(*zxid)), oracle))
     }
 
+    /// The events (kind, path, zxid) that `HISTORY` causes for a watch on `/a`.
     const PERSISTENT: [(WatchedEventKind, &str, i64); 5] = [
         (NodeCreated, "/a", 1),
         (NodeChildrenChanged, "/a", 2),

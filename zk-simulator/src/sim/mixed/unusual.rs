@@ -63,9 +63,11 @@ impl Sasl {
     }
 }
 
+/// One authentication attempt.
 struct Exchange {
     sasl: Sasl,
     steps: u32,
+    /// A random byte, which decides whether `Sasl::Aborts` fails this time.
     nonce: u8,
 }
 
@@ -92,6 +94,7 @@ impl Mechanism for Exchange {
 /// Returns the step after a few polls.
 async fn after_a_few_polls(step: Step) -> Step {
     for _ in 0..3 {
+        // Yield to the executor once.
         let mut is_first = true;
         poll_fn(|cx| {
             cx.waker().wake_by_ref();

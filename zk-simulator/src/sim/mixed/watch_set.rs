@@ -1,4 +1,7 @@
-//! The watches of one process, and checks on their events.
+//! The watches of one simulated process, and checks on their events.
+//!
+//! Each watch keeps the state that its owner read when it set the watch. The checks compare that
+//! with the committed history (`Oracle`): every event needs a change, and every change an event.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -17,12 +20,11 @@ use crate::sim::{Oracle, Process, Violation, names};
 /// The state that the owner of a watch knows.
 #[derive(Debug)]
 pub(super) enum KnownState {
-    /// A node's data, as of the transaction that last set them.
+    /// A node's data, identified by its `mzxid`.
     Data(Zxid),
     /// The absence of a node, as of a transaction.
     Missing(Zxid),
-    /// A node's children, as of the transactions that created the node and last changed its
-    /// children.
+    /// A node's children, identified by its `czxid` and `pzxid`.
     Children(Zxid, Zxid),
     /// All changes, for a persistent watch.
     Everything(Stream),
@@ -50,8 +52,9 @@ struct ActiveWatch {
     known: KnownState,
     /// The last transaction that the client had seen when it asked for the watch.
     since: Zxid,
-    /// Whether the watch was set while others were deferred. It may then get their events, of
-    /// changes that its owner knows.
+    /// Whether the watch was set while the client still had to restore older watches after a
+    /// reconnect. Restoring them may fire this watch too, for a change that its owner already
+    /// knows.
     may_repeat: bool,
 }
 
@@ -61,10 +64,12 @@ pub(super) struct WatchSet {
     active: BTreeMap<u64, ActiveWatch>,
     /// Wakes the task that polls the watches.
     pub(super) waker: Option<Waker>,
-    /// Watches that need their nodes read again, with the number of the resync.
+    /// The persistent watches whose owners must read again after a `Resync` event: the id of each,
+    /// and how many such events it has had.
     pub(super) to_read: Vec<(u64, u64)>,
     /// Whether the watches are no longer polled.
     pub(super) is_closed: bool,
+    /// The id of the watch that was added last.
     next: u64,
 }
 
@@ -126,7 +131,8 @@ impl WatchSet {
         Some((active.root.clone(), active.root.to_client(&active.path)?.to_owned()))
     }
 
-    /// Records that the owner of a persistent watch has read again.
+    /// Records that the owner of a persistent watch has read again, and knows all changes up to
+    /// `covered`. Ignores the read if another `Resync` has followed number `resync`.
     pub(super) fn read_again(&mut self, watch: u64, resync: u64, covered: Zxid, oracle: &Oracle) {
         if let Some(ActiveWatch { known: KnownState::Everything(stream), .. }) = self.active.get_mut(&watch) {
             if stream.resyncs == resync {
@@ -135,7 +141,8 @@ impl WatchSet {
         }
     }
 
-    /// Gives up the watches of which a server has withheld an event: they guarantee nothing more.
+    /// Removes the watches that have missed an event because an ACL denied reading the node. Such a
+    /// watch guarantees nothing more.
     fn remove_withheld(&mut self, oracle: &Oracle) {
         self.active.retain(|_, active| !oracle.withheld_since(active.since).any(|path| active.depends_on(path)));
     }
@@ -179,9 +186,10 @@ impl WatchSet {
                     }
                 }
             }
+            // A watch must end with its session.
             if !ended.contains(watch) && current_session.is_some() && active.session != current_session {
-                // The session that follows a local one of a read-only server takes over its
-                // watches.
+                // The exception is a local session of a read-only server, which is not in the
+                // history. The next session takes over its watches.
                 if active.session.is_none_or(|session| process.oracle(|oracle| oracle.session(session).is_none())) {
                     active.session = current_session;
                     continue;
@@ -270,6 +278,7 @@ impl ActiveWatch {
         if path != self.path {
             return violation(format!("the watch on {} tells of {path}", self.path));
         }
+        // The history must have a change that explains the event of a one-shot watch.
         let is_plausible = match (&self.known, event.kind) {
             (KnownState::Data(mzxid), WatchedEventKind::NodeDataChanged | WatchedEventKind::NodeDeleted) => oracle
                 .states(&path, *mzxid, oracle.last())

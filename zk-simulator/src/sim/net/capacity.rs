@@ -1,8 +1,12 @@
-//! The bandwidth of connections, the rate of servers, and their disks.
+//! Delays simulated traffic according to a [`Capacity`]: the bandwidth of connections, the request
+//! rate of servers, and the speed of their disks.
 //!
-//! Each direction of a connection has the whole bandwidth. All connections of a server share its
-//! rate, in the order of their requests. A request stays in transit until its server has time for
-//! it, and a write until the disk has it. A server holds a reply until the client has received it.
+//! Each direction of a connection ("up" to the server, "down" to the client) has the whole
+//! bandwidth. All connections of a server share its request rate, first come, first served.
+//!
+//! A slow server is modelled as a delay in the network: a request arrives only when the server
+//! would have processed it, and a write only when the disk would have committed it. Reply bytes
+//! that have not reached the client count as *held* in the server's memory. Load tests limit them.
 
 use std::time::Duration;
 
@@ -15,14 +19,16 @@ use crate::sim::{
     report::{Violation, ensure},
 };
 
-/// A long reply arrives in pieces of this size, so its connection is not silent meanwhile.
+/// A long reply is split into segments of at least this size. The client then receives bytes
+/// throughout the transfer, and does not take the server for silent.
 const SEGMENT_BYTES: usize = 8 << 10;
 
-/// In a load test, a server may hold as many replies as a connection carries in this time.
+/// In a load test, a connection must be able to transfer all held replies in this many seconds.
 const HELD_SECONDS: usize = 3;
 
-/// The size of a frame's length field, and of that field with a request header.
+/// The size of a frame's length field.
 const LENGTH_BYTES: usize = 4;
+/// The size of the length field and the request header (xid and opcode) together.
 const HEAD_BYTES: usize = 12;
 
 /// How fast the connections and servers of a run are.
@@ -30,14 +36,15 @@ const HEAD_BYTES: usize = 12;
 pub struct Capacity {
     /// The bandwidth of each connection.
     pub bytes_per_second: usize,
-    /// The rate of each server.
+    /// How many requests each server can process.
     pub requests_per_second: usize,
     /// How long a disk takes to commit a group of writes.
     pub fsync: Duration,
 }
 
 impl Capacity {
-    /// Draws a capacity that a few thousand requests fill for longer than a session timeout.
+    /// Draws a low capacity, at which a burst of a few thousand requests takes longer than a
+    /// session timeout.
     pub(crate) fn slow(rng: &mut Rng) -> Self {
         Self {
             bytes_per_second: rng.between(100_000, 1_000_000),
@@ -55,15 +62,18 @@ impl Capacity {
         }
     }
 
-    /// Returns when a write is committed. It waits for the group that the disk is busy with, and
-    /// shares the next one with all writes that have arrived meanwhile.
-    fn committed(self, arrival: Instant) -> Instant {
+    /// Returns when the disk has committed a write that reaches it at `arrival`.
+    ///
+    /// A group commit starts at every multiple of `fsync`, and a write joins the next one. With an
+    /// `fsync` of 10 ms, a write that arrives at 13 ms is committed at 30 ms.
+    fn commit_time(self, arrival: Instant) -> Instant {
         let next_group = arrival.as_nanos().checked_next_multiple_of(self.fsync.as_nanos() as u64);
+        // `next_group` is `None` if `fsync` is zero.
         next_group.map_or(arrival, Instant::from_nanos) + self.fsync
     }
 }
 
-/// What the connections with a [`Capacity`] have carried.
+/// Statistics of the traffic on all connections that a [`Capacity`] limits.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Traffic {
     /// All frames of clients, heartbeats included.
@@ -76,14 +86,14 @@ pub struct Traffic {
     pub held_bytes: usize,
 }
 
-/// A link or a server, which does one thing at a time.
+/// A server, or one direction of a connection. It does one piece of work at a time.
 #[derive(Debug, Default)]
 pub(super) struct Resource {
     busy_until: Instant,
 }
 
 impl Resource {
-    /// Adds work behind the earlier work. Returns when it is done.
+    /// Queues `units` (bytes or requests) behind the earlier work. Returns when they are done.
     fn occupy(&mut self, now: Instant, units: usize, per_second: usize) -> Instant {
         let time = Duration::from_nanos(units as u64 * 1_000_000_000 / per_second as u64);
         self.busy_until = self.busy_until.max(now) + time;
@@ -91,7 +101,8 @@ impl Resource {
     }
 }
 
-/// How busy the two directions of a connection are.
+/// How busy the two directions of a connection are, and how much of its current request the client
+/// has written.
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     up: Resource,
@@ -102,45 +113,65 @@ pub(super) struct Usage {
     written: usize,
 }
 
+/// Where a request ends in a chunk of bytes that the client has written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct RequestEnd {
+    /// How many bytes at the start of the chunk belong to the request.
+    offset: usize,
+    is_write: bool,
+}
+
 impl Usage {
-    /// Takes bytes up to the end of the current request. If it ends in them, returns their number,
-    /// and whether the request is a write.
-    fn end_of_request(&mut self, bytes: &[u8]) -> Option<(usize, bool)> {
-        self.head.extend_from_slice(&bytes[..bytes.len().min(HEAD_BYTES - self.head.len())]);
-        let total = self.head.first_chunk().map(|length| LENGTH_BYTES + u32::from_be_bytes(*length) as usize);
-        let Some(missing) = total.map(|total| total - self.written).filter(|missing| *missing <= bytes.len()) else {
-            self.written += bytes.len();
+    /// Consumes `bytes` up to the end of the current request. Returns `None` if the request
+    /// continues after them.
+    fn consume_request(&mut self, bytes: &[u8]) -> Option<RequestEnd> {
+        let head_part = bytes.len().min(HEAD_BYTES - self.head.len());
+        self.head.extend_from_slice(&bytes[..head_part]);
+        let written_before = self.written;
+        self.written += bytes.len();
+
+        let length_field = *self.head.first_chunk::<LENGTH_BYTES>()?;
+        let frame_len = LENGTH_BYTES + u32::from_be_bytes(length_field) as usize;
+        if self.written < frame_len {
             return None;
-        };
+        }
+
         self.written = 0;
         let header = Bytes::from(std::mem::take(&mut self.head)).slice(LENGTH_BYTES..);
-        Some((missing, Decoder::new(header).get().is_ok_and(is_write)))
+        Some(RequestEnd { offset: frame_len - written_before, is_write: Decoder::new(header).get().is_ok_and(is_write) })
     }
 }
 
+/// Returns the capacity that limits the connections of `process`. The `OPERATOR` process only
+/// prepares and observes a scripted run, so its traffic is neither delayed nor counted.
+fn capacity_for(process: u32, capacity: Option<Capacity>) -> Option<Capacity> {
+    if process == OPERATOR { None } else { capacity }
+}
+
 fn is_write(RequestHeader { xid, op }: RequestHeader) -> bool {
-    // A connect request has no header, and begins with a zero.
+    // Excludes the connect request, which has no header. Its first field reads as an xid of zero.
     xid > 0 && op.is_write()
 }
 
 impl Net {
-    /// Puts bytes of a client in transit.
+    /// Schedules the arrival of `bytes` at the server of connection `id`, request by request.
     pub(super) fn transmit_up(&mut self, id: u32, mut bytes: Bytes) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         while !bytes.is_empty() {
             let mut count = bytes.len();
             let mut done = self.now;
-            if let Some(capacity) = self.capacity.filter(|_| connection.process != OPERATOR) {
-                let end = connection.usage.end_of_request(&bytes);
-                count = end.map_or(count, |(count, _)| count);
+            if let Some(capacity) = capacity_for(connection.process, self.capacity) {
+                let request_end = connection.usage.consume_request(&bytes);
+                count = request_end.map_or(count, |end| end.offset);
                 done = connection.usage.up.occupy(self.now, count, capacity.bytes_per_second);
                 self.traffic.bytes += count;
-                if let (Some((_, is_write)), Some(endpoint)) = (end, connection.endpoint) {
+                // The last bytes of a request also wait for the server and, in a write, its disk.
+                if let (Some(RequestEnd { is_write, .. }), Some(endpoint)) = (request_end, connection.endpoint) {
                     let server = self.servers.entry(endpoint.server).or_default();
                     done = done.max(server.occupy(self.now, 1, capacity.requests_per_second));
                     self.traffic.requests += 1;
                     if is_write {
-                        done = capacity.committed(done);
+                        done = capacity.commit_time(done);
                         self.traffic.writes += 1;
                     }
                 }
@@ -151,15 +182,16 @@ impl Net {
         }
     }
 
-    /// Puts bytes of a server in transit.
+    /// Schedules the arrival of `bytes` at the client of connection `id`, segment by segment.
     pub(super) fn transmit_down(&mut self, id: u32, mut bytes: Bytes) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         while !bytes.is_empty() {
             let mut count = bytes.len();
             let mut done = self.now;
-            if let Some(capacity) = self.capacity.filter(|_| connection.process != OPERATOR) {
-                // On a fast link, a piece in a millisecond is enough.
-                count = count.min(SEGMENT_BYTES.max(capacity.bytes_per_second / 1_000));
+            if let Some(capacity) = capacity_for(connection.process, self.capacity) {
+                // A fast connection gets larger segments: one per millisecond is enough.
+                let bytes_per_millisecond = capacity.bytes_per_second / 1_000;
+                count = count.min(SEGMENT_BYTES.max(bytes_per_millisecond));
                 done = connection.usage.down.occupy(self.now, count, capacity.bytes_per_second);
                 self.traffic.bytes += count;
                 self.traffic.held_bytes = self.traffic.held_bytes.max(connection.down.len() + count);
@@ -170,7 +202,7 @@ impl Net {
         }
     }
 
-    /// Checks that no client has asked for many more replies than its connection carries.
+    /// Checks that each connection can transfer its held replies within `HELD_SECONDS`.
     pub(crate) fn check_held_replies(&self) -> Result<(), Violation> {
         let limit = self.capacity.map_or(usize::MAX, |capacity| capacity.bytes_per_second * HELD_SECONDS);
         self.connections.values().try_for_each(|connection| {
@@ -194,8 +226,8 @@ mod tests {
         let bytes = b"\0\0\0\x0b\0\0\0\x01\0\0\0\x05abc\0\0";
         let mut usage = Usage::default();
         for split in 0..15 {
-            assert_eq!(usage.end_of_request(&bytes[..split]), None);
-            assert_eq!(usage.end_of_request(&bytes[split..]), Some((15 - split, true)));
+            assert_eq!(usage.consume_request(&bytes[..split]), None);
+            assert_eq!(usage.consume_request(&bytes[split..]), Some(RequestEnd { offset: 15 - split, is_write: true }));
         }
     }
 }

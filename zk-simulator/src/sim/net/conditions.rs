@@ -1,5 +1,8 @@
-//! The current conditions of the network: latency, fault rates and unreachable processes; and since
-//! when a process could reach servers.
+//! The current conditions of the simulated network: latency, fault rates, server addresses, and the
+//! client processes that are cut off.
+//!
+//! The methods of [`Net`] in this file track how long each process has been able to reach the
+//! servers. Checks need that to decide whether a client had the time to reconnect.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -22,11 +25,11 @@ pub(crate) struct NetworkConditions {
     pub(crate) latency: (Duration, Duration),
     /// How many of a hundred dials or look-ups fail with each fault.
     pub(crate) failure_percents: BTreeMap<Fault, usize>,
-    /// The most bytes that arrive at once.
+    /// The most bytes that arrive at once. `usize::MAX` means no limit.
     pub(crate) max_chunk_size: usize,
     /// Processes that reach no server, and until when.
     cut_off: BTreeMap<u32, Instant>,
-    /// For each server, whether its name also resolves to a dead address.
+    /// For each server, whether its name also resolves to an address at which no server listens.
     has_dead_address: Vec<bool>,
 }
 
@@ -79,9 +82,12 @@ impl NetworkConditions {
 
     /// Draws the most bytes that a read or write of a new connection takes.
     pub(super) fn chunk_size(&self, rng: &mut Rng) -> usize {
-        if self.max_chunk_size == usize::MAX { usize::MAX / 8 } else { rng.between(1, self.max_chunk_size) }
+        // Larger than any frame, but leaves callers room for arithmetic.
+        const UNLIMITED: usize = usize::MAX / 8;
+        if self.max_chunk_size == usize::MAX { UNLIMITED } else { rng.between(1, self.max_chunk_size) }
     }
 
+    /// Draws the fault of a name look-up, if any, and the delay to use if it is `SlowName`.
     pub(super) fn name_fault(&self, rng: &mut Rng) -> Option<(Fault, Duration)> {
         let fault = self.draw_fault(&[Fault::NoName, Fault::NoAddress, Fault::SlowName], rng)?;
         Some((fault, rng.millis(100, 20_000)))
@@ -98,7 +104,8 @@ impl NetworkConditions {
             .find(|fault| self.failure_percents.get(fault).is_some_and(|percent| rng.below(100) < *percent))
     }
 
-    /// Returns the addresses of a name, `zk1` for instance.
+    /// Resolves a host name. `zkN` is the server with index `N - 1`. It listens at `10.0.0.N`, and
+    /// its dead address, if it has one, is `10.0.1.N`.
     pub(super) fn addresses(&self, host: &str) -> Vec<SocketAddr> {
         let number = host.strip_prefix("zk").and_then(|number| number.parse::<u8>().ok()).unwrap_or_default();
         let Some(has_dead) = usize::from(number).checked_sub(1).and_then(|server| self.has_dead_address.get(server))
@@ -109,7 +116,7 @@ impl NetworkConditions {
         if *has_dead { vec![address(1), address(0)] } else { vec![address(0)] }
     }
 
-    /// Returns which server has an address, if one has.
+    /// Returns the index of the server that listens at `address`, if any.
     pub(super) fn server_at(&self, address: SocketAddr) -> Option<usize> {
         let IpAddr::V4(ip) = address.ip() else { return None };
         match ip.octets() {
@@ -125,29 +132,30 @@ impl NetworkConditions {
 /// session that its client could not save from one that it let expire.
 #[derive(Debug, Default)]
 pub(crate) struct Obstacles {
-    of_all: Instant,
-    of_process: BTreeMap<u32, Instant>,
+    all_processes_until: Instant,
+    per_process_until: BTreeMap<u32, Instant>,
 }
 
 impl Net {
     /// Records that a process could not reach servers until `until`.
     pub(crate) fn obstruct(&mut self, process: u32, until: Instant) {
-        let last = self.obstacles.of_process.entry(process).or_default();
+        let last = self.obstacles.per_process_until.entry(process).or_default();
         *last = (*last).max(until);
     }
 
     /// Records that no process could reach servers until now.
     pub(crate) fn obstruct_all(&mut self) {
-        self.obstacles.of_all = self.obstacles.of_all.max(self.now);
+        self.obstacles.all_processes_until = self.obstacles.all_processes_until.max(self.now);
     }
 
     /// Ends the faults of names, dials and latencies.
     pub(crate) fn restore_network(&mut self) {
         if self.conditions.is_degraded() {
-            // What a client began in the slow network still takes long: a dial, and a round trip
-            // for the handshake.
-            let slow = self.conditions.latency.1 * 4;
-            self.obstacles.of_all = self.obstacles.of_all.max(self.now + slow);
+            // A connection attempt that began in the slow network stays slow. It takes up to two
+            // round trips, or four latencies: one for the dial, and one for the handshake.
+            let (_, max_latency) = self.conditions.latency;
+            let connected_at = self.now + max_latency * 4;
+            self.obstacles.all_processes_until = self.obstacles.all_processes_until.max(connected_at);
         }
         self.conditions.restore_except_cut_offs();
     }
@@ -164,11 +172,14 @@ impl Net {
             return None;
         }
         let resumed = match self.resumed.get(&process) {
-            Some(resumed) => (*resumed)?,
+            Some(Some(resumed_at)) => *resumed_at,
+            // The process is still paused.
+            Some(None) => return None,
+            // The process was never paused.
             None => Instant::ORIGIN,
         };
-        let mut since = self.obstacles.of_all.max(resumed).max(self.conditions.last_cut_off(process));
-        since = since.max(self.obstacles.of_process.get(&process).copied().unwrap_or_default());
+        let mut since = self.obstacles.all_processes_until.max(resumed).max(self.conditions.last_cut_off(process));
+        since = since.max(self.obstacles.per_process_until.get(&process).copied().unwrap_or_default());
         for connection in self.connections.values().filter(|connection| connection.process == process) {
             if connection.is_open_at_client {
                 since = since.max(connection.unimpeded_since(self.now)?);

@@ -1,6 +1,11 @@
 //! Simulated TCP connections: a process reads and writes at one end, a server at the other.
 //!
-//! "Up" is the direction from the client to the server, and "down" the opposite one.
+//! "Up" is the direction from the client to the server, and "down" the opposite one. Each is a
+//! [`Pipe`] of bytes in transit. Besides reads, writes and closes, this file has the faults of a
+//! connection: cuts, stalls, and lost bytes or replies.
+//!
+//! `Net::wire` checks all traffic against the protocol. In traces, `P1` is a process and `C1` a
+//! connection.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::task::{Poll, Waker};
@@ -35,8 +40,9 @@ pub(crate) struct Connection {
     pub(crate) input: BytesMut,
     /// The latency of this connection.
     pub(super) latency: Duration,
+    /// How much of its bandwidth is in use.
     pub(super) usage: Usage,
-    /// The most bytes that a read or a write takes.
+    /// The most bytes that a read takes. A write takes up to four times as many.
     pub(super) chunk_size: usize,
     /// Whether to cut it when the next bytes have reached the server.
     pub(crate) cuts_after_request: bool,
@@ -54,6 +60,7 @@ impl Connection {
 }
 
 impl Net {
+    /// Reads for the client: moves a random number of the bytes that have arrived into `input`.
     pub(super) fn read(&mut self, id: u32, input: &mut BytesMut, waker: &Waker) -> Poll<io::Result<usize>> {
         let Some(connection) = self.connections.get_mut(&id) else {
             return Poll::Ready(Err(ErrorKind::NotConnected.into()));
@@ -74,11 +81,12 @@ impl Net {
         let bytes = connection.down.arrived.split_to(count);
         input.put_slice(&bytes);
         let recorder = Recorder { now: self.now, coverage: &mut self.coverage, trace: &mut self.trace };
-        let found = self.wire.read(id, &bytes, recorder);
-        self.report(found);
+        let checked = self.wire.read(id, &bytes, recorder);
+        self.report(checked);
         Poll::Ready(Ok(count))
     }
 
+    /// Writes for the client: sends a random number of bytes from the start of `chunks`.
     pub(super) fn write(&mut self, id: u32, chunks: &[IoSlice<'_>], waker: &Waker) -> Poll<io::Result<usize>> {
         let Some(connection) = self.connections.get_mut(&id) else {
             return Poll::Ready(Err(ErrorKind::NotConnected.into()));
@@ -101,11 +109,11 @@ impl Net {
         }
         let bytes = bytes.freeze();
         let recorder = Recorder { now: self.now, coverage: &mut self.coverage, trace: &mut self.trace };
-        let found = self.wire.sent(id, &bytes, recorder);
+        let checked = self.wire.sent(id, &bytes, recorder);
         if connection.up.closed.is_none() {
             self.transmit_up(id, bytes);
         }
-        self.report(found);
+        self.report(checked);
         Poll::Ready(Ok(count))
     }
 
@@ -125,6 +133,7 @@ impl Net {
         if let Some(endpoint) = connection.endpoint.filter(|_| connection.down.closed.is_none()) {
             self.abandoned.insert(process, endpoint);
         }
+        // The fault is forgotten with the connection, so record that it has hindered the process.
         if was_impeded {
             self.obstruct(process, now);
         }
@@ -149,9 +158,9 @@ impl Net {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let without_reply = if connection.drops_next_reply { without_first_reply(&bytes) } else { None };
-        let is_swallowed = without_reply.is_some();
+        let has_dropped_reply = without_reply.is_some();
         let bytes = without_reply.unwrap_or(bytes);
-        if is_swallowed {
+        if has_dropped_reply {
             connection.drops_next_reply = false;
             self.wire.drop_reply(id);
             self.coverage.count("fault", Fault::Swallow.name());
@@ -169,7 +178,9 @@ impl Net {
         if let Some(at) = connection.down.close(close, now + connection.latency) {
             self.event_queue.add(at, SimEvent::ArriveDown(id));
         }
-        endpoint.map(|endpoint| self.by_endpoint.remove(&endpoint));
+        if let Some(endpoint) = endpoint {
+            self.by_endpoint.remove(&endpoint);
+        }
         self.note(|| format!("the server closes C{id}"));
         self.remove_if_closed(id);
     }
@@ -204,10 +215,11 @@ impl Net {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let up = connection.up.len();
         let down = connection.down.len();
-        let kept = [up, down].map(|len| if close == Close::Reset { 0 } else { self.rng.between(0, len) });
-        let [up_at, down_at] = [(); 2].map(|()| self.now + connection.latency + self.rng.millis(0, 20));
-        connection.up.cut(kept[0], close, up_at);
-        connection.down.cut(kept[1], close, down_at);
+        let [kept_up, kept_down] = [up, down].map(|len| if close == Close::Reset { 0 } else { self.rng.between(0, len) });
+        let up_at = self.now + connection.latency + self.rng.millis(0, 20);
+        let down_at = self.now + connection.latency + self.rng.millis(0, 20);
+        connection.up.cut(kept_up, close, up_at);
+        connection.down.cut(kept_down, close, down_at);
         let process = connection.process;
         self.event_queue.add(up_at, SimEvent::ArriveUp(id));
         self.event_queue.add(down_at, SimEvent::ArriveDown(id));
@@ -264,10 +276,12 @@ impl Net {
 fn without_first_reply(bytes: &Bytes) -> Option<Bytes> {
     let mut at = 0;
     loop {
+        // A frame begins with its length and its xid, four bytes each.
         let head = bytes.get(at..at + 8)?;
         let (len, xid) = head.split_at(4);
         let len = usize::try_from(i32::from_be_bytes(len.try_into().ok()?)).ok()?;
         let after = at.checked_add(4 + len).filter(|after| *after <= bytes.len())?;
+        // Only replies to requests have a positive xid, unlike watch events and pings.
         if i32::from_be_bytes(xid.try_into().ok()?) > 0 {
             return Some(Bytes::from([&bytes[..at], &bytes[after..]].concat()));
         }
@@ -275,8 +289,10 @@ fn without_first_reply(bytes: &Bytes) -> Option<Bytes> {
     }
 }
 
-/// Returns how many of the `waiting` bytes one read or write may take. A megabyte in tiny pieces
-/// would only make the run slow, so only its last bytes are limited to `chunk_size`.
+/// Returns how many of the `waiting` bytes one read or write may take.
+///
+/// `chunk_size` applies only to the last 16 KiB that wait. Moving a whole megabyte in tiny pieces
+/// would only slow the run down.
 fn piece_limit(chunk_size: usize, waiting: usize) -> usize {
     const TINY_PIECES_BYTES: usize = 16 << 10;
     chunk_size.max(waiting.saturating_sub(TINY_PIECES_BYTES))

@@ -1,4 +1,8 @@
 //! Simulated name resolution and connection attempts (dials), with their faults.
+//!
+//! A client process calls `dial`, and waits in `poll_dial`. One latency later, the simulation calls
+//! `dialled` to learn the target server, and then `answer_dial` with that server's answer. In
+//! traces, `P1` is a process, `S1` a server and `C1` a connection.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -34,6 +38,7 @@ impl Net {
             return match fault {
                 Fault::NoName => (soon, Err(ErrorKind::NotFound)),
                 Fault::NoAddress => (soon, Ok(Vec::new())),
+                // `Fault::SlowName`: the answer is right, but late.
                 _ => {
                     self.obstruct(process, self.now + after);
                     (self.now + after, Ok(self.conditions.addresses(host)))
@@ -43,7 +48,7 @@ impl Net {
         (soon, Ok(self.conditions.addresses(host)))
     }
 
-    /// Starts to dial an address.
+    /// Starts to dial an address. Returns the id of the dial.
     pub(super) fn dial(&mut self, process: u32, address: SocketAddr) -> u32 {
         let id = self.next_id();
         let arrival = self.now + self.conditions.latency(&mut self.rng);
@@ -64,6 +69,7 @@ impl Net {
                 Fault::DeadAddress => self.rng.once_in(2),
                 _ => false,
             };
+            // No event is scheduled for an unanswered dial, so it hangs until it is cancelled.
             if !is_refused {
                 self.note(|| format!("P{process} dials {address} into the void: {}", fault.name()));
                 self.dials.insert(id, dial);
@@ -76,8 +82,9 @@ impl Net {
         id
     }
 
-    /// Returns the process of a dial and the server that it has reached, or `None` if the dial was
-    /// cancelled or reaches no server.
+    /// Handles the arrival of a dial, and returns its process and the index of its server.
+    ///
+    /// Returns `None` if the dial was cancelled, or reaches no server. The latter is refused here.
     pub(crate) fn dialled(&mut self, id: u32) -> Option<(u32, usize)> {
         let dial = self.dials.get(&id)?;
         if dial.server.is_none() {
@@ -87,11 +94,11 @@ impl Net {
         Some((dial.process, dial.server?))
     }
 
-    /// Ends a dial: the process gets a connection, or is refused.
+    /// Ends a dial. `endpoint` is the server's side of the new connection; `None` refuses the dial.
     pub(crate) fn answer_dial(&mut self, id: u32, endpoint: Option<Endpoint>) {
         let latency = self.conditions.latency(&mut self.rng);
         let chunk_size = self.conditions.chunk_size(&mut self.rng);
-        let number = self.next_id();
+        let connection_id = self.next_id();
         let Some(dial) = self.dials.get_mut(&id) else { return };
         let process = dial.process;
         dial.outcome = Some(match endpoint {
@@ -112,17 +119,17 @@ impl Net {
                     reader: None,
                     writer: None,
                 };
-                self.connections.insert(number, connection);
-                self.by_endpoint.insert(endpoint, number);
-                Ok(number)
+                self.connections.insert(connection_id, connection);
+                self.by_endpoint.insert(endpoint, connection_id);
+                Ok(connection_id)
             }
         });
         if let Some(waker) = dial.waker.take() {
             waker.wake();
         }
         if let Some(endpoint) = endpoint {
-            self.wire.open(number, process);
-            self.note(|| format!("P{process} is connected to S{} by C{number}", endpoint.server));
+            self.wire.open(connection_id, process);
+            self.note(|| format!("P{process} is connected to S{} by C{connection_id}", endpoint.server));
         }
     }
 
@@ -150,12 +157,12 @@ impl Net {
         }
     }
 
-    /// Returns the longest wait of a process for a dial without an answer, of those that lasted
-    /// beyond `after`.
+    /// Returns the longest time that `process` has waited for a dial that is still pending or was
+    /// cancelled. Ignores the dials that were cancelled at or before `after`.
     pub(crate) fn longest_dial(&self, process: u32, after: Instant) -> Duration {
         let open = self.dials.values().map(|dial| (dial.process, dial.since..self.now));
         let waits =
-            open.chain(self.cancelled_dials.iter().cloned()).filter(|(by, wait)| *by == process && wait.end > after);
+            open.chain(self.cancelled_dials.iter().cloned()).filter(|(dialer, wait)| *dialer == process && wait.end > after);
         waits.map(|(_, wait)| wait.end.saturating_since(wait.start)).max().unwrap_or_default()
     }
 }

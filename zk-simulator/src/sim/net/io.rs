@@ -49,7 +49,7 @@ impl Drop for SimTimer {
 }
 
 impl SimIo {
-    /// Gives a driver the clock of its process, as the adapters do.
+    /// Lets a driver read the clock of its process, as runtime adapters such as `zk-tokio` do.
     pub(crate) fn lend_clock(&self, driver: &mut Driver) {
         let now = self.net.borrow().shared_now.clone();
         let clock = self.clock;
@@ -118,12 +118,14 @@ impl Io for SimIo {
 /// slower.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
+    /// What it shows when the simulation starts, in nanoseconds.
     origin: u64,
     /// How many nanoseconds it advances in a million simulated nanoseconds.
     rate: u64,
 }
 
 impl Clock {
+    /// The `rate` of a clock that is neither fast nor slow.
     pub(crate) const EXACT: u64 = 1_000_000;
 
     pub(crate) fn new(origin: u64, rate: u64) -> Self {

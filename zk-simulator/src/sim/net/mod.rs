@@ -1,13 +1,16 @@
 //! The simulated network: name resolution, dials, connections and timers, with latency and faults.
 //!
-//! Processes use it through [`SimIo`] while they are polled. On the other side, the
+//! Client processes use it through [`SimIo`]. On the other side, the
 //! [simulation](super::simulation) moves bytes between connections and the ensemble when they are
-//! due. Nothing here knows ZooKeeper's protocol but the [tap](super::check::wire), which sees
-//! everything that a client writes and reads.
+//! due. The [wire checker](super::check::wire) decodes everything that a client writes and reads.
 //!
-//! Begin with [`Net`], which has the state of the network, and with `connections`. A connection has
-//! a [`pipe`] for each direction. `dials` opens it, `conditions` says how fast and how reliable the
-//! network is, and since when a process could reach a server. `capacity` limits the bandwidth.
+//! [`Net`] has the state of the network, and the queue of all scheduled events. Its other methods
+//! are in the submodules:
+//!
+//! * `connections`: reads and writes, through one [`pipe`] for each direction;
+//! * `dials`: name resolution and connection attempts;
+//! * `conditions`: latency, fault rates, and how long a process has been able to reach a server;
+//! * `capacity`: bandwidth limits.
 
 mod capacity;
 mod conditions;
@@ -48,8 +51,9 @@ pub(crate) const OPERATOR: u32 = 0;
 /// An event that is due at a certain time.
 #[derive(Debug)]
 pub(crate) enum SimEvent {
-    /// Bytes may have arrived at the server's side of a connection, or at the client's.
+    /// Bytes may have arrived at the server's side of the connection with this id.
     ArriveUp(u32),
+    /// Bytes may have arrived at the client's side of the connection with this id.
     ArriveDown(u32),
     /// A dial has reached the server.
     Dialled(u32),
@@ -57,7 +61,8 @@ pub(crate) enum SimEvent {
     Timer(u32),
     /// The next fault.
     NextFault,
-    /// The next time in which servers refuse requests.
+    /// The next *refusal* begins: a period in which overload, a quota or an ACL makes servers
+    /// reject requests.
     NextRefusal,
     /// The end of the ACL change or the quota with this number.
     EndOfRefusal(u32),
@@ -86,7 +91,7 @@ pub(crate) enum Recovery {
     CutOff(u32),
     /// This connection starts to lose all bytes to the server.
     LoseUp(u32),
-    /// The stalled server delivers what it has held back.
+    /// A stalled server passes the write and the handshake that it has held back to the leader.
     LateHandshake,
     /// Ends faults of names, dials and latencies.
     Network,
@@ -97,6 +102,7 @@ pub(crate) enum Recovery {
 #[derive(Debug, Default)]
 pub(crate) struct EventQueue {
     items: BTreeMap<(Instant, u64), SimEvent>,
+    /// The sequence number of the next event that is added. It breaks ties in `items`.
     next: u64,
 }
 
@@ -147,22 +153,26 @@ pub(crate) struct Net {
     /// When processes that were paused last resumed; `None` for those that are still paused.
     pub(crate) resumed: BTreeMap<u32, Option<Instant>>,
     pub(crate) conditions: NetworkConditions,
-    /// `None` if only the latency takes time.
+    /// The limits of bandwidth and server speed, or `None` if there are none.
     pub(crate) capacity: Option<Capacity>,
     pub(crate) traffic: Traffic,
     /// The most bytes in transit before a writer has to wait.
     pub(crate) send_buffer: usize,
+    /// How busy each server is, by its index.
     servers: BTreeMap<usize, Resource>,
     /// Since when a server with a quorum has served clients.
     pub(crate) serves_since: Option<Instant>,
+    /// When faults last kept processes from reaching servers.
     obstacles: Obstacles,
     pub(crate) connections: BTreeMap<u32, Connection>,
+    /// The id of each connection, by its server's side.
     pub(crate) by_endpoint: BTreeMap<Endpoint, u32>,
     /// The last connection that each process has closed before its server did.
     pub(crate) abandoned: BTreeMap<u32, Endpoint>,
     rng: Rng,
     dials: BTreeMap<u32, Dial>,
     timers: BTreeMap<u32, Timer>,
+    /// The last id that was given to a connection, a dial or a timer.
     next: u32,
 }
 
@@ -203,6 +213,7 @@ impl Net {
         self.shared_now.store(self.now.as_nanos(), Ordering::Relaxed);
     }
 
+    /// Adds a line to the trace.
     pub(crate) fn note(&mut self, line: impl FnOnce() -> String) {
         self.trace.note(self.now, line);
     }
@@ -213,8 +224,8 @@ impl Net {
     }
 
     /// Keeps the first violation that is reported.
-    pub(crate) fn report(&mut self, found: Result<(), Violation>) {
-        if let Err(violation) = found {
+    pub(crate) fn report(&mut self, checked: Result<(), Violation>) {
+        if let Err(violation) = checked {
             self.violation.get_or_insert(violation);
         }
     }
@@ -238,6 +249,7 @@ impl Net {
         Poll::Pending
     }
 
+    /// Wakes the task of a timer, unless the timer was cancelled or set to another deadline.
     pub(crate) fn fire_timer(&mut self, timer: u32) {
         let now = self.now;
         if let Some(timer) = self.timers.get_mut(&timer).filter(|timer| timer.deadline == Some(now)) {
@@ -253,8 +265,8 @@ impl Net {
 
     /// Checks that clients leave silent servers, and schedules the next check.
     pub(crate) fn check_silence(&mut self) {
-        let found = self.wire.check_silence(self.now, |process, since| self.has_paused_since(process, since));
-        self.report(found);
+        let checked = self.wire.check_silence(self.now, |process, since| self.has_paused_since(process, since));
+        self.report(checked);
         self.event_queue.add(self.now + Duration::from_millis(500), SimEvent::CheckSilence);
     }
 }

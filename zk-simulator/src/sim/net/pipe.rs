@@ -17,10 +17,11 @@ pub(crate) enum Close {
 /// Bytes in transit, which arrive in order.
 #[derive(Debug, Default)]
 pub(crate) struct Pipe {
+    /// The chunks in transit, each with its arrival time.
     sent: VecDeque<(Instant, Bytes)>,
     /// How many bytes are in transit, lost ones included.
     len: usize,
-    /// The end of the direction, after the bytes, and when it arrives.
+    /// The FIN or reset that follows the bytes in transit, with its arrival time.
     close: Option<(Instant, Close)>,
     /// Nothing arrives before this time.
     held_until: Instant,
@@ -30,7 +31,7 @@ pub(crate) struct Pipe {
     is_lost: bool,
     /// What has arrived.
     pub(crate) arrived: BytesMut,
-    /// The end, once it has arrived.
+    /// The FIN or reset, once it has arrived.
     pub(crate) closed: Option<Close>,
 }
 
@@ -40,8 +41,8 @@ impl Pipe {
         self.len
     }
 
-    /// Sends bytes that arrive at `at`, or later if earlier bytes do. Returns when they arrive,
-    /// unless they get lost.
+    /// Sends bytes that arrive at `at`, but not before earlier bytes. Returns their arrival time,
+    /// or `None` if the pipe is closed or loses them.
     pub(crate) fn send(&mut self, bytes: Bytes, at: Instant) -> Option<Instant> {
         if self.close.is_some() {
             return None;
@@ -55,7 +56,8 @@ impl Pipe {
         Some(self.last)
     }
 
-    /// Ends the direction after the bytes that were sent. Returns when the end arrives.
+    /// Sends a FIN or reset behind the bytes in transit. Returns its arrival time, or `None` if the
+    /// pipe is closed already or loses it.
     pub(crate) fn close(&mut self, close: Close, at: Instant) -> Option<Instant> {
         if self.is_lost || self.close.is_some() {
             return None;
@@ -76,6 +78,7 @@ impl Pipe {
                 self.sent.push_back((at, bytes.slice(..taken)));
             }
         }
+        // The receiver must learn of the cut, even if the pipe was stalled or losing bytes.
         self.held_until = Instant::ORIGIN;
         self.is_lost = false;
         self.close = Some((at, close));
@@ -103,7 +106,8 @@ impl Pipe {
         Some(self.held_until).filter(|until| !self.is_lost && *until <= now)
     }
 
-    /// Delivers what is due. Returns whether anything was.
+    /// Moves the bytes that are due to `arrived`, and then a due close to `closed`. Returns whether
+    /// it has moved anything.
     pub(crate) fn arrive(&mut self, now: Instant) -> bool {
         if self.held_until > now || self.is_lost {
             return false;

@@ -66,7 +66,7 @@ impl Worker<Deletions> {
 
     /// Deletes a tree, and checks the result. Returns whether it was deleted.
     async fn delete_once(&self, tree: &str) -> bool {
-        // From here on, its server has caught up with the nodes that exist now.
+        // After the `sync` below, the client's server knows all transactions up to this one.
         let since = self.last_committed();
         let _call = self.track_call(format!("to delete {tree}"));
         if self.client.sync(tree).resend().await.is_err() {
@@ -84,8 +84,8 @@ impl Worker<Deletions> {
     }
 }
 
-/// Checks that the tree was absent at some time since, and that at least `count` nodes were
-/// deleted.
+/// Checks that after transaction `since`, the tree was absent at some time, and at least `count` of
+/// its nodes were deleted.
 fn check_deleted(oracle: &Oracle, tree: &str, since: Zxid, count: usize) -> Result<(), Violation> {
     let was_absent = oracle.states(tree, since, oracle.last()).iter().any(Option::is_none);
     ensure(was_absent, Deletions::CHECK, || format!("{tree} was there all the time"))?;

@@ -32,6 +32,7 @@ struct Election {
     path: &'static str,
     guarded: &'static str,
     epoch: &'static str,
+    /// The node layouts from which each participant picks one.
     layouts: [ElectionLayout; 2],
 }
 
@@ -131,13 +132,14 @@ impl Script for Participants {
 
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let Some(index) = ELECTIONS.iter().position(|election| election.epoch == &*change.path) else { return Ok(()) };
+        // The node contains "<epoch> <fencing token>".
         let text = String::from_utf8_lossy(oracle.data_at(&change.path, change.zxid));
         let mut numbers = text.split(' ').map(|number| number.parse().unwrap_or(0));
         let epoch = numbers.next().unwrap_or(0);
         let token = numbers.next().unwrap_or(0);
-        let (last_epoch, before) = self.epochs[index].replace((epoch, token));
-        let is_next = epoch == last_epoch + 1 && token > before;
-        ensure(is_next, "epoch", || format!("epoch {epoch} of {token} follows epoch {last_epoch} of {before}"))
+        let (last_epoch, last_token) = self.epochs[index].replace((epoch, token));
+        let is_next = epoch == last_epoch + 1 && token > last_token;
+        ensure(is_next, "epoch", || format!("epoch {epoch} of {token} follows epoch {last_epoch} of {last_token}"))
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
@@ -213,7 +215,8 @@ impl Worker<Participants> {
         LeaderObserver::new(&self.client, path).expect("the path is valid").layout(self.choose(&layouts)).observe()
     }
 
-    /// Keeps roles in elections, but no handle of the client, until all processes must leave.
+    /// Stores `roles`, each with the index of its election, for `check_at_rest`. Drops this task's
+    /// client handle at once, and the roles when the run ends.
     async fn keep_roles(self, roles: Vec<(usize, Role)>) {
         let process = self.process.clone();
         let shared = self.shared.clone();
@@ -222,6 +225,7 @@ impl Worker<Participants> {
         }
         drop(self);
         process.reached(Phase::Leaving).await;
+        // Drops the roles, as if the process had been killed.
         shared.killed(process.number());
     }
 
@@ -239,7 +243,7 @@ impl Worker<Participants> {
                     self.count_if(matches!(led, Ok(None)), "withdrawn at once");
                 }
                 1 | 2 => self.lead(&campaign).await,
-                _ => self.follow(&campaign).await,
+                _ => self.watch_leadership(&campaign).await,
             }
             if self.is_settling() {
                 break;
@@ -269,8 +273,8 @@ impl Worker<Participants> {
         error.code() == Some(ErrorCode::NotReadOnly) || self.is_refused(&campaign.scope, error)
     }
 
-    /// Follows the changes of its leadership for a while, and acts while it leads.
-    async fn follow(&self, campaign: &Campaign) {
+    /// Checks the candidate's leadership changes for a while, and acts while it leads.
+    async fn watch_leadership(&self, campaign: &Campaign) {
         let mut known = campaign.candidate.leadership();
         let mut newest = None;
         for _ in 0..self.between(1, 12) {
@@ -290,7 +294,8 @@ impl Worker<Participants> {
         }
     }
 
-    /// Checks that gains and losses alternate, and that tokens grow.
+    /// Checks the change from `known` to `now`: gains and losses of leadership must alternate, and
+    /// fencing tokens must grow. Keeps the candidate's latest term in `newest`.
     fn check_transition(&self, campaign: &Campaign, known: &Leadership, now: &Leadership, newest: &mut Option<Term>) {
         let violation = |what: &str| self.fail("alternation", format!("{what}: {known:?}, then {now:?}"));
         match now {
@@ -332,16 +337,16 @@ impl Worker<Participants> {
         }
     }
 
-    /// Checks that without a connection the client leads no longer than its policy allows, once it
-    /// had a moment to learn of the loss.
+    /// Checks that a disconnected candidate leads no longer than its `OnSuspend` policy allows. The
+    /// candidate gets `NOTIFICATION_DELAY` to react.
     async fn check_policy(&self, Campaign { candidate, on_suspend, .. }: &Campaign) {
         let state = self.client.state();
         if matches!(state, State::Connected { read_only: false, .. }) || !candidate.is_leading() {
             return;
         }
-        let is_late = self.client.valid_until().is_none_or(|until| until < self.client.driver_time());
+        let may_have_expired = self.client.valid_until().is_none_or(|until| until < self.client.driver_time());
         let may_lead = match on_suspend {
-            OnSuspend::UntilPresumedLost => !is_late,
+            OnSuspend::UntilPresumedLost => !may_have_expired,
             OnSuspend::UntilExpired => true,
             _ => false,
         };

@@ -42,7 +42,8 @@ enum Step {
 }
 
 impl Worker<IdempotentWrites> {
-    /// Writes to one node after the other. After an error, the state of a node may be unknown.
+    /// Writes to a node until a call fails. Then continues with a new node, because the state of
+    /// the old one may be unknown.
     async fn write_nodes(self, task: usize) {
         let mut nodes = 0;
         let write_next = async || {
@@ -90,7 +91,8 @@ impl Worker<IdempotentWrites> {
             }
             Err(error) if error.is_certainly_not_applied() => {
                 self.check_unchanged(path, before);
-                // A first attempt has the result of a plain call, which may be throttled.
+                // `check_error` rejects throttling, which recipes retry. An idempotent write may
+                // report it for its first attempt, as a plain call does.
                 if !self.is_refusal_in(&scope, error) {
                     self.check_error(&scope, error);
                 }
@@ -103,6 +105,7 @@ impl Worker<IdempotentWrites> {
         result
     }
 
+    /// Makes the write. Returns the node's `Stat`, or `None` after a deletion.
     async fn write(&self, path: &str, step: Step, data: &[u8]) -> Result<Option<Stat>, Error> {
         let client = &self.client;
         match step {

@@ -1,14 +1,18 @@
 //! Workloads of the recipes. Each uses a recipe as programs do, and checks its guarantees against
 //! the committed history.
 //!
-//! Begin with [`script`], which says what a workload consists of, and with [`task`], which has what
-//! all clients do. [`contention`] has the workloads of locks and semaphores. [`caches`], [`kept`]
-//! and [`queues`] are families like that. The other recipes have a file each.
+//! Begin with [`script`], which says what a workload consists of, and with [`task`], which has the
+//! shared helpers. [`contention`] (locks and semaphores), [`caches`], [`kept`] and [`queues`] each
+//! group related workloads. The other recipes have a module each.
 //!
-//! In every fourth run of `barriers`, `kept-nodes`, `numbers` and `queues`, most faults are server
-//! stalls. These workloads cover the four remedies for a late write (one that is applied after
-//! later requests of its session), in this order: waiting, deleting its node, creating its marker
-//! first, and resending it with a receipt.
+//! A stalled server can cause a *late write*: one that is applied after later requests of its
+//! session. Recipes have four defences against that. In every fourth run of these workloads, most
+//! faults are server stalls, to test one defence each:
+//!
+//! * `barriers`: wait until the write can no longer arrive;
+//! * `kept-nodes`: delete the node that the write creates;
+//! * `numbers`: create the write's marker node first, so that the write fails;
+//! * `queues`: resend the write with a receipt node, so that only one copy succeeds.
 
 /// Defines a workload, each run of which begins with a new [`Script`](script::Script). `counters`
 /// lists the events that the script must [count](super::Process::count) at least once over many

@@ -47,7 +47,8 @@ const NUMBERS: [NumberSpec; 4] = [
     NumberSpec { path: "/numbers/shared", layout: NumberLayout::CuratorLong, is_at_least_once: false },
 ];
 
-/// The index of the number whose additions share writes: the last.
+/// The index of the number to which several tasks of a process add at once. The recipe may combine
+/// their additions in one write.
 const SHARED: usize = NUMBERS.len() - 1;
 
 /// The node from which blocks of ids are allocated.
@@ -149,11 +150,13 @@ impl Script for Ledger {
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+        // An exactly-once change creates a marker node below `<path>-ops`, and must delete it.
         let mut paths = NUMBERS.iter().map(|number| number.path).chain([LOG]);
         paths.try_for_each(|path| check_none_left(oracle.children(&format!("{path}-ops")), "nothing is changed"))
     }
 }
 
+/// Decodes the data of a number's node.
 fn read(layout: NumberLayout, data: &[u8]) -> Option<i64> {
     match layout {
         _ if data.is_empty() => Some(0),
@@ -167,6 +170,7 @@ fn read(layout: NumberLayout, data: &[u8]) -> Option<i64> {
 /// Compares what a client reports of its changes with what the ensemble has committed.
 struct Audit {
     states: States,
+    /// All sessions that the client has had, according to `states`.
     sessions: BTreeSet<SessionId>,
     nodes: BTreeMap<&'static str, NodeChanges>,
 }
@@ -181,14 +185,16 @@ struct NodeChanges {
     stalled: StalledWrite,
 }
 
-/// What a write in a stalled server may still do, after the client's later changes.
+/// What a write that a stalled server holds back may still do, after the client's later changes.
+/// Each variant allows more than the one before.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum StalledWrite {
     #[default]
     Nothing,
-    /// Set the data of a later node of the same name and version, which only a marker rules out.
+    /// It may set the data of a recreated node that has the same version. Only the marker node of
+    /// an exactly-once change prevents that.
     SetData,
-    /// The client has not claimed to know its outcome.
+    /// It may make any change, because the client has promised nothing about its outcome.
     Anything,
 }
 
@@ -229,8 +235,8 @@ impl Audit {
         });
         node.counted = last;
         node.late = match reported {
-            // Requests of one session keep their order, and servers refuse those of an earlier
-            // session.
+            // No earlier write is pending after a success: requests of one session keep their
+            // order, and servers refuse those of an earlier session.
             Reported::Applied => 0,
             Reported::NotApplied(_) | Reported::Failed => node.late.saturating_sub(changes),
             Reported::Unknown | Reported::Dropped => (node.late + 1).saturating_sub(changes),
@@ -238,8 +244,10 @@ impl Audit {
         changes
     }
 
-    /// Records that the client has left a stalled server during this change. Only the log is ever
-    /// deleted, so only there can the conditions of an overtaken write hold again.
+    /// Records that the client has left a stalled server during this change.
+    ///
+    /// This matters only for `LOG`. A held-back write expects a version, which can only recur if
+    /// the node is deleted and recreated. No other node is ever deleted.
     fn note_stall(&mut self, path: &str, reported: Reported, effect: Effect) {
         let log = self.nodes.entry(LOG).or_default();
         log.stalled = log.stalled.max(match (reported, effect) {
@@ -265,7 +273,7 @@ enum Reported {
 }
 
 impl Reported {
-    /// `None` stands for a future that was dropped.
+    /// Classifies the result of a call; `None` means that its future was dropped.
     fn of<T, E>(outcome: Option<&Result<Outcome<T>, E>>, check_error: impl FnOnce(&E)) -> Self {
         match outcome {
             Some(Ok(Outcome::Applied(_))) => Self::Applied,
@@ -336,7 +344,7 @@ impl Worker<Ledger> {
         }
     }
 
-    /// Adds to a random number.
+    /// Adds to a random number other than `SHARED`, and checks the reported outcome.
     async fn add(&self, audit: &mut Audit) {
         let index = self.below(SHARED);
         let NumberSpec { path, layout, is_at_least_once } = NUMBERS[index];
@@ -371,10 +379,11 @@ impl Worker<Ledger> {
         }
         if reported == Reported::Unknown && effect == Effect::ExactlyOnce {
             self.count("unknown, of what was to be once");
-            let had_no_time = retry.pause(1, Duration::MAX, 0).is_none();
+            // Only a policy that can give up refuses a retry after an endless time.
+            let may_give_up = retry.pause(1, Duration::MAX, 0).is_none();
             let was_refused = self.has_refused_resend(&scope);
             self.ensure(
-                had_no_time || was_refused || self.client.session() != session || self.has_ended(),
+                may_give_up || was_refused || self.client.session() != session || self.has_ended(),
                 "exactly once",
                 || format!("the outcome of {path} is unknown, in the same session and with time enough"),
             );
@@ -396,8 +405,8 @@ impl Worker<Ledger> {
         }
     }
 
-    /// Adds to the [`SHARED`] number, or gives up at any time. No two additions may report the same
-    /// step of the number.
+    /// Adds to the [`SHARED`] number, or gives up at any time. The ranges `before..after` that
+    /// additions report must not overlap.
     async fn add_concurrently(self, number: AtomicNumber) {
         let _call = self.track_call("to add");
         self.sleep(Duration::from_millis(self.choose(&[0, 0, 5, 30]))).await;
@@ -448,6 +457,7 @@ impl Worker<Ledger> {
             }
             for (path, amount) in [(from, -amount), (to, amount)] {
                 let balance = nodes.read(path).await?.unwrap_or_default();
+                // An unreadable balance becomes a huge one, which fails the check of the sum.
                 let balance = read(NumberLayout::Decimal, &balance).unwrap_or(i64::MAX / 2);
                 nodes.write(path, (balance + amount).to_string())?;
             }

@@ -33,6 +33,9 @@ const PARTITIONS: [&str; 6] = ["p0", "p1", "p2", "p3", "p4", "p5"];
 const GUARDED: [&str; PARTITIONS.len()] =
     ["/guarded-0", "/guarded-1", "/guarded-2", "/guarded-3", "/guarded-4", "/guarded-5"];
 
+/// A cancelled `leave` or `release` is polled fewer times than this.
+const MAX_EXIT_POLLS: usize = 4;
+
 /// An id that several processes use.
 const COMMON_ID: &str = "common";
 
@@ -78,7 +81,8 @@ impl Workload for Partitions {
     }
 }
 
-/// Returns one of the two sets of partitions that members may assume.
+/// Returns the partitions that a member is configured with: set 0 is `p0` to `p4`, and set 1 is
+/// `p1` to `p5`.
 fn set(number: usize) -> &'static [&'static str] {
     // Both sets have the same size, so that only the names differ.
     &PARTITIONS[number..PARTITIONS.len() - 1 + number]
@@ -88,7 +92,9 @@ fn set(number: usize) -> &'static [&'static str] {
 struct Member {
     number: u64,
     id: String,
+    /// Which set of partitions it is configured with: 0 or 1.
     set: usize,
+    /// The recipe's handle, which yields the partitions that are assigned to the member.
     share: Share,
 }
 
@@ -102,8 +108,9 @@ struct Assignment {
 
 #[derive(Default)]
 struct Shares {
-    /// How many sets of partitions the members assume.
+    /// How many different sets of partitions are in use: 2 if members disagree, otherwise 1.
     sets: usize,
+    /// How many members have joined so far.
     joins: Cell<u64>,
     members: Registry<Member>,
     /// The partitions that were assigned and not returned.
@@ -141,20 +148,23 @@ impl Script for Shares {
         if oracle.children(&format!("{PATH}/members")).count() != active.len() {
             return violation(format!("{} think that they are members", active.len()));
         }
+        // For each set that includes a partition, one member contends for the partition's lock.
+        // Exactly one of those contenders must hold it.
         let sets_in_use: BTreeSet<usize> = active.iter().map(|member| member.set).collect();
         for (index, name) in PARTITIONS.iter().enumerate() {
-            let wanting = sets_in_use.iter().filter(|number| set(**number).contains(name)).count();
-            let waiting = oracle.children(&format!("{PATH}/locks/{name}")).count();
-            if waiting != wanting {
-                return violation(format!("{waiting} have {name} or wait for it, and {wanting} are to"));
+            let expected_contenders = sets_in_use.iter().filter(|number| set(**number).contains(name)).count();
+            let contenders = oracle.children(&format!("{PATH}/locks/{name}")).count();
+            if contenders != expected_contenders {
+                return violation(format!("{contenders} have {name} or wait for it, and {expected_contenders} are to"));
             }
             let assignments = assigned.iter().filter(|assigned| assigned.partition == index).count();
             let believed =
                 self.beliefs.with_existing_node(oracle).into_iter().filter(|partition| *partition == index).count();
-            if assignments != usize::from(wanting > 0) || believed != assignments {
+            if assignments != usize::from(expected_contenders > 0) || believed != assignments {
                 return violation(format!("{name} is assigned {assignments} times, and rightly held by {believed}"));
             }
         }
+        // If all members use the same set, their numbers of partitions differ by one at most.
         let size = |member: &&Member| assigned.iter().filter(|assigned| assigned.member == member.number).count();
         let sizes: Vec<usize> = active.iter().map(size).collect();
         let is_even = sizes.iter().all(|one| sizes.iter().all(|other| one.abs_diff(*other) <= 1));
@@ -201,7 +211,7 @@ impl Worker<Shares> {
                 }
                 self.count_if(is_blocked, "blocked");
                 let share = member.into_value().share;
-                self.give_up(&[PATH], share, self.choose(&EXITS), 4, ["share dropped", "share left"], Share::leave)
+                self.give_up(&[PATH], share, self.choose(&EXITS), MAX_EXIT_POLLS, ["share dropped", "share left"], Share::leave)
                     .await;
             }
             if !self.sleep_up_to(700).await {
@@ -238,7 +248,7 @@ impl Worker<Shares> {
         }
     }
 
-    /// Works on a partition while operators interfere, and returns it.
+    /// Works on a partition while operators interfere, and then releases it.
     async fn hold(self, number: u64, partition: Partition) {
         let name = partition.name();
         let index = PARTITIONS.iter().position(|other| *other == name).unwrap_or_default();
@@ -264,10 +274,11 @@ impl Worker<Shares> {
             self.sleep(pause).await;
         }
         drop((belief, assignment));
-        self.give_up(&[PATH], partition, self.choose(&EXITS), 4, ["dropped", "released"], Partition::release).await;
+        self.give_up(&[PATH], partition, self.choose(&EXITS), MAX_EXIT_POLLS, ["dropped", "released"], Partition::release).await;
     }
 
-    /// Returns why the partition must be returned, unless the member stops by itself.
+    /// Writes under the partition's lock until the recipe ends the assignment, and returns the
+    /// reason. Returns `None` if the member stops first.
     async fn use_partition(&self, partition: &Partition, guarded: &str) -> Option<PartitionEnd> {
         let held = partition.held();
         let mut known = LockStatus::Held;

@@ -1,5 +1,8 @@
 //! The [`ConfigReleases`] workload: all clients publish configurations, roll back, delete old
-//! releases, and follow the current one. No client may ever see a mix of two releases.
+//! releases, and subscribe to the current one. No client may ever see a mix of two releases.
+//!
+//! A release is a node below `RELEASES`, with one child per setting. While it is written, it also
+//! has a node below `WRITING`. The *pointer* node, `CURRENT`, names the current release.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -25,7 +28,7 @@ const CURRENT: &str = "/config/current";
 const RELEASES: &str = "/config/releases";
 const WRITING: &str = "/config/writing";
 
-/// The version that validation rejects.
+/// The `Version::number` that the codec rejects. All other numbers are lower.
 const INVALID_NUMBER: u64 = 13;
 
 /// How many settings are written in one transaction.
@@ -78,8 +81,8 @@ impl ReleaseCodec for VersionCodec {
         if setting_count(first.number) != settings.len() as u64
             || settings.values().any(|data| parse_version(data) != Some(first))
         {
-            // The workload must see an incomplete release instead of having it rejected. So it
-            // becomes a version that the check recognizes.
+            // An error would make the recipe hide this mixed or incomplete release. Return a
+            // version that is never published instead, so that `check_view` fails.
             return Ok(Version { publication: 0, number: 0 });
         }
         if first.number == INVALID_NUMBER { Err(CodecError::new("unwanted")) } else { Ok(first) }
@@ -100,7 +103,7 @@ fn setting_count(number: u64) -> u64 {
 #[derive(Default)]
 struct Publications {
     count: Cell<u64>,
-    /// The names of releases that were damaged.
+    /// The names of the releases from which the workload has deleted a setting on purpose.
     damaged: RefCell<BTreeSet<String>>,
     /// The publications that were reported as not applied, with the last transaction at that time.
     failed: RefCell<BTreeMap<u64, Zxid>>,
@@ -127,7 +130,9 @@ impl Script for Publications {
         }
         let Some(name) = current(oracle, oracle.last()) else { return Ok(()) };
         if let Some(version) = (&*change.path == CURRENT).then(|| published(oracle, &name)).flatten() {
-            // A late write cannot tell that the pointer was deleted, and has its version again.
+            // A publication that was reported as failed must not become current. The exception is a
+            // write that a stalled server delivers late: if the pointer was recreated since the
+            // report, it may have the expected version again.
             let created = oracle.node_at(CURRENT, change.zxid).map(|node| node.czxid);
             let meets_new_pointer =
                 |reported| oracle.is_late(change.zxid) && created > Some(reported) && created < Some(change.zxid);
@@ -168,6 +173,7 @@ fn switches(oracle: &Oracle) -> impl Iterator<Item = (Zxid, String)> {
 
 /// Returns the version that a release contains, or has contained.
 fn published(oracle: &Oracle, name: &str) -> Option<Version> {
+    // Every release has the setting `db/0`, whose slash is escaped in the node's name.
     let setting = format!("{RELEASES}/{name}/db%2F0");
     let states = oracle.states(&setting, Zxid(0), oracle.last());
     states.into_iter().flatten().find_map(|state| parse_version(state.data.as_ref()?))
@@ -184,7 +190,7 @@ impl Worker<Publications> {
         releases.keep(self.between(1, 3)).batch(BATCH)
     }
 
-    /// Follows the current release, for a while at a time.
+    /// Subscribes to the current release, checks up to 30 views, and starts over.
     async fn watch(self) {
         let is_newest = |seen: &ReleaseView<Version>, oracle: &Oracle| {
             seen.set_by() == oracle.node(CURRENT).map(|node| node.mzxid) && !seen.is_stale() && !is_denied(seen)
@@ -290,11 +296,12 @@ impl Worker<Publications> {
         self.check_outcome(&scope, version, "published as expected", outcome);
     }
 
+    /// Makes a random existing release the current one.
     async fn switch(&self, releases: &ConfigReleases<VersionCodec>, followed: &FollowedRelease<Version>) {
         let Some(names) = self.call(&[PATH], releases.list()).await.filter(|names| !names.is_empty()) else { return };
         // The oldest release is the one that another client may be about to delete.
         let name = &names[if self.once_in(2) { 0 } else { self.below(names.len()) }];
-        // The release may have been deleted since.
+        // Gives other clients a chance to delete the release.
         if !self.sleep_up_to(100).await {
             return;
         }

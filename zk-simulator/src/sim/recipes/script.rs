@@ -5,6 +5,8 @@
 //! faults are injected. Some also act as an *operator*, and change nodes behind the recipe's back.
 //! Checks compare the results with the [`Oracle`], the committed history. They run after each
 //! event, and once more *at rest*: when the faults have ended, and clients have had time to finish.
+//!
+//! Tasks expose their state to the checks through a [`Registry`] or [`Beliefs`].
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,12 +23,12 @@ use super::task::Task;
 use crate::sim::workload::LateWrites;
 use crate::sim::{Application, Change, Oracle, Process, Violation, report::ensure};
 
-/// What the clients of a recipe do, and the checks on it. One value serves all processes of a
-/// run. The methods are those of [`Application`].
+/// The tasks that use a recipe, and the checks of their results. All processes of a run share one
+/// script. [`Application`] documents the methods that have the same names.
 pub(super) trait Script: Sized + 'static {
     /// The name of the check that an unexpected error or result violates.
     const CHECK: &'static str;
-    /// One in this many clients ends when its session expires.
+    /// One in this many clients ends when its session expires, instead of starting a new session.
     const ENDS_ONCE_IN: usize = 6;
     /// How often a write is applied after later requests of its session.
     const LATE_WRITES: LateWrites = LateWrites::Rare;
@@ -35,6 +37,7 @@ pub(super) trait Script: Sized + 'static {
         end_on_expiry_once_in(Self::ENDS_ONCE_IN, process, builder)
     }
 
+    /// Spawns the tasks of a new process.
     fn start(worker: Worker<Self>);
 
     /// Checks each committed change once, before [`check`](Self::check).
@@ -83,7 +86,7 @@ impl<S> Deref for Worker<S> {
     }
 }
 
-/// The application of a script.
+/// Adapts a script to the simulator's [`Application`] trait, and adds the common checks.
 struct Running<S> {
     script: Rc<S>,
     /// The calls that tasks wait for. One that is left at rest has hung.

@@ -1,6 +1,7 @@
 //! The workload of node sizes from empty to 1 MB: clients read, walk, cache and write many such
-//! nodes at once. The simulator checks the servers' [budget](crate::sim::Config::budget), and this
-//! workload checks the contents and the order of calls.
+//! nodes at once. The simulator checks the servers' [budget](crate::sim::Config::budget), which
+//! limits the size of one reply or transaction. This workload checks the contents and the order of
+//! calls.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -32,12 +33,13 @@ const DECLARED_NODE_SIZE: usize = 70_000;
 /// More large nodes than fit the budget of one reply.
 const MANY_LARGE: usize = 20;
 
-/// How many steps a process takes. Each may move every node through the network.
+/// How many rounds of work a process does. They are few, because each may transfer every node.
 const STEPS: usize = 4;
 
-/// This many creates, each with this many long ids in its ACL, exceed the budget of one
+/// How many nodes `create_protected` creates. Together, their ACLs exceed the budget of one
 /// transaction.
 const PROTECTED_NODES: usize = 200;
+/// How many long identities the client of `create_protected` authenticates with.
 const IDS: usize = 30;
 
 /// The data of every node is the beginning of this.
@@ -61,18 +63,19 @@ impl Workload for Sizes {
     }
 }
 
-/// Draws the size of each node.
+/// Draws the size of each node. Sizes come in runs: consecutive nodes of the same size.
 fn draw_sizes(rng: &mut Rng) -> Vec<usize> {
     let count = rng.between(30, 120);
     let longest_run = rng.choose(&[1, 40]);
     let mut sizes = Vec::new();
     while sizes.len() < count {
-        // Few runs of the larger sizes, which take long to simulate.
+        // Nodes above 5 kB take long to simulate, so they are rare and come singly.
         let size = rng.choose(&OTHER_SIZES);
         let run = if size > 5_000 { usize::from(rng.once_in(3)) } else { rng.between(1, longest_run) };
         sizes.extend(vec![size; run]);
     }
     let large = if rng.once_in(10) { MANY_LARGE } else { rng.below(2) };
+    // The `LARGE` nodes are either adjacent or scattered.
     let run_at = rng.once_in(2).then(|| rng.below(sizes.len()));
     for _ in 0..large {
         sizes.insert(run_at.unwrap_or_else(|| rng.below(sizes.len())), LARGE);
@@ -86,7 +89,7 @@ struct Nodes {
 
 impl Script for Nodes {
     const CHECK: &'static str = "reads";
-    // It checks the order of plain writes, also of lost ones.
+    // The order checks include writes whose replies were lost, so none of them may be applied late.
     const LATE_WRITES: LateWrites = LateWrites::Never;
 
     fn configure(&self, process: &Process, mut builder: Builder) -> Builder {
@@ -101,8 +104,8 @@ impl Script for Nodes {
     }
 
     fn start(mut worker: Worker<Self>) {
-        // Some nodes exceed the declared size, but too few of them fit a batch to exceed the
-        // budget.
+        // `LARGE` nodes exceed the declared size. A batch has so few reads that its reply still
+        // stays within the budget.
         if !worker.once_in(3) {
             worker.task.client = worker.client.with_small_nodes(DECLARED_NODE_SIZE);
         }
@@ -110,6 +113,7 @@ impl Script for Nodes {
     }
 }
 
+/// Returns whether this is the one process of the run that has `IDS` identities.
 fn has_many_ids(process: &Process) -> bool {
     process.number() == 3
 }
@@ -125,7 +129,8 @@ impl Worker<Nodes> {
                 break;
             }
             let _call = self.track_call(format!("step {step}"));
-            // One process at a time, because a create that fails is as large as one that succeeds.
+            // Only one process fills the tree at a time. The creates of a second one would fail,
+            // but still transfer all their data.
             if self.calls.all().iter().all(|call| call.value != "to fill") {
                 let _call = self.track_call("to fill");
                 self.fill().await;
@@ -151,7 +156,8 @@ impl Worker<Nodes> {
         while writes.next().await.is_some() {}
     }
 
-    /// Creates small nodes whose access control lists are long in a transaction.
+    /// Creates empty nodes with the creator's ACL. The requests are small, but the server expands
+    /// each ACL to all identities of the client, which makes the transaction large.
     async fn create_protected(&self) {
         let acl = Acl::creator_all();
         let paths: Vec<_> = (0..PROTECTED_NODES).map(|node| format!("/protected-{node}")).collect();
@@ -173,13 +179,15 @@ impl Worker<Nodes> {
             let data = format!("{node}: {step}, {number}");
             let path = if self.once_in(5) { "/missing" } else { &node };
             let mut write = Box::pin(batcher.write(Op::set_data(path, data.as_bytes(), None)));
+            // The first poll queues the write. It is ready at once only if it has failed.
             if now_or_never(write.as_mut()).is_some() {
                 return;
             }
             if self.once_in(5) {
                 self.sleep_up_to(20).await;
             }
-            writes.push((data, (!self.once_in(8)).then_some(write)));
+            let is_awaited = !self.once_in(8);
+            writes.push((data, is_awaited.then_some(write)));
         }
         let mut results = Vec::new();
         for (data, write) in writes {

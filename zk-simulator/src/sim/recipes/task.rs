@@ -1,5 +1,11 @@
 //! [`Task`], the helpers that all recipe workloads share: random pauses, cancelled calls, checks of
 //! errors, and coverage counters.
+//!
+//! A run injects faults, lets the clients finish their work, and then checks them *at rest*.
+//!
+//! The `roots` of a call are the subtrees that it uses. Its [`Scope`] adds the process and the
+//! start time. An injected quota or ACL justifies an error only if it rejected a request in that
+//! scope.
 
 use std::future::Future;
 use std::ops::Deref;
@@ -44,7 +50,8 @@ pub(super) enum Attempt {
     Timeout(Duration),
     /// Drops the future after a number of polls, so at any of its awaits.
     Cancel(usize),
-    /// Waits as long as it takes. The number lets workloads add what happens meanwhile.
+    /// Waits without a limit. Holds the random number that chose this variant, which a workload may
+    /// use to disturb some of the waits.
     Wait(usize),
 }
 
@@ -115,6 +122,7 @@ impl Task {
         true
     }
 
+    /// Like `repeat`, and then keeps a live client until the run ends.
     pub(super) async fn repeat_then_wait(&self, longest_pause_ms: u64, round: impl AsyncFnMut()) {
         if self.repeat(longest_pause_ms, round).await {
             self.wait_for_shutdown().await;
@@ -158,8 +166,9 @@ impl Task {
         if self.once_in(n) { self.below(max_polls) } else { usize::MAX }
     }
 
-    /// Gives up a guard by dropping it or by `leave`, and counts which. Returns whether it has
-    /// waited for `leave` with success.
+    /// Releases `guard` as `exit` says: drops it, cancels `leave` within `max_polls` polls, or
+    /// awaits `leave`. `dropped` and `left` name the counters of the first and the last case.
+    /// Returns true only if `leave` was awaited and has succeeded.
     pub(super) async fn give_up<G>(
         &self,
         roots: &[&str],
@@ -220,14 +229,14 @@ impl Task {
         self.ensure(holds, self.check, what);
     }
 
-    /// Returns whether a recipe may report this error as a refusal of the server: that of a quota
-    /// or an ACL that the call has met. Recipes send throttled requests again.
+    /// Returns whether an injected quota or ACL explains `error`. Throttling does not count,
+    /// because recipes must resend throttled requests.
     pub(super) fn is_refused(&self, scope: &Scope, error: &Error) -> bool {
         self.is_refusal_in(scope, error) && error.code() != Some(ErrorCode::ThrottledOp)
     }
 
-    /// Returns whether a server has refused a resent write that can land late, so that no client
-    /// can know its outcome.
+    /// Returns whether a server has refused a resent write while the original may still be applied.
+    /// The client cannot know the outcome then.
     pub(super) fn has_refused_resend(&self, scope: &Scope) -> bool {
         self.net.borrow().wire.refusal_log().has_refused_resend(scope)
     }

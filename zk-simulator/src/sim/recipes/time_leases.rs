@@ -25,6 +25,7 @@ const SKEW: Duration = Duration::from_secs(2);
 /// The time of day when runs begin: an hour past midnight, so that no clock shows the day before.
 const BEGIN: Duration = MIDNIGHT.saturating_add(Duration::from_secs(3_600));
 
+/// The start of the day on which all runs take place, as time since the Unix epoch.
 const MIDNIGHT: Duration = Duration::from_secs(11_574 * 86_400);
 
 workload! {
@@ -46,8 +47,8 @@ workload! {
     ],
 }
 
-/// The true time of day, or a moment before. Cheap to clone, and `Send`, as the clocks of leases
-/// must be.
+/// The true time of day, as of the last call of `set`. It is an atomic copy of the simulated time,
+/// because the clock of a `TimeLease` must be `Send`.
 #[derive(Clone, Default)]
 struct Time(Arc<AtomicU64>);
 
@@ -75,14 +76,16 @@ impl Clock {
     }
 }
 
+/// Maps a lease's path and a process to the expiry that the process assumes, and to its clock.
 type Beliefs = BTreeMap<(&'static str, u32), (SystemTime, Clock)>;
 
 #[derive(Default)]
 struct Holders {
-    /// Until when processes believe to hold leases, and by which clock; by lease and process.
+    /// The leases that processes believe they hold.
     beliefs: RefCell<Beliefs>,
     time: Time,
-    /// Events that a process has yet to count.
+    /// Coverage events from `check_change`, which has no access to the counters. `tick` counts
+    /// them.
     uncounted: RefCell<Vec<&'static str>>,
 }
 
@@ -98,6 +101,8 @@ impl Script for Holders {
         }
     }
 
+    /// Checks that a lease changes its holder only when it has expired by the fastest allowed
+    /// clock.
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let Some(path) = change.path.strip_suffix("/lease_holder") else { return Ok(()) };
         let record_at = |zxid| parse_holder(oracle.data_at(&change.path, zxid));
@@ -130,7 +135,8 @@ fn waiters<'a>(oracle: &'a Oracle, lease: &'a str) -> impl Iterator<Item = &'a s
     oracle.children(lease).filter(|path| !path.ends_with("/lease_holder"))
 }
 
-/// Reads the holder of a lease, and when it expires.
+/// Reads the holder and the expiry from a lease's JSON, which has fields such as `"holder": "P1"`
+/// and `"end": "2001-09-09T01:00:08"`. Ignores the date, which never changes.
 fn parse_holder(data: &[u8]) -> Option<(String, SystemTime)> {
     let text = std::str::from_utf8(data).ok()?;
     let field = |name: &str| Some(text.split_once(&format!("\"{name}\": \""))?.1.split_once('"')?.0);
@@ -194,12 +200,14 @@ impl Worker<Holders> {
         self.wait_for_shutdown().await;
     }
 
+    /// Tries to obtain or renew the lease for a random duration. Returns whether it succeeded.
     async fn obtain(&self, lease: &TimeLease, path: &'static str, clock: &Clock) -> bool {
         let duration = self.millis(0, 8_000);
         let key = (path, self.number());
         let beliefs = &self.shared.beliefs;
         clock.time.set(self);
-        // A holder that asks for a shorter lease may have the shorter one before it learns of that.
+        // A renewal that shortens the lease takes effect before its reply arrives, so stop relying
+        // on the old expiry now.
         if beliefs.borrow().get(&key).is_some_and(|(until, _)| clock.get() + duration < *until) {
             self.forget_belief(path);
         }
@@ -219,13 +227,13 @@ impl Worker<Holders> {
         false
     }
 
-    /// Checks that no other process still has the lease, allowing for the difference of clocks: the
-    /// client that took it over, be it this one or one that has given it up since, saw it expired
-    /// by its own clock.
-    fn check_no_other_holder(&self, path: &str, ours: SystemTime) {
+    /// Checks, after this process has obtained a lease, that the leases of all other processes on
+    /// `path` have expired. They may have up to `SKEW` left, because a client with a fast clock
+    /// takes over that much early.
+    fn check_no_other_holder(&self, path: &str, own_expiry: SystemTime) {
         let now = self.shared.time.get();
-        if ours <= now + SKEW {
-            // By the time that the client learned of it, others may hold it again.
+        if own_expiry <= now + SKEW {
+            // A fast clock shows the new lease as expired already, so it may have a new holder.
             return;
         }
         for ((_, holder), (until, clock)) in self.shared.beliefs.borrow().iter().filter(|((at, _), _)| *at == path) {

@@ -98,8 +98,11 @@ impl ValueCodec for Decimal {
 /// What a view shows of a node that exists.
 #[derive(Clone, Copy, Debug)]
 struct Seen {
+    /// The node's `mzxid`.
     set_by: Zxid,
+    /// The last value that the codec has accepted.
     value: Option<u64>,
+    /// Whether the codec has rejected the node's current data.
     is_rejected: bool,
 }
 
@@ -118,10 +121,11 @@ fn has_value(node: &NodeState) -> bool {
     node.data.as_ref().is_some_and(|data| !data.is_empty())
 }
 
-/// Returns whether the node that a transaction has replaced was the one that `expected` had set.
+/// Returns whether the compare-and-set in transaction `replaced_by` was right to succeed. Just
+/// before it, the node must have had the `mzxid` in `expected`, or been absent for `None`.
 pub(super) fn was_as_expected(oracle: &Oracle, path: &str, replaced_by: Zxid, expected: Option<Zxid>) -> bool {
     let before = oracle.node_at(path, Zxid(replaced_by.0 - 1));
-    // The server compares versions, which do not tell a node from a later node of that name.
+    // The server compares only versions, so a recreated node with the same version passes too.
     let both = before.zip(expected.and_then(|set_by| oracle.node_at(path, set_by)));
     let is_recreated = both.is_some_and(|(one, other)| one.czxid != other.czxid && one.version == other.version);
     before.map(|node| node.mzxid) == expected || is_recreated
@@ -129,8 +133,11 @@ pub(super) fn was_as_expected(oracle: &Oracle, path: &str, replaced_by: Zxid, ex
 
 /// # Shared values, maps and releases
 impl Task {
-    /// Checks up to `max_changes` changes of a view. If faults have ended by then, waits until the
-    /// view is the newest.
+    /// Checks up to `max_changes` changes of a recipe's view. If faults have ended by then, waits
+    /// until the view `is_newest`. The workload of releases uses this too.
+    ///
+    /// `current` and `changed` call the recipe's methods of those names. `check` gets the previous
+    /// view and the new one.
     pub(super) async fn follow_views<V>(
         &self,
         scope: &Scope,
@@ -190,6 +197,7 @@ impl Task {
             // one may have been read since.
             self.count("seen rejected, with an older value");
         } else if let Some(known) = known.filter(|known| known.value.is_some()) {
+            // The view may forget its last valid value only if the node was absent in between.
             let is_absent = |node: Option<&NodeState>| !node.is_some_and(has_value);
             let was_absent =
                 |oracle: &Oracle| oracle.states(path, known.set_by, seen.set_by).into_iter().any(is_absent);
@@ -197,6 +205,7 @@ impl Task {
         }
     }
 
+    /// Counts the outcome of a write, as `counter` if it was applied. Returns its output then.
     fn count_outcome<T>(&self, scope: &Scope, counter: &'static str, outcome: Result<Outcome<T>, Error>) -> Option<T> {
         match self.ok(scope, outcome)? {
             Outcome::Applied(output) => {
@@ -228,7 +237,7 @@ impl Script for Values {
 }
 
 impl Worker<Values> {
-    /// Follows a value, for a while at a time.
+    /// Subscribes to a value, checks up to 30 views, and starts over.
     async fn watch(self, path: &str) {
         let check = |known: &SharedView<u64>, seen: &SharedView<u64>| {
             self.count_if(seen.is_stale(), "seen stale");
@@ -293,7 +302,7 @@ impl Script for Maps {
 }
 
 impl Worker<Maps> {
-    /// Follows the map, for a while at a time.
+    /// Subscribes to the map, checks up to 60 views, and starts over.
     async fn watch(self) {
         let is_newest = |seen: &SharedMapView<u64>, oracle: &Oracle| {
             let set_by = |key| Some((key, oracle.node(&format!("{MAP}/{key}")).filter(|node| has_value(node))?.mzxid));
@@ -347,6 +356,7 @@ impl Worker<Maps> {
                 3 => _ = self.count_outcome(&scope, "set", map.set(key, &new).await),
                 4 => _ = self.count_if(self.cancel_within_polls(8, map.set(key, &new)).await.is_none(), "dropped"),
                 5 | 6 => {
+                    // A node with children is emptied instead of deleted, and then has a `Stat`.
                     let emptied = self.count_outcome(&scope, "removed", map.remove(key).await).flatten();
                     self.count_if(emptied.is_some(), "removed, with another below it");
                 }

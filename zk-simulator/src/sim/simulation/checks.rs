@@ -1,5 +1,6 @@
-//! The checks that a [`Simulation`] makes when a session ends, once the clients should be idle ("at
-//! rest"), and after all processes have ended.
+//! The checks of a [`Simulation`] that need no knowledge of its workload's calls. They run
+//! periodically, when a session ends, once the clients should be idle ("at rest"), and after all
+//! processes have ended.
 
 use zk_proto::{SessionId, session::State};
 
@@ -24,7 +25,10 @@ impl Simulation {
         for (process, running) in &self.running {
             let inspection = running.states.inspect();
             if inspection.session == Some(session) {
+                // Converted from the process's clock to simulated time.
                 let valid = inspection.valid_until.map(|valid| running.clock.when(valid));
+                // The client is not to blame if its server may have failed to report a heartbeat to
+                // the leader.
                 if !net.wire.heartbeats.may_be_unreported(session, net.now) {
                     sessions::check_validity(*process, session, valid, net.now)?;
                     let is_over = matches!(inspection.state, State::Ended(_));
@@ -37,8 +41,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Returns the facts about a session that has expired, unless its client could reach no server
-    /// in the end.
+    /// Collects the facts that show whether the client could have kept an expired session alive.
+    /// Returns `None` if it could reach no server at the time of the expiry.
     fn expired(&self, process: u32, session: SessionId, net: &Net) -> Option<Expired> {
         let (timeout, last_heartbeat) = net.wire.heartbeats.last(session)?;
         let reachable_since = net.reachable_since(process)?.max(self.ensemble.serves_since()?);

@@ -2,6 +2,9 @@
 //!
 //! Calm periods alternate with bursts, in which faults follow each other quickly. Each fault ends
 //! by itself after a while, and [`heal`](Simulation::heal) ends all that are left.
+//!
+//! `obstruct_all` tells the checks that a fault may have kept all clients from reaching a server
+//! until now. In traces, `P1` is a process, `S1` a server and `C1` a connection.
 
 use std::time::Duration;
 
@@ -36,24 +39,26 @@ impl Simulation {
             self.rng.millis(500, 6_000)
         };
         self.schedule(pause, SimEvent::NextFault);
+        // Some workloads ask for server stalls in place of most other faults.
         let is_extra_stall = self.draw_extra_stall();
         let fault = if is_extra_stall { Fault::StallUp } else { self.rng.choose(&Fault::ALL) };
-        // Forked in any case, so that the rest of the run stays the same if a kind of fault is
-        // switched off.
-        let mut rng = self.rng.fork();
-        std::mem::swap(&mut rng, &mut self.rng);
+        // The fault draws from a fork of the generator. So the main generator yields the same
+        // numbers afterwards, even if this kind of fault is switched off.
+        let fault_rng = self.rng.fork();
+        let main_rng = std::mem::replace(&mut self.rng, fault_rng);
         let is_wanted = self.config.faults.contains(fault)
             && self.config.fault_limit.is_none_or(|limit| self.net.borrow().faults < limit);
         let is_injected = is_wanted && if is_extra_stall { self.stall_server() } else { self.inject(fault) };
         if is_injected {
             self.net.borrow_mut().faults += 1;
         }
-        self.rng = rng;
+        self.rng = main_rng;
     }
 
     /// Injects a fault. Returns whether it was possible.
     fn inject(&mut self, fault: Fault) -> bool {
         match fault {
+            // Faults of one connection.
             Fault::Cut => self.break_connection(fault, Close::Fin),
             Fault::Reset => self.break_connection(fault, Close::Reset),
             Fault::CutBehindRequest => self.with_connection(None, |sim, id| {
@@ -65,8 +70,8 @@ impl Simulation {
                 if let Some(connection) = sim.net.borrow_mut().connections.get_mut(&id) {
                     connection.drops_next_reply = true;
                 }
-                // If no later reply followed, the client could not tell the loss from a slow
-                // server.
+                // Reset the connection later. Without a further reply, the client could not tell
+                // the lost one from a slow server.
                 let after = sim.rng.millis(300, 3_000);
                 sim.schedule(after, SimEvent::Recovery(Recovery::CutOff(id)));
             }),
@@ -84,6 +89,7 @@ impl Simulation {
                 }
             }),
             Fault::Fade => self.with_connection(Some(fault), |sim, id| sim.delay_then_cut_off(id)),
+            // Faults of the network.
             Fault::Offline => self.with_process(None, |sim, process| {
                 let until = sim.now() + sim.rng.millis(200, 20_000);
                 sim.cut_off(process, until);
@@ -107,6 +113,7 @@ impl Simulation {
             }
             // Addresses and clocks are chosen when the run begins.
             Fault::DeadAddress | Fault::Skew => false,
+            // Faults of the ensemble.
             Fault::NewLeader => {
                 self.record_fault(fault, |now| format!("the ensemble looks for another leader at {now:?}"));
                 self.net.borrow_mut().obstruct_all();
@@ -120,7 +127,11 @@ impl Simulation {
             }
             Fault::Outage => {
                 let majority = self.ensemble.len() / 2 + 1;
-                (0..self.ensemble.len()).take(majority).filter(|server| self.crash(fault, *server)).count() > 0
+                let mut has_crashed_any = false;
+                for server in 0..majority {
+                    has_crashed_any |= self.crash(fault, server);
+                }
+                has_crashed_any
             }
             Fault::Isolation => {
                 let server = self.rng.below(self.ensemble.len());
@@ -159,6 +170,7 @@ impl Simulation {
                 self.record_fault(fault, |_| format!("{session} is expired"));
                 true
             }
+            // Faults of one client process.
             Fault::ShortPause | Fault::LongPause => {
                 let (least, most) = if fault == Fault::ShortPause { (1_000, 5_000) } else { (8_000, 20_000) };
                 self.with_process(Some(fault), |sim, process| {
@@ -220,8 +232,8 @@ impl Simulation {
         self.with_connection(Some(fault), |sim, id| sim.net.borrow_mut().cut(id, close))
     }
 
-    /// Delays what a client receives, and then cuts it off. How long the client relies on its
-    /// session must not depend on when it received a reply.
+    /// Delays the replies to a client, and then cuts it off. This catches a client that computes
+    /// its session's validity from when a reply arrived, not from when the request was sent.
     fn delay_then_cut_off(&mut self, id: u32) {
         let Some(process) = self.net.borrow().connections.get(&id).map(|connection| connection.process) else { return };
         let until = self.now() + self.rng.millis(800, 6_000);
@@ -261,6 +273,7 @@ impl Simulation {
         true
     }
 
+    /// Crashes a server, and schedules its restart. Returns false if it is down already.
     fn crash(&mut self, fault: Fault, server: usize) -> bool {
         if !self.down.insert(server) {
             return false;

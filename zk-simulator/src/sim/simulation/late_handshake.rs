@@ -1,9 +1,9 @@
 //! A form of [`Fault::StallUp`](crate::sim::Fault::StallUp) that lets a write land after a `sync`.
 //!
-//! A server stalls with a client's write, and the connection breaks. A balancer sends the client to
-//! that server until it abandons a handshake there. The client reconnects to another server, and
-//! finds that its write was not applied. Then the stall ends, and the handshake and the write reach
-//! the leader.
+//! 1. A server stalls and holds back a client's write. The connection breaks.
+//! 2. A simulated load balancer sends the client to that server until it abandons a handshake.
+//! 3. The client reconnects to another server, and finds that its write was not applied.
+//! 4. The stall ends. The old handshake moves the session back, so the leader accepts the write.
 
 use super::Simulation;
 use crate::sim::net::{Recovery, SimEvent};
@@ -15,7 +15,8 @@ const STALLING_RUN_ONCE_IN: u64 = 4;
 /// In such a run, one in this many faults is chosen as usual.
 const OTHER_FAULT_ONCE_IN: usize = 5;
 
-/// Less than the 12 s for which recipes expect a late write, because their clock may be fast.
+/// Recipes allow 12 s for a late write to land. A stall is shorter, because a client's clock may
+/// run fast.
 const LONGEST_STALL_MS: u64 = 11_000;
 
 /// The stall in progress. There is at most one at a time.
@@ -65,7 +66,8 @@ impl Simulation {
     pub(super) fn balance(&mut self, process: u32, dialled: usize) -> usize {
         let Some(late) = self.late_handshake.as_mut().filter(|late| late.process == process) else { return dialled };
         if !self.ensemble.holds_write(late.server) {
-            // Recipes promise nothing if the client meets the stall only after it was served again.
+            // The stall has caught no write. End it, because recipes guarantee nothing if a client
+            // runs into it only after a successful reconnect.
             self.end_late_handshake();
             return dialled;
         }

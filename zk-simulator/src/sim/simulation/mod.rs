@@ -54,6 +54,7 @@ pub(super) struct Simulation {
     rng: Rng,
     refusals: Refusals,
     application: Box<dyn Application>,
+    /// The phase of the run, and other state that all processes share.
     common: Rc<Common>,
     running: BTreeMap<u32, Running>,
     next_process: u32,
@@ -77,23 +78,26 @@ impl Simulation {
     pub(super) fn new(seed: u64, config: &Config, workload: &dyn Workload) -> Self {
         let is_load_test = workload.is_load_test();
         let config = Config { faults: if is_load_test { Faults::NONE } else { config.faults }, ..config.clone() };
+        // Build the ensemble and the network.
         let mut rng = Rng::new(seed);
         let servers = rng.between(*config.servers.start(), *config.servers.end()).clamp(1, 200);
         let has_dead_address = |rng: &mut Rng| rng.once_in(4) && config.faults.contains(Fault::DeadAddress);
         let conditions = NetworkConditions::new((0..servers).map(|_| has_dead_address(&mut rng)).collect());
         let mut options = draw_ensemble(servers, &mut rng);
         options.server.jute_max_buffer = config.jute_max_buffer;
-        let tells_zxid = options.server.version >= Version::V3_9;
+        let events_have_zxid = options.server.version >= Version::V3_9;
         let ensemble = Ensemble::new(options, rng.number());
         let mut net = Net::new(conditions, config.trace, rng.fork());
         let capacity = draw_capacity(is_load_test, seed);
         net.capacity = capacity;
-        net.wire.oracle = Oracle::new(tells_zxid);
+        // The oracle, which records the committed history, starts with the servers' initial nodes.
+        net.wire.oracle = Oracle::new(events_have_zxid);
         for path in ensemble.paths() {
             if let Some(node) = ensemble.node(&path) {
                 net.wire.oracle.add_initial_node(&path, node.data, &node.stat);
             }
         }
+        // Schedule the first events. `config.trouble` is how long faults happen.
         let clients = rng.between(*config.clients.start(), *config.clients.end());
         for _ in 0..clients {
             let at = Instant::ORIGIN + rng.millis(0, 3_000);
@@ -156,11 +160,12 @@ impl Simulation {
     /// processes.
     fn run_phases(&mut self) -> Result<(), Violation> {
         self.run_until(Instant::ORIGIN + self.config.trouble + RECOVERY_LIMIT)?;
-        self.run_until_between_checks()?;
-        let rest = self.now();
-        let end = rest + LEFTOVER_SESSION_LIMIT;
+        self.run_until_idle()?;
+        let settled_at = self.now();
+        let end = settled_at + LEFTOVER_SESSION_LIMIT;
         self.check_at_rest()?;
         self.net.borrow_mut().note(|| "all processes must leave".to_owned());
+        // Each client that is connected now must close its session when it leaves.
         let mut connected: Vec<(u32, SessionId)> = self
             .processes()
             .into_iter()
@@ -170,7 +175,7 @@ impl Simulation {
             })
             .collect();
         self.common.enter(Phase::Leaving);
-        self.run_until(rest + CLOSE_LIMIT)?;
+        self.run_until(settled_at + CLOSE_LIMIT)?;
         // A delayed handshake on an abandoned connection may have moved the session. The server
         // that then gets the close request breaks the connection instead, and the session lives
         // until it expires.
@@ -180,9 +185,9 @@ impl Simulation {
         self.check_at_end()
     }
 
-    /// Advances the time a little, until no client has a periodic request in flight (a check for
-    /// withheld events or for the leader). A request that hangs is still there afterwards.
-    fn run_until_between_checks(&mut self) -> Result<(), Violation> {
+    /// Advances the time by up to a second, until all clients are idle. This lets their periodic
+    /// background requests finish. A request that hangs is still there afterwards.
+    fn run_until_idle(&mut self) -> Result<(), Violation> {
         let limit = self.now() + Duration::from_secs(1);
         while self.check_all_idle().is_err() && self.now() < limit {
             self.run_until(self.now() + Duration::from_millis(5))?;
@@ -237,6 +242,7 @@ impl Simulation {
 /// Draws how fast connections and servers are. Without a limit, many frames arrive at once, which
 /// clients must handle too.
 fn draw_capacity(is_load_test: bool, seed: u64) -> Option<Capacity> {
+    // A separate generator, so that these draws do not affect the others of the run.
     let rng = &mut Rng::new(seed).fork().fork();
     if is_load_test { Some(Capacity::slow(rng)) } else { rng.once_in(2).then(|| Capacity::fast(rng)) }
 }

@@ -49,9 +49,9 @@ impl Simulation {
                 return Err(Violation::new("rest", format!("client P{process} is busy without end")));
             }
             self.check_process(process)?;
-            let found = self.application.check(&self.net.borrow().wire.oracle);
+            let checked = self.application.check(&self.net.borrow().wire.oracle);
             let mut net = self.net.borrow_mut();
-            net.report(found);
+            net.report(checked);
             if let Some(violation) = net.violation.take() {
                 return Err(violation);
             }
@@ -59,7 +59,8 @@ impl Simulation {
         Ok(())
     }
 
-    /// Checks a process after one of its tasks ran.
+    /// Checks the connections of a process after one of its tasks ran. If that was its last task,
+    /// removes the process and, while faults happen, schedules a replacement.
     fn check_process(&mut self, process: u32) -> Result<(), Violation> {
         let open = self.net.borrow().open_connections(process);
         // One connection for the session, and one for a four-letter word.
@@ -84,6 +85,7 @@ impl Simulation {
         let number = self.next_process;
         self.next_process += 1;
         let is_skewed = self.config.faults.contains(Fault::Skew);
+        // An offset of up to 1,000 s, in nanoseconds.
         let origin = self.rng.number() % 1_000_000_000_000;
         // Up to 7 % slower or faster than `Clock::EXACT`.
         let rate = self.rng.between(930_000, 1_070_000) as u64;
@@ -104,8 +106,9 @@ impl Simulation {
         };
         let servers: Vec<String> = (1..=self.ensemble.len()).map(|server| format!("zk{server}")).collect();
         let builder = Builder::new(&servers.join(",")).expect("the names are valid").session_timeout(timeout);
-        // Where no event is withheld, the checks would only hide that a recipe has missed one.
-        // At the default rate, a cache would not check all its nodes before the run ends.
+        // Recipes can reread their nodes periodically, in case an ACL has suppressed a watch event.
+        // Enable that only in runs with ACL changes: elsewhere it would hide a missed event. The
+        // default interval is too long for a cache to reread all its nodes within a run.
         let builder = builder.recheck_interval(self.refusals.may_withhold().then_some(Duration::from_secs(8)));
         let (client, mut driver) = self.application.configure(&process, builder).build(self.rng.seed());
         if has_clock {
@@ -115,6 +118,7 @@ impl Simulation {
             let mut net = self.net.borrow_mut();
             net.note(|| format!("P{number} starts"));
             let now = net.now;
+            // Tells the checks that the process could not reach a server before now.
             net.obstruct(number, now);
             if is_skewed {
                 net.record_fault(Fault::Skew);
@@ -189,7 +193,7 @@ impl Simulation {
 /// [`TRANSITIONS`].
 fn count_steps(steps: u32, coverage: &mut Coverage) {
     for (index, (from, to)) in TRANSITIONS.iter().enumerate() {
-        if steps & 1 << index != 0 {
+        if steps & (1 << index) != 0 {
             coverage.count("link", names::step(from, to));
         }
     }

@@ -1,7 +1,7 @@
 //! Injects [`Refusal`]s, in which servers reject requests: overload, quotas, and ACL changes.
 //!
-//! Quotas and ACLs are set and removed by ordinary transactions. Refusals have random numbers of
-//! their own, so the other faults of a run are the same with and without them.
+//! A simulated operator sets and removes quotas and ACLs with ordinary transactions. Refusals have
+//! their own random generator, so the other faults of a run are the same with and without them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::sim::{Rng, faults::Refusal, net::SimEvent};
 /// Refusals end this long before the other faults, so that every server has applied their end.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// The permissions that an operator takes away. `ADMIN` stays, so that they can be given back.
+/// The sets of permissions that an operator may revoke; repeated ones are more likely. `ADMIN`
+/// stays, so that the operator can restore the ACL.
 const DENIED: [i32; 6] = {
     let read = Perms::READ.0;
     let writes = Perms::WRITE.0 | Perms::CREATE.0 | Perms::DELETE.0;
@@ -34,6 +35,7 @@ pub(super) struct Refusals {
     /// The kinds that the seed has chosen.
     kinds: Vec<Refusal>,
     rng: Rng,
+    /// The restrictions in force, by the number in their `SimEvent::EndOfRefusal`.
     active: BTreeMap<u32, Restriction>,
     next: u32,
 }
@@ -48,6 +50,7 @@ enum Restriction {
 
 impl Refusals {
     pub(super) fn new(seed: u64) -> Self {
+        // The inverted seed gives other numbers than the run's main generator.
         let mut rng = Rng::new(!seed);
         let kinds = match rng.below(8) {
             0..4 => Vec::new(),
@@ -58,12 +61,13 @@ impl Refusals {
         Self { kinds, rng, active: BTreeMap::new(), next: 0 }
     }
 
-    /// Returns whether servers may withhold events in this run.
+    /// Returns whether this run may change ACLs. Servers withhold the watch events of a node that
+    /// the client may not read.
     pub(super) fn may_withhold(&self) -> bool {
         self.kinds.contains(&Refusal::AclChange)
     }
 
-    /// Returns the time until the next refusal, if this run has any.
+    /// Draws the time until the next refusal, if this run has any.
     pub(super) fn pause(&mut self) -> Option<Duration> {
         (!self.kinds.is_empty()).then(|| self.rng.millis(100, 4_000))
     }
@@ -73,8 +77,8 @@ impl Simulation {
     /// Begins the next refusal, and schedules the one after it.
     pub(super) fn inject_next_refusal(&mut self) {
         let now = self.now();
-        let last = Instant::ORIGIN + self.config.trouble - MARGIN;
-        let Some(pause) = self.refusals.pause().filter(|_| now < last) else { return };
+        let latest_end = Instant::ORIGIN + self.config.trouble - MARGIN;
+        let Some(pause) = self.refusals.pause().filter(|_| now < latest_end) else { return };
         self.schedule(pause, SimEvent::NextRefusal);
         let Refusals { kinds, rng, .. } = &mut self.refusals;
         let refusal = rng.choose(kinds);
@@ -85,7 +89,7 @@ impl Simulation {
             return;
         }
         let longest_ms = rng.choose(&[300, 3_000, 12_000]);
-        let until = last.min(now + rng.millis(20, longest_ms));
+        let until = latest_end.min(now + rng.millis(20, longest_ms));
         let restriction = match refusal {
             Refusal::Throttling => {
                 self.overload(until, &mut rng);
@@ -106,6 +110,7 @@ impl Simulation {
         match self.refusals.active.remove(&number) {
             Some(Restriction::Acl(nodes)) => {
                 for (path, created) in nodes {
+                    // Skip a node that was deleted or recreated meanwhile.
                     if self.ensemble.node(&path).is_some_and(|node| node.stat.czxid == created) {
                         self.set_acl(&path, Perms::ALL);
                     }
@@ -136,7 +141,7 @@ impl Simulation {
         servers.for_each(|server| self.ensemble.overload(server, percent, until, rng.fork()));
     }
 
-    /// Sets a hard quota of about its present size on a tree.
+    /// Sets a hard quota on a random tree, within 2 nodes or 20 bytes of the tree's present size.
     fn set_quota(&mut self, rng: &mut Rng) -> Option<Restriction> {
         let chosen = self.choose_path(rng)?;
         // Quotas must not be nested, so they are only set on children of the root.
@@ -162,7 +167,7 @@ impl Simulation {
         Some(Restriction::Quota(nodes))
     }
 
-    /// Takes permissions on a node, or on the tree of its parent, from all clients.
+    /// Revokes permissions of all clients on a random node, its parent, or its parent's subtree.
     fn tighten_acls(&mut self, rng: &mut Rng) -> Option<Restriction> {
         let chosen = self.choose_path(rng)?;
         let paths = match (rng.below(3), path::parent(&chosen)) {

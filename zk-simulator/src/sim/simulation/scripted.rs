@@ -1,6 +1,7 @@
 //! A simulation with one server, in which a script starts the clients and causes the faults.
 //!
-//! The project's cost table and burst table use it. It is no part of the API.
+//! A script is an async closure that gets [`Controls`]. The tests in `tests/costs` and
+//! `tests/bursts` use it. It is not part of the public API.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -25,7 +26,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(600);
 /// The simulated time between checks whether the script has ended.
 const STEP: Duration = Duration::from_millis(100);
 
-/// Three names of the server, so that clients dial at the pace that they have with an ensemble.
+/// Three names that all resolve to the one server. A client takes them for three servers, and so
+/// reconnects at the same pace as with a real ensemble.
 const SERVERS: &str = "zk1,zk01,zk001";
 
 /// Runs a script to its end. It gets the client of an operator, whose requests take no time, meet
@@ -51,6 +53,7 @@ pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> 
     let output = Rc::new(Cell::new(None));
     let slot = output.clone();
     let main = async move {
+        // The first client gets the process number `OPERATOR`, and a connection without latency.
         controls.set_round_trip(Duration::ZERO);
         let operator = controls.connect().await.expect("no fault has happened");
         slot.set(Some(script(controls, operator).await));
@@ -133,6 +136,7 @@ impl Controls {
 
     /// Returns the largest size that the ephemeral paths of one session have had on the server.
     pub async fn peak_ephemeral_bytes(&self) -> usize {
+        // Wait until `run` has copied the current value from the server.
         self.sleep(2 * STEP).await;
         self.peak_ephemeral_bytes.get()
     }
@@ -162,6 +166,7 @@ impl Controls {
         });
     }
 
+    /// Applies `fault` to each open connection except the operator's.
     fn for_each_connection(&self, fault: impl Fn(&mut Net, u32)) {
         let net = &mut *self.net.borrow_mut();
         let spared = net.live(Some(OPERATOR));

@@ -12,8 +12,10 @@ impl Simulation {
     /// Completes a dial that has reached its server.
     pub(super) fn dialled(&mut self, id: u32) {
         let Some((process, server)) = self.net.borrow_mut().dialled(id) else { return };
+        // During a server stall, a simulated load balancer may redirect the dial.
         let server = self.balance(process, server);
         let now = self.net.borrow().now;
+        // Each process has its own IP address, made from its number.
         let [high, low] = u16::try_from(process).unwrap_or_default().to_be_bytes();
         let peer = ([192, 168, high, low], 40_000).into();
         let endpoint = self.ensemble.connect(server, peer, now);
@@ -53,8 +55,8 @@ impl Simulation {
         }
     }
 
-    /// Moves output of the ensemble into the network, and passes committed transactions to the
-    /// oracle.
+    /// Moves output of the ensemble into the network, checks the servers' load, and records
+    /// committed transactions in the oracle. Returns the first violation that any check has found.
     pub(super) fn deliver_output(&mut self) -> Result<(), Violation> {
         self.net.borrow_mut().serves_since = self.ensemble.serves_since();
         while let Some(endpoint) = self.ensemble.poll_ready() {
@@ -69,13 +71,11 @@ impl Simulation {
         for transaction in self.ensemble.take_history() {
             {
                 let mut net = self.net.borrow_mut();
-                // The leading 3 marks a transaction; 1 and 2 mark a client's writes and reads.
-                net.trace.mix([
-                    3,
-                    u64::try_from(transaction.zxid.0).unwrap_or_default(),
-                    transaction.effects.len() as u64,
-                    0,
-                ]);
+                // Add the transaction to the run's digest. Tags 1 and 2 are for a client's writes
+                // and reads. The last field is unused.
+                const TRANSACTION_TAG: u64 = 3;
+                let zxid = u64::try_from(transaction.zxid.0).unwrap_or_default();
+                net.trace.mix([TRANSACTION_TAG, zxid, transaction.effects.len() as u64, 0]);
                 net.note(|| format!("{} by {}: {:?}", transaction.zxid, transaction.session, transaction.effects));
                 net.wire.oracle.commit(&transaction)?;
             }

@@ -1,7 +1,12 @@
 //! The burst table's rows for updates, numbers, shared values, releases, nodes and trees.
 //!
-//! `recipe` sets up a recipe. Each `call` names a method that is started many times at once, and
-//! how its cost is [`Expected`] to grow with the number of calls.
+//! `recipe` sets up a recipe, or just a node with one child (`with_tree`). Each `call` names a
+//! method that is started many times at once, and how its cost is [`Expected`] to grow with the
+//! number of calls. Its closure gets the result of the setup, and a string that is unique per call.
+//!
+//! `LINEAR` and `SUPERLINEAR` describe calls on one shared path. `ALWAYS_LINEAR` and `CONFLICTS`
+//! are the same, but also require linear growth on separate paths. `HOLDS_NODE` is linear with one
+//! ephemeral node per call.
 
 use std::num::NonZeroU32;
 

@@ -1,7 +1,11 @@
 //! The burst table's rows for locks, semaphores, leases and barriers.
 //!
 //! `recipe` sets up a recipe. Each `call` names a method that is started many times at once, and
-//! how its cost is [`Expected`] to grow with the number of calls.
+//! how its cost is [`Expected`] to grow with the number of calls. A guard that a call returns is
+//! dropped at once.
+//!
+//! `LINEAR` and `SUPERLINEAR` describe calls on one shared path. `TRIES` and `CONTENDS` are the
+//! same, but also measure separate paths, where each call holds one ephemeral node.
 
 use zk_proto::recipes::locks::*;
 
@@ -116,7 +120,7 @@ fn barriers(table: &mut Table) {
             Ok(Barrier::new(&target.client, &target.path)?)
         })
         .call("wait+is_set+remove", LINEAR, async |barrier, _| {
-            // The read puts the removal behind the first requests of the other waiters.
+            // `is_set` takes a round trip, so all calls have begun to wait before the removal.
             let remove = async { Ok(barrier.is_set().await? && barrier.remove().await?) };
             futures_util::future::try_join(barrier.wait(), remove).await
         });

@@ -1,7 +1,8 @@
 //! The burst table's rows for elections, registrations and caches.
 //!
-//! `recipe` sets up a recipe. Each `call` names a method that is started many times at once, and
-//! how its cost is [`Expected`] to grow with the number of calls.
+//! `recipe` sets up a recipe, or just a node with one child (`with_tree`). Each `call` names a
+//! method that is started many times at once, and how its cost is [`Expected`] to grow with the
+//! number of calls. Its closure gets the result of the setup, and a string that is unique per call.
 
 use zk_proto::recipes::{
     discovery::{Discovery, ServiceInstance, Strategy},

@@ -28,6 +28,7 @@ use crate::{
 /// The expected growth of a call, on one shared path or on separate paths. Each pair becomes a row.
 type Expected = &'static [(Paths, Growth)];
 
+/// Linear on a shared path. Separate paths are not measured.
 const LINEAR: Expected = &[(Shared, Linear)];
 const ALWAYS_LINEAR: Expected = &[(Shared, Linear), (Separate, Linear)];
 const SUPERLINEAR: Expected = &[(Shared, Superlinear)];
@@ -35,8 +36,9 @@ const SUPERLINEAR: Expected = &[(Shared, Superlinear)];
 const CONFLICTS: Expected = &[(Shared, Superlinear), (Separate, Linear)];
 /// Each call creates a node, and lists those of the others on its path.
 const CONTENDS: Expected = &[(Shared, Superlinear), (Separate, NodePerCall)];
-/// Only the calls that can win create a node.
+/// Only a call that can succeed creates a node: few on a shared path, all on separate paths.
 const TRIES: Expected = &[(Shared, Linear), (Separate, NodePerCall)];
+/// Each call holds an ephemeral node, but does not read those of other calls.
 const HOLDS_NODE: Expected = &[(Shared, NodePerCall)];
 
 /// A time limit that no call reaches.
@@ -78,13 +80,14 @@ impl<O: Copy + Send + Sync + 'static> Recipe<'_, O> {
         O: AsyncFn(Target) -> Fallible<R>,
     {
         let open = self.open;
+        // Erase the types of the recipe and its result, so that all rows fit in one table.
         let bind = move |recipe: Rc<R>| -> Call {
             Box::new(move |unique| {
                 let recipe = recipe.clone();
                 Box::pin(async move { call(&recipe, unique).await.map(drop).map_err(Into::into) })
             })
         };
-        let setup: Setup = Arc::new(move |place| Box::pin(async move { Ok(bind(Rc::new(open(place).await?))) }));
+        let setup: Setup = Arc::new(move |target| Box::pin(async move { Ok(bind(Rc::new(open(target).await?))) }));
         for &(paths, growth) in expected {
             self.table.0.push(Row { name: format!("{}::{name}", self.name), paths, growth, setup: setup.clone() });
         }

@@ -1,7 +1,8 @@
 //! The burst table's rows for queues.
 //!
 //! `recipe` sets up a queue. Each `call` names a method that is started many times at once, and how
-//! its cost is [`Expected`] to grow with the number of calls.
+//! its cost is [`Expected`] to grow with the number of calls. The parent module defines these
+//! expectations. `target.operator` is a second client, whose requests are not counted.
 
 use zk_proto::recipes::queue::*;
 
@@ -9,7 +10,8 @@ use super::*;
 
 const ITEM: &[u8] = b"item";
 
-/// With this many more items than calls, a consumer keeps its child list throughout the burst.
+/// Extra items that keep a queue long throughout a burst. The consumer of a long queue reuses its
+/// child list, instead of listing the children for each take.
 const BACKLOG: usize = 110;
 
 /// The items in a queue that is only read.
@@ -22,12 +24,12 @@ pub(super) fn add(table: &mut Table) {
     reads(table);
 }
 
-fn done(put: Put) -> Fallible {
+fn require_done(put: Put) -> Fallible {
     if put == Put::Done { Ok(()) } else { Err(format!("a put returned {put:?}").into()) }
 }
 
 async fn fill(items: usize, put: impl AsyncFn() -> Result<Put, zk_proto::client::Error>) -> Fallible {
-    futures_util::future::try_join_all((0..items).map(|_| put())).await?.into_iter().try_for_each(done)
+    futures_util::future::try_join_all((0..items).map(|_| put())).await?.into_iter().try_for_each(require_done)
 }
 
 async fn queue(target: &Target, items: usize) -> Fallible<Queue> {
@@ -49,7 +51,7 @@ async fn id_queue(target: &Target, items: usize) -> Fallible<IdQueue> {
 }
 
 fn puts(table: &mut Table) {
-    let put = async |queue: &Queue, _| done(queue.put(ITEM).await?);
+    let put = async |queue: &Queue, _| require_done(queue.put(ITEM).await?);
     table.recipe("Queue", async |target| queue(&target, 0).await).call("put", LINEAR, put);
     table.recipe("Queue(exact)", async |target| Ok(queue(&target, 0).await?.exact())).call("put", ALWAYS_LINEAR, put);
     table
@@ -58,25 +60,25 @@ fn puts(table: &mut Table) {
     table.recipe("PriorityQueue", async |target| Ok(PriorityQueue::new(&target.client, &target.path)?)).call(
         "put",
         LINEAR,
-        async |queue, _| done(queue.put(1, ITEM).await?),
+        async |queue, _| require_done(queue.put(1, ITEM).await?),
     );
     table.recipe("DelayQueue", async |target| Ok(DelayQueue::new(&target.client, &target.path, wall_clock)?)).call(
         "put",
         LINEAR,
-        async |queue, _| done(queue.put(wall_clock(), ITEM).await?),
+        async |queue, _| require_done(queue.put(wall_clock(), ITEM).await?),
     );
     table
         .recipe("WorkQueue", async |target| work_queue(&target, 0).await)
-        .call("put", LINEAR, async |queue, _| done(queue.put(ITEM).await?))
-        .call("put_with_priority", LINEAR, async |queue, _| done(queue.put_with_priority(1, ITEM).await?));
+        .call("put", LINEAR, async |queue, _| require_done(queue.put(ITEM).await?))
+        .call("put_with_priority", LINEAR, async |queue, _| require_done(queue.put_with_priority(1, ITEM).await?));
     table.recipe("WorkQueue(exact)", async |target| Ok(work_queue(&target, 0).await?.exact())).call(
         "put_all",
         LINEAR,
-        async |queue, _| done(queue.put_all(&[ITEM, ITEM]).await?),
+        async |queue, _| require_done(queue.put_all(&[ITEM, ITEM]).await?),
     );
     table
         .recipe("IdQueue", async |target| id_queue(&target, 0).await)
-        .call("put", LINEAR, async |queue, id| done(queue.put(&id, ITEM).await?));
+        .call("put", LINEAR, async |queue, id| require_done(queue.put(&id, ITEM).await?));
 }
 
 fn takes(table: &mut Table) {
@@ -98,9 +100,10 @@ fn takes(table: &mut Table) {
     table
         .recipe("Queue(exact,kept)", async |target| {
             let queue = queue(&target, target.calls + BACKLOG).await?.exact();
-            // The server might delete a container during one burst of a pair, and not the other.
+            // Make the parent of the `exact` takes' receipt nodes persistent. As a container, the
+            // server might delete it in only one of the two bursts whose costs are compared.
             target.operator.create(&format!("{}-receipts", target.path), b"").await?;
-            // The second take from a long queue keeps the child list.
+            // Warm up: a consumer keeps the child list from its second take on.
             _ = queue.take().await?;
             _ = queue.take().await?;
             Ok(queue)

@@ -2,7 +2,9 @@
 //! wait.
 //!
 //! A barrier node must not reappear after its removal. So each creation must be explained by a
-//! `set` of that session and path that is in progress, or was cancelled.
+//! `set` of that session and path that is in progress, or was *given up* (it was cancelled or
+//! failed). A stalled server may hold back the create of such a call, and deliver it as a *late
+//! write*, after later requests of the session.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -52,6 +54,7 @@ impl Worker<Rooms> {
             match self.below(8) {
                 0..=2 => self.set(setter, &gate, usize::MAX).await,
                 3..=4 => self.remove(setter, &gate).await,
+                // A `set` that is cancelled early.
                 5 => self.set(setter, &gate, self.below(6)).await,
                 _ => _ = self.client.set_data(setter.path, b"boo").await,
             }
@@ -59,8 +62,8 @@ impl Worker<Rooms> {
         if !self.repeat(1_500, operate).await {
             return;
         }
-        // All waiters must pass in the end. Other clients may still finish a `set`. This hides
-        // nothing, because each creation and each removal is checked.
+        // Faults have ended, and all waiters must pass. Other clients may still finish a `set`, so
+        // keep removing gates. That cannot hide a gate that reappears: `check_change` reports it.
         while self.phase() < Phase::Leaving && self.sleep(Duration::from_secs(1)).await {
             for setter in setters.iter().filter(|setter| self.czxid_of(setter.path).is_some()) {
                 self.remove(setter, &self.gate(setter.path)).await;
@@ -70,9 +73,9 @@ impl Worker<Rooms> {
 
     /// Sets a gate, and gives up after a number of polls.
     async fn set(&self, setter: &Setter, gate: &Barrier, polls: usize) {
-        let follows_given_up = setter.is_setting.replace(true);
+        let was_previous_given_up = setter.is_setting.replace(true);
         let is_set = cancel_after_polls(self.call(&[setter.path], gate.set()), polls).await.flatten().is_some();
-        if follows_given_up || !is_set {
+        if was_previous_given_up || !is_set {
             self.note_given_up(setter);
         }
         setter.is_setting.set(!is_set);
@@ -105,8 +108,8 @@ impl Worker<Rooms> {
             };
             oracle.changes_since(began).iter().filter(is_removal).count()
         });
-        // No other task of this process removes gates. An ephemeral gate is deleted with its
-        // session, but then the session has changed.
+        // No other task of this process removes gates, so this call made all these deletions. The
+        // exception is a session that has ended, which deletes its ephemeral gate.
         if removed > 1 && self.client.session() == session {
             self.report_violation(format!("{} was removed {removed} times by one call", gate.path()));
         }
@@ -134,6 +137,7 @@ impl Worker<Rooms> {
                 (states.len(), states.iter().any(Option::is_none))
             });
             match (state_count, was_open) {
+                // A single state means that the gate did not change during the call.
                 (1, true) => self.count("passed at once"),
                 (_, true) => self.count("passed after waiting"),
                 (_, false) => self.report_violation(format!("{path} was passed although it was closed all the time")),

@@ -2,7 +2,8 @@
 //! wait, and [`DoubleBarrier`]s ("rooms"), which clients enter and leave together.
 //!
 //! A room opens when its `ready` node is created. That must happen only with enough members
-//! present, and no member may enter before it.
+//! present, and no member may enter before it. Each opening starts a *round*. A latecomer joins the
+//! current round by writing to its own node while a member of that round is still in the room.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -56,11 +57,12 @@ workload! {
 struct Membership {
     since: Zxid,
     until: Option<Zxid>,
-    /// Whether it was there when the room opened, or has marked its node while such a member was.
+    /// Whether the member may enter: it was present when the room opened, or joined as a latecomer.
     is_admitted: bool,
 }
 
 impl Membership {
+    /// Returns whether the member's node existed after transaction `at`.
     fn contains(self, at: Zxid) -> bool {
         self.since <= at && self.until.is_none_or(|until| at < until)
     }
@@ -106,6 +108,7 @@ impl Script for Rooms {
                 room.openings.push(change.zxid);
                 room.members.values_mut().for_each(|member| member.is_admitted |= member.contains(change.zxid));
             }
+            // A latecomer tries to join the current round.
             (_, WatchedEventKind::NodeDataChanged) => {
                 let is_occupied =
                     room.members.values().any(|member| member.is_admitted && member.contains(change.zxid));
@@ -164,6 +167,7 @@ impl Worker<Rooms> {
         self.repeat_then_wait(600, visit).await;
     }
 
+    /// Tries to enter a room with a call that is cancelled, has a timeout, or waits without limit.
     async fn enter(&self, room: usize, barrier: &DoubleBarrier) -> Option<DoubleBarrierGuard> {
         let began = self.last_committed();
         let session = self.client.session();
@@ -188,8 +192,7 @@ impl Worker<Rooms> {
         guard
     }
 
-    /// Checks that the room was open while the member entered, for its own round or for one that
-    /// was under way.
+    /// Checks that the member was admitted, and that the room was open at some time since `began`.
     fn check_entered(&self, room: usize, guard: &DoubleBarrierGuard, began: Zxid) {
         let path = ROOMS[room].0;
         let members = &self.shared.rooms.borrow()[room].members;
@@ -201,6 +204,7 @@ impl Worker<Rooms> {
             let moments = [began].into_iter().chain(oracle.changes_since(began).iter().map(|change| change.zxid));
             moments.filter_map(|at| Some((at, oracle.node_at(&ready, at)?.czxid))).collect()
         });
+        // The member is no latecomer if its node is older than an opening.
         let is_own_round = open.iter().any(|(_, opened)| created < Some(*opened));
         let is_valid = !open.is_empty() && members.get(own.as_str()).is_some_and(|member| member.is_admitted);
         self.require(is_valid, || format!("{own} has entered an empty room before its time"));
@@ -209,10 +213,11 @@ impl Worker<Rooms> {
         self.count_if(was_open && is_own_round, "entered behind an earlier round");
     }
 
-    /// Checks that the room was not opened while a member that has withdrawn was there.
+    /// Checks a member whose `enter_timeout` has timed out: the room must not have opened while the
+    /// member's node existed.
     fn check_withdrawn(&self, room: usize, session: Option<SessionId>, began: Zxid) {
         self.count("withdrew");
-        // If the session has ended, its node was deleted with it, counted or not.
+        // The end of a session deletes the node even if the room has opened, so there is no check.
         let Some(session) = session.filter(|session| self.oracle(|oracle| oracle.is_alive(*session))) else { return };
         let room = &self.shared.rooms.borrow()[room];
         for (path, member) in room.members.iter().filter(|(_, member)| member.since > began) {

@@ -1,8 +1,8 @@
 //! Workloads of the caches of nodes, children and trees.
 //!
-//! Clients change nodes at random by [`edit`], and caches follow them. Begin with `node`. `tree`
-//! has the caches that report events. `replay` makes a tree of these events, and compares it with
-//! the committed history.
+//! Clients change nodes at random with [`edit`], while caches watch those nodes. Begin with `node`.
+//! `tree` tests the caches that report events. `replay` builds a tree from these events, and
+//! compares it with the committed history.
 
 mod node;
 mod replay;
@@ -45,10 +45,10 @@ async fn change(task: &Task, path: &str, names: &[&str], data: &[u8]) {
         4 | 5 => _ = client.set_data(path, data).await,
         6 => _ = delete_all(client, path).await,
         7 => _ = client.delete(path).await,
-        // Replaces the node by one of the same version.
+        // Recreates the node in one transaction, so that its `version` may look unchanged.
         8 => _ = client.multi().delete(path, None).create(path, data).await,
         _ => {
-            // Replaces the node by one with another child but the same number of changes.
+            // Recreates the node with another child, so that its `cversion` may look unchanged.
             let [old, new] = [(); 2].map(|()| format!("{path}/{}", task.choose(names)));
             _ = client.multi().delete(&old, None).delete(path, None).create(path, data).create(&new, data).await;
         }

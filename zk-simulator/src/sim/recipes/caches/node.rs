@@ -14,7 +14,7 @@ use crate::sim::recipes::script::{Registry, Script, Worker};
 use crate::sim::recipes::task::Task;
 use crate::sim::{Oracle, Phase, Violation};
 
-/// The nodes that clients follow.
+/// The nodes that clients cache.
 const NODES: [&str; 3] = ["/followed", "/above/a", "/above/b"];
 
 workload! {
@@ -48,7 +48,7 @@ impl Script for NodeCaches {
 
     fn start(worker: Worker<Self>) {
         for _ in 0..worker.between(1, 3) {
-            worker.spawn(worker.clone().follow());
+            worker.spawn(worker.clone().use_caches());
         }
         let task = worker.task.clone();
         worker.spawn(async move {
@@ -91,8 +91,8 @@ fn view_matches(node: Option<&crate::sim::NodeState>, view: &NodeState) -> bool 
 }
 
 impl Worker<NodeCaches> {
-    /// Follows the nodes, one after the other.
-    async fn follow(self) {
+    /// Caches a random node, checks a few views, drops the cache, and starts over.
+    async fn use_caches(self) {
         while !self.has_ended() {
             let path = self.choose(&NODES);
             let cache = NodeCache::new(&self.client, path).expect("the path is valid");
@@ -101,22 +101,24 @@ impl Worker<NodeCaches> {
                 if self.is_settling() {
                     break;
                 }
+                // One wait in four is cancelled after a few polls.
                 let changed = cancel_after_polls(cache.changed(&view), self.draw_poll_limit(4, 4));
-                match until_phase(&self, Phase::Settling, changed).await {
-                    Some(Some(Ok(next))) => check_next_view(&self, path, &mut view, next),
-                    Some(Some(Err(error))) => {
+                let Some(outcome) = until_phase(&self, Phase::Settling, changed).await else { break };
+                match outcome {
+                    Some(Ok(next)) => check_next_view(&self, path, &mut view, next),
+                    Some(Err(error)) => {
                         self.require(self.has_ended(), || format!("the cache ends before its client: {error}"));
                         self.count("over with its client");
                         break;
                     }
-                    Some(None) => self.count("given up waiting"),
-                    None => break,
+                    None => self.count("given up waiting"),
                 }
             }
             if !self.is_settling() {
                 self.count("dropped");
                 continue;
             }
+            // Faults have ended. Keep this cache, so that `check_at_rest` can inspect it.
             self.count("kept until the end");
             let entry = self.shared.0.add(&self, (cache, RefCell::new(view.clone())));
             let (cache, reported) = &entry.value;
@@ -130,16 +132,16 @@ impl Worker<NodeCaches> {
     }
 }
 
-/// Checks a new view, and counts what has changed.
+/// Checks `next`, counts how it differs from `view`, and then stores it in `view`.
 fn check_next_view(task: &Task, path: &str, view: &mut NodeView, next: NodeView) {
-    let found = task.oracle(|oracle| match &next.node {
+    let checked = task.oracle(|oracle| match &next.node {
         NodeState::Present { stat, .. } if !view_matches(oracle.node_at(path, stat.mzxid), &next.node) => {
             Err(Violation::new("node cache", format!("{path} was never so: {next:?}")))
         }
         NodeState::Unknown if view.is_initialized() => Err(Violation::new("node cache", "it forgets what it knew")),
         NodeState::Unknown | NodeState::Absent | NodeState::Present { .. } => Ok(()),
     });
-    task.expect(found);
+    task.expect(checked);
     match (&view.node, &next.node) {
         (NodeState::Present { stat: old, .. }, NodeState::Present { stat: new, .. }) => {
             if (new.czxid, new.mzxid) < (old.czxid, old.mzxid) {

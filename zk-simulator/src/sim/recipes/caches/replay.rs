@@ -10,13 +10,16 @@ use zk_proto::{
 
 use crate::sim::{NodeState, Oracle, Process, Violation};
 
-/// The nodes at and below a root, down to a depth, as a program that follows the events knows them.
+/// A copy of a cache's tree that is built from the cache's events alone.
 #[derive(Debug)]
 pub(super) struct Replay {
     root: &'static str,
+    /// The depths that the cache includes: 0 is the root, and 1 its children.
     levels: std::ops::RangeInclusive<usize>,
+    /// Whether the cache stores the data of nodes, besides their `Stat`.
     has_data: bool,
     nodes: BTreeMap<Arc<str>, Arc<CachedNode>>,
+    /// Whether a `Synced` event has come, and no `Stale` event since.
     is_synced: bool,
 }
 
@@ -37,8 +40,8 @@ impl Replay {
             CacheEvent::Synced { .. } => "synced",
             _ => "stale",
         });
-        let found = process.oracle(|oracle| self.check_and_apply(oracle, event));
-        process.expect(found.map_err(|what| Violation::new("events", what)));
+        let checked = process.oracle(|oracle| self.check_and_apply(oracle, event));
+        process.expect(checked.map_err(|what| Violation::new("events", what)));
     }
 
     fn check_and_apply(&mut self, oracle: &Oracle, event: CacheEvent) -> Result<(), String> {
@@ -97,7 +100,8 @@ impl Replay {
 
     /// Checks that no node is older than the transaction up to which the cache claims to be synced.
     fn check_synced(&self, oracle: &Oracle, zxid: Zxid) -> Result<(), String> {
-        // The cache lists such nodes among its errors.
+        // A node may be missing if an ACL denied reading it or an ancestor. The cache reports an
+        // error for it instead.
         let may_be_refused = |path| {
             let mut above = path::ancestors(path).take_while(|above| level(self.root, above).is_some());
             above.any(|above| oracle.was_hidden_since(above, zxid))
@@ -117,6 +121,7 @@ impl Replay {
         Ok(())
     }
 
+    /// Returns the paths of the existing nodes that the cache should have.
     fn paths<'a>(&'a self, oracle: &'a Oracle) -> impl Iterator<Item = &'a str> {
         oracle.paths().filter(|path| level(self.root, path).is_some_and(|level| self.levels.contains(&level)))
     }

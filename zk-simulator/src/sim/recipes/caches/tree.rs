@@ -23,7 +23,7 @@ workload! {
     /// Caches of the children of a node.
     pub struct ChildrenCaching;
     name: "children-cache",
-    script: Caches { of_trees: false, final_caches: Registry::default() },
+    script: Caches { uses_tree_caches: false, final_caches: Registry::default() },
     counters: [
         "added",
         "added before everything was read",
@@ -47,7 +47,7 @@ workload! {
     /// Caches of a tree.
     pub struct TreeCaching;
     name: "tree-cache",
-    script: Caches { of_trees: true, final_caches: Registry::default() },
+    script: Caches { uses_tree_caches: true, final_caches: Registry::default() },
     counters: [
         "added",
         "added before everything was read",
@@ -68,7 +68,7 @@ workload! {
 
 struct Caches {
     /// Whether clients use tree caches rather than children caches.
-    of_trees: bool,
+    uses_tree_caches: bool,
     /// The caches that exist at the end, with the tree that results from their events.
     final_caches: Registry<(Cache, RefCell<Replay>)>,
 }
@@ -82,9 +82,9 @@ impl Script for Caches {
 
     fn start(worker: Worker<Self>) {
         for _ in 0..worker.between(1, 2) {
-            worker.spawn(worker.clone().follow());
+            worker.spawn(worker.clone().use_caches());
         }
-        if worker.shared.of_trees {
+        if worker.shared.uses_tree_caches {
             worker.spawn(edit(worker.task.clone(), &[ROOT], &["a", "b", "c"], DEPTH));
         } else {
             // Changes reach below the children, which the cache must ignore.
@@ -95,8 +95,8 @@ impl Script for Caches {
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         for entry in self.final_caches.of_live_clients() {
             let (cache, replay) = &entry.value;
-            let found = cache.check_at_rest(oracle).and_then(|()| replay.borrow().check_at_rest(oracle));
-            found.map_err(|what| entry.violation(Self::CHECK, format!("at rest: {what}")))?;
+            let checked = cache.check_at_rest(oracle).and_then(|()| replay.borrow().check_at_rest(oracle));
+            checked.map_err(|what| entry.violation(Self::CHECK, format!("at rest: {what}")))?;
             cache.compare_with(&replay.borrow())?;
         }
         Ok(())
@@ -140,25 +140,26 @@ impl Cache {
 }
 
 impl Worker<Caches> {
-    /// Follows the nodes, with one cache after the other.
-    async fn follow(self) {
+    /// Starts a cache, makes some random calls on it, drops it, and starts over.
+    async fn use_caches(self) {
         while !self.has_ended() {
-            let (cache, mut replay) = if self.shared.of_trees { self.start_tree() } else { self.start_children() };
+            let (cache, mut replay) = if self.shared.uses_tree_caches { self.start_tree() } else { self.start_children() };
             let mut events = cache.events();
             for _ in 0..self.between(1, 60) {
-                if self.is_settling() || !self.step(&cache, &mut events, &mut replay).await {
+                if self.is_settling() || !self.make_random_call(&cache, &mut events, &mut replay).await {
                     break;
                 }
             }
             if !self.is_settling() {
                 self.count("dropped");
                 drop(cache);
-                // The cache ends after a last event.
+                // Check the remaining events, until the stream of the dropped cache ends.
                 while let Some(Some(event)) = until_phase(&self, Phase::Leaving, events.next()).await {
                     replay.apply(&self, event);
                 }
                 continue;
             }
+            // Faults have ended. Keep this cache, so that `check_at_rest` can inspect it.
             self.count("kept until the end");
             let entry = self.shared.final_caches.add(&self, (cache, RefCell::new(replay)));
             let (_, replay) = &entry.value;
@@ -198,8 +199,10 @@ impl Worker<Caches> {
     }
 
     /// Makes one random call on a cache. Returns whether to keep using the cache.
-    async fn step(&self, cache: &Cache, events: &mut CacheEvents, replay: &mut Replay) -> bool {
-        match (self.below(if self.shared.of_trees { 12 } else { 14 }), cache) {
+    async fn make_random_call(&self, cache: &Cache, events: &mut CacheEvents, replay: &mut Replay) -> bool {
+        // Most choices reach the last arm, which takes one event.
+        let choices = if self.shared.uses_tree_caches { 12 } else { 14 };
+        match (self.below(choices), cache) {
             // A slow reader: many changes happen meanwhile.
             (1, _) => return self.sleep_up_to(5_000).await,
             (2, Cache::Children(cache)) => {
@@ -219,6 +222,7 @@ impl Worker<Caches> {
                     self.count(if matches!(settled, Ok(Ok(_))) { "settled" } else { "not settled in time" });
                 }
             }
+            // Takes all ready events. The replay must then equal the cache's snapshot.
             (3, Cache::Tree(_)) | (4, Cache::Children(_)) => {
                 while let Some(event) = now_or_never(events.next()) {
                     let Some(event) = event else { return false };
@@ -227,13 +231,16 @@ impl Worker<Caches> {
                 self.count("compared with the snapshot");
                 self.expect(cache.compare_with(replay));
             }
+            // Waits for one event. Choice 0 cancels the wait after a few polls.
             (choice, _) => {
                 let polls = if choice == 0 { self.below(3) } else { usize::MAX };
-                match until_phase(self, Phase::Settling, cancel_after_polls(events.next(), polls)).await {
-                    Some(Some(Some(event))) => replay.apply(self, event),
-                    Some(Some(None)) => return false,
-                    Some(None) => self.count("events given up"),
-                    None => {}
+                let next_event = cancel_after_polls(events.next(), polls);
+                let Some(outcome) = until_phase(self, Phase::Settling, next_event).await else { return true };
+                match outcome {
+                    Some(Some(event)) => replay.apply(self, event),
+                    // The event stream has ended.
+                    Some(None) => return false,
+                    None => self.count("events given up"),
                 }
             }
         }

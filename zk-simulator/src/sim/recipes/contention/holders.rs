@@ -1,8 +1,9 @@
 //! The workload of long-lived lock holders: each client holds its own lock for as long as it can.
 //! It may presume that lock lost only if it had no chance to reach a server in time.
 //!
-//! Some guards are also read after each event, as by another thread of the program. That continues
-//! while the driver is paused, so only the client's clock can end such a guard in time.
+//! The status of some guards is also read after each simulator event, as another thread of the
+//! program might do. These reads continue while the client's driver is paused. The guard must then
+//! detect its loss from the clock alone.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -79,6 +80,7 @@ fn check_status(entry: &Entry<Monitored>) -> Result<(), Violation> {
     if entry.was_lost.get() {
         return Err(entry.violation("guard", format!("has a guard that is {status:?} after its loss")));
     }
+    // A client that was given no clock learns the time only when its driver runs.
     let Some(clock) = entry.task.lent_clock else { return Ok(()) };
     let now = clock.read(entry.task.now());
     match entry.task.client.valid_until() {
@@ -88,6 +90,7 @@ fn check_status(entry: &Entry<Monitored>) -> Result<(), Violation> {
 }
 
 impl Worker<Holding> {
+    /// Acquires the lock of this process, waits until it is lost, and reacts in a random way.
     async fn hold_until_lost(&self) {
         let path = format!("/locks/{}", self.number());
         let lock = Lock::new(&self.client, &path).expect("the path is valid");
@@ -131,7 +134,8 @@ impl Worker<Holding> {
 
     /// Checks that a holder could not have prevented a presumed loss.
     fn check_unreachable(&self, guard: &LockGuard, timeout: Duration) {
-        // A server that throttles the holder's sync does not show that it has a quorum.
+        // The holder confirms its session with a `sync`. A throttled one proves no quorum, so the
+        // loss is justified even though the server was reachable.
         if !self.net.borrow().wire.refusal_log().has_throttled(guard.session(), self.now() - timeout) {
             let served_for = self.net.borrow().served_for(self.number());
             self.expect(check_presumed_loss(served_for, timeout));
@@ -157,7 +161,8 @@ impl Worker<Holding> {
     }
 }
 
-/// Waits for the loss of a guard, without giving up its node.
+/// Waits for the loss of a guard by watching its status. Unlike `LockGuard::lost`, this does not
+/// let the client delete the guard's node.
 async fn loss_by_status(guard: &LockGuard) -> Loss {
     let mut status = guard.status();
     loop {

@@ -3,7 +3,7 @@
 //!
 //! A holder writes its fencing token to a node that the lock guards, in the lock's own transaction.
 //! If a client wrote after it had lost the lock, the committed tokens in that node would decrease.
-//! The history also shows whether each holder's node has been the first.
+//! The committed history also shows whether each holder's node was the first in the lock's queue.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -23,8 +23,8 @@ use crate::sim::{Oracle, Violation};
 
 const LOCKS: [&str; 3] = ["/locks/a", "/locks/b", NAMED];
 
-/// The lock whose contenders all have the same chosen name, so that clients cannot tell the nodes
-/// of their callers apart.
+/// The lock whose contenders all use the same `node_prefix`. Its node names have no unique id, so
+/// the checks that identify a node by its name skip this lock.
 const NAMED: &str = "/locks/named";
 
 /// The node that each lock guards.
@@ -102,7 +102,7 @@ impl Worker<Locks> {
         };
         self.count("acquired");
         self.count_if(matches!(attempt, Attempt::Try), "tried and taken");
-        // It took longer than a round trip without contention.
+        // More than a few polls indicate that the call had to wait for another holder.
         self.count_if(matches!(attempt, Attempt::Wait(_)) && polls > 4, "acquired after waiting");
         if path != NAMED {
             let blocker = self.oracle(|oracle| lasting_blocker(oracle, guard.path()));
@@ -114,8 +114,9 @@ impl Worker<Locks> {
         self.hold(guard, path, GUARDED[index]).await;
     }
 
-    /// Releases so soon that the next waiter relies on its watches. An operator may delete that
-    /// waiter's node just before.
+    /// Releases the lock at once. With `fast_handover`, the next waiter then trusts its watches
+    /// instead of reading its own node again. Sometimes deletes that waiter's node just before,
+    /// which the waiter must notice.
     async fn hand_over_quickly(&self, guard: LockGuard, lock: &str) {
         _ = self.client.sync(lock).await;
         let next = self.oracle(|oracle| {
@@ -145,8 +146,8 @@ impl Worker<Locks> {
                 break;
             }
             match self.below(12) {
-                // An operator deletes the holder's node. Where names are not unique, a transaction
-                // may take a later node for that of its lock.
+                // An operator deletes the holder's node. Not for `NAMED`: a later node might get
+                // the same name, and the guard's transaction would mistake it for its own.
                 0 if !path.starts_with(NAMED) => _ = self.client.delete(path).await,
                 1 => {
                     if revoke(&self.client, path).await.is_ok() {
@@ -173,17 +174,21 @@ impl Worker<Locks> {
     }
 }
 
-/// Returns a node that was ahead of the one at `own` for as long as that existed. `None` also if
-/// servers have withheld the deletion of `own`, which a waiter may learn of late.
+/// Returns an older sibling that existed for the whole life of the node `own`. If there is one,
+/// `own` was never first in the queue, and must not have got the lock.
+///
+/// Returns `None` if an ACL suppressed a watch event of `own`, because the waiter may then learn
+/// too late that its node was deleted.
 fn lasting_blocker(oracle: &Oracle, own: &str) -> Option<String> {
     let changes = oracle.changes_since(Zxid(0));
-    let time_of = |kind| changes.iter().rfind(|change| &*change.path == own && change.kind == kind);
-    let created = time_of(WatchedEventKind::NodeCreated)?.zxid;
+    let last_change = |kind| changes.iter().rfind(|change| &*change.path == own && change.kind == kind);
+    let created = last_change(WatchedEventKind::NodeCreated)?.zxid;
     if oracle.withheld_since(created).any(|withheld| withheld == own) {
         return None;
     }
-    // A name reappears if its creator resends the request after the lock's node was created again.
-    let deletion = time_of(WatchedEventKind::NodeDeleted).filter(|deletion| deletion.zxid > created);
+    // Ignore the deletion of an earlier node with this name. A name reappears if its creator
+    // resends the request after the lock's parent node was created again.
+    let deletion = last_change(WatchedEventKind::NodeDeleted).filter(|deletion| deletion.zxid > created);
     let end = deletion.map_or(oracle.last(), |deletion| deletion.zxid);
     let is_lasting = |path: &str| oracle.node_at(path, end).is_some_and(|node| node.czxid < created);
     let earlier = changes.iter().take_while(|change| change.zxid < created);
@@ -197,6 +202,7 @@ mod tests {
 
     #[test]
     fn a_node_blocks_if_it_is_older_than_the_holder_and_outlasts_it() {
+        // In a history, `+` creates a node and `-` deletes it.
         let table = [
             ("+/a +/own", Some("/a")),
             ("+/a +/own -/own -/a", Some("/a")),

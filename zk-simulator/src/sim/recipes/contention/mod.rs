@@ -47,7 +47,8 @@ fn check_all_free(parents: &[&str], oracle: &Oracle) -> Result<(), Violation> {
 
 /// # Locks and semaphores
 impl Task {
-    /// Picks one of `choices` equally likely [`Attempt`]s. All but three of them are `Wait`.
+    /// Draws an [`Attempt`]. `Try`, `Timeout` and `Cancel` each have a chance of one in `choices`.
+    /// Otherwise it is `Wait` with the drawn number, from 3 on.
     fn draw_attempt(&self, choices: usize, max_polls: usize) -> Attempt {
         match self.below(choices) {
             0 => Attempt::Try,
@@ -57,8 +58,10 @@ impl Task {
         }
     }
 
-    /// Awaits the call of an attempt, or cancels it, and returns the guard if it succeeds.
-    /// `stays_in_session` is whether the recipe was built with `stay_in_session`.
+    /// Awaits `call`, or cancels it if `attempt` says so. Returns the guard if it succeeds.
+    ///
+    /// `roots` are the subtrees that the call uses, and `stays_in_session` is whether the recipe
+    /// was built with `stay_in_session`. The errors of locks convert to `SemaphoreError` too.
     async fn acquire<G, E: Into<SemaphoreError>>(
         &self,
         roots: &[&str],

@@ -69,7 +69,8 @@ impl Worker<MultiLocks> {
         let locks = if stays_in_session { locks.stay_in_session() } else { locks };
         let attempt = self.draw_attempt(8, 20);
         if matches!(attempt, Attempt::Wait(3 | 4)) {
-            // Meanwhile an operator deletes a node of one of the locks.
+            // `Wait` holds the drawn number, so this happens in two of eight attempts: an operator
+            // deletes a node of one of the locks during the wait.
             self.spawn(self.task.clone().delete_a_node(1_000, |task| vec![task.choose(&LOCKS)]));
         }
         let call = async {

@@ -1,8 +1,8 @@
 //! The [`RwLock`] workload: clients read and write under a lock, downgrade from writing to reading,
 //! cancel at any point, and lose their locks.
 //!
-//! Each holder is noted in [`Beliefs`], and the oracle knows which nodes exist. So the check sees
-//! at any moment whether a writer is alone. Writers also write their fencing tokens to a node that
+//! [`Beliefs`] lists the clients that believe they hold a lock. Among those whose nodes still
+//! exist, a writer must be the only holder. Writers also write their fencing tokens to a node that
 //! the lock guards, even after a downgrade. The tokens in that node must never decrease.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
@@ -55,6 +55,7 @@ workload! {
 /// A lock that a client holds.
 #[derive(Clone, Copy)]
 struct Hold {
+    /// An index into `LOCKS`.
     lock: usize,
     is_writer: bool,
 }
@@ -195,12 +196,13 @@ impl Worker<Holders> {
             Some(Ok(read)) => {
                 self.count("went on as reader");
                 self.note(|| format!("goes on as {}", read.path()));
-                let swapped = self.oracle(|oracle| {
+                // The transaction that created the reader's node must have deleted the writer's.
+                let is_atomic = self.oracle(|oracle| {
                     let created = oracle.node(read.path()).map(|node| node.czxid);
                     // The node may be gone by now, with its session.
                     created.and_then(|created| oracle.deed(created)).is_none_or(|deed| deed.paths.contains(&*writer))
                 });
-                let is_valid = swapped && token == read.fencing_token();
+                let is_valid = is_atomic && token == read.fencing_token();
                 self.ensure(is_valid, "downgrade", || {
                     format!("{} takes the place of {writer} with token {}", read.path(), read.fencing_token())
                 });

@@ -1,8 +1,8 @@
 //! The [`Semaphore`] workload: clients acquire one or several leases at once, cancel at any point,
 //! and lose leases, while operators delete nodes and change the number of leases.
 //!
-//! Each holder is noted in [`Beliefs`], and the oracle knows which nodes exist. So whenever a lease
-//! is granted, the holders are counted against the limit.
+//! [`Beliefs`] lists the leases that clients believe they hold. Whenever a lease is granted, the
+//! number of those whose nodes still exist must not exceed the semaphore's maximum.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -95,7 +95,8 @@ fn held_and_limit(holds: &[Hold], index: usize, oracle: &Oracle) -> (u32, u32) {
         holds.iter().filter(|hold| hold.index == index).map(|hold| hold.requested_after).collect();
     let max = SEMAPHORES[index].max.unwrap_or_else(|| {
         let since = requested_after.iter().min().copied().unwrap_or_default();
-        // Each lease was granted by a limit that was valid at some time since then.
+        // Lowering the maximum revokes no lease. So allow the highest maximum since the oldest of
+        // these leases was requested.
         let counts = oracle.states(LIMIT_NODE, since, oracle.last());
         let bytes = counts.iter().filter_map(|state| state.and_then(|state| state.data.as_deref()));
         bytes.filter_map(|bytes| Some(u32::from_be_bytes(bytes.try_into().ok()?))).max().unwrap_or(0)
@@ -158,7 +159,8 @@ impl Worker<Holders> {
         let count = self.draw_count(spec.max.unwrap_or(MAX_LEASES));
         let attempt = self.draw_attempt(9, 20);
         if matches!(attempt, Attempt::Wait(3)) {
-            // Meanwhile an operator deletes a node of the semaphore.
+            // `Wait` holds the drawn number, so this happens in one of nine attempts: an operator
+            // deletes a node of the semaphore during the wait.
             self.spawn(self.task.clone().delete_a_node(500, |_| spec.directories.to_vec()));
         }
         let call = async {
@@ -187,7 +189,7 @@ impl Worker<Holders> {
         self.count_if(count == max, "got the last one");
         self.ensure(count <= max, "too many", || format!("{count} leases of {path} are held, and there are {max}"));
         while let Some(lease) = leases.pop() {
-            let limit = self.millis(0, 3_000);
+            let hold_time = self.millis(0, 3_000);
             // Once faults have ended, holders release at once so that all waiters finish.
             if !self.is_settling() {
                 match self.below(8) {
@@ -196,11 +198,12 @@ impl Worker<Holders> {
                     1..3 => self.count_guarded_write(lease.transaction().set_data(GUARDED, b"", None).await),
                     _ => {}
                 }
-                _ = self.client.timeout(limit, lease.lost()).await;
+                _ = self.client.timeout(hold_time, lease.lost()).await;
             }
             if let LockStatus::Lost(loss) = lease.status() {
                 self.count_loss(loss);
             }
+            // Drop the belief in this lease before another client can acquire it.
             held.pop();
             let by_drop = self.once_in(2);
             self.release(&[path], lease, by_drop, Lease::release).await;

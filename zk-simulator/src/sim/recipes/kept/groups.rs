@@ -1,8 +1,8 @@
-//! The [`Group`] workload: processes join and leave groups of every layout, with unique and with
-//! common ids, and follow the members of all groups.
+//! The [`Group`] workload: processes join and leave groups of every layout, and watch their member
+//! lists. Most member ids are unique, but several processes compete for `COMMON_ID`.
 //!
-//! Events and views are checked against the committed history. No member may ever be missing
-//! without a reason.
+//! Events and views are checked against the committed history. The `Ledger` checks that each
+//! deletion of a member's node has a cause, such as a call of `leave` or the end of the session.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -122,6 +122,7 @@ fn check_member(joined: &Entry<Joined>, oracle: &Oracle) -> Result<bool, Violati
     let state = joined.membership.state();
     let payload = joined.payload.borrow();
     let session = joined.task.client.session().unwrap_or_default();
+    // Kazoo's `Party` stores the id in the node's data, and has no payload.
     let data = if GROUPS[joined.group].1 == GroupLayout::KazooParty { id } else { payload.as_str() };
     let is_own = |node: &NodeState| node.owner == session && node.data.as_deref() == Some(data.as_bytes());
     match &state {
@@ -142,6 +143,7 @@ fn check_observer(observer: &Entry<Observer>, oracle: &Oracle) -> Result<(), Vio
         let id_and_payload = match layout {
             GroupLayout::Curator => (name.clone(), data),
             GroupLayout::KazooParty => (String::from_utf8_lossy(&data).into_owned(), Bytes::new()),
+            // In kazoo's `ShallowParty`, the id follows the first hyphen of the name.
             _ => (name.split_once('-').map(|(_, id)| id.to_string()).unwrap_or_default(), data),
         };
         id_and_payload == (member.id.clone(), member.payload.clone())
@@ -175,15 +177,17 @@ impl Worker<Memberships> {
         let listening = async {
             while let Some(event) = events.next().await {
                 let mut reported = observer.reported.borrow_mut();
-                let mut was_known =
+                // Stores a member, and returns whether it was known before.
+                let mut upsert =
                     |member: &Member| reported.insert(member.name.to_string(), member.clone()).is_some();
                 let (name, is_in_order) = match &event {
-                    GroupEvent::Joined(member) => ("event: Joined", !was_known(member)),
-                    GroupEvent::Updated(member) => ("event: Updated", was_known(member)),
-                    GroupEvent::Rejoined(member) => ("event: Rejoined", was_known(member)),
+                    GroupEvent::Joined(member) => ("event: Joined", !upsert(member)),
+                    GroupEvent::Updated(member) => ("event: Updated", upsert(member)),
+                    GroupEvent::Rejoined(member) => ("event: Rejoined", upsert(member)),
                     GroupEvent::Left(member) => ("event: Left", reported.remove(&*member.name).is_some()),
                     GroupEvent::Synced => ("event: Synced", !observer.is_synced.replace(true)),
                     GroupEvent::Stale => ("event: Stale", observer.is_synced.replace(false)),
+                    // An unknown event fails the run, so its counter does not matter.
                     _ => ("event: Joined", false),
                 };
                 self.count(name);
@@ -199,20 +203,17 @@ impl Worker<Memberships> {
         while self.is_active() {
             if let Some(joined) = self.join(&group, index) {
                 self.act_as_member(&joined).await;
-                let is_last = self.count_if(self.is_settling(), "member at rest");
-                if is_last {
+                let stays_until_shutdown = self.count_if(self.is_settling(), "member at rest");
+                if stays_until_shutdown {
                     self.wait_for_shutdown().await;
                 }
                 let membership = joined.into_value().membership;
                 self.shared.ledger.borrow_mut().leave(&self, &format!("{}/{}", group.path(), membership.name()));
-                if is_last {
+                if stays_until_shutdown {
                     return;
                 }
-                self.give_up(
-                    &[group.path()],
-                    membership,
-                    self.choose(&EXITS),
-                    6,
+                let max_polls = 6;
+                self.give_up(&[group.path()], membership, self.choose(&EXITS), max_polls,
                     ["dropped", "left"],
                     Membership::leave,
                 )
@@ -225,19 +226,20 @@ impl Worker<Memberships> {
         self.wait_for_shutdown().await;
     }
 
+    /// Joins `GROUPS[index]`, and checks that the process's own view shows the new member at once.
     fn join(&self, group: &Group, index: usize) -> Option<Rc<Entry<Joined>>> {
         let Memberships { ledger, joined, observers } = &*self.shared;
         let number = ledger.borrow_mut().number();
         let id = if self.once_in(3) { COMMON_ID.to_string() } else { format!("member-{number}") };
         let is_taken = joined.all().iter().any(|own| own.task.number() == self.number() && own.membership.id() == id);
-        let is_unique = GROUPS[index].1 == GroupLayout::Curator;
+        let needs_unique_ids = GROUPS[index].1 == GroupLayout::Curator;
         let payload = format!("first of {number}");
         let membership = group.join(&id, &payload).inspect_err(|error| match error {
-            Error::Server(ErrorCode::NodeExists) if is_unique => self.count("refused to join twice"),
+            Error::Server(ErrorCode::NodeExists) if needs_unique_ids => self.count("refused to join twice"),
             error => self.report_violation(format!("{id} cannot join: {error}")),
         });
         let membership = membership.ok()?;
-        self.require(!(is_taken && is_unique), || format!("{id} has joined twice"));
+        self.require(!(is_taken && needs_unique_ids), || format!("{id} has joined twice"));
         self.note(|| format!("joins {} as {id}", group.path()));
         self.count("joined");
         if let Some(observer) = observers.all().iter().find(|observer| observer.task.number() == self.number()) {
@@ -260,6 +262,7 @@ impl Worker<Memberships> {
                     membership.set_payload(&*payload.borrow());
                     self.count("payload set");
                 }
+                // Acts as an operator, and deletes the node of another process's member.
                 2 => {
                     let path = |other: &Joined| {
                         path_if_present(other.membership.state()).filter(|_| other.membership.id() != COMMON_ID)

@@ -2,7 +2,8 @@
 //! group members and service instances. Begin with `nodes`.
 //!
 //! A kept node must exist until its owner gives it up. So every committed deletion needs a reason
-//! in the [`Ledger`]. A deletion without one is a gap that other clients have seen.
+//! in the [`Ledger`]. One such reason is an *operator*: a task that deletes the node of another
+//! process on purpose.
 
 mod groups;
 mod nodes;
@@ -24,23 +25,26 @@ pub use services::Services;
 /// The nodes that clients keep, and the deletions that they and operators have asked for.
 #[derive(Default)]
 struct Ledger {
+    /// The number that was allocated last.
     next: u64,
-    /// Sequential nodes, each of which may exist once, by a part of the name that no other node
-    /// contains.
+    /// A unique part of each sequential node's name, such as `seq-7-`. At most one node with that
+    /// part may exist at a time.
     sequential: BTreeSet<String>,
-    /// Nodes that their owners have given up, with the session of the owner. Sequential ones are
-    /// named as above.
+    /// The paths that their owners have given up, with the owner's session. For a sequential node,
+    /// this has its entry in `sequential` instead of the path.
     left: BTreeSet<(String, SessionId)>,
     /// Nodes that operators have deleted, or are about to delete.
     deleted_by_others: BTreeSet<String>,
-    /// Duplicate nodes that late creates have left. Their owners must delete them.
+    /// Duplicate nodes from late creates, which a stalled server delivered after the client had
+    /// retried. Their owners must delete them.
     duplicates: BTreeSet<String>,
-    /// Whether a node was replaced in one transaction, and that is yet to be counted.
+    /// Set when one transaction deletes and recreates a node. A task clears it, and counts the
+    /// event for coverage.
     replaced: bool,
 }
 
 impl Ledger {
-    /// Returns a number that no other node has.
+    /// Allocates a number that no other node has.
     fn number(&mut self) -> u64 {
         self.next += 1;
         self.next
@@ -74,29 +78,29 @@ impl Ledger {
             self.replaced = true;
             return Ok(());
         }
-        let has_ended =
+        let has_session_ended =
             oracle.session(before.owner).is_some_and(|life| life.ended.is_some_and(|(at, _)| at == change.zxid));
         let deleter = oracle.deed(change.zxid).map(|deed| deed.session).unwrap_or_default();
         let has_left = self.left.contains(&(change.path.to_string(), deleter));
-        let is_own = deleter == before.owner;
+        let is_deleted_by_owner = deleter == before.owner;
         // The keeper of a persistent node deletes it in its current session, whichever that is.
-        let is_persistent = before.owner == SessionId(0) && self.left.iter().any(|(path, _)| **path == *change.path);
+        let has_left_persistent = before.owner == SessionId(0) && self.left.iter().any(|(path, _)| **path == *change.path);
         let has_left_sequential = || {
             let mut left = self.left.iter().filter(|(name, _)| self.sequential.contains(name));
             left.any(|(name, session)| *session == deleter && change.path.contains(name.as_str()))
         };
-        // The node was replaced between the owner's read and its deletion, perhaps more than once.
-        // No condition of ZooKeeper tells two nodes of the same version apart.
+        // The deleter meant to delete its own node, which another session had replaced meanwhile. A
+        // conditional delete cannot prevent that if both nodes have the same version.
         let deleted_a_replacement = || {
             let states = oracle.states(&change.path, Zxid(0), earlier);
             states.iter().flatten().any(|was| (was.owner, was.version) == (deleter, before.version))
         };
-        let is_deleted_by_other = deleter != before.owner && self.deleted_by_others.contains(&*change.path);
-        if has_ended
-            || is_deleted_by_other
-            || is_persistent
-            || has_left && (is_own || deleted_a_replacement())
-            || is_own && (has_left_sequential() || self.duplicates.contains(&*change.path))
+        let is_deleted_by_operator = deleter != before.owner && self.deleted_by_others.contains(&*change.path);
+        if has_session_ended
+            || is_deleted_by_operator
+            || has_left_persistent
+            || has_left && (is_deleted_by_owner || deleted_a_replacement())
+            || is_deleted_by_owner && (has_left_sequential() || self.duplicates.contains(&*change.path))
         {
             return Ok(());
         }

@@ -1,6 +1,7 @@
-//! The [`KeptNode`] workload: processes keep nodes of every kind, change their data with and
-//! without a connection, and give them up in every way. Operators delete the nodes and write to
-//! them, and successors replace the nodes of processes that were killed.
+//! The workload of [`KeptNode`], which recreates its node whenever that is lost. Processes (the
+//! *keepers*) keep nodes of every kind, change their data with and without a connection, and give
+//! them up in every way. Operators delete the nodes and write to them. When a process is killed,
+//! another one (its *successor*) takes over its paths.
 //!
 //! Every committed deletion needs a reason: the end of the session, the keeper's request, an
 //! operator, or a successor in the same transaction. So the check catches a keeper that recreates
@@ -88,9 +89,9 @@ struct Node {
 struct Keepers {
     ledger: RefCell<Ledger>,
     nodes: Registry<Node>,
-    /// The nodes with paths of their own that were not given up, by number.
+    /// The keeper and the path of each current node of `Kind::Own`, by `Node::number`.
     owners: RefCell<BTreeMap<u64, (Task, String)>>,
-    /// Such nodes of processes that were killed, with the last session of each.
+    /// The paths from `owners` whose process was killed, with its last session.
     orphans: RefCell<Vec<(String, Option<SessionId>)>>,
 }
 
@@ -149,8 +150,8 @@ impl Entry<Node> {
                     return violation("it is another one", node);
                 }
                 let data = found.data.clone().unwrap_or_default();
-                // A late write of the former owner may meet the version that it expects, so the
-                // data may be another process's.
+                // The shared node may have another process's data: a delayed write of its former
+                // owner succeeds if the new node happens to have the expected version.
                 let may_be_foreign = data == OPERATOR_DATA || matches!(self.kind, Kind::Shared(_));
                 let is_accepted = self.on_change == OnChange::Accept && may_be_foreign;
                 let is_wanted = data == wanted.as_bytes() || is_accepted;
@@ -173,19 +174,19 @@ impl Entry<Node> {
 }
 
 impl Worker<Keepers> {
-    /// Keeps one node after the other.
+    /// Keeps one node after the other. `may_share` lets this task compete for `SHARED`.
     async fn run(self, may_share: bool) {
         while self.is_active() {
             let node = self.keep(may_share);
             self.use_node(&node).await;
             // Two processes that steal the node from each other would never come to rest.
-            let is_last = node.kind != Kind::Shared(OnForeign::Steal) && self.is_settling();
-            if self.count_if(is_last, "kept at rest") {
+            let stays_until_shutdown = node.kind != Kind::Shared(OnForeign::Steal) && self.is_settling();
+            if self.count_if(stays_until_shutdown, "kept at rest") {
                 self.wait_for_shutdown().await;
             }
             self.shared.owners.borrow_mut().remove(&node.number);
             self.shared.ledger.borrow_mut().leave(&self, &node.path);
-            if is_last {
+            if stays_until_shutdown {
                 return;
             }
             self.end(node.into_value()).await;
@@ -225,6 +226,7 @@ impl Worker<Keepers> {
                 if self.once_in(2) {
                     builder = builder.protected();
                 }
+                // The full name is not known yet, so the ledger identifies the node by this part.
                 path = path::name(&path).to_owned();
                 ledger.sequential.insert(path.clone());
             }
@@ -239,12 +241,13 @@ impl Worker<Keepers> {
         self.shared.nodes.add(self, Node { number, kind, kept: builder.keep(), path, wanted: wanted.into(), on_change })
     }
 
-    /// Uses a kept node for a while.
+    /// Makes a few random calls on a kept node, and counts its state changes for coverage.
     async fn use_node(&self, node: &Node) {
         let number = node.number;
         let kind = node.kind;
         let kept = &node.kept;
         let mut known = KeptState::Pending;
+        // The path and `czxid` that the node had when it was last present.
         let mut last = None;
         let mut was_blocked = false;
         for round in 0..self.between(0, 8) {
@@ -289,6 +292,8 @@ impl Worker<Keepers> {
                 KeptState::Pending | KeptState::Ended => {}
                 other => self.report_violation(format!("an unknown state: {other:?}")),
             }
+            // The keeper's own data always ends with the node's number. Other data was accepted
+            // from another writer.
             self.count_if(!kept.data().ends_with(format!(" of {number}").as_bytes()), "accepted");
             known = state;
         }
@@ -297,7 +302,7 @@ impl Worker<Keepers> {
     /// Deletes or changes the node of another process, as operators do.
     async fn interfere_as_operator(&self) {
         let path = self.pick_foreign(&self.shared.nodes, |node| Some(node.kept.presence()?.path.to_string()));
-        // Meanwhile, this process may have become the owner of the shared node.
+        // Skip `SHARED`: this process may own that node by the time the request arrives.
         let Some(path) = path.filter(|path| path != SHARED) else { return };
         if self.once_in(2) {
             self.delete_foreign(&self.shared.ledger, &path, "disturbed by deletion").await;

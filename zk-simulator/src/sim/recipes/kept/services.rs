@@ -1,5 +1,5 @@
 //! The [`Discovery`] workload: service instances of every type register, change and unregister.
-//! Directories follow them, and providers pick instances.
+//! A [`ServiceDirectory`] caches the instances of a service, and its providers pick from them.
 //!
 //! Directories are checked against the committed history. At the end, each instance is registered
 //! as it was last set. No instance may be missing without a reason, and a sequential one exists
@@ -27,7 +27,7 @@ use crate::sim::{Change, Oracle, Violation};
 const BASE: &str = "/services";
 const SERVICES: [&str; 2] = ["search", "store"];
 
-/// Data that no client library writes.
+/// The name of a node with invalid JSON, which directories must report as unreadable.
 const GARBAGE: &str = "garbage";
 
 workload! {
@@ -56,6 +56,7 @@ workload! {
 struct Registered {
     path: String,
     registration: ServiceRegistration,
+    /// The instance as the process last set it.
     wanted: RefCell<ServiceInstance>,
 }
 
@@ -179,6 +180,7 @@ impl Worker<Registrations> {
                     self.require(usable == 0, || format!("none of {usable} is picked of {view:?}"));
                 }
             }
+            // Now and then creates the unreadable node, or deletes it if it exists.
             let garbage = format!("{BASE}/{service}/{GARBAGE}");
             if self.once_in(10) && self.client.create(&garbage, b"{").await.is_err() {
                 _ = self.client.delete(&garbage).await;
@@ -195,25 +197,27 @@ impl Worker<Registrations> {
         while self.is_active() {
             let entry = self.register();
             self.update_instance(&entry).await;
-            let is_last = self.count_if(self.is_settling(), "registered at rest");
-            if is_last {
+            let stays_until_shutdown = self.count_if(self.is_settling(), "registered at rest");
+            if stays_until_shutdown {
                 self.wait_for_shutdown().await;
             }
             let Registered { path, registration, wanted } = entry.into_value();
             let ServiceInstance { id, service_type, .. } = wanted.into_inner();
+            // The ledger, which justifies deletions, knows a sequential node by its id.
             let node = if service_type == ServiceType::DynamicSequential { &id } else { &path };
             self.shared.ledger.borrow_mut().leave(&self, node);
-            if is_last {
+            if stays_until_shutdown {
                 return;
             }
-            // A permanent instance would stay for ever without an owner.
+            // A permanent instance outlives its session, so always wait until it is unregistered.
             let exit = self.choose(if service_type == ServiceType::Permanent { &[Exit::Wait] } else { &EXITS });
             let root = match service_type {
                 ServiceType::DynamicSequential => path::parent(&path).unwrap_or(BASE),
                 _ => &path,
             };
             let counters = ["dropped", "unregistered"];
-            if self.give_up(&[root], registration, exit, 6, counters, ServiceRegistration::unregister).await {
+            let max_polls = 6;
+            if self.give_up(&[root], registration, exit, max_polls, counters, ServiceRegistration::unregister).await {
                 self.require(self.czxid_of(&path).is_none(), || format!("{id} was unregistered, and is there"));
             }
             if !self.sleep_up_to(700).await {
@@ -261,6 +265,7 @@ impl Worker<Registrations> {
                     registration.update(change);
                     change(&mut wanted.borrow_mut());
                 }
+                // Acts as an operator, and deletes an instance of another process.
                 2 => {
                     let path = |other: &Registered| path_if_present(other.registration.state());
                     if let Some(path) = self.pick_foreign(&self.shared.registered, path) {

@@ -8,7 +8,8 @@
 //! Both consist of what the clients do, and of a `history` with the checks on it. This module has
 //! what they share. Read `plain` next.
 
-/// Evaluates an expression with a queue of any kind.
+/// Evaluates an expression with the queue inside an `AnyQueue`, an enum that `plain` and `work`
+/// each define: `with_queue!(any, Fifo | Delay, queue => queue.peek().await)`.
 macro_rules! with_queue {
     ($queue:expr, $($kind:ident)|+, $inner:ident => $do:expr) => {
         match $queue {
@@ -17,7 +18,7 @@ macro_rules! with_queue {
     };
 }
 
-/// Maps a queue of any kind to another queue of the same kind.
+/// Like `with_queue!`, but wraps the result in the same variant of `AnyQueue` again.
 macro_rules! map {
     ($queue:expr, $($kind:ident)|+, $inner:ident => $do:expr) => {
         match $queue {
@@ -50,7 +51,8 @@ use crate::sim::{Phase, Violation, report::ensure};
 pub use plain::Queues;
 pub use work::WorkQueues;
 
-/// The choices for `keep_list_above`. Simulated queues are short, so most of the values are low.
+/// The choices for `keep_list_above`, the queue length above which a consumer reuses its child
+/// list. Simulated queues are short, so most of the values are low.
 const KEEP_LIST_THRESHOLDS: [usize; 4] = [0, 0, 2, 100];
 
 /// How long a rush (all consumers take at once) lasts, and how often one begins.
@@ -102,8 +104,8 @@ impl Clients {
         task.sleep(Duration::from_millis(if since_ms < RUSH_MS { 1 } else { RUSH_INTERVAL_MS - since_ms })).await
     }
 
-    /// Waits for the call of an attempt until all processes must leave, or cancels it. Without a
-    /// limit, it calls `on_poll` with each poll.
+    /// Awaits `call`, which takes an item, and counts the outcome. Cancels it if `attempt` says so,
+    /// or if it still waits when the run ends. `Attempt::Wait` calls `on_poll` before each poll.
     async fn take<T>(
         &self,
         task: &Task,
@@ -142,6 +144,8 @@ impl Task {
         self.phase() < Phase::Leaving && !self.has_ended()
     }
 
+    /// Draws how to take the next item. Once faults have ended, consumers always wait. Queue
+    /// workloads ignore the number in `Wait`.
     fn draw_take(&self) -> Attempt {
         if self.is_settling() {
             return Attempt::Wait(0);
@@ -208,8 +212,8 @@ fn check_put(
     ensure(!is_wrong, "put", || format!("{nodes} nodes were created for {text}, its put gave {outcome:?}"))
 }
 
-/// Returns the text that an entry was put with. It is in angle brackets, so that it is found in
-/// Curator's framing too.
+/// Extracts an item's text, such as `<3-17>`, from the data of its node. The angle brackets set it
+/// apart from the bytes that Curator's format adds.
 fn item_text(data: &[u8]) -> String {
     let start = data.iter().position(|byte| *byte == b'<').unwrap_or(data.len());
     let text = &data[start..];

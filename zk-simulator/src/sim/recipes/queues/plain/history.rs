@@ -1,8 +1,10 @@
 //! The checks of the plain queue workload. They compare what clients report to have put and taken
 //! with the committed history: no item may be lost, duplicated or taken out of order.
 //!
-//! An *item* is what a client puts, and an *entry* is a node that holds it. An exact take also
-//! creates a *receipt* node, which shows after a lost reply whether it has deleted the entry.
+//! An *item* is what a client puts, and an *entry* is a node that holds it. With the `exact`
+//! option, a take also creates a *receipt* node, which shows after a lost reply whether it has
+//! deleted the entry. If such a take is cancelled, the client *puts the item back*: it recreates
+//! the entry at the same path.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,6 +31,7 @@ pub(super) struct ItemRecord {
     pub(super) may_duplicate: bool,
     /// Its priority, or the time in milliseconds when it is due.
     pub(super) rank: i64,
+    /// The result of the put, or `None` if it is pending or was cancelled.
     pub(super) outcome: Option<Result<Put, Error>>,
     /// How many sessions the process had had when it put the item.
     pub(super) sessions: usize,
@@ -115,7 +118,8 @@ impl History {
             ensure(is_known, "lost", || format!("{entry:?} was deleted in {session}, and no process has it"))?;
         }
         for take in clients.takes.all() {
-            // The process reads its clock only now and then.
+            // A delayed item gets 1 s of slack, because the consumer reads its clock only now and
+            // then.
             let is_due = |item: &ItemRecord| take.value != DELAY || item.rank + 1_000 < millis(take.task.now());
             let mut entries = oracle.children(take.value);
             if let Some(left) = entries.find(|entry| self.items.get(&item_text(oracle.data(entry))).is_some_and(is_due))
@@ -128,7 +132,7 @@ impl History {
         })
     }
 
-    /// Returns whether a deleted entry has a known fate, or one that no process can know.
+    /// Returns whether there is an explanation for the deletion of `entry` by `session`.
     fn is_accounted_for(&self, clients: &Clients, entry: &Entry, session: SessionId, oracle: &Oracle) -> bool {
         let is_taken = self.taken.iter().any(|(taken, process)| is_taken_by(clients, taken, *process, entry, session));
         let is_maybe_taken = self
@@ -147,6 +151,8 @@ impl History {
         {
             return true;
         }
+        // An item may be lost if its consumer was killed, or cancelled a take that has no receipt.
+        // With a receipt, it may be lost only if the session has ended too.
         let was_killed = clients
             .sessions
             .borrow()
@@ -158,8 +164,8 @@ impl History {
     }
 }
 
-/// Returns whether a process may have taken an entry by this deletion. The entry may have been put
-/// back since it was read, at the same path and with the same data.
+/// Returns whether the deletion of `deleted` in session `by` can be the take of `entry` that
+/// `process` has reported. `deleted` may be newer, if the item was put back after it was read.
 fn is_taken_by(clients: &Clients, entry: &Entry, process: u32, deleted: &Entry, by: SessionId) -> bool {
     entry.path == deleted.path && entry.czxid <= deleted.czxid && clients.sessions_of(process).contains(&by)
 }
@@ -192,9 +198,11 @@ impl Worker<Plain> {
         self.count_if(self.oracle(was_there_before), "put back");
     }
 
-    /// Checks that no more urgent item was left: one that the same client had put before, and that
-    /// was there all the time. If another session has put it back, the client must have `seen` that
-    /// before the take, because its server may lag.
+    /// Checks that the take of `item` skipped no more urgent item that the same client had put, and
+    /// that existed throughout the take.
+    ///
+    /// The other arguments are from the start of the take: `began` is the last committed zxid,
+    /// `seen` the last one that the client had seen, and `sessions` its number of sessions.
     pub(super) fn check_priority_order(&self, item: &Item, began: Zxid, seen: Zxid, sessions: usize) {
         let Some(priority) = item.priority() else { return };
         if self.session_count() != sessions {
@@ -203,6 +211,7 @@ impl Worker<Plain> {
         let is_kazoo = item.path().contains("/entry-");
         let until = self.last_committed();
         let own_sessions = self.shared.clients.sessions_of(self.number());
+        // The client's server may lag, and not yet have an entry that another session has put back.
         let is_visible = |path: &str| {
             self.oracle(|oracle| {
                 let is_own = |created| oracle.deed(created).is_some_and(|deed| own_sessions.contains(&deed.session));
@@ -229,7 +238,7 @@ impl Worker<Plain> {
     }
 }
 
-/// The last item that a task has taken in order: its number, and the transaction that put it.
+/// The sequence number and `czxid` of the last entry that a task has taken in order.
 #[derive(Default)]
 pub(super) struct LastTaken(Option<(i64, Zxid)>);
 

@@ -70,6 +70,7 @@ impl Workload for Queues {
     }
 }
 
+/// The state that all processes of a run share.
 struct Plain {
     clients: Clients,
     history: RefCell<History>,
@@ -94,6 +95,7 @@ impl Script for Plain {
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(name, worker.queue(name, wall_clock.clone())));
             }
+            // In a run with rushes (all consumers take at once), each process has one more.
             for _ in 0..worker.below(3) + usize::from(worker.shared.clients.rushes) {
                 worker.spawn(worker.clone().consume(name, worker.queue(name, wall_clock.clone()), wall_clock.clone()));
             }
@@ -116,6 +118,8 @@ impl Script for Plain {
 /// The wall clock of a process, in nanoseconds since 1970.
 type WallClock = Arc<AtomicU64>;
 
+/// A queue of any kind. The macros `with_queue!` and `map!` apply one expression to whichever queue
+/// is inside; `map!` wraps the result again.
 #[derive(Clone)]
 enum AnyQueue {
     Fifo(Queue),
@@ -187,12 +191,13 @@ impl Worker<Plain> {
     }
 
     /// Takes items until all processes must leave, or the client has ended.
-    async fn consume(self, name: &'static str, plain: AnyQueue, wall_clock: WallClock) {
+    async fn consume(self, name: &'static str, base_queue: AnyQueue, wall_clock: WallClock) {
         let update_clock = || wall_clock.store(self.now().as_nanos(), Ordering::Relaxed);
         let mut last = LastTaken::default();
         while self.is_taking() {
             update_clock();
-            let mut queue = plain.clone();
+            // Draw the options of this take.
+            let mut queue = base_queue.clone();
             let is_exact = self.once_in(2);
             let is_ordered = !self.once_in(6);
             if is_exact {
@@ -204,6 +209,7 @@ impl Worker<Plain> {
             if self.once_in(6) {
                 queue = map!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
             }
+            // The checks need to know the state before the take.
             let began = self.last_committed();
             let seen = self.client.last_zxid();
             let sessions = self.session_count();
@@ -221,6 +227,7 @@ impl Worker<Plain> {
                 update_clock();
             };
             let taken = self.call(&[name], self.shared.clients.take(&self, name, attempt, call, on_poll)).await;
+            // More than a few polls indicate that the call had to wait for an item.
             self.count_if(matches!(taken, Some(Some(_))) && polls > 6, "taken after waiting");
             match taken {
                 Some(Some(Taken::Item(item))) => {
@@ -235,18 +242,19 @@ impl Worker<Plain> {
                     self.count("taken perhaps");
                     self.shared.history.borrow_mut().maybe_taken.insert(Entry::of(&item));
                 }
+                // The queue was empty, or the take timed out or was cancelled.
                 Some(None) => match attempt {
                     Attempt::Try => {}
-                    // An item that was taken at that moment is put back, as it is when the future
-                    // is dropped.
+                    // A take that times out puts its item back, like a cancelled `exact` take.
                     Attempt::Timeout(_) => self.note_cancelled(sessions, true),
                     Attempt::Cancel(_) | Attempt::Wait(_) => self.note_cancelled(sessions, is_exact),
                 },
+                // The take has failed, and `call` has checked its error.
                 None => {}
             }
             // Once faults have ended, processes only take.
             if !self.is_settling() {
-                self.interfere(name, &plain).await;
+                self.interfere(name, &base_queue).await;
                 if !self.shared.clients.sleep_between_takes(&self, 600).await {
                     break;
                 }
@@ -278,7 +286,9 @@ impl Worker<Plain> {
         self.shared.clients.sessions_of(self.number()).len()
     }
 
-    /// Records that a take was cancelled, in one of the sessions since number `since`.
+    /// Records a cancelled take for each session that it may have used. `since` is the
+    /// `session_count` at its start. `has_receipt` says whether the client can find out that it has
+    /// taken an item, and put that back.
     fn note_cancelled(&self, since: usize, has_receipt: bool) {
         let sessions = self.shared.clients.sessions_of(self.number()).into_iter().skip(since.saturating_sub(1));
         self.shared.history.borrow_mut().cancelled.extend(sessions.map(|session| (session, has_receipt)));

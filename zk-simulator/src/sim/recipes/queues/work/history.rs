@@ -3,6 +3,10 @@
 //!
 //! An *item* is what a client puts, an *entry* is the node that holds it, and a *claim* is the
 //! ephemeral node with which a worker reserves an entry.
+//!
+//! With `max_claims`, claims are *counted*: each one increments the entry's version. An item with
+//! too many claims is *diverted* to the dead-letter queue. An *operator* is a task that deletes
+//! nodes without using the recipe.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -107,8 +111,8 @@ impl History {
         let Some(deed) = oracle.deed(change.zxid).filter(|_| is_entry) else { return Ok(()) };
         let claim_path = paths.claim(&change.path);
         let owner = oracle.node_at(&claim_path, before).map(|claim| claim.owner);
-        // If an operator deleted the claim and claims are not counted, a later claim cannot be told
-        // from it.
+        // After an operator has deleted a claim, its former holder may mistake the next worker's
+        // claim for its own. Only counted claims prevent that.
         let is_operators_delete = self.operator_deletes.contains(&*change.path)
             || work.max_claims.is_none() && self.operator_deletes.contains(&claim_path);
         let is_valid = owner == Some(deed.session) || is_operators_delete;
@@ -159,14 +163,16 @@ impl Worker<Work> {
 
     /// Checks that no earlier item of the same priority was free all the time.
     pub(super) fn check_order(&self, paths: &QueuePaths, item: &Item, seen: Zxid) {
-        // Where a name has a priority, it ends before the unique id or the number.
-        let rank_bytes = if path::name(item.path()).starts_with("e-") {
-            12
+        // Entries of one priority share the start of their names. In the native layout (`e-`), a
+        // unique id follows that prefix. In the others, the sequence number does.
+        const NATIVE_PREFIX_LEN: usize = 12;
+        let prefix_len = if path::name(item.path()).starts_with("e-") {
+            NATIVE_PREFIX_LEN
         } else {
             path::name(item.path()).len() - SEQUENCE_DIGITS
         };
         let has_same_priority =
-            |entry: &str| path::name(entry).get(..rank_bytes) == path::name(item.path()).get(..rank_bytes);
+            |entry: &str| path::name(entry).get(..prefix_len) == path::name(item.path()).get(..prefix_len);
         let skipped = self
             .free_since(paths, seen)
             .into_iter()
@@ -198,23 +204,26 @@ impl Worker<Work> {
         let mut history = self.shared.history.borrow_mut();
         // Either worker may have lost its session without having learned of that yet.
         let is_alive = |session| self.oracle(|oracle| oracle.is_alive(session));
-        // If an operator deleted the claim and claims are not counted, the former holder
-        // acknowledges by the claim of the next one.
+        // An acknowledged entry must not be delivered again, with two exceptions. First, if an
+        // operator deleted an uncounted claim, its former holder can still acknowledge the entry
+        // while this worker claims it.
         let is_fenced = delivery.count().is_some() || !history.operator_deletes.contains(claim);
-        // If names are reused and claims are counted, a new entry may get the data of an old one.
-        // The worker then holds the new entry.
+        // Second, with counted claims, a new entry that reuses a name may get the data of the old
+        // one. The worker then holds the new entry.
         let is_new_entry =
             delivery.count().is_some() && self.czxid_of(entry).is_some_and(|id| id != delivery.item().id());
         let is_acked = history.acked.contains(&(entry.to_owned(), delivery.item().id()));
         if is_acked && is_fenced && !is_new_entry && is_alive(session) {
             self.fail("delivered again", format!("{entry} was acked"));
         }
+        // No other live worker may hold the entry, unless an operator has deleted its claim.
         let other = self.shared.held.all().into_iter().filter(|_| is_alive(session)).find(|other| {
             other.item().path() == entry && is_alive(other.session()) && !matches!(other.status(), LockStatus::Lost(_))
         });
         if other.is_some_and(|other| !history.operator_deletes.contains(other.claim())) {
             self.fail("two claims", format!("{entry} is held by two live sessions, one of them {session}"));
         }
+        // The item must be one that was put into this queue.
         let text = item_text(&delivery.item().data());
         match history.items.get_mut(&text) {
             Some(item) if item.queue == paths.queue && (item.id.is_none() || item.id == delivery.item().key()) => {

@@ -1,6 +1,9 @@
 //! The workload of [`WorkQueue`] and [`IdQueue`]: workers claim items, finish or abandon them, lose
 //! their claims, and learn of that late. [`history`] has the checks.
 //!
+//! An *entry* is the node of an item, and a *claim* is the ephemeral node that reserves it. Some
+//! runs have *rushes*, in which workers let items pile up and then all take at once.
+//!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
 mod history;
@@ -73,7 +76,7 @@ impl Workload for WorkQueues {
         let layout = rng.choose(&LAYOUTS);
         let keep_list_threshold = rng.choose(&KEEP_LIST_THRESHOLDS);
         let paths = QUEUES.map(|queue| QueuePaths::new(queue, layout));
-        // Workers that count claims try one item at a time, however many compete.
+        // No rushes with `max_claims`: workers then try one item at a time, however many compete.
         let clients = Clients { rushes: max_claims.is_none() && rng.once_in(3), ..Clients::default() };
         let history = RefCell::default();
         let held = Registry::default();
@@ -148,6 +151,8 @@ impl Script for Work {
     }
 }
 
+/// A queue of either kind. The macros `with_queue!` and `map!` apply one expression to whichever
+/// queue is inside; `map!` wraps the result again.
 #[derive(Clone)]
 enum AnyQueue {
     Plain(WorkQueue),
@@ -211,10 +216,11 @@ impl Worker<Work> {
                 (vec![text], outcome)
             }
             AnyQueue::Plain(queue) if self.once_in(4) => {
-                // Some layouts write several items into one entry.
-                let is_framed = !paths.entries.ends_with("/entries");
+                // Curator's layouts, which have no `entries` node, write both items into one entry.
+                // The history tracks one item per entry, so the second is only a filler.
+                let shares_entry = !paths.entries.ends_with("/entries");
                 let first = add_item(None);
-                let second = if is_framed { "besides".to_owned() } else { add_item(None) };
+                let second = if shares_entry { "besides".to_owned() } else { add_item(None) };
                 let outcome =
                     self.put(&[paths.queue], queue.put_all(&[first.as_bytes(), second.as_bytes()]), polls).await;
                 self.count_if(matches!(outcome, Some(Ok(Put::Done))), "put several");
@@ -298,6 +304,7 @@ impl Worker<Work> {
         let held = self.shared.held.add(self, delivery);
         self.interfere_with(&held).await;
         let limit = if self.once_in(4) { self.millis(0, 12_000) } else { self.millis(0, 800) };
+        // A rush is short, so the work must be short too.
         let limit = if self.shared.clients.rushes { limit / 50 } else { limit };
         if let Ok(loss) = self.client.timeout(limit, held.lost()).await {
             self.count_loss(loss);
