@@ -42,6 +42,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let mut screen = Screen::default();
     let mut peak_members = 0;
+    // Draws until all members have joined and the group is empty again.
     while peak_members < NAMES.len() || !view.is_empty() {
         peak_members = peak_members.max(view.len());
         screen.draw(&view)?;
@@ -73,6 +74,7 @@ pub(crate) async fn work(name: &str, number: usize, client: Client) -> Result<()
 /// The terminal, or another output.
 #[derive(Default)]
 struct Screen {
+    /// How many lines the last `draw` has printed to the terminal.
     lines: usize,
 }
 
@@ -83,7 +85,8 @@ impl Screen {
             let member = |member: &Member| format!("  {} {}%", member.id, load(&member.payload));
             return writeln!(out, "{} members{}", view.len(), view.iter().map(member).collect::<String>());
         }
-        // Moves the cursor up to the last state, and overwrites it.
+        // Overwrites the last state with ANSI escapes: `A` moves the cursor up, `2K` clears a line,
+        // and `J` clears the rest of the screen.
         if self.lines > 0 {
             write!(out, "\x1b[{}A", self.lines)?;
         }

@@ -1,8 +1,8 @@
 //! The [`Io`] of a driver that is a tokio task of its own.
 //!
 //! Callers, the socket and the timer all wake that task. With one request at a time, most polls of
-//! the socket and the timer would only register the same waker again. So each of the two gets its
-//! own waker, and is polled only after it has called that one.
+//! the socket and the timer would only register the same waker again. So the socket and the timer
+//! each get a waker of their own, and are polled again only after that waker was called.
 
 use std::{
     io::{self, IoSlice},
@@ -83,6 +83,7 @@ impl Io for TaskIo {
     fn poll_timer(&self, timer: &mut Timer, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
         if timer.deadline != deadline {
             timer.deadline = deadline;
+            // Force a poll, which moves the sleep to the new deadline.
             timer.polls.is_pending = false;
         }
         timer.polls.poll(cx, |cx| self.0.poll_timer(&mut timer.sleep, cx, deadline))
@@ -92,6 +93,7 @@ impl Io for TaskIo {
 /// Skips the polls of an operation from its [`Poll::Pending`] until it calls its waker.
 #[derive(Default)]
 struct PollFilter {
+    /// Whether the last poll returned `Pending` and registered the waker.
     is_pending: bool,
     /// The flag, and a waker that sets it. Created by the first poll.
     waker: Option<(Arc<WakeFlag>, Waker)>,
@@ -110,8 +112,9 @@ impl PollFilter {
             return Poll::Pending;
         }
         let polled = operation(&mut Context::from_waker(waker));
-        // If the task has used up its budget, tokio has not tried the operation. It then leaves the
-        // waker with the current worker thread, which another task may block.
+        // `Pending` can also mean that the task has used up its cooperative budget. tokio then
+        // defers the wake to the current worker thread, which another task may block. That wake can
+        // be late, so the next poll must not be skipped.
         self.is_pending = polled.is_pending() && coop::has_budget_remaining();
         polled
     }

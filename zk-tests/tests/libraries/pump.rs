@@ -1,4 +1,8 @@
 //! Tests of [`Pump`], which moves bytes between a [`Machine`] and non-blocking streams.
+//!
+//! A *turn* is one call of `Pump::turn`. `VirtualServer::run` takes turns against an in-memory
+//! server until the machine is idle or has ended, and returns the last `Next` and the number of
+//! dials. Time passes only in `VirtualServer::advance`.
 
 use std::{
     io::ErrorKind,
@@ -23,13 +27,25 @@ use crate::virtual_server::{Stream, StreamBehaviour, VirtualServer, session};
 
 /// The tag of the requests whose data [`drain_events`] collects.
 const READ_TAG: u32 = 1;
+/// The tag of all other requests.
+const OTHER_TAG: u32 = 0;
+
+/// An arbitrary seed for a client's random choices.
+const SEED: [u8; 32] = [7; 32];
+
+/// The data sizes of the nodes `/large` and `/small` that [`create_large_and_small_node`] creates.
+const LARGE_BYTES: usize = 1_000_000;
+const SMALL_BYTES: usize = 70_000;
 
 /// A summary of a session's events.
 struct Events {
+    /// How often the session has connected.
     connects: u32,
+    /// The data of each reply with [`READ_TAG`].
     reads: Vec<Vec<u8>>,
 }
 
+/// Takes all of the session's events. Panics if a request has failed.
 fn drain_events(session: &mut Session<u32>) -> Events {
     let mut connects = 0;
     let mut reads = Vec::new();
@@ -50,12 +66,14 @@ fn drain_events(session: &mut Session<u32>) -> Events {
 fn a_session_works_with_reads_and_writes_of_any_size() {
     let large = vec![b'x'; 20_000];
     for chunk_size in [1, 7, 1000, usize::MAX] {
+        // A plain stream, one that is still connecting during its first three calls, and one that
+        // buffers writes until a flush.
         for (connects_after, needs_flush) in [(0, false), (3, false), (0, true)] {
             let behaviour = StreamBehaviour { chunk_size, connects_after, needs_flush, ..StreamBehaviour::default() };
             let server = VirtualServer::new();
             let mut session = session("zk1:2181");
             let mut pump = Pump::default();
-            session.submit(&Create2::new("/large", &large), 0, SubmitOptions::default()).unwrap();
+            session.submit(&Create2::new("/large", &large), OTHER_TAG, SubmitOptions::default()).unwrap();
             session.submit(&GetData::new("/large"), READ_TAG, SubmitOptions::default()).unwrap();
 
             let (next, dials) = server.run(&mut session, &mut pump, behaviour);
@@ -67,6 +85,7 @@ fn a_session_works_with_reads_and_writes_of_any_size() {
             assert_eq!(dials, 1, "{behaviour:?}");
             let Events { connects, reads } = drain_events(&mut session);
             assert_eq!(connects, 1, "{behaviour:?}");
+            // `assert_eq!` would print all 20,000 bytes.
             assert!(reads == [large.clone()], "{behaviour:?}");
 
             session.close();
@@ -77,9 +96,11 @@ fn a_session_works_with_reads_and_writes_of_any_size() {
     }
 }
 
+/// The watcher's loop takes only one turn in each iteration ("pass"), and finds a new watch event
+/// every time. That steady input must not starve its writes or its timers.
 #[test]
 fn a_slow_loop_with_input_in_every_turn_sends_requests_and_heartbeats() {
-    const PASS: Duration = Duration::from_millis(50);
+    const PASS_TIME: Duration = Duration::from_millis(50);
     const PASSES: u32 = 1_000;
     let behaviour = StreamBehaviour { blocks: false, ..StreamBehaviour::default() };
     let server = VirtualServer::new();
@@ -88,41 +109,45 @@ fn a_slow_loop_with_input_in_every_turn_sends_requests_and_heartbeats() {
     let mut watcher = session("zk1");
     let mut pump = Pump::default();
     let watch = AddWatch { path: "/", mode: AddWatchMode::Persistent };
-    watcher.submit_watched(&watch, 0, Default::default(), SubmitOptions::default()).unwrap();
+    watcher.submit_watched(&watch, OTHER_TAG, Default::default(), SubmitOptions::default()).unwrap();
     server.run(&mut watcher, &mut pump, behaviour);
     assert_eq!(drain_events(&mut watcher).connects, 1);
     watcher.submit(&GetData::new("/"), READ_TAG, SubmitOptions::default()).unwrap();
 
-    let mut events = 0;
-    let mut replied_in = None;
+    let mut watch_events = 0;
+    let mut reply_pass = None;
     for pass in 0..PASSES {
-        server.advance(PASS);
+        server.advance(PASS_TIME);
         let write = SetData { path: "/", data: b"".into(), version: Version::Any };
-        writer.submit(&write, 0, SubmitOptions::default()).unwrap();
+        writer.submit(&write, OTHER_TAG, SubmitOptions::default()).unwrap();
         server.run(&mut writer, &mut writers_pump, behaviour);
         drain_events(&mut writer);
 
         assert!(matches!(pump.turn(&mut watcher, server.now()), Next::Work), "pass {pass}");
         while let Some(event) = watcher.poll_event() {
             match event {
-                Event::Watch { .. } => events += 1,
-                Event::Reply { result: Ok(_), .. } => replied_in = Some(pass),
+                Event::Watch { .. } => watch_events += 1,
+                Event::Reply { result: Ok(_), .. } => reply_pass = Some(pass),
                 other => panic!("pass {pass}: {other:?}"),
             }
         }
     }
 
-    assert_eq!(events, PASSES);
-    assert_eq!(replied_in, Some(2));
+    assert_eq!(watch_events, PASSES);
+    // Pass 0 returns right after its input, pass 1 writes the `GetData`, and pass 2 reads the
+    // reply.
+    assert_eq!(reply_pass, Some(2));
+    // The passes took 50 s, more than the session timeout, so heartbeats have kept the session
+    // valid.
     assert!(watcher.valid_until().is_some_and(|until| until > server.now()));
 }
 
-/// Returns a connected session that has created `/large` of 1 MB and `/small` of 70 kB.
-fn with_large_nodes(server: &VirtualServer) -> (Session<u32>, Pump<Stream>) {
+/// Creates `/large` and `/small`. Returns the session that did so, still connected, and its pump.
+fn create_large_and_small_node(server: &VirtualServer) -> (Session<u32>, Pump<Stream>) {
     let mut session = session("zk1");
     let mut pump = Pump::default();
-    for (path, size) in [("/large", 1_000_000), ("/small", 70_000)] {
-        session.submit(&Create2::new(path, vec![0; size]), 0, SubmitOptions::default()).unwrap();
+    for (path, size) in [("/large", LARGE_BYTES), ("/small", SMALL_BYTES)] {
+        session.submit(&Create2::new(path, vec![0; size]), OTHER_TAG, SubmitOptions::default()).unwrap();
     }
     server.run(&mut session, &mut pump, StreamBehaviour { blocks: false, ..StreamBehaviour::default() });
     drain_events(&mut session);
@@ -132,29 +157,34 @@ fn with_large_nodes(server: &VirtualServer) -> (Session<u32>, Pump<Stream>) {
 #[test]
 fn replies_that_arrive_during_a_pause_do_not_time_out() {
     let server = VirtualServer::new();
-    let (mut session, mut pump) = with_large_nodes(&server);
+    let (mut session, mut pump) = create_large_and_small_node(&server);
     let options = SubmitOptions { timeout: Some(Duration::from_secs(2)), ..SubmitOptions::default() };
     for path in ["/large", "/small"] {
         session.submit(&GetData::new(path), READ_TAG, options.clone()).unwrap();
     }
+    // Send the requests, but do not read their replies yet.
     while session.in_flight_len() == 0 {
         pump.turn(&mut session, server.now());
     }
 
+    // The loop pauses for longer than the request timeout.
     server.advance(Duration::from_secs(3));
     server.run(&mut session, &mut pump, StreamBehaviour::default());
 
     assert_eq!(drain_events(&mut session).reads.len(), 2);
 }
 
+/// A reply's data can share the allocation of the receive buffer. A caller that keeps the data of
+/// `/small` must not thereby keep the megabyte of `/large` allocated.
 #[test]
 fn a_kept_value_does_not_pin_the_large_reply_before_it() {
+    const ROUNDS: usize = 15;
     let server = VirtualServer::new();
-    with_large_nodes(&server);
+    create_large_and_small_node(&server);
     let (client, mut driver) = zk_proto::client::Builder::new("zk1").unwrap().build([8; 32]);
     let mut pump = Pump::default();
     let mut kept = Vec::new();
-    for _ in 0..15 {
+    for _ in 0..ROUNDS {
         let _large = client.get_data("/large").send();
         let small = pin!(client.get_data("/small").send());
         server.run(&mut driver, &mut pump, StreamBehaviour { blocks: false, ..StreamBehaviour::default() });
@@ -163,14 +193,19 @@ fn a_kept_value_does_not_pin_the_large_reply_before_it() {
     }
     drop((client, driver, pump));
 
+    // `bytes_current` is the net change of allocated memory, so it is negative here.
     let freed = -allocation_counter::measure(|| drop(kept)).bytes_current;
 
-    assert!((15 * 70_000..4 * 15 * 70_000).contains(&freed), "{freed}");
+    // A factor of 4 leaves room for spare buffer capacity. Values that pinned the large replies
+    // would free more than 14 times their own size.
+    let kept_bytes = i64::try_from(ROUNDS * SMALL_BYTES).unwrap();
+    assert!((kept_bytes..4 * kept_bytes).contains(&freed), "{freed}");
 }
 
 #[test]
 fn a_pump_calls_an_overridden_poll_action() {
-    /// Only its `poll_action` says that it has ended.
+    /// A machine that reports its end only through `poll_action`. A pump that asked `wants` instead
+    /// would see `Offline`, and wait.
     struct Ended;
     impl Machine for Ended {
         fn poll_action(&mut self, _: &mut Links, _: Instant) -> Action {
@@ -220,42 +255,48 @@ fn a_failed_connect_reports_the_error_of_the_stream() {
     assert_eq!(cause, DisconnectReason::Transport("connection refused".into()));
 }
 
+/// After a disconnect, every dial fails or hangs. `Session::last_loss` must name the cause.
 #[test]
 fn the_loss_report_classifies_the_dial_error() {
     struct Case {
         servers: &'static str,
-        error: Option<&'static str>,
+        /// The error of every dial, or `None` if dials hang without a result.
+        dial_error: Option<&'static str>,
+        /// The cause that the report must name.
         cause: &'static str,
+        /// Whether the report must state that cause as a fact rather than as a guess.
         is_certain: bool,
     }
-    for Case { servers, error, cause, is_certain } in [
+    for Case { servers, dial_error, cause, is_certain } in [
         Case {
             servers: "127.0.0.1:2181",
-            error: Some("Connection refused (os error 111)"),
+            dial_error: Some("Connection refused (os error 111)"),
             cause: "servers-down",
             is_certain: true,
         },
         Case {
             servers: "zk1",
-            error: Some("Connection refused (os error 111)"),
+            dial_error: Some("Connection refused (os error 111)"),
             cause: "servers-down",
             is_certain: true,
         },
         Case {
             servers: "zk1",
-            error: Some("failed to lookup address information: Name or service not known"),
+            dial_error: Some("failed to lookup address information: Name or service not known"),
             cause: "lookup-failed",
             is_certain: true,
         },
         Case {
             servers: "zk1",
-            error: Some("connector: Connection refused (os error 111)"),
+            // The prefix marks an error of a custom connector, which may be a proxy's refusal.
+            dial_error: Some("connector: Connection refused (os error 111)"),
             cause: "connection-failed",
             is_certain: true,
         },
-        Case { servers: "10.0.0.1,10.0.0.2", error: None, cause: "network-lost", is_certain: true },
-        // The loop does not say whether it waits for a name server.
-        Case { servers: "zk1,zk2", error: None, cause: "network-lost", is_certain: false },
+        Case { servers: "10.0.0.1,10.0.0.2", dial_error: None, cause: "network-lost", is_certain: true },
+        // With host names, either the DNS lookup or the connect may hang. A pump does not tell the
+        // session which, so the cause is uncertain.
+        Case { servers: "zk1,zk2", dial_error: None, cause: "network-lost", is_certain: false },
     ] {
         let server = VirtualServer::new();
         let mut session = session(servers);
@@ -264,8 +305,9 @@ fn the_loss_report_classifies_the_dial_error() {
         let (link, _) = pump.streams().next().unwrap();
         session.handle_disconnected(link, server.now());
 
+        // Let the session redial for long enough to diagnose the outage.
         while server.now().saturating_since(Instant::ORIGIN) < Duration::from_secs(9) {
-            match (pump.turn(&mut session, server.now()), error) {
+            match (pump.turn(&mut session, server.now()), dial_error) {
                 (Next::Dial { link, .. }, Some(error)) => session.handle_failure(link, &error, server.now()),
                 (Next::Wait { timeout, .. }, _) => server.advance(timeout.unwrap()),
                 _ => {}
@@ -273,8 +315,8 @@ fn the_loss_report_classifies_the_dial_error() {
         }
 
         let report = session.last_loss().unwrap();
-        assert_eq!(report.cause.name(), cause, "{servers}, {error:?}: {report:#}");
-        assert_eq!(report.is_certain, is_certain, "{servers}, {error:?}: {report:#}");
+        assert_eq!(report.cause.name(), cause, "{servers}, {dial_error:?}: {report:#}");
+        assert_eq!(report.is_certain, is_certain, "{servers}, {dial_error:?}: {report:#}");
     }
 }
 
@@ -284,20 +326,22 @@ fn a_hanging_dial_times_out_and_its_late_stream_is_closed() {
     let mut session = session("zk1:2181,zk2:2181");
     let mut pump = Pump::default();
     let Next::Work = pump.turn(&mut session, server.now()) else { panic!("the session is due at once") };
-    let Next::Dial { link, server: first, timeout } = pump.turn(&mut session, server.now()) else {
+    let Next::Dial { link, server: first_server, timeout } = pump.turn(&mut session, server.now()) else {
         panic!("a new session wants a link")
     };
     assert!(timeout < Duration::from_secs(15), "{timeout:?}");
 
-    // A non-blocking loop need not give up the attempt.
+    // The dial hangs: the test neither opens a stream nor reports an error. The session's own timer
+    // must end the attempt, and the session must then try the other server.
     let Next::Wait { timeout: Some(wait), .. } = pump.turn(&mut session, server.now()) else { panic!("it waits") };
     assert!(wait <= timeout);
     server.advance(timeout);
 
     server.run_until_dialled(&mut session, &mut pump);
     assert_eq!(drain_events(&mut session).connects, 1, "it is connected");
-    assert!(session.server().is_some_and(|server| *server != first));
+    assert!(session.server().is_some_and(|server| *server != first_server));
 
+    // The first dial completes after all, when the session no longer wants its link.
     pump.open(link, server.dial(StreamBehaviour::default()));
     server.run(&mut session, &mut pump, StreamBehaviour::default());
 
@@ -308,16 +352,16 @@ fn a_hanging_dial_times_out_and_its_late_stream_is_closed() {
 #[test]
 fn a_new_request_wakes_the_loop_and_completes() {
     #[derive(Default)]
-    struct Count(AtomicU32);
-    impl Wake for Count {
+    struct WakeCount(AtomicU32);
+    impl Wake for WakeCount {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, SeqCst);
         }
     }
 
     let server = VirtualServer::new();
-    let woken = Arc::new(Count::default());
-    let (client, mut driver) = zk_proto::client::Builder::new("zk1:2181").unwrap().build([7; 32]);
+    let woken = Arc::new(WakeCount::default());
+    let (client, mut driver) = zk_proto::client::Builder::new("zk1:2181").unwrap().build(SEED);
     let mut pump = Pump::new(woken.clone().into());
     server.run(&mut driver, &mut pump, StreamBehaviour::default());
     assert!(client.session_ticket().is_some(), "it is connected");
@@ -331,19 +375,22 @@ fn a_new_request_wakes_the_loop_and_completes() {
     assert!(matches!(outcome, Poll::Ready(Ok(_))), "{outcome:?}");
 }
 
+/// Other threads can give a client's driver new requests at any time. Without a waker, the loop has
+/// to check for them every 10 ms. A bare `Session` gets requests only from the loop itself.
 #[test]
 fn only_a_driver_without_a_waker_shortens_the_wait() {
-    fn wait(mut machine: impl Machine, mut pump: Pump<Stream>) -> Duration {
+    /// Returns how long the pump lets the loop sleep once the machine is connected and idle.
+    fn idle_timeout(mut machine: impl Machine, mut pump: Pump<Stream>) -> Duration {
         match VirtualServer::new().run(&mut machine, &mut pump, StreamBehaviour::default()) {
             (Next::Wait { timeout: Some(timeout), .. }, _) => timeout,
             other => panic!("{other:?}"),
         }
     }
-    let build = || zk_proto::client::Builder::new("zk1").unwrap().build([7; 32]);
-    let (_first, polled) = build();
-    let (_second, woken) = build();
+    let build = || zk_proto::client::Builder::new("zk1").unwrap().build(SEED);
+    let (_first_client, first_driver) = build();
+    let (_second_client, second_driver) = build();
 
-    assert_eq!(wait(polled, Pump::default()), Duration::from_millis(10));
-    assert!(wait(woken, Pump::new(Waker::noop().clone())) > Duration::from_secs(1));
-    assert!(wait(session("zk1"), Pump::default()) > Duration::from_secs(1));
+    assert_eq!(idle_timeout(first_driver, Pump::default()), Duration::from_millis(10));
+    assert!(idle_timeout(second_driver, Pump::new(Waker::noop().clone())) > Duration::from_secs(1));
+    assert!(idle_timeout(session("zk1"), Pump::default()) > Duration::from_secs(1));
 }

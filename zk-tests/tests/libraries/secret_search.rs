@@ -2,7 +2,7 @@
 
 use std::{error::Error, fmt::Debug};
 
-/// No piece of a secret of this length may be found.
+/// This many consecutive bytes of a secret count as a leak.
 const PIECE: usize = 8;
 
 /// The text that a program could print.

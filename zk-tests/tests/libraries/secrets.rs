@@ -1,5 +1,8 @@
 //! Secrets do not leak: the tests give a secret to every input that takes one, let everything fail
 //! that can, and search everything that a program could print or trace.
+//!
+//! Each test is named after the secret or input that it covers. `Printed` collects the text to
+//! search: `value` adds a `Debug` output, and `failure` adds the error of a call that must fail.
 #![cfg(unix)]
 
 use std::{
@@ -30,9 +33,17 @@ use crate::secret_search::Printed;
 
 const SECRET: &str = "swordfish-and-chips";
 
+/// Stands for [`SECRET`] in the settings texts below, until [`insert_secret`] replaces it.
+const PLACEHOLDER: char = '@';
+
+fn insert_secret(template: &str) -> String {
+    template.replace(PLACEHOLDER, SECRET)
+}
+
 /// Everything that any of the tests has traced.
 static TRACED: Mutex<Printed> = Mutex::new(Printed(String::new()));
 
+/// Adds the fields of all spans and events to [`TRACED`].
 struct TraceCollector;
 
 impl Subscriber for TraceCollector {
@@ -86,7 +97,7 @@ fn builder(servers: &str) -> Builder<OnSmol> {
     builder.connect_timeout(Duration::from_millis(300))
 }
 
-/// Makes a client that cannot connect.
+/// Prints a builder that cannot connect, and the error of its attempt.
 fn fail_to_connect(printed: &mut Printed, builder: Builder<OnSmol>) {
     printed.value(&builder);
     printed.failure(block_on(builder.connect()));
@@ -149,6 +160,8 @@ fn a_password_of_sasl() {
         }
     }
 
+    // Drive the mechanism directly with bad server tokens: an empty, a binary and a truncated
+    // challenge, an unsupported `qop`, and a wrong and a missing server proof.
     let challenge = "realm=\"zk-sasl-md5\",nonce=\"0123456789\",charset=utf-8,algorithm=md5-sess,qop=\"auth\"";
     for server_tokens in [
         vec![""],
@@ -238,6 +251,8 @@ fn a_private_key() {
     let plain = TestServer::start().unwrap();
     let secure = TestServer::builder().mutual_tls(&identity, &authority.pem()).start().unwrap();
 
+    // Three failures: a server without TLS, an untrusted server, and a client certificate that does
+    // not match the key.
     for Case { server, trusted, presented } in [
         Case { server: &plain, trusted: &authority, presented: &client },
         Case { server: &secure, trusted: &Authority::new("another"), presented: &client },
@@ -256,6 +271,7 @@ fn a_private_key() {
         fail_to_call(&mut printed, &secure, &client).await;
     });
 
+    // The Base64 text of the key, without its BEGIN and END lines.
     let key: String = client.key.lines().filter(|line| !line.starts_with('-')).collect();
     assert_hidden(&printed, key.as_bytes());
 }
@@ -288,19 +304,19 @@ fn the_password_of_a_key_store() {
 #[test]
 fn a_key_store_that_cannot_be_reloaded_is_traced_and_counted_without_its_password() {
     let file = crate::tls::support::path;
-    let password = format!("{}/secrets-password-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
-    std::fs::write(&password, SECRET).unwrap();
+    let password_file = format!("{}/secrets-password-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    std::fs::write(&password_file, SECRET).unwrap();
     let authority = Authority::new("an authority");
     let clients = std::fs::read_to_string(file("root.pem")).unwrap();
     let server =
         TestServer::builder().mutual_tls(&authority.issue(["localhost", "127.0.0.1"]), &clients).start().unwrap();
-    let store = KeyStore::file(file("keytool.jks")).password_file(&password);
+    let store = KeyStore::file(file("keytool.jks")).password_file(&password_file);
     let tls = Tls::builder().roots(authority.pem()).identity_store(store).build().unwrap();
 
-    std::fs::write(&password, format!("new-{SECRET}")).unwrap();
+    std::fs::write(&password_file, format!("new-{SECRET}")).unwrap();
     let builder = builder(&server.connect_string()).connect_timeout(Duration::from_secs(60));
     let client = block_on(builder.tls(tls).connect()).unwrap();
-    std::fs::remove_file(&password).unwrap();
+    std::fs::remove_file(&password_file).unwrap();
 
     assert_eq!(client.metrics().tls_reload_failures, 1);
     let traced = TRACED.lock().unwrap().0.clone();
@@ -323,10 +339,11 @@ impl Printed {
     }
 }
 
-/// Returns a text with the secret for `@`, and all texts in which one character is missing.
+/// Returns every variant of `text` that lacks one character, to provoke syntax errors, and then
+/// `text` itself. The secret replaces [`PLACEHOLDER`] afterwards, so the secret is never damaged.
 fn damaged(text: &str) -> impl Iterator<Item = String> {
     let without = |(at, _)| [&text[..at], &text[at + 1..]].concat();
-    text.char_indices().map(without).chain([text.into()]).map(|text| text.replace('@', SECRET))
+    text.char_indices().map(without).chain([text.into()]).map(|text| insert_secret(&text))
 }
 
 #[test]
@@ -339,7 +356,7 @@ fn settings_in_toml_and_json() {
     }
     for key in ["auth", "sasl", "tls", "limits", "session_timeout", "read_only", "default_acl", "tls.key_password"] {
         for value in ["'@'", "['@']", "[['@']]", "@", "{ a = '@' }", "\"@\\q\""] {
-            printed.settings(Settings::from_toml(format!("{key} = {value}").replace('@', SECRET).as_bytes()));
+            printed.settings(Settings::from_toml(insert_secret(&format!("{key} = {value}")).as_bytes()));
         }
         printed.value(&serde_json::from_str::<Settings>(&format!("{{\"{key}\": \"{SECRET}\"}}")));
     }
@@ -394,7 +411,7 @@ fn settings_in_variables() {
         ("ZK_JAAS", "Client { a required password=@; };"),
         ("ZK_CLIENT_CONFIG", "zookeeper.ssl.keyStore.password=@"),
     ] {
-        printed.settings(Settings::from_variables(|asked| (asked == name).then(|| value.replace('@', SECRET).into())));
+        printed.settings(Settings::from_variables(|asked| (asked == name).then(|| insert_secret(value).into())));
     }
 
     printed.assert_without(SECRET.as_bytes());

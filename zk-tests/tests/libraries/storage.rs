@@ -66,23 +66,24 @@ fn any_snapshot_with_the_later_log_records_rebuilds_the_tree() {
     }
     let expected = nodes(&client);
     server.kill().unwrap();
-    let all = records(&server);
+    let all_records = records(&server);
     let mut snapshots = files(&server, "snapshot");
     assert!(snapshots.len() > 1, "{snapshots:?}");
 
-    // A server that is killed may leave an incomplete snapshot.
+    // A killed server may leave an incomplete snapshot. A complete one ends with the marker "/".
     snapshots.retain(|path| fs::read(path).unwrap().ends_with(b"/"));
     for path in snapshots {
         let from = zxid(&path);
         let (mut tree, _) = snapshot(&path);
-        all.iter().filter(|record| record.header.zxid.0 > from).for_each(|record| _ = tree.apply(record));
+        all_records.iter().filter(|record| record.header.zxid.0 > from).for_each(|record| _ = tree.apply(record));
 
         assert_eq!(clients_view(&tree), expected, "from {from}");
-        let digest = all.last().unwrap().digest.unwrap();
+        let digest = all_records.last().unwrap().digest.unwrap();
         assert_eq!(tree.digest(digest.version), Some(digest.tree_digest), "from {from}");
     }
 }
 
+/// Asserts that the log shows each change that `write_every_record_kind` made to `/config/db`.
 fn assert_history_of_a_node(records: &[LogRecord], session: SessionId) {
     let mut tree = Tree::fresh(Scope::Node("/config/db".into()));
     let changes: Vec<(&LogRecord, Change)> =
@@ -97,6 +98,7 @@ fn assert_history_of_a_node(records: &[LogRecord], session: SessionId) {
     assert_eq!(before.acl.as_deref(), Some(&Acl::read_only()[..]));
 }
 
+/// Asserts that closing `session` shows in the log as the deletion of its ephemeral node.
 fn assert_end_of_a_session(records: &[LogRecord], session: SessionId) {
     let mut tree = Tree::unknown(Scope::Below("/member".into()));
     let last = records.iter().flat_map(|record| tree.apply(record)).last().unwrap();
@@ -136,6 +138,7 @@ fn connect(server: &Server) -> Client {
     builder.connect_timeout(Duration::from_secs(30)).connect().wait().unwrap()
 }
 
+/// The data, ACL and stat of each node, by path.
 type Nodes = BTreeMap<String, (Option<Vec<u8>>, Vec<Acl>, Stat)>;
 
 /// Returns all nodes as a client sees them, except `/zookeeper`, because servers change its counts
@@ -154,6 +157,8 @@ fn nodes(client: &Client) -> Nodes {
     nodes
 }
 
+/// Returns a rebuilt tree in the form of [`nodes`]. Null data becomes empty, as `get_data` returns
+/// it.
 fn clients_view(tree: &Tree) -> Nodes {
     let nodes = tree.nodes().filter(|(path, _)| !path.starts_with("/zookeeper"));
     let view = nodes.map(|(path, node)| {
@@ -163,6 +168,7 @@ fn clients_view(tree: &Tree) -> Nodes {
     view.collect()
 }
 
+/// Decodes all transaction logs of the server. Feeds them in chunks, to exercise partial input.
 fn records(server: &Server) -> Vec<LogRecord> {
     let mut records = Vec::new();
     for path in files(server, "log") {
@@ -203,6 +209,7 @@ fn files(server: &Server, kind: &str) -> Vec<PathBuf> {
     paths
 }
 
+/// Returns the hexadecimal zxid in a file name such as `log.1a` or `snapshot.1a`.
 fn zxid(path: &Path) -> i64 {
     i64::from_str_radix(path.extension().unwrap().to_str().unwrap(), 16).unwrap()
 }

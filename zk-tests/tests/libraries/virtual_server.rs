@@ -14,9 +14,11 @@ use zk_testing::{
     server::{ConnectionId, Options},
 };
 
-/// After this many waits in a row, the streams have no input, and did not just block by chance.
+/// Streams block at random, so one `Next::Wait` does not prove that there is no input. After this
+/// many in a row, [`VirtualServer::run`] considers the machine idle.
 const IDLE_WAITS: u32 = 30;
 
+/// Returns a new session with default settings and a fixed seed.
 pub(crate) fn session(servers: &str) -> Session<u32> {
     Session::new(Config::from(servers.parse::<ConnectString>().unwrap()), [7; 32])
 }
@@ -81,6 +83,7 @@ impl VirtualServer {
     pub(crate) fn run_until_dialled<M: Machine>(&self, machine: &mut M, pump: &mut Pump<Stream>) {
         for _ in 0..10 {
             match self.run(machine, pump, StreamBehaviour::default()) {
+                // No dial yet: skip to the machine's next timer.
                 (Next::Wait { timeout: Some(timeout), .. }, 0) => self.advance(timeout),
                 _ => return,
             }
@@ -128,8 +131,8 @@ impl VirtualServer {
 }
 
 impl Stream {
-    /// Returns an error if this call has to fail or block.
-    fn check(&mut self) -> io::Result<()> {
+    /// Counts one IO call, and returns the error that `behaviour` prescribes for it, if any.
+    fn inject_error(&mut self) -> io::Result<()> {
         if self.behaviour.connects_after > 0 {
             self.behaviour.connects_after -= 1;
             return Err(ErrorKind::NotConnected.into());
@@ -137,7 +140,7 @@ impl Stream {
         if let Some(refused) = self.behaviour.connect_error {
             return Err(refused.into());
         }
-        // A linear congruential generator.
+        // A linear congruential generator. Its top bit decides whether this call blocks.
         self.random = self.random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         if !self.behaviour.blocks || self.random >> 31 == 0 { Ok(()) } else { Err(ErrorKind::WouldBlock.into()) }
     }
@@ -145,7 +148,7 @@ impl Stream {
 
 impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.check()?;
+        self.inject_error()?;
         let mut server = self.server.inner.borrow_mut();
         server.handle_input(self.connection, &mut self.to_server, self.server.now());
         while let Some(bytes) = server.poll_transmit(self.connection) {
@@ -162,7 +165,7 @@ impl Read for Stream {
 
 impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.check()?;
+        self.inject_error()?;
         let count = bytes.len().min(self.behaviour.chunk_size);
         let buffer = if self.behaviour.needs_flush { &mut self.unflushed } else { &mut self.to_server };
         buffer.extend_from_slice(&bytes[..count]);
@@ -171,7 +174,7 @@ impl Write for Stream {
 
     fn flush(&mut self) -> io::Result<()> {
         while !self.unflushed.is_empty() {
-            self.check()?;
+            self.inject_error()?;
             let count = self.unflushed.len().min(self.behaviour.chunk_size);
             self.to_server.extend_from_slice(&self.unflushed.split_to(count));
         }

@@ -1,6 +1,9 @@
 //! Batched reads (`with_small_nodes`) give the same results as single reads, with far fewer
 //! requests. Driver and caller share a thread here, so the numbers of requests do not depend on
 //! timing.
+//!
+//! `with_small_nodes(n)` returns a client that assumes that no node has more than `n` bytes. It
+//! combines up to 128 reads, or 1 MiB of assumed data, into one `multiRead` request.
 
 use std::io;
 
@@ -16,7 +19,11 @@ use zk_tokio::{
     recipes::{TreeCache, TreeWalk},
 };
 
+/// The number of paths that [`fill`] returns.
 const NODES: usize = 1000;
+
+/// The reply to a read of 5 MB: the data, its length (4), the header (16) and the `Stat` (68).
+const HUGE_REPLY_BYTES: usize = 5_000_088;
 
 async fn connect(servers: &str) -> Client {
     zk_tokio::connect(servers).await.unwrap()
@@ -39,7 +46,8 @@ fn requests_received(server: &Server) -> io::Result<u64> {
     Ok(count.unwrap_or_else(|| panic!("no count in {output}")))
 }
 
-/// Creates nodes and returns their paths. Some are missing, empty, large or unreadable.
+/// Creates nodes and returns their paths. Of every hundred, one is missing, one unreadable, one
+/// empty and one large.
 async fn fill(server: &Server) -> Vec<String> {
     let owner = connect(&server.connect_string()).await;
     owner.add_auth(AuthInfo::digest("owner", "secret")).await.unwrap();
@@ -74,7 +82,8 @@ async fn a_real_server_gives_the_same_results_in_far_fewer_requests() {
     let after = requests_received(&server).unwrap();
 
     assert!(single == batched, "a caller can tell the difference");
-    // 52 reads fit a request. The server also counts heartbeats and the `srvr` commands.
+    // 52 reads of 20,000 bytes fit into 1 MiB, which makes 20 requests. The server also counts
+    // heartbeats and the `srvr` commands.
     assert!(between - before >= 1000 && after - between < 30, "{before}, {between}, {after}");
 }
 
@@ -136,11 +145,14 @@ async fn a_leaf_costs_one_read_and_only_with_small_nodes_batches_reads() {
         multi_read: u64,
     }
     struct Case<'a> {
+        /// "cache" is a `TreeCache`. The others are a `TreeWalk`: with data, paths only, or stats
+        /// only.
         reader: &'a str,
         client: &'a Client,
         expected: Reads,
     }
-    const NODES: usize = 1 + 10 + 10 * 30;
+    // The root, 10 parents, and 30 leaves below each: 311 nodes, of which 11 have children.
+    const TREE_NODES: usize = 1 + 10 + 10 * 30;
     let server = Cluster::new();
     let parents = create(&server, &[4; 10]).await;
     let plain = server.connect().await.unwrap();
@@ -151,8 +163,10 @@ async fn a_leaf_costs_one_read_and_only_with_small_nodes_batches_reads() {
     let reads = || [OpCode::GetData, OpCode::GetChildren, OpCode::GetChildren2, OpCode::MultiRead].map(count);
 
     let small = plain.with_small_nodes(4);
+    // Above 4 KiB, a stats-only walk no longer fetches data just to be able to batch its reads.
     let larger = plain.with_small_nodes(5_000);
-    // The root's data and child list are read singly, and 310 data reads fill three batches.
+    // The root's data and child list are read singly. The other 310 data reads and 10 child lists
+    // share five `multiRead` requests.
     let batched = Reads { get_data: 1, get_children: 1, get_children2: 0, multi_read: 5 };
     let cases = [
         Case {
@@ -182,7 +196,7 @@ async fn a_leaf_costs_one_read_and_only_with_small_nodes_batches_reads() {
             _ => TreeCache::new(client, "/t").unwrap().synced().await.unwrap().len(),
         };
         let requests: Vec<_> = reads().iter().zip(before).map(|(after, before)| after - before).collect();
-        assert_eq!(nodes, NODES, "{reader}");
+        assert_eq!(nodes, TREE_NODES, "{reader}");
         let Reads { get_data, get_children, get_children2, multi_read } = expected;
         assert_eq!(requests, [get_data, get_children, get_children2, multi_read], "{reader}: {expected:?}");
     }
@@ -202,6 +216,7 @@ async fn long_child_lists_are_not_batched() {
     let server = Cluster::new();
     let parents = create(&server, &[0; 3]).await;
     let client = server.connect().await.unwrap().with_small_nodes(0);
+    // Each name is padded to 1,000 bytes.
     let children = parents.iter().flat_map(|parent| (0..NAMES).map(move |name| format!("{parent}/{name:01000}")));
     for create in children.map(|child| client.create(&child, b"").send()).collect::<Vec<_>>() {
         create.await.unwrap();
@@ -211,7 +226,9 @@ async fn long_child_lists_are_not_batched() {
     count_nodes(TreeWalk::new(&client, "/t").unwrap().paths_only()).await;
     let cached = TreeCache::new(&client, "/t").unwrap().synced().await.unwrap().len();
 
+    // `/t`, the three parents, and their children.
     assert_eq!(cached, 4 + 3 * NAMES);
+    // The largest reply contains one child list, not several.
     assert!((1000 * NAMES..1010 * NAMES).contains(&server.peaks().reply_bytes), "{:?}", server.peaks());
 }
 
@@ -220,6 +237,7 @@ async fn long_child_names_do_not_count_as_oversized_data() {
     let server = Cluster::new();
     let paths = create(&server, &[0; 2]).await;
     let client = server.connect().await.unwrap().with_small_nodes(0);
+    // A child whose name has 20,000 bytes.
     client.create(&format!("{}/{:020000}", paths[0], 1), b"").await.unwrap();
     count_nodes(TreeWalk::new(&client, "/t").unwrap()).await;
     let before = server.requests()[&OpCode::MultiRead];
@@ -233,8 +251,9 @@ async fn long_child_names_do_not_count_as_oversized_data() {
 #[tokio::test(start_paused = true)]
 async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
     const LIMIT: usize = 4 << 20;
-    let too_large = Err(Error::ReplyTooLarge { bytes: 5_000_088, limit: LIMIT });
-    // The last two are possible only on servers that allow more than the client expects.
+    let too_large = Err(Error::ReplyTooLarge { bytes: HUGE_REPLY_BYTES, limit: LIMIT });
+    // Node sizes, and the expected results of reading them. The last two rows need a server whose
+    // `jute.maxbuffer` is raised above the default of 1 MB.
     let table = [
         (vec![500_000; 10], vec![Ok(500_000); 10]),
         (vec![3_000_000; 2], vec![Ok(3_000_000); 2]),
@@ -267,5 +286,5 @@ async fn a_node_above_the_batch_reply_limit_fails_alone_if_nothing_follows() {
 
     let results = read(&client, &paths).await;
 
-    assert_eq!(sizes(&results), [Ok(1), Err(Error::ReplyTooLarge { bytes: 5_000_088, limit: LIMIT })]);
+    assert_eq!(sizes(&results), [Ok(1), Err(Error::ReplyTooLarge { bytes: HUGE_REPLY_BYTES, limit: LIMIT })]);
 }

@@ -4,6 +4,10 @@
 //! holder's job takes 60 s, and another process waits.
 //! `docs/decisions/0019-when-a-lost-guards-node-is-deleted.md` gives the rule, and explains why
 //! some programs overlap or hang.
+//!
+//! In short, the client deletes the node in three cases: the guard is dropped, `lost()` returns, or
+//! the client acquires the same path after the guard has *reported* its loss, for example through
+//! `status()`.
 
 use std::{cell::Cell, future::pending, rc::Rc, time::Duration};
 
@@ -27,10 +31,12 @@ const JOB: Duration = Duration::from_secs(60);
 const PATH: &str = "/a";
 const SECOND_PATH: &str = "/b";
 
-/// Working holders add to a shared load, and a load above this is an overlap. An exclusive holder
-/// adds all of it, and the holder of one of three leases a third.
+/// Detects overlaps. Each working holder adds its share to a common load, which must not exceed
+/// this value. An exclusive holder adds all of it, the holder of one of three leases a third, and a
+/// reader 1, so that many readers can work together but none beside a writer.
 const CAPACITY: u32 = 300;
 
+/// One row of the table: how the holder behaves, and the expected outcome.
 #[derive(Debug)]
 struct Program {
     recipe: Recipe,
@@ -66,14 +72,14 @@ const PROGRAMS: &[Program] = &[
     Program { recipe: Mutex, notice: Lost, reaction: Acquire(Wait), others: None, outcome: Fine },
     Program { recipe: Mutex, notice: Lost, reaction: Acquire(Try), others: None, outcome: Fine },
     Program { recipe: Mutex, notice: Lost, reaction: KeepGuard, others: None, outcome: Fine },
-    // So does an acquire after a report.
+    // An acquire gives up the node too, if the guard has reported its loss.
     Program { recipe: Mutex, notice: Status, reaction: Acquire(Wait), others: None, outcome: Fine },
     Program { recipe: Mutex, notice: Status, reaction: Acquire(Try), others: None, outcome: Fine },
     Program { recipe: Mutex, notice: Changed, reaction: Acquire(Wait), others: None, outcome: Fine },
     Program { recipe: Mutex, notice: ValidUntil, reaction: Acquire(Wait), others: None, outcome: Fine },
     Program { recipe: Mutex, notice: Revoked, reaction: Acquire(Wait), others: None, outcome: Fine },
     Program { recipe: Downgraded, notice: Status, reaction: Acquire(Wait), others: None, outcome: Fine },
-    // The guards of one call count as one.
+    // If one call returned several guards, a loss reported by one of them counts for all.
     Program { recipe: BothLeases, notice: Lost, reaction: Acquire(Wait), others: None, outcome: Fine },
     Program { recipe: BothLeases, notice: Lost, reaction: AcquireAfterPause, others: None, outcome: Fine },
     Program { recipe: BothLeases, notice: Lost, reaction: AcquireWhenConnected, others: None, outcome: Fine },
@@ -92,6 +98,7 @@ const PROGRAMS: &[Program] = &[
     Program { recipe: TwoLocks, notice: Lost, reaction: Acquire(Wait), others: None, outcome: Hang },
 ];
 
+/// What the holder holds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Recipe {
     Mutex,
@@ -99,9 +106,11 @@ enum Recipe {
     OneOfThreeLeases,
     /// One call takes both leases of a semaphore.
     BothLeases,
-    /// The other process writes.
+    /// A read lock. The other process wants the write lock.
     Reader,
+    /// A write lock that was downgraded to a read lock.
     Downgraded,
+    /// A `MultiLock` on two paths.
     Multi,
     /// Two locks, by two calls.
     TwoLocks,
@@ -109,7 +118,7 @@ enum Recipe {
     Item,
 }
 
-/// How the holder notices its loss. Of several guards, it checks one.
+/// How the holder notices its loss. Most variants name the guard's method that it polls or awaits.
 #[derive(Clone, Copy, Debug)]
 enum Notice {
     Never,
@@ -120,17 +129,20 @@ enum Notice {
     Changed,
     Revoked,
     Lost,
+    /// It awaits `lost()` of one lock within a `MultiLock`.
     LostOfOneLock,
     /// It stops at the first status other than held.
     Doubt,
     /// It sleeps until the `valid_until` of `InDoubt`.
     DeadlineOfDoubt,
+    /// It waits for the client's `State::PresumedLost`, and never asks the guard.
     ClientState,
     TransactionFails,
     TransactionTimesOut,
 }
 
-/// What the holder does then. All but the first stop the job. It acquires while it has the guard.
+/// What the holder does once it has noticed the loss. `Finish` continues the job, and all other
+/// variants stop it. The variants that acquire again still own the old guard during that call.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Reaction {
     Finish,
@@ -214,7 +226,8 @@ async fn outage(cluster: &Cluster) {
     cluster.refuse_connections(false);
 }
 
-/// Samples the load until well after the end of the job.
+/// Samples the load until well after the end of the job. The outcome is `Hang` unless some holder
+/// works after that end.
 async fn observe(load: &Cell<u32>) -> Outcome {
     let began = Instant::now();
     let mut outcome = Hang;
@@ -229,6 +242,7 @@ async fn observe(load: &Cell<u32>) -> Outcome {
     outcome
 }
 
+/// The first holder, or its rival: the other process, which waits for the same recipe.
 #[derive(Clone)]
 struct Process {
     client: Client,
@@ -239,6 +253,7 @@ struct Process {
 }
 
 impl Process {
+    /// Works on the job until it is done or the loss is noticed, and then carries out `reaction`.
     async fn hold(self, mut guard: Guard, notice: Notice, reaction: Reaction) {
         let stop = async {
             guard.wait_for(notice, &self.client).await;
@@ -289,12 +304,16 @@ impl Process {
         }
     }
 
+    /// Adds this holder's share to the load for `time`, or until the future is dropped.
     async fn work(&self, time: Duration) {
-        struct Working<'a>(&'a Cell<u32>, u32);
+        struct Working<'a> {
+            load: &'a Cell<u32>,
+            share: u32,
+        }
 
         impl Drop for Working<'_> {
             fn drop(&mut self) {
-                self.0.set(self.0.get() - self.1);
+                self.load.set(self.load.get() - self.share);
             }
         }
 
@@ -304,10 +323,12 @@ impl Process {
             _ => CAPACITY,
         };
         self.load.set(self.load.get() + share);
-        let _working = Working(&self.load, share);
+        let _working = Working { load: &self.load, share };
         sleep(time).await;
     }
 
+    /// Returns `None` if a `Try` or `Timed` call does not get the lock. Only `Mutex` looks at
+    /// `call`.
     async fn acquire(&self, call: Call) -> Option<Guard> {
         let client = &self.client;
         let lock = |path| Lock::new(client, path).unwrap();

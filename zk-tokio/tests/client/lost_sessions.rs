@@ -41,6 +41,7 @@ async fn writes_succeed_in_the_next_session() {
     }
 
     assert_eq!(cluster.get("/v").unwrap().0.unwrap(), "v++");
+    // The first addition created the node, and the second set it once.
     assert_eq!(cluster.get("/n").unwrap().1.version, 1);
 }
 
@@ -53,7 +54,8 @@ async fn a_write_is_applied_once_whenever_its_first_transmission_arrives() {
             let client = cluster.connect().await.unwrap();
             client.create("/v", b"").await.unwrap();
             cluster.delay_replies(ROUND_TRIP);
-            // Simulates the former session, as it lives on in ClickHouse Keeper.
+            // ClickHouse Keeper can still apply a write of an expired session. This client plays
+            // that late write, half a round trip later in each step.
             let former = cluster.connect().await.unwrap();
             let delayed = async {
                 sleep(ROUND_TRIP / 2 * step).await;
@@ -67,6 +69,7 @@ async fn a_write_is_applied_once_whenever_its_first_transmission_arrives() {
             assert_eq!(outcome == Outcome::Unknown, has_arrived_first, "{step}");
             outcomes.push(outcome);
         }
+        // Early arrivals give `Unknown`, and all later ones `Applied`.
         outcomes.dedup();
         assert_eq!(outcomes, [Outcome::Unknown, Outcome::Applied(())]);
     }

@@ -41,6 +41,7 @@ impl Holdings {
 async fn block_all_workers(time: Duration) {
     let end = Instant::now() + time;
     let block = move || thread::sleep(end.saturating_duration_since(Instant::now()));
+    // Many more tasks than workers, so that every worker picks one up.
     let tasks: Vec<_> = (0..10 * WORKERS).map(|_| tokio::spawn(async move { block() })).collect();
     for task in tasks {
         task.await.unwrap();
@@ -48,7 +49,7 @@ async fn block_all_workers(time: Duration) {
 }
 
 /// Blocks all workers of a program that has a client with its own thread and one without.
-fn compare(session_timeout: Duration, blocked: Duration) {
+fn assert_only_dedicated_client_survives(session_timeout: Duration, blocked: Duration) {
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
     let runtime = runtime::Builder::new_multi_thread().worker_threads(WORKERS).enable_all().build().unwrap();
     runtime.block_on(async {
@@ -56,6 +57,7 @@ fn compare(session_timeout: Duration, blocked: Duration) {
         let on_runtime = builder(&server, session_timeout).connect().await.unwrap();
         let kept = Holdings::acquire(dedicated, "/kept").await;
         let lost = Holdings::acquire(on_runtime, "/lost").await;
+        // Returns the names of the group's member nodes.
         let entry = |root: &str| server.children(&format!("{root}/group")).unwrap();
         let kept_entry = entry("/kept");
         let lost_entry = entry("/lost");
@@ -87,13 +89,13 @@ fn compare(session_timeout: Duration, blocked: Duration) {
 
 #[test]
 fn a_client_with_its_own_thread_keeps_session_lock_and_registration_while_all_workers_are_blocked() {
-    compare(SESSION_TIMEOUT, 2 * SESSION_TIMEOUT);
+    assert_only_dedicated_client_survives(SESSION_TIMEOUT, 2 * SESSION_TIMEOUT);
 }
 
 #[test]
 #[ignore = "takes half a minute; the nightly run has it"]
 fn a_session_of_6_s_survives_workers_that_are_blocked_for_30_s() {
-    compare(Duration::from_secs(6), Duration::from_secs(30));
+    assert_only_dedicated_client_survives(Duration::from_secs(6), Duration::from_secs(30));
 }
 
 #[test]

@@ -46,6 +46,7 @@ async fn counters_are_zero_before_their_first_event() {
         assert_eq!(before.get(series), Some(&0.0), "{series}");
         assert_eq!(after.get(series), Some(&1.0), "{series}");
     }
+    // Only the latency histograms may appear later, with the first request of their operation.
     for series in after.keys().filter(|series| !series.starts_with("zk_request_seconds")) {
         assert!(before.contains_key(series), "{series} was missing at first");
     }
@@ -106,6 +107,7 @@ async fn labels_that_would_make_the_page_invalid_are_refused() {
         assert_eq!(refusal(&[(name, "x")]), LabelError::ReservedName(name.into()));
     }
     assert_eq!(refusal(&[("a", "1"), ("a", "2")]), LabelError::DuplicateName("a".into()));
+    // Prometheus ignores label order and empty values, so these are the first client's labels.
     assert_eq!(refusal(&[("b", "2"), ("c", ""), ("a", "1")]), LabelError::DuplicateClient);
     assert_eq!(page.to_string(), before);
 }

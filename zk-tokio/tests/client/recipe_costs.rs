@@ -39,6 +39,7 @@ struct TestContext {
 struct Cost {
     requests: BTreeMap<OpCode, u64>,
     allocations: u64,
+    /// The allocated bytes.
     bytes: u64,
 }
 
@@ -46,7 +47,7 @@ impl TestContext {
     fn new() -> Self {
         let server = TestServer::start().unwrap();
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-        // Checks for withheld events depend on the time, and not on the operation.
+        // Turn off the recipes' periodic rereads, whose number depends on the elapsed time.
         let builder = zk_tokio::builder(&server.connect_string()).unwrap().recheck_interval(None);
         let client = runtime.block_on(builder.connect()).unwrap();
         Self { runtime, server, client }
@@ -88,8 +89,8 @@ impl TestContext {
     }
 }
 
-/// Asserts that an operation costs at most 1.5 times as much with more children of `parent`.
-/// Returns its requests.
+/// Measures `cost` with few children of `parent`, and with ten times as many. `name` names each
+/// child. Asserts equal requests and at most 1.5 times the allocations, and returns the requests.
 #[track_caller]
 fn assert_constant_cost(
     parent: &str,
@@ -126,6 +127,8 @@ fn taking_from_a_queue_costs_the_same_however_long_it_is() {
 
 #[test]
 fn a_priority_queue_in_which_others_put_costs_the_same_however_long_it_is() {
+    // An item's name has its encoded priority (here 0 to 6), a 36-character id and a sequence
+    // number.
     let name = |number| format!("e-1{:08X}-{:036}-{number:010}", number % 7, number);
     assert_constant_cost("/a", name, |context| {
         let queue = PriorityQueue::new(&context.client, "/a").unwrap();
@@ -141,6 +144,7 @@ fn a_priority_queue_in_which_others_put_costs_the_same_however_long_it_is() {
 
 #[test]
 fn taking_work_and_acknowledging_it_costs_the_same_however_much_there_is() {
+    // An item's name has its encoded priority (here 0), a 36-character id and a sequence number.
     let name = |number| format!("e-100000000-{number:036}-{number:010}");
     assert_constant_cost("/a/entries", name, |context| {
         let queue = WorkQueue::new(&context.client, "/a").unwrap();
@@ -256,7 +260,7 @@ fn a_new_instance_costs_its_observers_the_same_in_a_large_service() {
     });
 }
 
-/// The list of the entries is longer than any request may be.
+/// In a full test run, the queue's child list is larger than the size limit of a request.
 #[tokio::test(start_paused = true)]
 async fn work_is_taken_from_a_queue_of_up_to_two_hundred_thousand_items() {
     let client = Cluster::new().connect().await.unwrap();

@@ -1,5 +1,10 @@
 //! Edge cases of recipes that `explore` cannot reach with a single injected fault: races with
 //! another client, restrictive ACLs, slow replies and exhausted sequence numbers.
+//!
+//! `explore` is the test runner that injects a fault at each request. In the queue tests, a *claim*
+//! is the node with which a worker reserves an item. An `exact` queue writes a *receipt* node with
+//! each operation, to learn its outcome after a lost reply. A *release* is one version of the
+//! settings in `ConfigReleases`, and the *pointer* is the node that names the current release.
 
 use std::{
     pin::pin,
@@ -25,7 +30,7 @@ use zk_tokio::{
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Returns a cluster, a client, and an operator whom delays do not affect.
+/// Returns a cluster, the client under test, and a second client whose replies are never delayed.
 async fn start() -> (Cluster, Client, Client) {
     let cluster = Cluster::new();
     let client = cluster.connect().await.unwrap();
@@ -46,6 +51,8 @@ async fn holders_give_up_when_bytes_arrive_but_no_recent_request_is_answered() {
     candidate.gained().await.unwrap();
 
     let mut replies = Vec::new();
+    // Replies keep arriving, so the connection stays up. But they answer ever older requests, so
+    // `valid_until` eventually passes.
     for step in 1..=60 {
         cluster.delay_replies(SECOND / 5 * step);
         replies.push(client.exists("/").send());
@@ -79,6 +86,8 @@ async fn a_presumed_lost_delivery_cannot_ack_the_next_workers_claim() {
     assert_eq!(new.ack().await, Ok(Settled::Done));
 }
 
+/// With `divert_after`, each claim counts the delivery in the item's node, which changes its
+/// version.
 #[tokio::test(start_paused = true)]
 async fn a_counted_delivery_cannot_write_after_an_unnoticed_new_claim() {
     let (cluster, client, operator) = start().await;
@@ -101,7 +110,7 @@ async fn a_counted_delivery_cannot_write_after_an_unnoticed_new_claim() {
 #[tokio::test(start_paused = true)]
 async fn members_leave_a_double_barrier_only_after_those_that_entered_late() {
     let (_cluster, client, _) = start().await;
-    // The random names decide who waits for whom.
+    // Node names are random and decide which member watches which, so try several barriers.
     for round in 0..8 {
         let barrier = DoubleBarrier::new(&client, &format!("/barrier-{round}"), 1).unwrap();
         let first = barrier.enter().await.unwrap();
@@ -162,6 +171,8 @@ async fn a_transaction_that_would_outgrow_the_servers_log_is_refused() {
     let create =
         |count| (0..count).fold(client.multi().acl(&acl), |multi, n| multi.op(Op::create(format!("/{n}"), b"")));
 
+    // The server expands `creator_all` to the user's id in each create, so the log record is much
+    // larger than the request. The limit is twice the default `jute.maxbuffer`.
     assert!(matches!(create(10_000).await, Err(Error::TooLarge { limit: 2_097_150, .. })));
     assert_eq!(create(4_000).await.unwrap().len(), 4_000);
 }
@@ -235,13 +246,13 @@ async fn a_lease_is_valid_although_the_session_expires_at_the_end_of_acquire() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_for_more_leases_than_the_maximum_lets_others_pass() {
-    for first in [0_i32, 2] {
+    for initial_max in [0_i32, 2] {
         let (_cluster, client, operator) = start().await;
-        operator.create("/max", &first.to_be_bytes()).await.unwrap();
+        operator.create("/max", &initial_max.to_be_bytes()).await.unwrap();
         let semaphore = Semaphore::new(&client, "/semaphore", Maximum::Node("/max".into())).unwrap();
         let mut many = pin!(semaphore.acquire_many(3));
         assert!(timeout(SECOND, &mut many).await.is_err());
-        for max in [first, 2].repeat(20) {
+        for max in [initial_max, 2].repeat(20) {
             operator.set_data("/max", &max.to_be_bytes()).await.unwrap();
             assert!(timeout(SECOND, &mut many).await.is_err());
         }
@@ -318,6 +329,8 @@ async fn an_item_that_is_put_back_stays_protected() {
     let queue = Queue::new(&client, "/queue").unwrap().exact();
 
     let mut take = Box::pin(queue.take());
+    // Drop the take after its delete was applied but before the reply, so the queue puts the item
+    // back.
     while cluster.get(&path).is_some() {
         assert!(timeout(SECOND / 2, &mut take).await.is_err());
     }
@@ -410,6 +423,7 @@ async fn publishers_that_race_write_a_large_release_once_each() {
 
     let created = cluster.get("/config/releases").unwrap().1;
     assert_eq!(created.num_children, 10);
+    // Ten child changes in all: no release was deleted and written again.
     assert_eq!(created.cversion, 10);
 }
 
@@ -505,6 +519,8 @@ async fn an_exact_take_whose_time_is_up_after_the_deletion_returns_the_item() {
             let taken = queue.take_timeout(SECOND * round_trips + SECOND / 2).await.unwrap();
 
             assert_eq!(taken.is_some(), cluster.children("/queue").unwrap().is_empty(), "{round_trips}");
+            // With an outage, the take cannot confirm its delete, so it must return
+            // `Taken::Unknown`.
             outcomes.extend(taken.map(|taken| matches!(taken, Taken::Unknown(_))));
         }
         assert!(!outcomes.is_empty() && outcomes.iter().all(|is_unknown| *is_unknown == has_outage), "{outcomes:?}");
@@ -531,7 +547,7 @@ async fn an_item_is_removed_by_its_id_although_the_first_claim_ends_with_the_ses
     let queue = IdQueue::new(&client, "/queue").unwrap();
     _ = queue.put("order", b"").await.unwrap();
     client.create("/queue-claims", b"").await.unwrap();
-    // The first request after the claim.
+    // `remove` claims the item and then syncs, so the session expires right after the claim.
     cluster.expire_before(OpCode::Sync);
 
     assert_eq!(queue.remove("order").await, Ok(1));
@@ -541,6 +557,7 @@ async fn an_item_is_removed_by_its_id_although_the_first_claim_ends_with_the_ses
 async fn a_walk_does_not_return_one_nodes_data_with_the_acl_of_its_successor() {
     let (cluster, client, operator) = start().await;
     operator.create("/node", b"secret").await.unwrap();
+    // The walk reads the data, but has to retry the ACL. Meanwhile, the node is replaced.
     cluster.throttle_request(OpCode::GetAcl);
     let mut walk = TreeWalk::new(&client, "/node").unwrap().with_acl();
     let replace = async {

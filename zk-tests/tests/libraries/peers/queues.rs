@@ -1,5 +1,13 @@
 //! Queues: Curator's `SimpleDistributedQueue`, and `DistributedQueue` and its variants, with and
 //! without a lock path; kazoo's `Queue` and `LockingQueue`.
+//!
+//! A *peer* is a session of Curator or kazoo in another process. It takes text requests of the form
+//! `RECIPE OPERATION PATH ARGUMENTS`, and answers with an empty text if there is no item. For
+//! Curator, `consume` starts a consumer, `next` returns the item that the consumer is working on,
+//! and `done` or `fail` ends that work.
+//!
+//! In a work queue, a worker reserves an item with an ephemeral node, its *claim*. Curator calls
+//! the parent of the claims the lock path.
 
 use std::time::{Duration, SystemTime};
 
@@ -43,8 +51,8 @@ fn a_simple_queue_is_filled_and_emptied_by_either_side() {
     waiting.assert_waiting();
     assert_eq!(block_on(queue.put(b"five")).unwrap(), Put::Done);
     assert_eq!(waiting.answer(), "five");
-    let own = queue.clone();
-    let mut waiting = PolledFuture::new(&client, async move { own.take().await.unwrap() });
+    let our_consumer = queue.clone();
+    let mut waiting = PolledFuture::new(&client, async move { our_consumer.take().await.unwrap() });
     waiting.assert_waiting();
     curator.request("simple offer /queue six");
     assert_eq!(text(waiting.finish()), "six");
@@ -67,7 +75,7 @@ fn each_item_is_taken_by_one_of_many() {
     while let Some(item) = block_on(queue.try_take()).unwrap() {
         taken.push(text(item));
     }
-    taken.extend(theirs.into_iter().map(|theirs| theirs.answer()).filter(|item| !item.is_empty()));
+    taken.extend(theirs.into_iter().map(|request| request.answer()).filter(|item| !item.is_empty()));
     let mut taken: Vec<usize> = taken.iter().map(|item| item.parse().unwrap()).collect();
     taken.sort_unstable();
     assert_eq!(taken, (0..ITEMS).collect::<Vec<_>>());
@@ -164,6 +172,7 @@ fn items_are_delayed_for_either_side() {
     assert!(block_on(queue.try_take()).unwrap().is_none());
     producer.request(&format!("delay put /queue soon {}", millis(soon_due)));
     assert_eq!(text(block_on(queue.take()).unwrap()), "soon");
+    // Due times are stored in whole milliseconds, so an item can be up to 1 ms early.
     assert!(SystemTime::now() >= soon_due - Duration::from_millis(1));
     producer.request(&format!("delay put /queue past {}", millis(past)));
     assert_eq!(text(block_on(queue.take()).unwrap()), "past");
@@ -235,8 +244,8 @@ fn kazoo_and_curator_ignore_the_marker_of_a_worker() {
     let kazoo = context.kazoo();
     let curator = context.curator();
     assert_eq!(block_on(kazoo_work_queue(&client).put(b"one")).unwrap(), Put::Done);
-    let theirs = WorkQueue::new(&client, "/other").unwrap().layout(WorkLayout::Curator);
-    assert_eq!(block_on(theirs.put(b"two")).unwrap(), Put::Done);
+    let curator_queue = WorkQueue::new(&client, "/other").unwrap().layout(WorkLayout::Curator);
+    assert_eq!(block_on(curator_queue.put(b"two")).unwrap(), Put::Done);
     for claims in ["/queue/taken", "/claims"] {
         block_on(client.create(claims, b"").into_future()).unwrap();
         block_on(client.create(&format!("{claims}/marker-{:032}", 7), b"").ephemeral().into_future()).unwrap();
@@ -299,19 +308,21 @@ fn our_client_and_curator_respect_each_others_claims() {
     assert_eq!(consumer.request("queue next /queue"), "two");
     assert!(block_on(queue.try_take()).unwrap().is_none());
 
-    // Curator puts a failed item to the end.
+    // Both items are claimed, so our client has to wait.
     let mut waiting = take(&client, queue.clone());
     waiting.assert_waiting();
-    // This item keeps Curator busy, so that our client gets it.
+    // Curator is still busy with "two", so our client gets the new item.
     assert_eq!(block_on(queue.put(b"three")).unwrap(), Put::Done);
     let three = waiting.finish();
     assert_eq!(item_text(&three), "three");
+    // Curator moves a failed item to the end of the queue, and then takes it again.
     consumer.request("queue fail /queue");
     assert_eq!(consumer.request("queue next /queue"), "two");
     consumer.request("queue done /queue");
 
     assert_eq!(block_on(three.ack()).unwrap(), Settled::Done);
     assert_eq!(block_on(one.ack()).unwrap(), Settled::Done);
+    // Wait until Curator has deleted its finished item too.
     while !block_on(queue.is_empty()).unwrap() {}
 }
 
@@ -321,6 +332,7 @@ fn curator_takes_returned_items_when_the_next_one_comes() {
     let (context, client) = connected();
     let consumer = context.curator();
     let queue = curator_work_queue(&client);
+    // `put_all` stores both parts in one node, so one claim covers both.
     assert_eq!(block_on(queue.put_all(&[b"one", b"two"])).unwrap(), Put::Done);
     let both = block_on(queue.take()).unwrap();
     assert_eq!(both.item().parts(), ["one", "two"]);
@@ -352,6 +364,7 @@ fn items_with_ids_are_removed_by_either_side_unless_they_are_worked_on() {
     assert_eq!(one.item().key(), Some("first_id"));
     // Curator writes slashes as underscores when it puts, but not when it searches.
     assert_eq!(curator.request("id remove /queue first_id"), "0", "it is worked on");
+    // The answer is the number of removed items.
     assert_eq!(curator.request("id remove /queue second_id"), "1");
     assert_eq!(block_on(one.ack()).unwrap(), Settled::Done);
     assert!(block_on(queue.is_empty()).unwrap());

@@ -1,5 +1,8 @@
 //! Locks for many readers or one writer: Curator's `InterProcessReadWriteLock`, kazoo's `ReadLock`
 //! and `WriteLock`.
+//!
+//! "Ours" is this crate's `RwLock`, whose layout selects Curator's or kazoo's node names. "Theirs"
+//! is a *peer*: a session of one of those libraries in another process, driven by text requests.
 
 use zk_blocking::{
     Client, Wait,
@@ -39,6 +42,8 @@ impl Implementation {
     }
 }
 
+/// Returns whether `challenger` is expected to wait while `holder` has the lock. Our lock
+/// recognizes the node names of both libraries, but each library recognizes only its own.
 fn waits_for(challenger: Kind, holder: Kind) -> bool {
     let sees_holder = matches!(challenger.implementation, Implementation::Ours(_))
         || challenger.implementation.naming_scheme() == holder.implementation.naming_scheme();
@@ -60,6 +65,7 @@ fn acquire_by_peer_at(peer: &Peer, path: &str, intent: Intent) -> Acquisition {
     acquire_by_peer(peer, &format!("{recipe} acquire {path}"), format!("{recipe} release {path}"))
 }
 
+/// Opens a session, and returns a function that requests the lock at a path in that session.
 fn contender(context: &TestContext, Kind { implementation, intent }: Kind) -> Contender {
     match implementation {
         Implementation::Ours(layout) => {
@@ -94,23 +100,24 @@ fn layout(library: Library) -> RwLockLayout {
 
 #[test]
 fn readers_and_writers_get_the_lock_in_order() {
-    for_each(&Library::ALL, |library, context, one| {
+    for_each(&Library::ALL, |library, context, client| {
         let path = "/lock";
-        let two = context.client();
+        let other_client = context.client();
         let lock = |client: &Client| RwLock::new(client, path).unwrap().layout(layout(library));
         let peers = [context.peer(library), context.peer(library), context.peer(library)];
 
+        // Two readers hold the lock. A writer, two readers and another writer queue up behind them.
         let first = acquire_by_peer_at(&peers[0], path, Read).acquired();
-        let second = acquire_by_client(&one, lock(&one), Read).acquired();
+        let second = acquire_by_client(&client, lock(&client), Read).acquired();
         let mut their_write = acquire_by_peer_at(&peers[1], path, Write);
         their_write.assert_waiting();
-        let mut our_read = acquire_by_client(&one, lock(&one), Read);
+        let mut our_read = acquire_by_client(&client, lock(&client), Read);
         our_read.assert_waiting();
         let mut their_read = acquire_by_peer_at(&peers[2], path, Read);
         their_read.assert_waiting();
-        let mut our_write = acquire_by_client(&two, lock(&two), Write);
+        let mut our_write = acquire_by_client(&other_client, lock(&other_client), Write);
         our_write.assert_waiting();
-        assert_eq!(block_on(lock(&one).contenders()).unwrap().len(), 6);
+        assert_eq!(block_on(lock(&client).contenders()).unwrap().len(), 6);
 
         first.release();
         their_write.assert_waiting();
@@ -136,29 +143,31 @@ fn our_downgraded_writer_admits_only_readers() {
         let lock = RwLock::new(&client, "/lock").unwrap().layout(layout(library));
         let reader = context.peer(library);
         let writer = context.peer(library);
-        let late = context.peer(library);
+        let late_reader = context.peer(library);
         let writing = block_on(lock.write()).unwrap();
-        let mut early = acquire_by_peer_at(&reader, "/lock", Read);
-        early.assert_waiting();
-        let mut next = acquire_by_peer_at(&writer, "/lock", Write);
-        next.assert_waiting();
+        let mut early_read = acquire_by_peer_at(&reader, "/lock", Read);
+        early_read.assert_waiting();
+        let mut next_write = acquire_by_peer_at(&writer, "/lock", Write);
+        next_write.assert_waiting();
 
         let reading = block_on(writing.downgrade()).unwrap();
-        let early = early.acquired();
-        next.assert_waiting();
-        let mut behind = acquire_by_peer_at(&late, "/lock", Read);
-        behind.assert_waiting();
-        early.release();
-        next.assert_waiting();
+        let early_read = early_read.acquired();
+        next_write.assert_waiting();
+        let mut late_read = acquire_by_peer_at(&late_reader, "/lock", Read);
+        late_read.assert_waiting();
+        early_read.release();
+        next_write.assert_waiting();
         block_on(reading.release()).unwrap();
-        let next = next.acquired();
-        behind.assert_waiting();
-        next.release();
-        behind.acquired().release();
+        let next_write = next_write.acquired();
+        late_read.assert_waiting();
+        next_write.release();
+        late_read.acquired().release();
     });
 }
 
-/// Before Curator 5.5 the reader gets a number of its own, at the end of the queue (CURATOR-621).
+/// A Curator writer downgrades by acquiring the read lock and then releasing the write lock. Before
+/// Curator 5.5, its read node gets a new sequence number, behind our waiting writer (CURATOR-621).
+/// So our writer gets the lock although Curator still reads.
 #[test]
 fn a_downgraded_writer_of_curator_does_not_block_our_writer() {
     let (context, client) = connected();

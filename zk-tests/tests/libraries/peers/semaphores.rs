@@ -1,5 +1,9 @@
 //! Semaphores: Curator's `InterProcessSemaphoreV2` and `InterProcessSemaphoreMutex`, kazoo's
 //! `Semaphore`.
+//!
+//! "Ours" is this crate's `Semaphore`, whose layout selects Curator's or kazoo's nodes. "Theirs" is
+//! a *peer*: a session of one of those libraries in another process. Peers take text requests such
+//! as `semaphore try PATH MAX_LEASES`.
 
 use zk_blocking::{
     Client, Wait,
@@ -8,6 +12,7 @@ use zk_blocking::{
 
 use super::prelude::*;
 
+/// The semaphore implementation that a contender uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Ours(SemaphoreLayout),
@@ -24,19 +29,22 @@ const KINDS: [Kind; 5] = [
     Kind::Kazoo,
 ];
 
-/// With kazoo's names, every node at the path counts as a lease. That includes the two parents that
-/// Curator creates for locks and leases, as long as they exist.
+/// Returns whether `challenger` is expected to wait while `holder` has the only lease.
+///
+/// In kazoo's layout, every child of the path counts as a lease, even the two parents that Curator
+/// creates for locks and leases. So kazoo's layout waits for Curator's, but not the reverse.
 fn waits_for(challenger: Kind, holder: Kind) -> bool {
-    let is_as_kazoo = |kind| matches!(kind, Kind::Kazoo | Kind::Ours(SemaphoreLayout::Kazoo));
-    is_as_kazoo(challenger) || !is_as_kazoo(holder)
+    let has_kazoo_layout = |kind| matches!(kind, Kind::Kazoo | Kind::Ours(SemaphoreLayout::Kazoo));
+    has_kazoo_layout(challenger) || !has_kazoo_layout(holder)
 }
 
 fn acquire_by_client(client: &Client, semaphore: Semaphore) -> Acquisition {
     exclusion::acquire_by_client(client, async move { semaphore.acquire().await.unwrap() }, Lease::release)
 }
 
-fn acquire_by_peer_at(peer: &Peer, path: &str, leases: u32) -> Acquisition {
-    acquire_by_peer(peer, &format!("semaphore acquire {path} {leases}"), format!("semaphore release {path}"))
+/// Lets a peer request one lease of a semaphore that has `max_leases`.
+fn acquire_by_peer_at(peer: &Peer, path: &str, max_leases: u32) -> Acquisition {
+    acquire_by_peer(peer, &format!("semaphore acquire {path} {max_leases}"), format!("semaphore release {path}"))
 }
 
 fn contender(context: &TestContext, kind: Kind) -> Contender {
@@ -76,18 +84,18 @@ fn layout(library: Library) -> SemaphoreLayout {
 
 #[test]
 fn leases_are_shared_in_the_order_of_arrival() {
-    for_each(&Library::ALL, |library, context, one| {
-        let two = context.client();
+    for_each(&Library::ALL, |library, context, client| {
+        let other_client = context.client();
         let semaphore = |client: &Client| Semaphore::new(client, "/leases", 3).unwrap().layout(layout(library));
         let peers = [context.peer(library), context.peer(library), context.peer(library)];
         let first = acquire_by_peer_at(&peers[0], "/leases", 3).acquired();
-        let both = block_on(semaphore(&one).acquire_many(2)).unwrap();
+        let both = block_on(semaphore(&client).acquire_many(2)).unwrap();
         assert_eq!(peers[1].request("semaphore try /leases 3"), "no");
-        assert!(block_on(semaphore(&one).try_acquire()).unwrap().is_none());
+        assert!(block_on(semaphore(&client).try_acquire()).unwrap().is_none());
 
         let mut theirs = acquire_by_peer_at(&peers[1], "/leases", 3);
         theirs.assert_waiting();
-        let mut ours = acquire_by_client(&two, semaphore(&two));
+        let mut ours = acquire_by_client(&other_client, semaphore(&other_client));
         ours.assert_waiting();
         let mut last = acquire_by_peer_at(&peers[2], "/leases", 3);
         last.assert_waiting();
@@ -101,10 +109,10 @@ fn leases_are_shared_in_the_order_of_arrival() {
         let ours = ours.acquired();
         let last = last.acquired();
         assert_eq!(peers[0].request("semaphore try /leases 3"), "no");
-        for release in [theirs, ours, last] {
-            release.release();
+        for guard in [theirs, ours, last] {
+            guard.release();
         }
-        assert!(block_on(semaphore(&one).leases()).unwrap().is_empty());
+        assert!(block_on(semaphore(&client).leases()).unwrap().is_empty());
     });
 }
 
@@ -203,7 +211,9 @@ fn our_client_and_kazoo_refuse_another_maximum() {
     assert_eq!(refused, SemaphoreError::OtherMaximum { stored: 2, max: 3 });
     let _lease = block_on(semaphore("/theirs", 2).acquire()).unwrap();
 
-    // As a container, it could be deleted between kazoo's check and its create.
+    // Create the parent of the semaphore's internal lock as a persistent node. Our client would
+    // make it a container, which the server could delete between kazoo's existence check and its
+    // create.
     client.create("/ours-__lock__", b"").wait().unwrap();
     let _own = block_on(semaphore("/ours", 3).acquire()).unwrap();
     let refused = kazoo.start_request("semaphore try /ours 2").result().unwrap_err();

@@ -1,5 +1,9 @@
 //! Shared values and numbers: Curator's `SharedCount`, `SharedValue`, `DistributedAtomicLong`,
 //! `DistributedAtomicInteger` and compressed data, and kazoo's `Counter`.
+//!
+//! The other libraries run in their own processes, and take text requests of the form `RECIPE
+//! OPERATION PATH ARGUMENTS`. `hear` waits until Curator has seen a value, and `try` is its
+//! compare-and-set.
 
 use std::fmt::Debug;
 
@@ -74,8 +78,8 @@ fn our_client_follows_a_count_that_was_deleted_and_created_again() {
     block_on(client.delete("/value").into_future()).unwrap();
     assert!(block_on(ours.set(&8)).unwrap().applied().is_some());
     wait_for_value(&ours, &8);
-    // A cache that starts later sees the new node too. One that ran before may not: where there is
-    // no node, Curator sets no watch.
+    // A `SharedCount` that starts now sees the new node. The first one may not, because Curator
+    // sets no watch on a missing node.
     let later = context.curator();
     later.request("count start /value 9");
     assert_eq!(later.request("count get /value"), "8");
@@ -85,7 +89,8 @@ fn our_client_follows_a_count_that_was_deleted_and_created_again() {
 fn compressed_data_is_read_and_written_by_both() {
     let (context, client) = connected();
     let curator = context.curator();
-    // Curator has a constant for empty data. The last text is larger than a node may be.
+    // Curator compresses empty data as a special case. With 200,000 repetitions, the uncompressed
+    // text exceeds the size limit of a node.
     for times in [0, 1, 200_000] {
         let path = format!("/compressed-{times}");
         curator.request(&format!("compressed create {path} Größe {times}"));
@@ -101,7 +106,8 @@ fn number(client: &Client, layout: NumberLayout) -> AtomicNumber {
     AtomicNumber::new(client, "/number").unwrap().layout(layout)
 }
 
-/// Lets both libraries count, by turns and at the same time. `recipe` has a `get` and an `add`.
+/// Lets our client and two sessions of `library` add to one number, first in turns and then
+/// concurrently. `recipe` names the library's counter in the requests.
 fn our_client_and_peers_count_together(library: Library, recipe: &str, layout: NumberLayout) {
     let (context, client) = connected();
     let one = context.peer(library);
@@ -114,12 +120,13 @@ fn our_client_and_peers_count_together(library: Library, recipe: &str, layout: N
     assert_eq!(one.request(&format!("{recipe} add /number 300")), "293");
     assert_eq!(block_on(number.get()).unwrap(), 293);
 
+    // Each of the three sessions adds 1 twenty times: 293 + 60 = 353.
     let add = format!("{recipe} add /number 1");
     let theirs: Vec<_> = (0..20).flat_map(|_| [one.start_request(&add), two.start_request(&add)]).collect();
     for _ in 0..20 {
         applied(block_on(number.add(1)).unwrap());
     }
-    theirs.into_iter().for_each(|theirs| _ = theirs.answer());
+    theirs.into_iter().for_each(|request| _ = request.answer());
     assert_eq!(block_on(number.get()).unwrap(), 353);
     assert_eq!(two.request(&format!("{recipe} get /number")), "353");
 }

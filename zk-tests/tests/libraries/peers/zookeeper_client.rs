@@ -1,5 +1,9 @@
 //! Locks that are shared with the crate `zookeeper-client`, as the guide's chapter "Coming from
 //! another client" recommends.
+//!
+//! That crate recognizes contenders by a *name* within their node names. Two locks exclude each
+//! other only if each recognizes the other's nodes. A *default* lock is our `Lock` without a
+//! `node_prefix`.
 
 use std::pin::{Pin, pin};
 
@@ -29,7 +33,7 @@ impl Prefix {
     }
 }
 
-/// An instance that uses the other crate.
+/// A contender that uses `zookeeper-client`.
 struct Theirs {
     client: zookeeper_client::Client,
     prefix: Prefix,
@@ -60,7 +64,7 @@ impl Theirs {
         })
     }
 
-    /// Passes the lock from this instance to ours and back, and asserts that each has to wait.
+    /// Passes the lock from this contender to ours and back, and asserts that each has to wait.
     fn assert_takes_turns_with(&self, mut ours: PolledFuture<impl std::fmt::Debug>) {
         let held = block_on(self.acquire());
         ours.assert_waiting();
@@ -74,6 +78,7 @@ impl Theirs {
     }
 }
 
+/// Returns a future that acquires our `Lock`, with this node prefix or with the default one.
 fn acquire(client: &Client, prefix: Option<&str>) -> PolledFuture<LockGuard> {
     let mut lock = Lock::new(client, PATH).unwrap();
     if let Some(prefix) = prefix {
@@ -136,6 +141,7 @@ fn a_default_latch_excludes_curators_latch_name() {
     Theirs::connect(&context, Prefix::Curator { name: "latch-" }).assert_takes_turns_with(leader);
 }
 
+/// With mismatched names there is no mutual exclusion, whichever side acquires first.
 #[test]
 fn a_default_lock_and_another_name_both_hold() {
     let (context, client) = connected();

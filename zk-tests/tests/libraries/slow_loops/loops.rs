@@ -15,16 +15,19 @@ use super::{network::Network, programs::Program};
 /// What the loop should do after it has driven the machine.
 #[derive(Clone, Copy)]
 pub(super) enum NextStep {
+    /// Run the next pass without waiting.
     Again,
     /// Wait for the stream, the waker or this deadline.
     Wait(Option<Instant>),
     End,
 }
 
+/// One way to drive the machine of a [`Program`], the application code under test.
 pub(super) trait EventLoop<P: Program> {
+    /// Whether the machine reads the clock of the [`Network`] instead of the real one.
     const HAS_VIRTUAL_TIME: bool = true;
-    /// The passes within which a result or an event must arrive. A large write takes three, and so
-    /// does a burst of events. Several can queue up.
+    /// The number of passes within which a result or a watch event must arrive. A large write or a
+    /// burst of events takes three passes, and several of those can queue up.
     const MAX_DELAY: usize = 20;
 
     fn new(machine: P::Machine, network: &Network) -> Self;
@@ -32,6 +35,7 @@ pub(super) trait EventLoop<P: Program> {
     fn pass(&mut self, program: &mut P) -> NextStep;
 }
 
+/// A loop that calls `Pump::turn`, and opens streams itself.
 pub(super) struct PumpLoop<M> {
     machine: M,
     network: Network,
@@ -64,6 +68,7 @@ impl<P: Program> EventLoop<P> for PumpLoop<P::Machine> {
     }
 }
 
+/// A loop that lets a `Dialer` connect, and then replaces the socket with the in-memory stream.
 pub(super) struct DialerLoop<M> {
     inner: PumpLoop<M>,
     dialer: Dialer,
@@ -98,7 +103,8 @@ impl<M: Machine> StepLoop<M> {
         self.machine.handle_connected(link, self.network.now());
     }
 
-    /// Passes in received bytes. Returns whether the machine has stopped taking them.
+    /// Passes received bytes to the machine. Returns `true` if input is stalled: the machine wants
+    /// no more for now, so the stream may have unread bytes and the loop must not wait.
     fn receive(&mut self) -> bool {
         let Some(link) = self.link else { return false };
         let mut buffer = [0; 4096];
@@ -150,6 +156,7 @@ impl<P: Program> EventLoop<P> for StepLoop<P::Machine> {
     }
 }
 
+/// A loop that does what `Machine::poll_action` says. It uses `inner` only for reading and writing.
 pub(super) struct ActionLoop<M> {
     inner: StepLoop<M>,
     links: Links,

@@ -22,11 +22,13 @@ use self::{
     runtimes::{IoLoop, MioLoop},
 };
 
-/// The length of a run. With the longer pass times, it covers several session timeouts.
+/// The number of passes with traffic. At the larger values of `Conditions::pass_time`, they cover
+/// several session timeouts.
 const PASSES: usize = 400;
 
-/// The size of the session's event queue. A burst of events overflows it.
+/// The capacity of the session's event queue.
 const EVENT_QUEUE: usize = 16;
+/// The number of extra watch events in one random pass. They overflow the event queue.
 const BURST: usize = 40;
 
 /// The longest pause. It is below a third of the session timeout, even with a pass added.
@@ -82,8 +84,10 @@ fn a_client_on_a_mio_driver() {
     check::<ClientProgram, MioLoop>();
 }
 
+/// The load and the timing of one run.
 #[derive(Clone, Copy, Debug)]
 struct Conditions {
+    /// The virtual time that each pass takes.
     pass_time: Duration,
     /// How often another session changes the watched node in each pass.
     events_per_pass: usize,
@@ -94,9 +98,11 @@ struct Conditions {
     has_ticker: bool,
     /// Whether a client's calls come from another thread, in the middle of a turn.
     calls_from_thread: bool,
-    /// The most bytes that the stream accepts in one write, and in one pass.
+    /// The most bytes that the stream accepts in one write.
     write_bytes: usize,
+    /// The most bytes that the stream accepts in one pass.
     pass_bytes: usize,
+    /// The extra time that one random pass takes.
     pause: Duration,
     /// Whether the loop skips passes after [`NextStep::Wait`], until that wait is over.
     obeys_waits: bool,
@@ -119,11 +125,13 @@ impl Conditions {
     }
 }
 
+/// Runs program `P` in loop `L` for several seeds, with and without TLS.
 fn check<P: Program, L: EventLoop<P>>() {
     let authority = Authority::new("authority");
     let identity = authority.issue(["127.0.0.1"]);
     let tls = Tls::builder().roots(authority.pem()).build().unwrap();
     let rotation: u64 = env::var("ZK_TEST_ROTATION").map_or(0, |number| number.parse().unwrap());
+    // `sized` picks the first count in a quick test run, and the second in a full one.
     let seeds = if L::HAS_VIRTUAL_TIME { sized(8, 16) } else { sized(2, 4) };
     for seed in rotation * seeds..(rotation + 1) * seeds {
         for has_tls in [false, true] {
@@ -140,6 +148,8 @@ fn check<P: Program, L: EventLoop<P>>() {
     }
 }
 
+/// Runs [`PASSES`] passes with traffic. Then allows `MAX_DELAY` passes for the last results, closes
+/// the session, and allows as many again for the loop to end.
 fn run<P: Program, L: EventLoop<P>>(
     mut event_loop: L,
     mut program: P,
@@ -162,6 +172,7 @@ fn run<P: Program, L: EventLoop<P>>(
     let mut events = Expected::default();
     let mut next_step = NextStep::Again;
     for pass in 0..close_at + L::MAX_DELAY {
+        // Cause this pass's watch events and calls.
         let burst = if pass == burst_at { BURST } else { 0 };
         let changes = if pass < PASSES { conditions.events_per_pass + burst } else { 0 };
         for _ in 0..changes {
@@ -177,15 +188,19 @@ fn run<P: Program, L: EventLoop<P>>(
             program.close();
         }
 
-        let is_waiting = matches!(next_step, NextStep::Wait(deadline) if !network.ends_wait(deadline));
+        // Run the pass, unless the loop is asleep.
+        let is_waiting = matches!(next_step, NextStep::Wait(deadline) if !network.take_wakeup(deadline));
         if !(is_waiting && conditions.obeys_waits) {
             next_step = event_loop.pass(&mut program);
         }
         network.run_concurrent_call();
 
+        // Check that nothing is overdue.
         let progress = program.progress();
-        assert!(results.longest_wait(progress.results, pass) < L::MAX_DELAY, "a result is late in pass {pass}");
-        assert!(events.longest_wait(progress.events, pass) < L::MAX_DELAY, "an event is late in pass {pass}");
+        results.set_arrived(progress.results);
+        events.set_arrived(progress.events);
+        assert!(results.longest_wait(pass) < L::MAX_DELAY, "a result is late in pass {pass}");
+        assert!(events.longest_wait(pass) < L::MAX_DELAY, "an event is late in pass {pass}");
         if matches!(next_step, NextStep::End) {
             assert!(progress.has_closed, "the loop has ended before the code after `close` ran");
             assert_eq!(network.dials(), 1);
@@ -209,10 +224,14 @@ impl Expected {
         self.since.push_back(pass);
     }
 
-    /// Records the total that has arrived, and returns for how many passes the next one is awaited.
-    fn longest_wait(&mut self, arrived: usize, pass: usize) -> usize {
+    /// Records how many have arrived since the start of the run.
+    fn set_arrived(&mut self, arrived: usize) {
         self.since.drain(..arrived - self.arrived);
         self.arrived = arrived;
+    }
+
+    /// Returns the age in passes of the oldest one that is still missing, or 0 if none is.
+    fn longest_wait(&self, pass: usize) -> usize {
         self.since.front().map_or(0, |since| pass - since)
     }
 }

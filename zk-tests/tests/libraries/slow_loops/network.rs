@@ -1,4 +1,8 @@
 //! The in-memory server behind a stream with short writes and optional TLS, in virtual time.
+//!
+//! A *pass* is one iteration of the event loop under test. The server answers once per pass, in
+//! `Network::advance`. `Network` also supplies the loop's clock and waker, a second session (the
+//! *writer*) that causes watch events, and calls from another thread.
 
 use std::{
     cell::RefCell,
@@ -57,6 +61,7 @@ struct State {
     to_client: VecDeque<u8>,
     /// Whether a write would have blocked since the last wait.
     was_blocked: bool,
+    /// A client call that `run_concurrent_call` will make from another thread.
     concurrent_call: Option<Box<dyn FnOnce() + Send>>,
     /// The session that changes the watched node, and its connection.
     writer: Session<u32>,
@@ -121,6 +126,7 @@ impl Network {
         Some(socket)
     }
 
+    /// Counts a dial, and returns the client's stream.
     pub(super) fn dial(&self) -> Self {
         self.state.borrow_mut().dials += 1;
         self.clone()
@@ -131,6 +137,7 @@ impl Network {
     }
 
     pub(super) fn has_client_session(&self) -> bool {
+        // One session is always the writer's.
         self.state.borrow().server.sessions().len() > 1
     }
 
@@ -161,8 +168,9 @@ impl Network {
         self.state.borrow_mut().submit(&SetData { path: WATCHED, data: b"".into(), version: Version::Any }, self.now());
     }
 
-    /// Returns whether the waker, the stream or the deadline ends a wait. Resets the first two.
-    pub(super) fn ends_wait(&self, deadline: Option<Instant>) -> bool {
+    /// Returns whether a sleeping loop would wake up: its waker was called, the stream is ready, or
+    /// `deadline` has passed. Clears `woken` and `was_blocked`.
+    pub(super) fn take_wakeup(&self, deadline: Option<Instant>) -> bool {
         let mut state = self.state.borrow_mut();
         let is_writable = std::mem::take(&mut state.was_blocked);
         let is_woken = self.woken.0.swap(false, SeqCst);
@@ -182,11 +190,13 @@ impl Network {
 }
 
 impl State {
+    /// Sends a request in the writer's session.
     fn submit(&mut self, request: &impl Request, now: Instant) {
         self.writer.submit(request, 0, SubmitOptions::default()).unwrap();
         self.run_writer(now);
     }
 
+    /// Runs the writer's timers, and exchanges its bytes with the server. Discards its events.
     fn run_writer(&mut self, now: Instant) {
         self.writer.handle_timeout(now);
         let Wants::Link { id, .. } = self.writer.wants() else { panic!("the writer has lost its link") };
@@ -202,6 +212,7 @@ impl State {
         }
     }
 
+    /// Passes the client's bytes to the server and queues the replies, through TLS if that is on.
     fn serve(&mut self, now: Instant) {
         let mut received = &self.to_server[..];
         match &mut self.tls {

@@ -1,4 +1,5 @@
-//! The programs inside the loops. Each watches a node, makes writes, and closes its session.
+//! The application code that runs inside the event loops under test. Each program watches a node,
+//! writes to another node, and closes its session.
 
 use std::{
     cell::{Cell, RefCell},
@@ -26,8 +27,11 @@ use super::{
 /// What a program has seen.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Progress {
+    /// Whether the watch is set.
     pub(super) is_ready: bool,
+    /// The number of completed writes.
     pub(super) results: usize,
+    /// The number of watch events.
     pub(super) events: usize,
     pub(super) has_closed: bool,
 }
@@ -45,6 +49,8 @@ pub(super) trait Program: Sized {
     fn progress(&self) -> Progress;
 }
 
+/// A program on a bare `Session`. Only `work` has the session, so `write` and `close` record what
+/// to do and wake the loop.
 pub(super) struct SessionProgram {
     network: Network,
     options: SubmitOptions,
@@ -115,14 +121,14 @@ impl Program for SessionProgram {
     }
 }
 
-/// This program also holds a lock.
+/// A program on the async `Client`. It also holds a lock, which must still be held at `close`.
 pub(super) struct ClientProgram {
     client: Client,
     network: Network,
     calls_from_thread: bool,
     guard: Rc<Cell<Option<LockGuard>>>,
     tasks: Vec<Pin<Box<dyn Future<Output = ()>>>>,
-    /// Carries the writes that were sent to the loop, which awaits them.
+    /// Passes the reply future of each write from the calling thread to `poll_tasks`.
     write_sender: mpsc::Sender<SentWrite>,
     sent_writes: mpsc::Receiver<SentWrite>,
     progress: Rc<RefCell<Progress>>,
@@ -183,6 +189,7 @@ impl Program for ClientProgram {
             progress: Rc::default(),
         };
         program.lock_and_watch();
+        // Sleeping for half of a loop iteration makes a timer due in every iteration.
         if conditions.has_ticker {
             program.tasks.push(Box::pin(async move { while client.sleep(conditions.pass_time / 2).await.is_ok() {} }));
         }

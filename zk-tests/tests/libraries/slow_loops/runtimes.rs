@@ -1,4 +1,6 @@
 //! The loops in which the library owns the driver: `drive` on an `Io`, and `MioDriver`.
+//!
+//! A *pass* is one iteration of a loop. `Network` is an in-memory server and the stream to it.
 
 use std::{
     cell::Cell,
@@ -24,6 +26,7 @@ use super::{
     programs::ClientProgram,
 };
 
+/// Polls the future of `drive` once in each pass.
 pub(super) struct IoLoop {
     driving: Pin<Box<dyn Future<Output = End>>>,
     io: VirtualIo,
@@ -42,9 +45,12 @@ impl EventLoop<ClientProgram> for IoLoop {
     }
 }
 
+/// An `Io` in virtual time. It registers no wakers, because the test itself checks the stream and
+/// `deadline` to decide when to poll again.
 #[derive(Clone)]
 struct VirtualIo {
     network: Network,
+    /// The deadline of the driver's last `poll_timer`.
     deadline: Rc<Cell<Option<Instant>>>,
 }
 
@@ -92,12 +98,14 @@ pub(super) struct MioLoop {
 }
 
 impl MioLoop {
+    /// Copies bytes in both directions between the accepted socket and the in-memory server.
     fn relay(&mut self) {
         if let Some(socket) = self.network.accept() {
             self.accepted = Some(socket);
         }
         let Some(socket) = &mut self.accepted else { return };
         let mut buffer = [0; 4096];
+        // Peek first, so that bytes that the network does not accept stay in the socket.
         while let Ok(count @ 1..) = socket.peek(&mut buffer) {
             let Ok(written) = self.network.write(&buffer[..count]) else { break };
             socket.read_exact(&mut buffer[..written]).unwrap();
@@ -110,7 +118,7 @@ impl MioLoop {
 
 impl EventLoop<ClientProgram> for MioLoop {
     const HAS_VIRTUAL_TIME: bool = false;
-    /// A busy system can delay packets.
+    /// Results may take more passes than in virtual time, because a busy system can delay packets.
     const MAX_DELAY: usize = 200;
 
     fn new(driver: Driver, network: &Network) -> Self {

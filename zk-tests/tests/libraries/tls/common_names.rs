@@ -51,6 +51,7 @@ fn a_common_name_is_compared_without_case_and_with_one_wildcard() {
         let options = Tls::builder().roots(authority.pem()).accept_common_name();
         let result = connect(host, options, tls_server(&authority.issue_by_common_name(common_name), None));
         assert_eq!(result.is_ok(), is_accepted, "{common_name:?} for {host}: {result:?}");
+        // A rejection must be about the name, and must not print a raw NUL from the certificate.
         assert!(result.err().is_none_or(|error| error.contains("not valid for name") && !error.contains('\0')));
     }
 }
@@ -59,10 +60,14 @@ fn a_common_name_is_compared_without_case_and_with_one_wildcard() {
 fn the_last_common_name_counts_unless_an_alternative_name_is_a_host() {
     let attempt = |host, name| connect(host, trusting_root().accept_common_name(), server(&[name]));
 
+    // CN=other, with the alternative name DNS:zk1.
     assert_eq!(attempt("zk1", "server.pem"), Ok(()));
     assert_fails(attempt("other", "server.pem"), "not valid for name");
+    // CN=zk1 in both. An IP address as the alternative name disables the common name; a URI does
+    // not.
     assert_fails(attempt("zk1", "server-with-address.pem"), "not valid for name");
     assert_eq!(attempt("zk1", "server-with-uri.pem"), Ok(()));
+    // CN=general followed by CN=zk1, without alternative names.
     assert_eq!(attempt("zk1", "server-with-two-names.pem"), Ok(()));
     assert_fails(attempt("general", "server-with-two-names.pem"), "not valid for name");
 }

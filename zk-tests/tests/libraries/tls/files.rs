@@ -1,11 +1,15 @@
 //! Files of keys, certificates and passwords: those that change while the program runs, those that
 //! are too large, and pipes.
+//!
+//! `Tls` checks its files for changes at each connection. `read`, `path` and `store` give access to
+//! fixtures made with `keytool` and `openssl`.
 
 use zk_proto::tls::{KeyStore, Tls};
 use zk_testing::Authority;
 
 use crate::tls::{pair::*, support::*};
 
+/// Connects to a server that requires a client certificate. Returns whether that succeeds.
 fn is_accepted(tls: &Tls) -> bool {
     connect_with("zk1", tls, mutual_tls_server()).is_ok()
 }
@@ -73,10 +77,12 @@ fn a_mismatched_key_is_one_reload_failure_and_the_old_key_stays_in_use() {
     let key = TempFile::new("key", read("client.key"));
     let tls = trusting_root().identity_files(&certificates.0, &key.0).build().unwrap();
 
+    // Each bad state of the file counts once, although two connections see it.
     key.write(read("server.key"));
     assert!(is_accepted(&tls) && is_accepted(&tls));
     assert_eq!(tls.reload_failures(), 1);
 
+    // This deletes the file.
     drop(key);
     assert!(is_accepted(&tls) && is_accepted(&tls));
     assert_eq!(tls.reload_failures(), 2);
@@ -87,8 +93,10 @@ fn unchanged_files_are_not_decrypted_again_even_if_they_are_unusable() {
     let file = TempFile::new("unchanged", read("keytool-sha512.p12"));
     let tls = trusting_root().identity_store(KeyStore::file(&file.0).password(PASSWORD)).build().unwrap();
     let server = "zk1:2281".parse().unwrap();
+    // Decrypting a store allocates, so the allocation count shows whether it was decrypted.
     let allocations = || allocation_counter::measure(|| drop(tls.connection(&server).unwrap())).count_total;
 
+    // The second store is unusable, because no alias chooses between its two keys.
     for name in ["openssl-with-root.p12", "two-keys.p12"] {
         file.write(read(name));
         let changed = allocations();
@@ -99,7 +107,7 @@ fn unchanged_files_are_not_decrypted_again_even_if_they_are_unusable() {
 
 #[test]
 fn a_password_file_is_read_as_editors_save_it() {
-    let present = |contents: &[u8]| {
+    let connect_with_password_file = |contents: &[u8]| {
         let file = TempFile::new("edited", contents);
         let of_store = trusting_root().identity_store(store("keytool.jks").password_file(&file.0));
         let of_key = trusting_root().identity_files(path("client.pem"), path("pkcs8-md5-des.key"));
@@ -109,10 +117,11 @@ fn a_password_file_is_read_as_editors_save_it() {
 
     for text in [format!("{PASSWORD}\n"), format!("\u{feff}{PASSWORD}\r\n")] {
         for contents in [utf_16(&text, u16::to_le_bytes), utf_16(&text, u16::to_be_bytes), text.into()] {
-            assert_eq!(present(&contents), [Ok(()), Ok(())], "{contents:?}");
+            assert_eq!(connect_with_password_file(&contents), [Ok(()), Ok(())], "{contents:?}");
         }
     }
-    for outcome in present(b"gr\xf6\xdfe") {
+    // "größe" in Latin-1.
+    for outcome in connect_with_password_file(b"gr\xf6\xdfe") {
         assert_fails(outcome, "its password file is neither UTF-8 nor UTF-16");
     }
 }
@@ -127,14 +136,15 @@ mod limits {
         PASSWORD, TempFile, assert_fails, connect_with, mutual_tls_server, path, read, store, trusting_root,
     };
 
-    /// An option that names a file, with valid contents and its limit.
+    /// A builder option that names a file, with valid contents and the size limit in bytes.
     struct FileOption {
         configure: fn(&Path) -> TlsBuilder,
         contents: Vec<u8>,
         limit: u64,
     }
 
-    fn file_options() -> [FileOption; 7] {
+    /// Returns the options whose `contents` let the client connect to `mutual_tls_server`.
+    fn connectable_options() -> [FileOption; 7] {
         fn complete() -> TlsBuilder {
             trusting_root().identity_files(path("client.pem"), path("pkcs8-md5-des.key")).key_password(PASSWORD)
         }
@@ -169,13 +179,14 @@ mod limits {
         ]
     }
 
+    /// Returns `connectable_options` and the option for revocation lists.
     fn every_file_option() -> impl Iterator<Item = FileOption> {
         let revocations = FileOption {
             configure: |file| trusting_root().revocations_file(file),
             contents: read("lists.pem"),
             limit: 64 << 20,
         };
-        file_options().into_iter().chain([revocations])
+        connectable_options().into_iter().chain([revocations])
     }
 
     fn replace_by_pipe(file: &TempFile) {
@@ -214,7 +225,7 @@ mod limits {
 
     #[test]
     fn a_pipe_is_read_once_and_no_connection_waits_for_one() {
-        for FileOption { configure, contents, .. } in file_options() {
+        for FileOption { configure, contents, .. } in connectable_options() {
             let file = TempFile::new("pipe", &contents);
             let from_file = configure(&file.0).build().unwrap();
             replace_by_pipe(&file);
@@ -223,6 +234,8 @@ mod limits {
                 configure(&file.0).pipe_timeout(Duration::from_secs(600)).build().unwrap()
             });
 
+            // `from_pipe` never reads the path again. `from_file` finds a pipe in place of its
+            // file, and counts a reload failure instead of blocking.
             for (tls, failures) in [(from_pipe, 0), (from_file, 1)] {
                 assert_eq!(connect_with("zk1", &tls, mutual_tls_server()), Ok(()));
                 assert_eq!(tls.reload_failures(), failures);

@@ -91,6 +91,7 @@ fn the_error_of_an_unusable_text_names_the_cause() {
     let with_key = |key: &[u8]| build_error(Tls::builder().roots(authority.pem()).identity(&client.certificates, key));
     let with_roots = |roots: &[u8]| build_error(Tls::builder().roots(roots));
     let relabelled = |label: &str| client.key.replace("PRIVATE KEY", label);
+    // OpenSSL's traditional encryption headers. The key's Base64 text begins with `M`.
     let old_encrypted =
         client.key.replace("KEY-----\nM", "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,0A\n\nM");
 
@@ -148,33 +149,36 @@ fn a_self_signed_certificate_is_trusted_when_it_is_given_itself() {
 }
 
 /// Builds a configuration from a text.
-type UseText<'a> = &'a dyn Fn(&[u8]) -> TlsBuilder;
+type BuilderFromText<'a> = &'a dyn Fn(&[u8]) -> TlsBuilder;
 
 #[test]
 fn no_error_shows_a_private_key() {
     let authority = Authority::new("an authority");
     let client = authority.issue(["a client"]);
     let trusting = || Tls::builder().roots(authority.pem());
+    // The Base64 text of the key, without its BEGIN and END lines.
     let secret: String = client.key.lines().filter(|line| !line.starts_with('-')).collect();
-    let as_name = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
-    let inputs: [(&str, UseText<'_>); 6] = [
+    let as_file_name = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
+    // Every parameter to which a user might pass the key, rightly or by mistake.
+    let inputs: [(&str, BuilderFromText<'_>); 6] = [
         ("roots", &|text| Tls::builder().roots(text)),
         ("certificates", &|text| trusting().identity(text, &client.key)),
         ("key", &|text| trusting().identity(&client.certificates, text)),
         ("revocations", &|text| trusting().revocations(text)),
-        ("name of a key", &|text| trusting().identity_files(&client.certificates, as_name(text))),
-        ("name of a certificate", &|text| trusting().identity_files(as_name(text), &client.key)),
+        ("name of a key", &|text| trusting().identity_files(&client.certificates, as_file_name(text))),
+        ("name of a certificate", &|text| trusting().identity_files(as_file_name(text), &client.key)),
     ];
 
     let mut refused = 0;
     for (form, text) in forms(&client.key) {
-        let mut broken = vec![text.clone(), text[1..].to_vec(), [&text[..], &text[..]].concat()];
+        // Intact, without the first byte, and doubled.
+        let mut variants = vec![text.clone(), text[1..].to_vec(), [&text[..], &text[..]].concat()];
         // Without the first line.
-        broken.extend(text.iter().position(|byte| *byte == b'\n').map(|end| text[end + 1..].to_vec()));
-        // Truncated at many places, and with single bytes replaced.
-        broken.extend((0..text.len()).step_by(31).map(|end| text[..end].to_vec()));
-        broken.extend((0..text.len()).step_by(23).map(|at| [&text[..at], b"-", &text[at + 1..]].concat()));
-        for text in broken {
+        variants.extend(text.iter().position(|byte| *byte == b'\n').map(|end| text[end + 1..].to_vec()));
+        // Truncated, and with one byte replaced. The strides only limit the number of cases.
+        variants.extend((0..text.len()).step_by(31).map(|end| text[..end].to_vec()));
+        variants.extend((0..text.len()).step_by(23).map(|at| [&text[..at], b"-", &text[at + 1..]].concat()));
+        for text in variants {
             for (input, builder) in &inputs {
                 let builder = builder(&text);
                 let mut printed = Printed::default();
@@ -187,5 +191,6 @@ fn no_error_shows_a_private_key() {
             }
         }
     }
+    // The search proves something only if many of the inputs caused an error.
     assert!(refused > 300, "{refused}");
 }

@@ -1,4 +1,7 @@
 //! Certificates, stores and revocation lists as the authorities of Java services issue them.
+//!
+//! `zk-proto/tests/data/stores/make` generates the named files. "Version 1" is X.509 v1, which has
+//! no extensions. A certificate is *pinned* if the client trusts it directly, although it is no CA.
 
 use std::sync::Arc;
 
@@ -13,16 +16,21 @@ use zk_testing::{Authority, Identity, ensemble};
 
 use crate::tls::{pair::*, support::*};
 
-fn trusting() -> TlsBuilder {
+/// A failed connection, after its error was reduced to whether it contains "Revoked".
+const REVOKED: Result<(), bool> = Err(true);
+
+fn trusting_second_root() -> TlsBuilder {
     Tls::builder().roots_file(path("second-root.pem"))
 }
 
-fn server(clients: Option<&str>) -> ServerProtocol {
-    tls_server_from_pem(&read("second-server.pem"), &read("server.key"), clients.map(read))
+/// Returns a server that `second-root.pem` has certified as `zk1` and `stack_zk1`. With the file
+/// name of a `client_root`, it requires a client certificate from that root.
+fn server(client_root: Option<&str>) -> ServerProtocol {
+    tls_server_from_pem(&read("second-server.pem"), &read("server.key"), client_root.map(read))
 }
 
-fn with_version_1() -> TlsBuilder {
-    trusting().identity_files(path("version-1.pem"), path("client.key"))
+fn with_version_1_identity() -> TlsBuilder {
+    trusting_second_root().identity_files(path("version-1.pem"), path("client.key"))
 }
 
 /// Returns the objects of a file, each as PEM.
@@ -31,17 +39,18 @@ fn pem_objects(name: &str) -> Vec<String> {
     text.split("-----BEGIN").skip(1).map(|rest| format!("-----BEGIN{rest}")).collect()
 }
 
+/// Returns a server whose certificate is signed by the key that all of `signers.pem` share.
 fn server_of_signer() -> ServerProtocol {
     tls_server_from_pem(&read("server-of-signer.pem"), &read("server.key"), None)
 }
 
 #[test]
 fn only_an_authority_or_a_root_of_version_1_may_sign() {
-    let [version_1, no_authority, unmarked] = pem_objects("signers.pem").try_into().unwrap();
+    let [version_1, not_a_ca, without_basic_constraints] = pem_objects("signers.pem").try_into().unwrap();
 
     assert_eq!(connect("zk1", Tls::builder().roots(version_1), server_of_signer()), Ok(()));
-    for pinned in [no_authority, unmarked] {
-        for options in [Tls::builder(), trusting()] {
+    for pinned in [not_a_ca, without_basic_constraints] {
+        for options in [Tls::builder(), trusting_second_root()] {
             assert_fails(connect("zk1", options.roots(&pinned), server_of_signer()), "UnknownIssuer");
         }
     }
@@ -50,12 +59,17 @@ fn only_an_authority_or_a_root_of_version_1_may_sign() {
 #[test]
 fn the_newest_crl_of_each_scope_counts() {
     let root = &pem_objects("signers.pem")[0];
+    // The CRLs by index, oldest first:
+    // 0: complete, revokes the server
+    // 1: scoped to a distribution point, empty
+    // 2: same scope, revokes the server
+    // 3: same scope, empty
     let lists = pem_objects("scoped-lists.pem");
 
     for (chosen, is_revoked) in [([0, 1], true), ([3, 0], true), ([1, 2], true), ([2, 3], false), ([1, 3], false)] {
         let options = Tls::builder().roots(root).revocations(chosen.map(|index| &*lists[index]).concat());
         let outcome = connect("zk1", options, server_of_signer()).map_err(|error| error.contains("Revoked"));
-        assert_eq!(outcome, if is_revoked { Err(true) } else { Ok(()) }, "{chosen:?}");
+        assert_eq!(outcome, if is_revoked { REVOKED } else { Ok(()) }, "{chosen:?}");
     }
 }
 
@@ -66,27 +80,28 @@ fn each_key_of_an_authority_has_its_own_crl() {
 
     for (own, other) in [(&keys[0], &keys[1]), (&keys[1], &keys[0])] {
         let [good, revoked, stranger] = [own, own, other].map(|key| key.issue(["zk1"]));
-        // The longest list is the first that webpki sees.
-        let others = || roots().revocations(other.revoke([&stranger, &good]));
-        let both = || others().revocations(own.revoke([&revoked]));
+        // webpki sees the longest CRL first. Two entries put the CRL of the wrong key in front.
+        let with_other_crl = || roots().revocations(other.revoke([&stranger, &good]));
+        let with_both_crls = || with_other_crl().revocations(own.revoke([&revoked]));
 
-        assert_eq!(connect("zk1", both(), tls_server(&good, None)), Ok(()));
-        assert_fails(connect("zk2", both(), tls_server(&good, None)), "not valid for name");
-        assert_fails(connect("zk1", both(), tls_server(&revoked, None)), "Revoked");
-        assert_fails(connect("zk1", others(), tls_server(&good, None)), "BadSignature");
+        assert_eq!(connect("zk1", with_both_crls(), tls_server(&good, None)), Ok(()));
+        assert_fails(connect("zk2", with_both_crls(), tls_server(&good, None)), "not valid for name");
+        assert_fails(connect("zk1", with_both_crls(), tls_server(&revoked, None)), "Revoked");
+        assert_fails(connect("zk1", with_other_crl(), tls_server(&good, None)), "BadSignature");
     }
 }
 
 #[test]
 fn the_newest_crl_of_an_authority_counts_also_after_it_has_expired() {
     let lists = pem_objects("lists.pem");
+    // Whether each CRL revokes the server. They are sorted by age, so the higher index decides.
     let revokes = [false, true, false, true];
 
     for (first, second) in (0..4).flat_map(|first| (0..4).map(move |second| (first, second))) {
-        let one_text = trusting().revocations([&*lists[first], &*lists[second]].concat());
-        for options in [one_text, trusting().revocations(&lists[first]).revocations(&lists[second])] {
+        let one_text = trusting_second_root().revocations([&*lists[first], &*lists[second]].concat());
+        for options in [one_text, trusting_second_root().revocations(&lists[first]).revocations(&lists[second])] {
             let outcome = connect("zk1", options, server(None)).map_err(|error| error.contains("Revoked"));
-            assert_eq!(outcome, if revokes[first.max(second)] { Err(true) } else { Ok(()) }, "{first}, {second}");
+            assert_eq!(outcome, if revokes[first.max(second)] { REVOKED } else { Ok(()) }, "{first}, {second}");
         }
     }
 }
@@ -129,7 +144,8 @@ fn a_pinned_certificate_needs_no_issuer_but_is_still_validated() {
         },
         Case {
             host: "zk1",
-            options: trusting().revocations([0x30, 0x82, 1, 0x0B, 0x30]),
+            // The start of a DER file, where PEM is expected.
+            options: trusting_second_root().revocations([0x30, 0x82, 1, 0x0B, 0x30]),
             presented: &own,
             expected: "`openssl crl -inform DER`",
         },
@@ -140,34 +156,36 @@ fn a_pinned_certificate_needs_no_issuer_but_is_still_validated() {
 
 #[test]
 fn the_client_sends_the_valid_signer_among_issuers_with_the_same_name() {
-    let options = trusting().identity_store(store("rekeyed-issuer.p12"));
+    let options = trusting_second_root().identity_store(store("rekeyed-issuer.p12"));
 
     assert_eq!(connect("zk1", options, server(Some("second-root.pem"))), Ok(()));
 }
 
 #[test]
 fn a_name_with_an_underscore_is_verified_but_not_sent() {
+    // Returns the SNI name in the ClientHello.
     let sent_name = |host: &str| {
         let mut hello = Vec::new();
         let mut acceptor = Acceptor::default();
-        trusting().build().unwrap().connection(&host.parse().unwrap()).unwrap().write_tls(&mut hello).unwrap();
+        trusting_second_root().build().unwrap().connection(&host.parse().unwrap()).unwrap().write_tls(&mut hello).unwrap();
         let mut rest = &hello[..];
         while acceptor.read_tls(&mut rest).unwrap() > 0 {}
         acceptor.accept().ok().flatten().unwrap().client_hello().server_name().map(String::from)
     };
 
     assert_eq!([sent_name("zk1"), sent_name("stack_zk1")], [Some("zk1".into()), None]);
-    assert_eq!(connect("stack_zk1", trusting(), server(None)), Ok(()));
-    assert_fails(connect("stack_zk2", trusting(), server(None)), "not valid for name");
+    assert_eq!(connect("stack_zk1", trusting_second_root(), server(None)), Ok(()));
+    assert_fails(connect("stack_zk2", trusting_second_root(), server(None)), "not valid for name");
 }
 
 #[test]
 fn the_client_sends_a_certificate_of_version_1() {
-    let mut pair = Pair::new("zk1:2281", Some(with_version_1().build().unwrap()), server(Some("second-root.pem")));
+    let mut pair = Pair::new("zk1:2281", Some(with_version_1_identity().build().unwrap()), server(Some("second-root.pem")));
 
     pair.run_to_failure();
 
-    // Unlike Java's, this server refuses it.
+    // A Java server accepts version 1, but rustls does not. Its error proves that the certificate
+    // was sent.
     assert!(pair.server_error.unwrap().contains("UnsupportedCertVersion"));
 }
 
@@ -179,7 +197,7 @@ fn the_error_for_a_version_1_server_certificate_explains_the_fix() {
     let config = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
     let server = ServerProtocol::Tls(Arc::new(config.with_no_client_auth().with_cert_resolver(identity)));
 
-    assert_fails(connect("client", trusting(), server), "`openssl x509 -req -extfile FILE`");
+    assert_fails(connect("client", trusting_second_root(), server), "`openssl x509 -req -extfile FILE`");
 }
 
 #[test]
@@ -190,10 +208,10 @@ fn a_real_server_accepts_what_the_java_client_connects_with() {
     let rekeyed = |options: TlsBuilder| options.identity_store(store("rekeyed-issuer.p12"));
 
     for (host, options) in [
-        ("zk1", rekeyed(trusting())),
+        ("zk1", rekeyed(trusting_second_root())),
         ("zk1", rekeyed(Tls::builder().roots_file(path("second-server.pem")))),
-        ("stack_zk1", rekeyed(trusting())),
-        ("zk1", with_version_1()),
+        ("stack_zk1", rekeyed(trusting_second_root())),
+        ("zk1", with_version_1_identity()),
     ] {
         assert_served(&server, host, &options);
     }

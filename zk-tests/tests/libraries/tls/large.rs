@@ -1,4 +1,7 @@
 //! Requests and replies that take many TLS records.
+//!
+//! A `Pair` is a session and an in-memory server. Its reads and writes all address one node, and
+//! each has a number that identifies its result.
 
 use allocation_counter::measure;
 use bytes::Bytes;
@@ -6,12 +9,14 @@ use zk_proto::{Machine, session::RequestError};
 
 use crate::tls::{connected, pair::Pair};
 
+/// Returns 900 kB of counter values, so that reordered or repeated records would show.
 fn large() -> Bytes {
     (0..300_000_u32).flat_map(|number| number.to_le_bytes()).take(900_000).collect()
 }
 
 #[test]
 fn large_messages_pass_in_both_directions_in_chunks_of_any_size() {
+    // 16,406 bytes are one full TLS 1.3 record: 16 KiB of data and 22 bytes of overhead.
     for chunk_size in [1000, 16_406, 100_000, usize::MAX] {
         let mut pair = connected();
         pair.chunk_size = chunk_size;
@@ -33,10 +38,11 @@ fn a_large_message_is_encrypted_as_the_transport_takes_it() {
 
     let encrypted =
         measure(|| pair.machine.poll_transmit(pair.link(), pair.now).map(drop).expect("the first transmit"));
+    // Only one transmit of about 64 KiB is encrypted, not the whole message.
     assert!(encrypted.bytes_max < 96 << 10, "{} bytes for one transmit", encrypted.bytes_max);
     let link = pair.link();
     let rest = measure(|| while pair.machine.poll_transmit(link, pair.now).is_some() {});
-    // Nearly all of it is allocated by rustls, for each record.
+    // rustls allocates each record once, which accounts for 900 kB. A second copy would not fit.
     assert!(rest.bytes_total < 1_000_000, "{} bytes for all others", rest.bytes_total);
     assert!(rest.bytes_current < 0, "the memory for it is not given back");
 }
@@ -50,19 +56,20 @@ fn memory_for_large_messages_is_reused_and_released_when_the_link_is_idle() {
         pair.run();
         assert!(pair.reads.pop().is_some_and(|(_, data)| data == large()));
     };
+    // Let the buffers grow to their working size.
     (0..3).for_each(|_| read(&mut pair));
 
-    let more = measure(|| (0..10).for_each(|_| read(&mut pair)));
-    let quiet = measure(|| {
+    let further_reads = measure(|| (0..10).for_each(|_| read(&mut pair)));
+    let idle_period = measure(|| {
         for _ in 0..4 {
             pair.now = pair.machine.poll_timeout().expect("a heartbeat is due");
             pair.run();
         }
     });
 
-    assert!(more.bytes_current.abs() < 10_000, "ten more leave {} bytes", more.bytes_current);
-    // The memory of the last one, and what was reserved for the next.
-    assert!(quiet.bytes_current <= -2 * 900_000, "{} bytes are given back", -quiet.bytes_current);
+    assert!(further_reads.bytes_current.abs() < 10_000, "ten more leave {} bytes", further_reads.bytes_current);
+    // Two buffers are freed: that of the last reply, and the one reserved for the next reply.
+    assert!(idle_period.bytes_current <= -2 * 900_000, "{} bytes are given back", -idle_period.bytes_current);
 }
 
 #[test]
@@ -86,6 +93,7 @@ fn keys_are_changed_amid_a_large_request() {
         pair.step();
         pair.step();
     }
+    // A transmit stays at 64 KiB plus TLS overhead.
     assert!(pair.longest_transmit < 68 << 10, "{} bytes at once", pair.longest_transmit);
     pair.submit_read(2);
     pair.run();
@@ -113,6 +121,7 @@ fn a_partly_sent_message_is_lost_with_its_link() {
 #[test]
 fn a_length_that_is_merely_claimed_reserves_little() {
     let mut pair = connected();
+    // A frame that announces 3 MiB, of which only ten bytes arrive.
     let claim = [&(3_u32 << 20).to_be_bytes()[..], &[0; 10]].concat();
 
     let claimed = measure(|| {

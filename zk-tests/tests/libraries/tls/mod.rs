@@ -1,4 +1,7 @@
-//! Tests of the TLS layer, with rustls as the server, and with servers that send something else.
+//! Tests of the TLS layer, with rustls as the server, and with servers that do not speak TLS.
+//!
+//! A `Pair` is a session and an in-memory server, in virtual time. A *link* is one connection
+//! between them.
 
 mod common_names;
 mod files;
@@ -105,6 +108,7 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
         let alert = pair.server_error.expect("the server gets an alert");
         assert!(alert.contains("alert"), "{alert}");
     }
+    // A configuration with revocation lists still accepts an explicit server name.
     assert!(revoking().server_name("zk1").is_ok());
 }
 
@@ -150,6 +154,8 @@ fn the_error_shows_whether_the_server_uses_tls() {
     // A frame of the size of a plain-text connect response.
     let handshake = [&37_u32.to_be_bytes()[..], &[0; 37]].concat();
     assert!(failure_of(&handshake).contains("is this its plain-text port?"), "{}", failure_of(&handshake));
+    // A TLS record has a type (22 handshake, 21 alert), the version 3.3, two length bytes and a
+    // body.
     let oversized_record = [22, 3, 3, 0xFF, 0xFF];
     let oversized_hello = [22, 3, 3, 0, 4, 2, 0xFF, 0xFF, 0xFF];
     let internal_error_alert = [21, 3, 3, 0, 2, 2, 80];
@@ -161,6 +167,7 @@ fn the_error_shows_whether_the_server_uses_tls() {
 #[test]
 fn an_alert_or_http_is_named_although_the_connection_is_closed_right_after_it() {
     let (authority, _) = certified(["zk1", "zk2"]);
+    // An alert record (21) with two bytes of body: fatal (2), unknown_ca (48).
     let unknown_ca_alert = [21, 3, 3, 0, 2, 2, 48];
     for (answer, expected) in [(&unknown_ca_alert[..], "UnknownCA"), (b"HTTP/1.1 400 Bad", "the answer is HTTP")] {
         let mut pair = Pair::new("zk1:2281", Some(trusting(&authority)), ServerProtocol::Raw(Vec::new()));
@@ -179,14 +186,14 @@ fn a_server_that_is_silent_in_the_handshake_loses_the_link() {
     let (authority, _) = certified(["zk1", "zk2"]);
     let mut pair = Pair::new("zk1:2281,zk2:2281", Some(trusting(&authority)), ServerProtocol::Raw(Vec::new()));
     pair.run();
-    let first = pair.machine.wants();
+    let first_link = pair.machine.wants();
 
     let due = pair.machine.poll_timeout().expect("it does not wait for ever");
     pair.now = due;
     pair.run();
 
     assert!(due < zk_proto::Instant::ORIGIN + Duration::from_secs(10), "{due:?}");
-    assert_ne!(pair.machine.wants(), first);
+    assert_ne!(pair.machine.wants(), first_link);
 }
 
 #[test]
@@ -239,7 +246,8 @@ fn an_idle_link_keeps_no_buffers() {
     (0..500).for_each(|number| pair.submit_read(number));
     pair.run();
 
-    // The machine returns the buffer that it was given, empty.
+    // The machine must leave the caller's empty buffer as it is, not swap in a larger one of its
+    // own.
     let mut input = BytesMut::with_capacity(4096);
     let before = input.capacity();
     pair.machine.handle_input(pair.link(), &mut input, pair.now);
@@ -253,15 +261,15 @@ fn invalid_options_are_reported_by_build() {
     let identity = authority.issue(["x"]);
     let trusting = || Tls::builder().roots(authority.pem());
     let foreign = authority.issue(["y"]);
-    let nothing = "no PEM at all";
+    let not_pem = "no PEM at all";
 
     for (builder, expected) in [
         (Tls::builder().roots_file("/no/such/file.pem"), "/no/such/file.pem"),
-        (Tls::builder().roots(nothing), "the roots given"),
+        (Tls::builder().roots(not_pem), "the roots given"),
         (trusting().identity(&identity.certificates, &foreign.key), "the certificates given"),
-        (trusting().identity(&identity.certificates, nothing), "the key given"),
-        (trusting().identity(nothing, &identity.key), "the certificates given"),
-        (trusting().revocations(nothing), "the revocations given"),
+        (trusting().identity(&identity.certificates, not_pem), "the key given"),
+        (trusting().identity(not_pem, &identity.key), "the certificates given"),
+        (trusting().revocations(not_pem), "the revocations given"),
     ] {
         let error = builder.build().map(|_| ()).unwrap_err();
         assert!(error.to_string().contains(expected), "{error} lacks {expected:?}");

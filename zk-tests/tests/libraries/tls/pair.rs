@@ -65,7 +65,7 @@ pub(crate) fn tls_server_from_pem(certificates: &[u8], key: &[u8], clients: Opti
     ServerProtocol::Tls(Arc::new(config.with_single_cert(chain, key).unwrap()))
 }
 
-/// The server's end of a link.
+/// The server's end of a link, which is one connection of the session.
 struct Peer {
     tls: Option<ServerConnection>,
     connection: ConnectionId,
@@ -92,17 +92,19 @@ pub(crate) struct Pair {
     /// How often the session has reported why a link failed.
     pub(crate) reported_failures: u32,
     pub(crate) is_connected: bool,
-    /// The data of reads, by the number of the request.
+    /// The data of each completed read, with the `number` that was passed to `submit_read`.
     pub(crate) reads: Vec<(u32, Bytes)>,
-    /// The writes that were not answered yet.
+    /// The numbers of unanswered writes, to tell their replies from those of reads.
     writes: HashSet<u32>,
+    /// The number and error of each failed request.
     pub(crate) failed: Vec<(u32, RequestError)>,
-    /// How many transmits the client may send in one step, and the largest one so far.
+    /// How many transmits the client may send in one call of `step`.
     pub(crate) transmits_per_step: usize,
+    /// The size in bytes of the client's largest transmit so far.
     pub(crate) longest_transmit: usize,
 }
 
-/// A node that every server has.
+/// The node that all reads and writes address. Every server has it.
 const PATH: &str = "/zookeeper/quota";
 
 impl Pair {
@@ -208,6 +210,12 @@ impl Pair {
             self.machine.handle_timeout(self.now);
             made_progress = true;
         }
+
+        self.record_events();
+        made_progress
+    }
+
+    fn record_events(&mut self) {
         while let Some(event) = self.machine.get_mut().poll_event() {
             match event {
                 Event::State(State::Connected { .. }) => self.is_connected = true,
@@ -218,6 +226,7 @@ impl Pair {
                     self.reported_failures += 1;
                 }
                 Event::Reply { tag, result: Err(error) } => self.failed.push((tag, error)),
+                // A successful write has no data to record.
                 Event::Reply { tag, .. } if self.writes.remove(&tag) => {}
                 Event::Reply { tag, result: Ok(reply) } => {
                     self.reads.push((tag, reply.decode::<GetData>().unwrap().data.unwrap_or_default()));
@@ -225,7 +234,6 @@ impl Pair {
                 _ => {}
             }
         }
-        made_progress
     }
 
     fn dial(&mut self, link: LinkId) {
@@ -247,7 +255,8 @@ impl Pair {
         self.machine.handle_connected(link, self.now);
     }
 
-    /// Delivers one chunk to the client, and takes its output.
+    /// Delivers one chunk to the client, and decrypts the client's output into `from_client`.
+    /// Returns whether any bytes moved.
     fn pump_client(&mut self) -> bool {
         let Some((link, peer)) = &mut self.peer else { return false };
         let mut made_progress = false;
@@ -283,6 +292,8 @@ impl Pair {
         made_progress
     }
 
+    /// Lets the server handle `from_client`, and encrypts its replies into `to_client`. Returns
+    /// whether any bytes moved.
     fn pump_server(&mut self) -> bool {
         let Some((_, peer)) = &mut self.peer else { return false };
         if matches!(self.protocol, ServerProtocol::Raw(_)) {

@@ -1,5 +1,8 @@
 //! Key stores and encrypted keys, as `keytool` and `openssl` write them, and with edits that
 //! they do not make.
+//!
+//! `zk-proto/tests/data/stores/make` generates the named files. `store(name)` opens one with the
+//! fixtures' usual `PASSWORD`.
 
 use allocation_counter::measure;
 use der::{AnyRef, Encode, Reader, SliceReader, Tag, Tagged};
@@ -18,12 +21,13 @@ fn trust(store: KeyStore) -> Result<(), String> {
     connect("zk1", options, mutual_tls_server())
 }
 
+/// Returns options with the key file of this name and its matching client certificate.
 fn with_key(key: &str, password: &str) -> TlsBuilder {
     let certificates = if key.contains("rsa") { "client-rsa.pem" } else { "client.pem" };
     trusting_root().identity_files(path(certificates), path(key)).key_password(password)
 }
 
-const KEYS: [&str; 7] = [
+const ENCRYPTED_KEYS: [&str; 7] = [
     "pkcs8-aes128-sha1.key",
     "pkcs8-aes192-sha224.key",
     "pkcs8-des3-sha384.key",
@@ -106,6 +110,7 @@ fn a_key_may_have_its_own_password() {
 fn the_alias_chooses_among_several_keys() {
     assert_eq!(present(store("two-keys.p12").alias("Client")), Ok(()));
     assert_eq!(present(store("keytool.jks").alias("client")), Ok(()));
+    // This key exists, but the server rejects its certificate.
     assert_fails(present(store("two-keys.p12").alias("other")), "alert");
     assert_fails(present(store("two-keys.p12").alias("third")), "no private key with the alias \"third\"");
     assert_fails(present(store("two-keys.p12")), "it contains 2 private keys: choose one by its alias");
@@ -113,7 +118,7 @@ fn the_alias_chooses_among_several_keys() {
 
 #[test]
 fn encrypted_pem_keys_are_read() {
-    for name in KEYS.into_iter().chain(["pkcs8-default.key", "client.key"]) {
+    for name in ENCRYPTED_KEYS.into_iter().chain(["pkcs8-default.key", "client.key"]) {
         assert_eq!(connect("zk1", with_key(name, PASSWORD), mutual_tls_server()), Ok(()), "{name}");
     }
 }
@@ -132,8 +137,8 @@ fn a_wrong_password_is_named_as_such() {
     let stores = ["keytool.jks", "keytool-sha512.p12", "openssl-no-mac.p12", "openssl-legacy-no-mac.p12"];
     let stores = stores.map(|name| trusting_root().identity_store(store(name).password("wrong")));
     let trust_stores = ["trust.jks", "trust.p12"].map(|name| Tls::builder().roots_store(store(name).password("")));
-    let keys = KEYS.map(|name| with_key(name, "wrong"));
-    // Some of these decrypt to valid padding.
+    let keys = ENCRYPTED_KEYS.map(|name| with_key(name, "wrong"));
+    // By chance, some wrong passwords decrypt to valid padding. They must get the same error.
     let guesses = (0..1000).map(|guess| with_key("pkcs8-md5-des.key", &guess.to_string()));
 
     for options in stores.into_iter().chain(trust_stores).chain(keys).chain(guesses) {
@@ -146,6 +151,7 @@ fn a_wrong_password_is_named_as_such() {
 fn the_error_of_an_unusable_store_names_the_cause() {
     let without_password = |name| KeyStore::file(path(name));
     let bytes = |bytes: &[u8]| KeyStore::bytes(bytes).password(PASSWORD);
+    // A binary store that a tool has corrupted by decoding it as UTF-8.
     let as_text = |name| bytes(String::from_utf8_lossy(&read(name)).as_bytes());
     for (store, expected) in [
         (without_password("keytool-sha512.p12"), "keytool-sha512.p12: it needs a password, and none was given"),
@@ -194,7 +200,8 @@ fn a_truncated_store_is_not_blamed_on_its_password() {
     }
 }
 
-/// The store to edit. It has no MAC, which would stop every edit before the code under test.
+/// The store that the tests below edit. It has no MAC, because a MAC check would reject each edit
+/// before it reached the code under test.
 const EDITED: &str = "openssl-no-mac.p12";
 
 /// Presents the store with `new` in place of each DER value that begins with `start`.
@@ -204,6 +211,8 @@ fn present_edited(start: &[u8], new: &[u8]) -> Result<(), String> {
     present(KeyStore::bytes(edited).password(PASSWORD))
 }
 
+/// Replaces each DER value that begins with `start` by `new`, at any depth, and corrects the
+/// lengths of the enclosing values.
 fn replace(values: &[u8], start: &[u8], new: &[u8]) -> der::Result<Vec<u8>> {
     let mut values = SliceReader::new(values)?;
     let mut edited = Vec::new();
@@ -212,6 +221,7 @@ fn replace(values: &[u8], start: &[u8], new: &[u8]) -> der::Result<Vec<u8>> {
         if value.to_der()?.starts_with(start) {
             edited.extend(new);
         } else {
+            // Contents that are not DER themselves stay as they are.
             let contents = replace(value.value(), start, new).unwrap_or_else(|_| value.value().to_vec());
             edited.extend(encode(value.tag(), &contents));
         }
@@ -225,7 +235,7 @@ fn encode(tag: Tag, contents: &[u8]) -> Vec<u8> {
 
 #[test]
 fn the_hash_function_of_pbkdf2_needs_no_null_after_its_name() {
-    // The OID 1.2.840.113549.2.`last`, in DER.
+    // The OID 1.2.840.113549.2.`last` in DER: 9 is HMAC-SHA-256, and 12 is HMAC-SHA-512/224.
     let hmac = |last: u8| [b"\x06\x08\x2A\x86\x48\x86\xF7\x0D\x02", &[last][..]].concat();
     let sha_256 = encode(Tag::Sequence, &[hmac(9), encode(Tag::Null, &[])].concat());
 
@@ -235,6 +245,8 @@ fn the_hash_function_of_pbkdf2_needs_no_null_after_its_name() {
 
 #[test]
 fn a_short_iv_is_reported_as_damage() {
+    // Replace the algorithm identifier of AES-256-CBC by triple DES with 7 bytes of IV instead of
+    // 8.
     let aes_256 = b"\x30\x1D\x06\x09\x60\x86\x48\x01\x65\x03\x04\x01\x2A";
     let triple_des = b"\x06\x08\x2A\x86\x48\x86\xF7\x0D\x03\x07";
     let cipher = [&triple_des[..], &encode(Tag::OctetString, &[0; 7])].concat();
@@ -244,10 +256,12 @@ fn a_short_iv_is_reported_as_damage() {
 
 #[test]
 fn large_sets_and_deep_nesting_are_reported_as_damage() {
+    // The alias "client" as a BMPString. It is the only member of a DER set.
     let alias = b"\x1E\x0C\0c\0l\0i\0e\0n\0t";
     let values = |count: u8| (0..count).flat_map(|byte| encode(Tag::OctetString, &[byte])).collect::<Vec<_>>();
     let nested = |depth| (0..depth).fold(Vec::new(), |inner, _| encode(Tag::Sequence, &inner));
 
+    // A set may have 32 members. The nesting limit lies between the two depths.
     assert_eq!(present_edited(alias, &values(32)), Ok(()));
     assert_fails(present_edited(alias, &values(33)), "damaged or truncated");
     assert_eq!(present_edited(alias, &nested(20)), Ok(()));

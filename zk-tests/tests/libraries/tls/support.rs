@@ -99,6 +99,7 @@ pub(crate) fn assert_fails(result: Result<(), String>, expected: &str) {
 pub(crate) fn assert_served(server: &zk_testing::ensemble::Server, host: &str, options: &TlsBuilder) {
     let connection = options.clone().build().unwrap().connection(&host.parse().unwrap()).unwrap();
     let mut stream = StreamOwned::new(connection, TcpStream::connect(server.secure_address().unwrap()).unwrap());
+    // The answer to the four-letter command `srvr` begins with the 17 bytes asserted below.
     let mut answer = [0; 17];
     let outcome = stream.write_all(b"srvr").and_then(|()| stream.read_exact(&mut answer));
     assert_eq!(&answer, b"Zookeeper version", "{host}, {options:?}: {outcome:?}");

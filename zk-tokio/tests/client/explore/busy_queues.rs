@@ -1,4 +1,9 @@
 //! Queues with many consumers: round trips, requests and order.
+//!
+//! A *worker* is a consumer of a `WorkQueue`. It reserves an item in `/q/entries` with a *claim*, a
+//! node in `/q/taken`, and acknowledges it later. `among(n)` takes a random one of the first `n`
+//! items, and `keep_list_above(0)` always caches the child list. The numeric bounds guard against
+//! regressions; they are measured in virtual time.
 
 use std::sync::{Arc, Mutex};
 
@@ -26,7 +31,7 @@ fn plain(client: &Client) -> Consumer {
     Consumer::Plain(Queue::new(client, "/q").unwrap().keep_list_above(0))
 }
 
-fn among_8(client: &Client) -> Consumer {
+fn plain_among_8(client: &Client) -> Consumer {
     Consumer::Plain(Queue::new(client, "/q").unwrap().keep_list_above(0).among(8))
 }
 
@@ -34,11 +39,11 @@ fn work_queue(client: &Client) -> WorkQueue {
     WorkQueue::new(client, "/q").unwrap().keep_list_above(0)
 }
 
-fn in_order(client: &Client) -> Consumer {
+fn worker_in_order(client: &Client) -> Consumer {
     Consumer::Work(work_queue(client))
 }
 
-fn among_64(client: &Client) -> Consumer {
+fn worker_among_64(client: &Client) -> Consumer {
     Consumer::Work(work_queue(client).among(64))
 }
 
@@ -101,12 +106,12 @@ struct Load {
 }
 
 /// Measures consumers that do no work between their takes.
-async fn measure(new: fn(&Client) -> Consumer, Load { sessions, tasks, items }: Load) -> Throughput {
+async fn measure(new_consumer: fn(&Client) -> Consumer, Load { sessions, tasks, items }: Load) -> Throughput {
     let cluster = cluster();
-    new(&cluster.connect().await.unwrap()).fill(items).await;
+    new_consumer(&cluster.connect().await.unwrap()).fill(items).await;
     let mut consumers = Vec::new();
     for _ in 0..sessions {
-        consumers.extend(vec![new(&cluster.connect().await.unwrap()); tasks]);
+        consumers.extend(vec![new_consumer(&cluster.connect().await.unwrap()); tasks]);
     }
     cluster.delay_replies(ROUND_TRIP);
     let log = Arc::new(Mutex::new(Vec::new()));
@@ -120,11 +125,13 @@ async fn measure(new: fn(&Client) -> Consumer, Load { sessions, tasks, items }: 
             }
         });
     }
+    // Returns the items consumed and the requests sent so far.
     let counts = || {
         let items = u32::try_from(log.lock().unwrap().len()).unwrap();
         (f64::from(items), f64::from(u32::try_from(cluster.requests().values().sum::<u64>()).unwrap()))
     };
 
+    // The extra half round trip keeps the counts away from the instants at which replies arrive.
     sleep(ROUND_TRIP * WARM_UP + ROUND_TRIP / 2).await;
     let (items_before, requests_before) = counts();
     sleep(ROUND_TRIP * MEASURED).await;
@@ -133,6 +140,7 @@ async fn measure(new: fn(&Client) -> Consumer, Load { sessions, tasks, items }: 
     assert!(running.try_join_next().is_none(), "a consumer has failed");
     assert_eq!(cluster.children("/").unwrap(), ["q", "zookeeper"], "a node is beside the queue");
     let mut log = log.lock().unwrap().clone();
+    // The sort is stable, so each consumer's items stay in the order in which it got them.
     log.sort_by_key(|(id, _)| *id);
     let is_ordered = log.is_sorted();
     log.sort_by_key(|(_, number)| *number);
@@ -150,15 +158,15 @@ async fn measure(new: fn(&Client) -> Consumer, Load { sessions, tasks, items }: 
 
 #[tokio::test(start_paused = true)]
 async fn a_single_worker_needs_one_round_trip_to_take_and_one_to_acknowledge() {
-    let one = measure(in_order, Load { sessions: 1, tasks: 1, items: 50 }).await;
+    let one = measure(worker_in_order, Load { sessions: 1, tasks: 1, items: 50 }).await;
 
     assert!(one.rate >= 0.5 && one.requests <= 5.0 && one.is_ordered, "{one:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn more_workers_do_more_work_in_order() {
-    let five = measure(in_order, Load { sessions: 5, tasks: 1, items: 150 }).await;
-    let twenty = measure(in_order, Load { sessions: 20, tasks: 1, items: 350 }).await;
+    let five = measure(worker_in_order, Load { sessions: 5, tasks: 1, items: 150 }).await;
+    let twenty = measure(worker_in_order, Load { sessions: 20, tasks: 1, items: 350 }).await;
 
     assert!(five.rate >= 1.0 && five.is_ordered, "{five:?}");
     assert!(twenty.rate >= 3.6 && twenty.requests <= 18.0 && twenty.is_ordered, "{twenty:?}");
@@ -166,8 +174,8 @@ async fn more_workers_do_more_work_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
-    let five = measure(among_64, Load { sessions: 5, tasks: 1, items: 250 }).await;
-    let twenty = measure(among_64, Load { sessions: 20, tasks: 1, items: 650 }).await;
+    let five = measure(worker_among_64, Load { sessions: 5, tasks: 1, items: 250 }).await;
+    let twenty = measure(worker_among_64, Load { sessions: 20, tasks: 1, items: 650 }).await;
 
     assert!(five.rate >= 2.1, "{five:?}");
     assert!(twenty.rate >= 7.5 && twenty.requests <= 7.0, "{twenty:?}");
@@ -176,18 +184,18 @@ async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
 #[tokio::test(start_paused = true)]
 async fn more_consumers_take_more_if_they_choose_at_random() {
     let one = measure(plain, Load { sessions: 1, tasks: 1, items: 50 }).await;
-    let in_order = measure(plain, Load { sessions: 20, tasks: 1, items: 100 }).await;
-    let at_random = measure(among_8, Load { sessions: 20, tasks: 1, items: 350 }).await;
+    let ordered = measure(plain, Load { sessions: 20, tasks: 1, items: 100 }).await;
+    let at_random = measure(plain_among_8, Load { sessions: 20, tasks: 1, items: 350 }).await;
 
     assert!(one.rate >= 0.5 && one.requests <= 2.0, "{one:?}");
-    assert!(in_order.rate >= one.rate && in_order.requests <= 40.0 && in_order.is_ordered, "{in_order:?}");
+    assert!(ordered.rate >= one.rate && ordered.requests <= 40.0 && ordered.is_ordered, "{ordered:?}");
     assert!(at_random.rate >= 3.0 && at_random.requests <= 7.0, "{at_random:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn more_tasks_of_one_client_get_more_done() {
     let consumers = measure(plain, Load { sessions: 1, tasks: 20, items: 700 }).await;
-    let workers = measure(in_order, Load { sessions: 1, tasks: 20, items: 400 }).await;
+    let workers = measure(worker_in_order, Load { sessions: 1, tasks: 20, items: 400 }).await;
 
     assert!(consumers.rate >= 10.0 && consumers.requests <= 2.0, "{consumers:?}");
     assert!(workers.rate >= 2.0 && workers.is_ordered, "{workers:?}");
@@ -196,9 +204,9 @@ async fn more_tasks_of_one_client_get_more_done() {
 #[tokio::test(start_paused = true)]
 #[ignore = "for the nightly run"]
 async fn a_hundred_sessions_are_no_slower_than_twenty() {
-    for (new, items) in [(in_order as fn(&Client) -> Consumer, 600), (among_8, 600), (among_64, 2_000)] {
-        let twenty = measure(new, Load { sessions: 20, tasks: 1, items }).await;
-        let hundred = measure(new, Load { sessions: 100, tasks: 1, items }).await;
+    for (new_consumer, items) in [(worker_in_order as fn(&Client) -> Consumer, 600), (plain_among_8, 600), (worker_among_64, 2_000)] {
+        let twenty = measure(new_consumer, Load { sessions: 20, tasks: 1, items }).await;
+        let hundred = measure(new_consumer, Load { sessions: 100, tasks: 1, items }).await;
 
         assert!(hundred.rate >= twenty.rate && hundred.requests <= 50.0, "{twenty:?}, {hundred:?}");
     }
@@ -222,6 +230,7 @@ async fn a_worker_takes_an_urgent_item_before_its_watch_event_arrives() {
     cluster.delay_replies(ROUND_TRIP);
     let put = tokio::spawn(async move { theirs.put_with_priority(-1, b"999").await });
     sleep(ROUND_TRIP / 2).await;
+    // 20 items, minus 3 consumed, plus the urgent one. Its watch event is still in flight.
     assert_eq!(child_count(&cluster, "/q/entries"), 18);
 
     let delivery = ours.take().await.unwrap();
@@ -236,8 +245,10 @@ async fn a_throttled_claim_lets_no_later_item_overtake() {
     let cluster = cluster();
     let (first, second) = worker(&cluster, 0).await;
     cluster.delay_replies(ROUND_TRIP);
-    // One of them loses, and tries several items at once from then on.
-    let _guard = tokio::try_join!(first.take(), second.take()).unwrap();
+    // Both workers compete for item 0, and end up holding items 0 and 1. From then on, the loser
+    // sends claims for several items at once. A temporary marker node lets only one of them
+    // succeed.
+    let _deliveries = tokio::try_join!(first.take(), second.take()).unwrap();
 
     for (queue, next) in [(first, 2), (second, 3)] {
         cluster.throttle_request(OpCode::Multi);

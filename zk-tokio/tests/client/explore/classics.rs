@@ -1,5 +1,9 @@
 //! Programs with a classic bug each, and their corrected versions. Both versions run the same test,
 //! which passes without faults, and `explore` must find the bug. `reported.rs` has twelve more.
+//!
+//! `explore` reruns a test with a fault injected at each request. `assert_fault_finds_bug` checks
+//! that the given fault fails the buggy version with the given message, and that the corrected
+//! version survives all faults.
 
 use std::sync::{Arc, Mutex};
 
@@ -24,6 +28,7 @@ fn a_read_without_a_sync_submits_a_job_twice() {
                 Err(error) if is_fault(&error) => {}
                 created => return created.map(drop),
             }
+            // The create may have been applied. Without a sync, the child list may not show it yet.
             if version == Version::Corrected {
                 retry(|| client.sync("/jobs")).await?;
             }
@@ -50,7 +55,7 @@ fn a_retried_addition_is_counted_twice() {
         client.set_data("/count", (number(&data) + 1).to_string()).version(stat.version).await.map(drop)
     }
 
-    /// Leaves a receipt in the same transaction.
+    /// Creates a node for the order in the same transaction, so a second attempt gets `NodeExists`.
     async fn corrected(client: &Client) -> Result<(), Error> {
         let (data, stat) = client.get_data("/count").await?;
         let sum = (number(&data) + 1).to_string();
@@ -77,6 +82,7 @@ fn a_check_before_an_unfenced_write_loses_a_deposit() {
     #[derive(Default)]
     struct Account {
         balance: u32,
+        /// The highest token that the store has seen.
         newest: Option<FencingToken>,
     }
 
@@ -90,6 +96,7 @@ fn a_check_before_an_unfenced_write_loses_a_deposit() {
                 account.newest = account.newest.max(token);
                 account.balance
             };
+            // The bug: after a pause, this answer is outdated. Only the token check is safe.
             let still_holds = matches!(client.exists(guard.path()).await, Ok(Some(_)));
             let mut account = account.lock().unwrap();
             let is_fenced_off = version == Version::Corrected && token < account.newest;
@@ -121,6 +128,8 @@ fn an_ignored_resync_leaves_a_setting_stale() {
             let mut watcher = retry(|| client.add_watch("/limit", AddWatchMode::Persistent)).await?;
             setting.send_replace(number(&retry(|| client.get_data("/limit")).await?.0));
             while let Ok(event) = watcher.changed().await {
+                // After a reconnect, the watcher gets a resync event in place of the changes that
+                // it has missed. The buggy version ignores that event.
                 if version == Version::Corrected || event.kind == WatchedEventKind::NodeDataChanged {
                     setting.send_replace(number(&retry(|| client.get_data("/limit")).await?.0));
                 }
@@ -147,6 +156,7 @@ fn a_refused_read_is_taken_for_a_missing_node() {
         loop {
             match client.get_data("/replicas").await {
                 Ok((data, _)) => return Ok(number(&data)),
+                // The bug: any server error selects the default, even `ThrottledOp`.
                 Err(Error::Server(_)) => return Ok(1),
                 Err(_) => {}
             }

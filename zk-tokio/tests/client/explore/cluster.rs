@@ -1,5 +1,8 @@
 //! `Cluster`, the in-memory server on tokio's clock: virtual time, the skipped heartbeats of idle
 //! clients, and session expiry at a chosen request.
+//!
+//! To make long sleeps cheap, a `Cluster` accounts for an idle client's heartbeats without
+//! exchanging them. Sessions have the default timeout of 10 s, with a heartbeat every third of it.
 
 use std::time::Duration;
 
@@ -14,7 +17,7 @@ use zk_tokio::{
 
 use crate::explore::{Outcome, child_count, connected, retry, sleep_secs};
 
-/// Makes a batch each minute while it leads.
+/// Creates a node below `/batches` each minute while it leads.
 async fn my_service(client: Client) -> Result<(), Error> {
     let candidate = LeaderLatch::new(&client, "/leader")?.campaign();
     loop {
@@ -40,6 +43,7 @@ async fn a_day_of_virtual_time_counts_heartbeats_without_sending_them() -> Outco
     assert_eq!(child_count(&cluster, "/batches"), 1440);
     assert_eq!(metrics.sessions, 1);
     assert_eq!(metrics.links_lost, 0);
+    // 100 bytes for each create leave no room for the day's roughly 25,000 heartbeats.
     assert!(metrics.bytes_sent < 1440 * 100, "{} bytes", metrics.bytes_sent);
     assert!(cluster.requests()[&OpCode::Ping] > 24_000, "skipped heartbeats are counted");
     Ok(())
@@ -52,6 +56,7 @@ async fn the_time_of_an_idle_client_passes_as_if_it_sent_heartbeats() -> Outcome
 
     sleep_secs(3601).await;
 
+    // The driver's time is that of the last heartbeat, and `valid_until` counts from there.
     assert_eq!(client.driver_time().saturating_since(before).as_secs_f64().round(), 3600.0);
     assert_eq!(client.valid_until(), Some(client.driver_time() + Duration::from_millis(7500)));
     let start = Instant::now();
@@ -71,6 +76,7 @@ async fn the_session_of_an_idle_client_expires_a_timeout_after_its_last_heartbea
     cluster.refuse_connections(true);
     cluster.cut_connections();
 
+    // The last heartbeat was 2 s ago, so the session has 8 s left.
     sleep_secs(7).await;
     assert!(cluster.get("/worker").is_some());
     sleep_secs(2).await;
@@ -110,6 +116,7 @@ async fn a_watcher_learns_when_the_session_of_a_crashed_client_expires() -> Outc
     crashing.detach();
     watcher.changed().await?;
 
+    // The timeout counts from the last heartbeat, 1 s before the crash.
     assert_eq!(start.elapsed().as_secs(), 9);
     Ok(())
 }
@@ -126,6 +133,8 @@ async fn a_fault_can_be_injected_at_a_heartbeat() -> Outcome {
     Ok(())
 }
 
+/// A server sends no watch event for a node that the client may not read, so recipes recheck their
+/// nodes periodically. A `Cluster` suppresses those checks until an ACL denies a read.
 #[tokio::test(start_paused = true)]
 async fn recipes_check_for_withheld_events_once_an_acl_denies_a_read() -> Outcome {
     let cluster = Cluster::new();
@@ -159,6 +168,7 @@ async fn empty_containers_and_ttl_nodes_are_deleted_on_time() -> Outcome {
 
     client.create("/brief", b"").ttl(Duration::from_secs(30)).await?;
     client.exists("/brief").watch().await?.1.changed().await?;
+    // 1 s for the container, the TTL of 30 s, and 1 s until the server's next cleanup.
     assert_eq!(start.elapsed(), Duration::from_secs(32));
     Ok(())
 }
@@ -196,6 +206,8 @@ async fn time_passes_for_a_loop_that_polls() -> Outcome {
 
     while client.exists("/ready").await?.is_none() {}
 
+    // After 100 instant replies, the cluster delays each reply by 1 ms. So the second takes about
+    // 1,100 polls.
     assert!(cluster.requests()[&OpCode::Exists] < 1200);
     Ok(())
 }

@@ -30,14 +30,16 @@ enum Mode {
 
 #[derive(Clone, Copy, Debug)]
 struct Call {
+    /// Whether the call writes or reads.
     is_write: bool,
-    /// Whether it asks for something that has to fail.
+    /// Whether the call is built to fail, for example by naming a missing node.
     fails: bool,
-    /// When the caller drops its future. Its result then does not count.
+    /// If set, the caller drops its future after this time, and the result is not compared.
     dropped_after: Option<Duration>,
 }
 
-/// An error, or for a successful write its position in the order of writes.
+/// `Ok(Some(n))` for an applied write, where `n` grows with the order in which writes took effect.
+/// `Ok(None)` for a read, or for an addition that is not known to be applied.
 type CallResult = Result<Option<i64>, String>;
 
 /// Makes one call.
@@ -45,6 +47,7 @@ type Caller = Arc<dyn Fn(Call) -> Pin<Box<dyn Future<Output = CallResult> + Send
 
 type Feature = fn(Client, Mode) -> Caller;
 
+/// Boxes `call` as a [`Caller`] that passes it a clone of `state` each time.
 fn caller<S: Clone + Send + Sync + 'static, F: Future<Output = CallResult> + Send + 'static>(
     state: S,
     call: impl Fn(S, Call) -> F + Send + Sync + 'static,
@@ -57,7 +60,8 @@ async fn read(client: &Client, call: Call) -> CallResult {
     client.get_data(path).await.map(|_| None).map_err(|error| error.to_string())
 }
 
-/// Appends to a log, so that every write depends on the one before.
+/// Tests `WriteBatcher`. Each write creates a sequential node, whose number is the write's
+/// position.
 fn write_batcher(client: Client, mode: Mode) -> Caller {
     caller((WriteBatcher::new(&client), client), move |(batcher, client), call| async move {
         if !call.is_write {
@@ -78,7 +82,8 @@ fn write_batcher(client: Client, mode: Mode) -> Caller {
     })
 }
 
-/// The plain calls are a read and a write that never conflict, which is the best that they can do.
+/// Tests `AtomicNumber::add`. The plain version is a read and an unconditional write. It never
+/// retries, so no real implementation with plain calls would be faster.
 fn atomic_number(client: Client, mode: Mode) -> Caller {
     let number = AtomicNumber::new(&client, "/number").unwrap().layout(NumberLayout::Decimal);
     caller((number, client), move |(number, client), call| async move {
@@ -96,7 +101,8 @@ fn atomic_number(client: Client, mode: Mode) -> Caller {
             let (data, _) = client.get_data("/number").await?;
             let before: i64 = std::str::from_utf8(&data).unwrap().parse().unwrap();
             let Some(after) = before.checked_add(delta) else {
-                // The server may be behind.
+                // Reporting an overflow costs a sync, because the value may have come from a
+                // lagging server.
                 client.sync("/number").await?;
                 return Err(NumberError::Overflow);
             };
@@ -106,13 +112,14 @@ fn atomic_number(client: Client, mode: Mode) -> Caller {
     })
 }
 
-/// A read must show all earlier writes, and no later one.
+/// Tests batched reads. A read must show all earlier writes, and no later one.
 fn small_reads(client: Client, mode: Mode) -> Caller {
     let client = if mode == Mode::Combined { client.with_small_nodes(1) } else { client };
     let writes = Arc::new(AtomicI32::new(0));
     caller((client, writes), |(client, writes), call| async move {
         let path = if call.fails { "/missing" } else { "/number" };
-        let before = writes.fetch_add((call.is_write && !call.fails).into(), Ordering::Relaxed);
+        let changes_version = call.is_write && !call.fails;
+        let before = writes.fetch_add(i32::from(changes_version), Ordering::Relaxed);
         if call.is_write {
             let written = client.set_data(path, b"1").await;
             return written.map(|stat| Some(stat.version.into())).map_err(|error| error.to_string());
@@ -163,8 +170,10 @@ impl Conditions {
 async fn run(feature: Feature, mode: Mode, seed: u64) -> (Duration, Vec<CallResult>) {
     let Conditions { round_trip, jitter, request_timeout, spacing, rounds } = Conditions::draw(seed);
     let cluster = Cluster::new();
-    let builder = zk_tokio::builder("cluster").unwrap();
-    let builder = request_timeout.into_iter().fold(builder, |builder, limit| builder.request_timeout(limit));
+    let mut builder = zk_tokio::builder("cluster").unwrap();
+    if let Some(limit) = request_timeout {
+        builder = builder.request_timeout(limit);
+    }
     let client = cluster.connect_with(builder).await.unwrap();
     client.create("/log", b"").await.unwrap();
     client.create("/number", b"1").await.unwrap();
@@ -177,16 +186,18 @@ async fn run(feature: Feature, mode: Mode, seed: u64) -> (Duration, Vec<CallResu
     for round in rounds {
         let mut tasks = Vec::new();
         for call in round {
-            let call_spec = caller(call);
+            let future = caller(call);
             let limit = call.dropped_after.unwrap_or(Duration::from_secs(3_600));
-            tasks.push((call, tokio::spawn(timeout(limit, call_spec))));
+            tasks.push((call, tokio::spawn(timeout(limit, future))));
             if !spacing.is_zero() {
                 sleep(spacing).await;
             }
         }
         for (call, task) in tasks {
             let result = task.await.unwrap();
-            seen.extend(call.dropped_after.is_none().then(|| result.expect("the call ends")));
+            if call.dropped_after.is_none() {
+                seen.push(result.expect("the call ends"));
+            }
         }
     }
     network.abort();
@@ -200,9 +211,9 @@ async fn vary_latency(cluster: Cluster, round_trip: Duration, jitter: Duration, 
     }
 }
 
-/// Checks that writes took effect in the order of the calls, and returns the results without their
-/// positions, which depend on the dropped writes.
-fn in_order(seen: Vec<CallResult>, seed: u64) -> Vec<Result<bool, String>> {
+/// Asserts that writes took effect in the order of the calls. Reduces each success to whether it
+/// was an applied write, because the positions depend on which dropped writes were still applied.
+fn check_write_order(seen: Vec<CallResult>, seed: u64) -> Vec<Result<bool, String>> {
     let positions: Vec<_> = seen.iter().flatten().flatten().collect();
     assert!(positions.is_sorted_by(|earlier, later| earlier < later), "seed {seed}: {positions:?}");
     seen.into_iter().map(|seen| seen.map(|position| position.is_some())).collect()
@@ -213,7 +224,7 @@ async fn compare_with_plain_calls(feature: Feature) {
         let (plain_time, plain) = run(feature, Mode::Plain, seed).await;
         let (time, combined) = run(feature, Mode::Combined, seed).await;
 
-        assert_eq!(in_order(combined, seed), in_order(plain, seed), "seed {seed}");
+        assert_eq!(check_write_order(combined, seed), check_write_order(plain, seed), "seed {seed}");
         assert!(time <= plain_time * 6 / 5, "seed {seed}: {time:?} instead of {plain_time:?}");
     }
 }

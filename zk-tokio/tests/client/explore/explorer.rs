@@ -2,6 +2,11 @@
 //!
 //! A run's name says where its fault is injected: `c1r2-cut` cuts the connection of client 1 at its
 //! request 2. In place of `r`, `e` counts watch events and `i` idle periods.
+//!
+//! `explore` runs a test without faults (the run `none`), and then once for each fault at each such
+//! *injection point*. Clients are numbered in the order in which they connect. The clients of
+//! `prepare` and `Cluster::reliable` have numbers too, but get no faults. Sessions time out after
+//! 10 s.
 
 use std::{cell::RefCell, collections::BTreeSet, time::Duration};
 
@@ -26,6 +31,7 @@ async fn create_nodes(cluster: Cluster, nodes: usize) -> Outcome {
     for number in 0..nodes {
         ensure_node(&client, &format!("/n{number}")).await?;
     }
+    // The extra child is `/zookeeper`.
     assert_eq!(child_count(&cluster, "/"), nodes + 1);
     Ok(())
 }
@@ -37,6 +43,7 @@ fn each_write_gets_ten_faults_unless_some_are_excluded() {
     assert_eq!(summary.skipped, 0);
     assert_eq!(summary.differing, 0);
 
+    // This removes three runs, because `Slow` is injected both before and after a write.
     let explorer = Explorer::new().without(Fault::Throttled).without(Fault::Slow);
     assert_eq!(explorer.run(|cluster| create_nodes(cluster, 1)).runs, WITHOUT_FAULTS + 7);
 }
@@ -78,12 +85,14 @@ fn a_process_without_a_client_of_its_own_fails() {
 #[test]
 fn the_server_follows_the_rules_of_an_unconfigured_real_one() {
     Explorer::new().only("none").run(async |cluster: Cluster| -> Outcome {
+        // Session timeouts are clamped to between 4 and 40 s.
         for (asked, granted) in [(1, 4), (60, 40)] {
             let builder = zk_tokio::builder("zk")?.session_timeout(Duration::from_secs(asked));
             let state = cluster.connect_with(builder).await?.state();
             assert!(matches!(state, State::Connected { timeout, .. } if timeout.as_secs() == granted));
         }
         let client = prepare(&cluster, &[("/list/a", ""), ("/list/b", ""), ("/list/c", "")]).await?;
+        // TTL nodes are disabled, and child lists are not sorted.
         let refused = client.create("/brief", b"").ttl(Duration::from_secs(5)).await.unwrap_err();
         assert_eq!(refused.code(), Some(ErrorCode::Unimplemented));
         let (names, _) = client.get_children("/list").await?;
@@ -96,16 +105,17 @@ fn the_server_follows_the_rules_of_an_unconfigured_real_one() {
 fn a_budget_limits_the_runs_and_spreads_them_over_the_test() {
     for budget in [1, 2, 3, 30] {
         let mut runs = 0;
-        let hit = RefCell::new(BTreeSet::new());
+        // Which quarters of the 20 writes have met a fault in any run.
+        let quarters_hit = RefCell::new(BTreeSet::new());
 
         let summary = Explorer::new().budget(budget).run(|cluster: Cluster| {
             runs += 1;
-            let hit = &hit;
+            let quarters_hit = &quarters_hit;
             async move {
                 let client = cluster.connect().await.unwrap();
                 for number in 0..20 {
                     if client.create("/n", b"").sequential().await.is_err() {
-                        hit.borrow_mut().insert(number / 5);
+                        quarters_hit.borrow_mut().insert(number / 5);
                         break;
                     }
                 }
@@ -117,7 +127,7 @@ fn a_budget_limits_the_runs_and_spreads_them_over_the_test() {
         if budget == 30 {
             // 20 writes with 10 faults each, of which 28 fit into the budget.
             assert_eq!(summary.skipped, 200 - 28);
-            assert_eq!(hit.into_inner().len(), 4);
+            assert_eq!(quarters_hit.into_inner().len(), 4);
         }
     }
 }
@@ -137,6 +147,7 @@ fn pairs_find_what_single_faults_do_not() {
     let failure = Explorer::new().pairs().try_run(tries_twice).unwrap_err();
 
     assert_eq!(failure.name(), "c1r1-cut,c1r2-cut");
+    // A run's name may have any case, extra whitespace and a trailing comma.
     assert!(Explorer::new().only(" C1R1-cut, c1r2-cut,\r\n").try_run(tries_twice).is_err());
 }
 
@@ -151,6 +162,8 @@ fn a_loop_may_poll_through_the_outage_of_another_client() {
     });
 }
 
+/// A run fails as an endless loop after about 8,000 requests. Requests that poll during another
+/// client's fault are exempt from that limit.
 #[test]
 fn polls_do_not_count_while_a_fault_lasts() {
     Explorer::new().only("c2r1-isolated").run(async |cluster: Cluster| -> Outcome {
@@ -176,6 +189,7 @@ fn a_second_cluster_is_explored_with_the_first() {
         Ok(ensure_node(&target, "/a").await?)
     });
 
+    // Ten faults for the write on each cluster.
     assert_eq!(summary.runs, WITHOUT_FAULTS + 20);
 }
 
@@ -220,6 +234,7 @@ fn run_only<F: Future<Output = Outcome>>(name: &str, test: impl FnMut(Cluster) -
 fn write_outcome_and_recovery_time_per_fault() {
     struct Case {
         fault: &'static str,
+        /// What the write that meets the fault returns.
         result: Result<(), Error>,
         returns_after_secs: u64,
         /// Whether the next successful read shows the written node.
@@ -420,6 +435,8 @@ fn a_lagging_server_lacks_all_recent_changes_or_only_the_newest() {
         }
     });
 
+    // The version read in each run: no fault, all three writes missing, the last one missing, no
+    // fault.
     assert_eq!(Vec::from_iter(versions.iter().flatten()), [3, 0, 2, 3]);
 }
 
@@ -429,11 +446,11 @@ fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
         run_only("c2r2-lagging", async |cluster: Cluster| {
             let writer = prepare(&cluster, &[("/a", "1")]).await?;
             let client = cluster.connect().await?;
-            let mut earlier = client.add_watch("/b", AddWatchMode::Persistent).await?;
+            let mut watcher_of_b = client.add_watch("/b", AddWatchMode::Persistent).await?;
             writer.set_data("/a", b"2").await?;
 
             let start = Instant::now();
-            let (data, _, mut later) = client.get_data("/a").watch().await?;
+            let (data, _, mut watcher_of_a) = client.get_data("/a").watch().await?;
             assert_eq!(data, "1");
             writer.create("/b", b"").await?;
             assert_eq!(client.exists("/b").await?, None);
@@ -443,12 +460,12 @@ fn a_lagging_server_catches_up_and_then_fires_the_watches_that_it_has() {
                 _ => {}
             }
 
-            assert_eq!(later.changed().await?.kind, WatchedEventKind::NodeDataChanged);
-            assert_eq!(earlier.changed().await?.kind, WatchedEventKind::NodeCreated);
+            assert_eq!(watcher_of_a.changed().await?.kind, WatchedEventKind::NodeDataChanged);
+            assert_eq!(watcher_of_b.changed().await?.kind, WatchedEventKind::NodeCreated);
             assert_eq!(client.get_data("/a").await?.0, "2");
             assert_eq!(start.elapsed().as_secs(), seconds);
             writer.delete("/b").await?;
-            assert_eq!(earlier.changed().await?.kind, WatchedEventKind::NodeDeleted);
+            assert_eq!(watcher_of_b.changed().await?.kind, WatchedEventKind::NodeDeleted);
             Ok(())
         });
     }
@@ -482,6 +499,8 @@ fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
         sessions_at_19s: usize,
     }
     let cases = [
+        // The process has two sessions, and ticks every 8 s. A pause of 20 s expires both. After a
+        // crash it restarts with two new sessions, while the old ones have yet to expire.
         Case { run: "none", ticks: vec![0, 8, 16, 24], sessions_at_9s: 2, sessions_at_19s: 2 },
         Case { run: "c1i1-paused", ticks: vec![0, 22], sessions_at_9s: 2, sessions_at_19s: 0 },
         Case { run: "c1i1-crashed", ticks: vec![0, 3, 11, 19, 27], sessions_at_9s: 4, sessions_at_19s: 2 },
@@ -523,7 +542,8 @@ fn a_process_is_paused_and_crashed_with_its_tasks_and_clients() {
     }
 }
 
-/// Whether recipes check for withheld events. A `Cluster` lets them once an ACL denies a read.
+/// Whether recipes periodically reread their nodes, to find changes whose watch events an ACL has
+/// hidden. A `Cluster` suppresses these checks until an ACL denies a read.
 #[derive(Clone, Copy, PartialEq)]
 enum Checks {
     On,
@@ -557,6 +577,7 @@ fn periodic_checks_are_not_injection_points() {
         summary.runs + summary.skipped
     };
 
+    // Neither the checks nor a longer idle time add runs. The budget does not affect the sum.
     assert_eq!(possible_runs(usize::MAX, Checks::On, 60), possible_runs(3, Checks::Off, 600));
     Explorer::new().budget(40).run(|cluster| idle_workers(cluster, Checks::Off, 60));
 }
@@ -570,5 +591,6 @@ fn a_programs_own_polls_are_injection_points() {
         }
     });
 
+    // One run for each of the 5 × 2 requests.
     assert_eq!(summary.runs, WITHOUT_FAULTS + 10);
 }

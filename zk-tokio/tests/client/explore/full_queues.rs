@@ -50,12 +50,14 @@ async fn waiting_producers_do_not_list_the_queue_for_each_item() {
         for _ in 0..20 {
             consume(&queue).await;
             sleep_secs(1).await;
+            // All ten producers may see the same free slot, so the queue can exceed its limit.
             assert!((limit..limit + 10).contains(&child_count(&cluster, "/q/entries")));
         }
 
         costs.push((received() - before) / 20);
     }
     println!("bytes for an item: {costs:?}");
+    // The bytes received per item stay below one bound, however long the child list is.
     assert!(costs.iter().all(|bytes| *bytes < 4_000), "{costs:?}");
 }
 
@@ -66,6 +68,7 @@ async fn children_that_are_not_items_do_not_count_towards_the_limit() {
         let client = cluster.connect().await.unwrap();
         let queue = filled(&client, 29).await;
         let producer = limited(&client, 30);
+        // Returns `None` if the put is still waiting for room.
         let put = async || timeout(Duration::from_secs(70), producer.put(b"x")).await.ok();
 
         for foreign in ["/q/entries/a", "/q/entries/b"] {
@@ -86,6 +89,7 @@ async fn a_waiting_producer_finds_room_although_an_acl_hid_the_event() {
     sleep_secs(1).await;
     let set_acl = async |acl| client.set_acl("/q/entries", &Acl::parse_list(acl).unwrap()).await.unwrap();
 
+    // Without the read permission, the server sends no watch event for the deletion.
     set_acl("world:anyone:da").await;
     client.delete(&format!("/q/entries/{}", cluster.children("/q/entries").unwrap()[0])).await.unwrap();
     set_acl("world:anyone:cdrwa").await;

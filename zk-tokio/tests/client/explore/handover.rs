@@ -1,6 +1,10 @@
 //! How a lock, a leadership and a lease pass to the next waiter: in how many round trips, for how
 //! many requests, and never to a waiter that is not the first. Waiters ask for the fast hand-over
 //! unless a test says otherwise.
+//!
+//! Normally, a waiter lists the queue after its predecessor's node is deleted. With the *fast
+//! hand-over*, it lists the queue and reads its own node beforehand, so the deletion event alone
+//! gives it the lock. It trusts that read for 20 round trips, and only on the same connection.
 
 use std::{
     sync::{
@@ -24,6 +28,7 @@ use zk_tokio::{
 
 use crate::explore::{ROUND_TRIP, distant_cluster, request_count};
 
+/// The numbers of competing workers that each throughput test measures.
 const WORKERS: [usize; 4] = [1, 5, 20, 100];
 
 /// What workers get done in 60 round trips.
@@ -38,7 +43,7 @@ struct Throughput {
 struct Tally(Arc<AtomicU64>);
 
 impl Tally {
-    fn count(&self) {
+    fn increment(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -68,7 +73,7 @@ where
         }
         cluster.delay_replies(ROUND_TRIP);
         let _running: JoinSet<()> = clients.into_iter().map(|client| work(client, tally.clone())).collect();
-        // Half a round trip more, so that no count is taken at the instant of a reply.
+        // Warm up. The extra half round trip keeps the counts away from the instants of replies.
         sleep(ROUND_TRIP * 40 + ROUND_TRIP / 2).await;
         tally.0.store(0, Ordering::Relaxed);
         let before = request_count(&cluster);
@@ -79,12 +84,13 @@ where
     measured
 }
 
-/// Checks the operations for each number of workers, and the most requests for one operation.
+/// Asserts the `operations` completed in 60 round trips for each entry of [`WORKERS`]: 60 means one
+/// round trip per operation, and 30 means two. An operation may average `max_requests` requests.
 #[track_caller]
 fn assert_throughputs(measured: &[Throughput], operations: [u64; 4], max_requests: u64) {
-    assert_eq!(measured.iter().map(|one| one.operations).collect::<Vec<_>>(), operations, "{measured:?}");
+    assert_eq!(measured.iter().map(|run| run.operations).collect::<Vec<_>>(), operations, "{measured:?}");
     assert!(operations.is_sorted(), "more workers must not get less done");
-    assert!(measured.iter().all(|one| one.requests <= one.operations * max_requests), "{measured:?}");
+    assert!(measured.iter().all(|run| run.requests <= run.operations * max_requests), "{measured:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -103,7 +109,7 @@ async fn lock_handover_takes_two_round_trips_and_fast_handover_one() {
             let lock = if is_fast { lock.fast_handover() } else { lock };
             loop {
                 let guard = lock.acquire().await.unwrap();
-                tally.count();
+                tally.increment();
                 guard.release().await.unwrap();
             }
         });
@@ -119,7 +125,7 @@ async fn a_leadership_is_passed_on_in_one_round_trip_for_seven_requests() {
         let candidate = LeaderLatch::new(&client, "/election").unwrap().fast_handover().campaign();
         loop {
             let term = candidate.gained().await.unwrap();
-            tally.count();
+            tally.increment();
             candidate.relinquish(&term);
         }
     });
@@ -133,7 +139,7 @@ async fn a_semaphore_grants_a_lease_in_two_round_trips() {
         let semaphore = Semaphore::new(&client, "/semaphore", 5).unwrap().fast_handover();
         loop {
             let lease = semaphore.acquire().await.unwrap();
-            tally.count();
+            tally.increment();
             lease.release().await.unwrap();
         }
     });
@@ -147,13 +153,14 @@ async fn all_tasks_of_a_client_add_to_a_number_in_two_round_trips() {
         let number = AtomicNumber::new(&client, "/number").unwrap();
         loop {
             assert!(number.add(1).await.unwrap().applied().is_some());
-            tally.count();
+            tally.increment();
         }
     })
     .await;
 
     assert_throughputs(&measured, [30, 150, 600, 3_000], 2);
-    assert!(measured.iter().all(|one| one.requests == 60), "{measured:?}");
+    // The tasks share each read and each write, so there is one request per round trip.
+    assert!(measured.iter().all(|run| run.requests == 60), "{measured:?}");
 }
 
 /// A waiter with a session of its own.
@@ -240,7 +247,8 @@ async fn the_next_holder_reads_its_node_again_after_a_reconnect() {
 
     drop(guard);
 
-    assert_eq!(waiter.acquired().await.1, 2);
+    let (_, round_trips) = waiter.acquired().await;
+    assert_eq!(round_trips, 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -262,7 +270,8 @@ async fn a_leader_after_a_long_term_leads_in_two_round_trips() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiter_whose_node_was_deleted_goes_to_the_end_of_the_queue() {
-    // The second time, the server withholds the event.
+    // With `is_hidden`, an ACL makes the server withhold the deletion event. The waiter must then
+    // notice by reading its node again, once its earlier read is too old to trust.
     for is_hidden in [false, true] {
         let (cluster, client, guard) = held_lock().await;
         let evicted = Waiter::join(&cluster).await;

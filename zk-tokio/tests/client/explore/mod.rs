@@ -24,6 +24,7 @@ use zk_tokio::{Client, ErrorCode, code::OpCode};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
+/// The reply delay in tests that count round trips.
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 
 /// Which version of a program under test to run.
@@ -49,6 +50,7 @@ fn assert_fault_finds_bug<F: Future<Output = Outcome>>(
 ) {
     let buggy = |cluster| test(cluster, Version::Buggy);
     let failure = explorer_with_only(fault).try_run(buggy).expect_err(message);
+    // "none" is the name of the run without a fault.
     assert!(failure.name() != "none" && failure.to_string().contains(message), "{failure}");
     let again = Explorer::new().only(failure.name()).try_run(buggy);
     assert!(again.expect_err("the failure is reproducible").to_string().contains(message));
@@ -56,7 +58,9 @@ fn assert_fault_finds_bug<F: Future<Output = Outcome>>(
     explore_some(usize::MAX, |cluster| test(cluster, Version::Corrected));
 }
 
-/// Explores a test with at most this many runs. The nightly run makes 1,000, with pairs.
+/// Explores a test with at most `runs` runs, or a fifth of that unless `ZK_TEST_FULL` is set. The
+/// nightly run, which sets `ZK_TEST_ROTATION`, makes up to 1,000 runs and also injects pairs of
+/// faults.
 fn explore_some<F: Future<Output = Outcome>>(runs: usize, test: impl FnMut(Cluster) -> F) {
     match env::var_os("ZK_TEST_ROTATION") {
         Some(_) => Explorer::new().pairs().budget(1000).run(test),
@@ -69,7 +73,7 @@ async fn sleep_secs(seconds: u64) {
     tokio::time::sleep(Duration::from_secs(seconds)).await;
 }
 
-/// Returns whether a fault has caused an error, and not the state of the nodes.
+/// Returns whether `error` is of a kind that injected faults cause, unlike `NoNode`, for example.
 fn is_fault(error: &zk_tokio::Error) -> bool {
     use zk_tokio::Error::{Ended, Lost, SessionChanged, TimedOut};
     matches!(error, Lost | Ended { .. } | SessionChanged | TimedOut { .. })

@@ -13,6 +13,7 @@ use crate::explore::{Outcome, Version, child_count, prepare, retry, sleep_secs};
 fn found_by_outage<F: Future<Output = Outcome>>(test: impl Fn(Cluster, Version) -> F) -> String {
     let buggy = |cluster| test(cluster, Version::Buggy);
     let explorer = Explorer::new().with(Fault::Outage);
+    // The default faults do not include an outage, so this passes.
     explore(buggy);
     let failure = explorer.try_run(buggy).unwrap_err();
     let again = Explorer::new().only(failure.name()).try_run(buggy).unwrap_err();
@@ -56,6 +57,7 @@ fn a_balancer_divides_by_zero_when_all_sessions_have_expired() {
             sleep_secs(5).await;
             let members = balancer.get_children("/members").await?.0.len();
             if members > 0 || version == Version::Buggy {
+                // Spreads 12 shards over at most two members. The bug is that there may be none.
                 assert!(12 / members >= 6);
             }
         }

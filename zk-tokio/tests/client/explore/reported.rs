@@ -1,5 +1,9 @@
 //! Twelve bugs that applications have reported on GitHub, each rebuilt as a small program with a
 //! corrected version.
+//!
+//! Each program's doc comment describes its bug. `assert_fault_finds_bug` injects the case's fault
+//! at each request: the `Buggy` version must fail with the case's message, and the `Corrected` one
+//! must survive all faults.
 
 use std::{
     future::pending,
@@ -111,6 +115,7 @@ fn a_single_fault_finds_each_bug_and_each_fix_passes() {
     }
 }
 
+/// The fix for the three registration bugs: `KeptNode` recreates the node whenever it is missing.
 async fn keep_registered(client: &Client) -> Result<(), Error> {
     let _kept = KeptNode::new(client, "/broker")?.keep();
     pending().await
@@ -139,7 +144,8 @@ async fn registers_once(cluster: Cluster, version: Version) -> Outcome {
     check_broker(cluster, broker).await
 }
 
-/// A provider registers after each reconnect, and takes the node of its former session for success.
+/// A broker registers after each reconnect, and ignores `NodeExists`. But the existing node belongs
+/// to its expired session, and is about to be deleted.
 async fn ignores_node_exists(cluster: Cluster, version: Version) -> Outcome {
     let broker = move |client: Client| async move {
         if version == Corrected {
@@ -280,25 +286,27 @@ async fn retries_twice(cluster: Cluster, version: Version) -> Outcome {
 
 /// A leader works for a session timeout after it has noticed that its connection is lost.
 async fn counts_from_suspension(cluster: Cluster, version: Version) -> Outcome {
-    let terms = Arc::new(Mutex::new(Vec::new()));
+    // A leader logs its fencing token for each second of work. If leaders overlap, an older token
+    // follows a newer one.
+    let work_log = Arc::new(Mutex::new(Vec::new()));
     let lead = |client: Client| {
-        let terms = terms.clone();
+        let work_log = work_log.clone();
         async move {
             let lock = Lock::new(&client, "/leader")?;
             let guard = retry(|| lock.acquire()).await?;
-            let mut connected = Instant::now();
+            let mut last_connected = Instant::now();
             for _ in 0..20 {
                 if matches!(client.state(), State::Connected { session, .. } if session == guard.session()) {
-                    connected = Instant::now();
+                    last_connected = Instant::now();
                 }
                 let end = match version {
-                    Buggy => Some(connected + Duration::from_secs(10)),
+                    Buggy => Some(last_connected + Duration::from_secs(10)),
                     Corrected => guard.valid_until().and_then(|end| client.to_clock(end)),
                 };
                 if end.is_none_or(|end| end <= Instant::now()) {
                     break;
                 }
-                terms.lock().unwrap().push(guard.fencing_token());
+                work_log.lock().unwrap().push(guard.fencing_token());
                 sleep_secs(1).await;
             }
             Ok::<_, Error>(())
@@ -309,17 +317,20 @@ async fn counts_from_suspension(cluster: Cluster, version: Version) -> Outcome {
     let second = cluster.reliable().connect().await?;
 
     tokio::try_join!(lead(first), lead(second))?;
-    assert!(terms.lock().unwrap().is_sorted(), "two leaders");
+    assert!(work_log.lock().unwrap().is_sorted(), "two leaders");
     Ok(())
 }
 
 /// A controller writes its decision without a check that it is still the controller.
 async fn writes_without_a_fence(cluster: Cluster, version: Version) -> Outcome {
+    // Writes the controller's fencing token to `/state`. Returns the token, or `None` if the write
+    // fails.
     let control = async |client: Client| {
         let lock = Lock::new(&client, "/controller")?;
         let guard = retry(|| lock.acquire()).await?;
         let token = guard.fencing_token();
         let transaction = if version == Buggy { client.multi() } else { guard.transaction() };
+        // A pause injected at this read lets the other controller take over before the write.
         retry(|| client.get_data("/state")).await?;
         if let Err(error) = transaction.set_data("/state", token.to_string(), None).await {
             assert!(is_fault(&error) || error.code() == Some(ErrorCode::NoNode), "{error}");
@@ -331,9 +342,9 @@ async fn writes_without_a_fence(cluster: Cluster, version: Version) -> Outcome {
     let first = cluster.connect().await?;
     let second = cluster.reliable().connect().await?;
 
-    let (first, second) = tokio::try_join!(control(first), control(second))?;
+    let (first_token, second_token) = tokio::try_join!(control(first), control(second))?;
     let written: i64 = node_text(&cluster, "/state").unwrap_or_default().parse()?;
-    let newest: i64 = first.max(second).ok_or("the second controller writes")?.to_string().parse()?;
+    let newest: i64 = first_token.max(second_token).ok_or("the second controller writes")?.to_string().parse()?;
     assert!(written >= newest, "an old leader has written behind a new one");
     Ok(())
 }

@@ -1,6 +1,9 @@
 //! What counts as a failure, and how `explore` reports it.
 //!
 //! A run's name, such as `c1r2-lost`, gives the client, the request and the injected fault.
+//!
+//! `explore` reruns a test once for each fault at each request. The *steps* in a report are the
+//! requests and reconnects of the failed run.
 
 use std::{
     env,
@@ -23,6 +26,7 @@ fn report<F: Future<Output: TestOutcome>>(test: impl FnMut(Cluster) -> F) -> Str
     report
 }
 
+/// A buggy test: it retries a sequential create, so a lost reply leaves two nodes.
 async fn submits_twice(cluster: Cluster) -> Outcome {
     let client = cluster.connect().await?;
     ensure_node(&client, "/jobs").await?;
@@ -33,7 +37,7 @@ async fn submits_twice(cluster: Cluster) -> Outcome {
 
 #[test]
 fn a_report_has_the_fault_the_steps_the_failure_and_a_command() {
-    let report = report(submits_twice);
+    let report = failure_report(submits_twice);
 
     let lines: Vec<_> = report.lines().filter(|line| !line.starts_with("  at ")).collect();
     let expected = [
@@ -80,14 +84,14 @@ fn zk_explore_selects_a_single_run() {
 
 #[test]
 fn a_test_that_fails_without_faults_says_so() {
-    let report = report(async |_| Err::<(), _>("no luck"));
+    let report = failure_report(async |_| Err::<(), _>("no luck"));
 
     assert!(report.starts_with("failed in run 1 of 1: without any fault\n  the test returned an error: \"no luck\""));
 }
 
 #[test]
 fn an_error_is_a_failure() {
-    let report = report(async |cluster: Cluster| cluster.connect().await?.create("/a", b"").await);
+    let report = failure_report(async |cluster: Cluster| cluster.connect().await?.create("/a", b"").await);
 
     assert!(report.contains("not applied, connection cut\n"));
     assert!(report.contains("  the test returned an error: connection lost before the reply"));
@@ -96,12 +100,12 @@ fn an_error_is_a_failure() {
 
 #[test]
 fn a_panic_in_a_task_that_is_not_awaited_is_a_failure() {
-    let in_a_task = report(async |cluster: Cluster| {
+    let in_a_task = failure_report(async |cluster: Cluster| {
         let client = cluster.connect().await.unwrap();
         tokio::spawn(async move { client.create("/a", b"").await.expect("creating") });
         sleep_secs(60).await;
     });
-    let on_a_thread = report(async |_| _ = tokio::task::spawn_blocking(|| panic!("blocking")).await);
+    let on_a_thread = failure_report(async |_| _ = tokio::task::spawn_blocking(|| panic!("blocking")).await);
 
     assert!(in_a_task.contains("c1r1-cut") && in_a_task.contains("a spawned task panicked: creating: connection lost"));
     assert!(on_a_thread.contains("panicked: blocking"));
@@ -109,7 +113,7 @@ fn a_panic_in_a_task_that_is_not_awaited_is_a_failure() {
 
 #[test]
 fn a_test_that_waits_for_ever_is_a_failure() {
-    let report = report(async |cluster: Cluster| {
+    let report = failure_report(async |cluster: Cluster| {
         let client = cluster.connect().await.unwrap();
         if client.create("/a", b"").await.is_err() {
             pending::<()>().await;
@@ -122,7 +126,7 @@ fn a_test_that_waits_for_ever_is_a_failure() {
 
 #[test]
 fn a_report_names_the_process() {
-    let report = report(async |cluster: Cluster| {
+    let report = failure_report(async |cluster: Cluster| {
         let mut starts = 0;
         let installer = cluster.process("installer", move |process| {
             starts += 1;
@@ -142,7 +146,7 @@ fn a_report_names_the_process() {
 #[test]
 #[ignore = "takes 5 s: .ci/nightly runs it"]
 fn tests_that_never_end_are_reported_with_the_likely_cause() {
-    let retrying = report(async |cluster: Cluster| {
+    let retrying = failure_report(async |cluster: Cluster| {
         let client = cluster.connect().await.unwrap();
         while client.create("/a", b"").await.is_err() {}
     });
@@ -154,23 +158,23 @@ fn tests_that_never_end_are_reported_with_the_likely_cause() {
 #[test]
 fn a_task_that_panics_fails_the_run_although_the_program_has_replaced_the_hook() {
     const IS_CHILD: &str = "ZK_TEST_OWN_HOOK";
-    // The hook belongs to the whole process.
+    // The panic hook is global, so this test reruns itself in a child process.
     if env::var_os(IS_CHILD).is_none() {
         let mut child = Command::new(env::current_exe().unwrap());
         let output = child.arg("has_replaced_the_hook").env(IS_CHILD, "1").env_remove("ZK_EXPLORE").output().unwrap();
         return assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
     }
-    let replaced = report(async |cluster: Cluster| {
+    let after_set_hook = failure_report(async |cluster: Cluster| {
         std::panic::set_hook(Box::new(|_| {}));
         _ = cluster.connect().await.unwrap().exists("/").await;
         _ = tokio::spawn(async { panic!("in a task") }).await;
     });
-    let kept = report(async |cluster: Cluster| {
+    let after_take_hook = failure_report(async |cluster: Cluster| {
         let _hook = std::panic::take_hook();
         _ = cluster.connect().await.unwrap().exists("/").await;
         _ = cluster.spawn(async { panic!("in a task") }).await;
     });
-    assert!(replaced.contains("in a task") && kept.contains("in a task"));
+    assert!(after_set_hook.contains("in a task") && after_take_hook.contains("in a task"));
 }
 
 #[test]
@@ -190,11 +194,13 @@ fn a_run_that_never_yields_is_reported_while_it_lasts() {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
 
     let mut lines = BufReader::new(child.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
+    // The child's warning must contain these texts, in this order.
     let parts = ["the run c1r1-lost seems stuck", "applied as /a, reply lost", "returns at once", "std::time::Instant"];
     for part in parts.into_iter().chain(["spawn_blocking", "ZK_EXPLORE=c1r1-lost cargo test"]) {
         assert!(lines.any(|line| line.contains(part)), "{part}");
     }
 
+    // `wait` closes the child's stdin, which unblocks the run.
     assert!(child.wait().unwrap().success(), "a run that was only slow passes");
 }
 
@@ -206,12 +212,13 @@ fn a_run_that_differs_before_its_fault_is_reported_or_counted() {
         async move { ensure_node(&cluster.connect().await?, &format!("/run-{runs}")).await }
     };
 
-    let report = report(&mut changes_its_path);
+    let report = failure_report(&mut changes_its_path);
     let summary = Explorer::new().allow_differences().run(&mut changes_its_path);
 
     let start = "run 2 of 12 differs from the first run, so the test is not repeatable\n  request 1 of client 1\n    \
                  before: create /run-1\n    now:    create /run-2\n";
     assert!(report.starts_with(start));
+    // Ten faults and two runs without a fault. All but the first run use another path.
     assert_eq!(summary.runs, 12);
     assert_eq!(summary.differing, 11);
 }
@@ -229,7 +236,7 @@ fn runs_with_fewer_or_more_requests_than_the_first_are_reported() {
     ] {
         let mut requests = first_requests;
 
-        let report = report(|cluster: Cluster| {
+        let report = failure_report(|cluster: Cluster| {
             let requests = std::mem::replace(&mut requests, later_requests);
             async move {
                 let client = cluster.connect().await.unwrap();
@@ -258,7 +265,7 @@ fn data_may_differ_between_runs() {
 
 #[test]
 fn a_long_report_is_cut_around_the_fault_and_has_no_secrets() {
-    let report = report(async |cluster: Cluster| -> Outcome {
+    let report = failure_report(async |cluster: Cluster| -> Outcome {
         let client = prepare(&cluster, &[("/password", "hunter2")]).await?;
         client.add_auth(AuthInfo::digest("anna", "hunter2")).await?;
         for _ in 0..100 {
@@ -279,6 +286,7 @@ fn the_report_says_how_long_to_wait_if_a_test_ends_during_its_fault() {
     struct Case {
         name: &'static str,
         fault: &'static str,
+        /// How much longer the fault lasts when the test ends after 1 s.
         secs_left: u64,
     }
     for Case { name, fault, secs_left } in [
@@ -287,14 +295,14 @@ fn the_report_says_how_long_to_wait_if_a_test_ends_during_its_fault() {
         Case { name: "isolated", fault: "Isolated", secs_left: 39 },
         Case { name: "slow", fault: "Slow", secs_left: 5 },
     ] {
-        for is_timeout in [true, false] {
+        for waits_with_timeout in [true, false] {
             let run = |seconds| {
                 Explorer::new().only(&format!("c1r1-{name}")).try_run(async |cluster: Cluster| -> Outcome {
                     let worker = cluster.process("worker", |process| async move {
                         let client = process.connect().await.unwrap();
                         zk_tokio::recipes::ensure_path(&client, "/a/b", None).await.unwrap();
                     });
-                    if is_timeout {
+                    if waits_with_timeout {
                         timeout(Duration::from_secs(seconds), worker).await??;
                     } else {
                         sleep(Duration::from_secs(seconds)).await;
@@ -312,6 +320,8 @@ fn the_report_says_how_long_to_wait_if_a_test_ends_during_its_fault() {
             );
             assert!(report.contains(&format!("without(Fault::{fault})")), "{report}");
             assert!(!report.contains("reliable()") && !report.contains("tokio::spawn"), "{report}");
+            // The report suggests a wait as `from_secs(N)`. With that much more time, the test
+            // passes.
             let advised = report.split_once("from_secs(").unwrap().1.split_once(')').unwrap().0;
             run(1 + advised.parse::<u64>().unwrap()).unwrap();
         }

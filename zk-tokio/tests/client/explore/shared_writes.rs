@@ -1,5 +1,9 @@
 //! Calls of one client that share a write, and what each caller learns: additions to an
 //! `AtomicNumber`, and the writes of a `WriteBatcher`.
+//!
+//! An addition takes two round trips: a read, and then a conditional write. So half a `ROUND_TRIP`
+//! after its start the read is in flight, and after one and a half the write. A `WriteBatcher`
+//! sends queued writes as one transaction (`multi`).
 
 use std::{
     future::poll_fn,
@@ -52,6 +56,7 @@ fn applied(before: i64, after: i64) -> Added {
     Ok(Outcome::Applied(Counted { before, after }))
 }
 
+/// Returns how often the node's data was set, which is its version.
 fn write_count(cluster: &Cluster, path: &str) -> i32 {
     cluster.get(path).unwrap().1.version
 }
@@ -72,7 +77,7 @@ async fn an_addition_joins_a_read_in_flight_and_waits_for_a_write_in_flight() {
 
 #[tokio::test(start_paused = true)]
 async fn a_dropped_addition_affects_no_other() {
-    // It is dropped during the read, and during the write.
+    // An addition that is dropped during the read is not applied. One dropped during the write is.
     for (wait, before) in [(ROUND_TRIP / 2, 0), (ROUND_TRIP * 3 / 2, 1)] {
         let (_cluster, _, number) = number_with("0").await;
         let dropped = spawn_add(&number, 1);
@@ -147,6 +152,7 @@ async fn after_a_lost_reply_all_callers_have_the_outcome_of_their_effect() {
         Case { effect: Effect::AtLeastOnce, expected: [applied(7, 8), applied(8, 10), applied(10, 14)], total: 14 },
     ] {
         let (cluster, client, number) = number_with("0").await;
+        // `ExactlyOnce` records its writes below this node.
         client.create("/n-ops", b"").await.unwrap();
         cluster.cut_after(OpCode::Multi);
 
@@ -245,6 +251,7 @@ async fn with_batcher() -> (Cluster, Client, WriteBatcher) {
     (cluster, client, batcher)
 }
 
+/// Returns the number of `multi` requests. The batcher sends even a single write as one.
 fn transaction_count(cluster: &Cluster) -> u64 {
     cluster.requests().get(&OpCode::Multi).copied().unwrap_or(0)
 }
@@ -311,6 +318,7 @@ async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
 
     assert!(matches!(invalid, Err(Error::Invalid(_))));
     assert_eq!(versions, (1..100).rev().collect::<Vec<_>>());
+    // The throttled transaction, its resend that fails at `/missing`, and then each write singly.
     assert_eq!(transaction_count(&cluster), 2 + 100);
 }
 
@@ -320,6 +328,7 @@ async fn writes_whose_reply_is_lost_are_not_sent_again_and_the_others_follow() {
     cluster.delay_replies(Duration::ZERO);
     cluster.cut_after(OpCode::Multi);
 
+    // A transaction has at most 1,000 operations, so the last two writes are not in the lost one.
     let writes: Vec<_> = (0..1_002).map(|_| enqueue(&batcher, Op::set_data("/a", b"", None))).collect();
     let mut lost = Vec::new();
     for write in writes {
@@ -355,6 +364,7 @@ async fn batching_pauses_after_a_failure_or_disconnect_and_then_resumes() {
         Cost { round_trips: 2, requests: 101 },
         "the transaction fails, and the single writes follow"
     );
+    // Batching resumes after four rounds without a failure.
     for _ in 0..4 {
         assert_eq!(round("/a").await, Cost { round_trips: 1, requests: 100 });
     }
@@ -362,6 +372,8 @@ async fn batching_pauses_after_a_failure_or_disconnect_and_then_resumes() {
 
     cluster.cut_after(OpCode::Multi);
     round("/a").await;
+    // After a disconnect, the batcher sends single writes for a minute. All 100 may be in flight at
+    // once, so they still take one round trip.
     sleep_secs(10).await;
     assert_eq!(round("/a").await, Cost { round_trips: 1, requests: 100 }, "the minimum window admits all of them");
     sleep_secs(60).await;
@@ -406,8 +418,9 @@ fn large_writes_wait_without_a_copy_and_go_in_small_transactions() {
     let mut writes = Vec::new();
     let used = allocation_counter::measure(|| writes.extend((0..50).map(|_| enqueue(&batcher, op()))));
 
+    // Of the 10 MB, the batcher copies only 2 MiB into its queue. The other writes wait for room.
     assert!(used.bytes_max < 2_300_000, "{used:?}");
-    // One that was admitted, and one that was not.
+    // Cancel a write that still waits for room (20), and one that is already queued (0).
     drop((writes.remove(20), writes.remove(0)));
     for (version, write) in (1..).zip(writes) {
         assert!(matches!(runtime.block_on(write), Ok(OpResult::DataSet(stat)) if stat.version == version));

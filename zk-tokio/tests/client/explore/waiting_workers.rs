@@ -1,4 +1,8 @@
 //! `WorkQueue` workers that wait for items: the delivery latency, and the cost of waiting.
+//!
+//! A worker reserves an item by creating a *claim* node in a transaction. To keep idle workers from
+//! all claiming the same item, the *winner* of the last item claims at once, and the others back
+//! off.
 
 use std::{
     pin::pin,
@@ -21,6 +25,7 @@ use zk_tokio::{
 use crate::explore::{ROUND_TRIP, child_count, request_count, sleep_secs};
 
 const SECOND: Duration = Duration::from_secs(1);
+/// As a job time or a timeout: longer than any test.
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// From the start of a put to the delivery: the event, the lists, the claim, and the read.
@@ -29,13 +34,16 @@ const MIN_LATENCY: Duration = ROUND_TRIP.saturating_mul(4);
 /// The longest that a worker waits before it claims an item.
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
+/// Sets the queue options that a test uses.
 type Configure = fn(WorkQueue) -> WorkQueue;
 
 /// A producer and workers, which are a round trip away from the server.
 struct Fleet {
     cluster: Cluster,
     configure: Configure,
+    /// The producer's client.
     admin: Client,
+    /// An item's data is the time of its put, in milliseconds since this instant.
     origin: Instant,
     /// For each delivered item, the time since its put began.
     waits: Arc<Mutex<Vec<Duration>>>,
@@ -47,6 +55,10 @@ impl Fleet {
         let admin = cluster.connect().await.unwrap();
         cluster.delay_replies(ROUND_TRIP);
         Self { cluster, configure, admin, origin: Instant::now(), waits: Arc::default(), workers: JoinSet::new() }
+    }
+
+    async fn without_workers() -> Self {
+        Self::with_workers(0, Duration::ZERO).await
     }
 
     async fn with_workers(workers: usize, job_time: Duration) -> Self {
@@ -78,8 +90,8 @@ impl Fleet {
         self.workers.spawn(async move {
             while let Ok(taken) = queue.take_timeout(take_timeout).await {
                 let Some(delivery) = taken else { continue };
-                let put = std::str::from_utf8(&delivery.item().data()).unwrap().parse().unwrap();
-                waits.lock().unwrap().push(origin.elapsed() - Duration::from_millis(put));
+                let put_millis = std::str::from_utf8(&delivery.item().data()).unwrap().parse().unwrap();
+                waits.lock().unwrap().push(origin.elapsed() - Duration::from_millis(put_millis));
                 sleep(job_time).await;
                 assert_eq!(delivery.ack().await, Ok(Settled::Done));
             }
@@ -96,6 +108,7 @@ impl Fleet {
             sleep(interval).await;
         }
         assert!(puts.join_all().await.iter().all(|put| *put == Ok(Put::Done)));
+        // Give the last item at least 200 ms to be delivered.
         sleep((SECOND / 5).saturating_sub(interval)).await;
         let waits = std::mem::take(&mut *self.waits.lock().unwrap());
         assert_eq!(waits.len(), items, "delivered items");
@@ -114,7 +127,7 @@ impl Fleet {
 async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
     // After a backlog, the workers have cached the child list for a while.
     for backlog in [1, 150] {
-        let mut fleet = Fleet::with_workers(0, HOUR).await;
+        let mut fleet = Fleet::without_workers().await;
         let queue = fleet.queue(&fleet.admin);
         assert_eq!(queue.put_all(&vec![&b"0"[..]; backlog]).await, Ok(Put::Done));
         let clients = fleet.add_workers(5, Duration::ZERO, HOUR).await;
@@ -125,13 +138,14 @@ async fn the_events_for_idle_workers_do_not_grow_with_a_batch() {
         assert_eq!(queue.put_all(&[&b"0"[..]; 500]).await, Ok(Put::Done));
         sleep(ROUND_TRIP / 2).await;
 
+        // One event for each worker, not one for each item.
         assert_eq!(events() - before, 5);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
-    let mut fleet = Fleet::with_workers(0, HOUR).await;
+    let mut fleet = Fleet::without_workers().await;
     let queue = fleet.queue(&fleet.cluster.connect().await.unwrap());
     assert_eq!(queue.put_all(&[&b""[..]; 10]).await, Ok(Put::Done));
     let mut deliveries = Vec::new();
@@ -150,9 +164,11 @@ async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
 
 #[tokio::test(start_paused = true)]
 async fn no_item_waits_for_workers_that_end_without_close() {
-    let mut fleet = Fleet::with_workers(0, Duration::ZERO).await;
+    let mut fleet = Fleet::without_workers().await;
     let mut longest = Duration::ZERO;
 
+    // A rolling deploy: every 5 s, one worker disappears without closing its session, and a new one
+    // starts.
     for old in fleet.add_workers(10, Duration::ZERO, HOUR).await {
         longest = longest.max(fleet.put_items(24, SECOND * 5 / 24).await);
         assert!(old.detach().is_some());
@@ -165,7 +181,7 @@ async fn no_item_waits_for_workers_that_end_without_close() {
 
 #[tokio::test(start_paused = true)]
 async fn idle_workers_that_poll_write_nothing() {
-    let mut fleet = Fleet::with_workers(0, Duration::ZERO).await;
+    let mut fleet = Fleet::without_workers().await;
     fleet.add_workers(10, Duration::ZERO, SECOND).await;
     let zxid_before = fleet.cluster.zxid();
     let requests_before = request_count(&fleet.cluster);
@@ -194,6 +210,7 @@ async fn few_of_many_idle_workers_claim_an_item() {
         // In the longest interval, the server deletes the empty containers.
         for interval in [SECOND / 10, SECOND * 5] {
             let transactions = fleet.transactions_per_item(5, interval).await;
+            // Without a back-off, all 50 workers would send a claim.
             assert!(transactions <= 12, "{transactions}");
         }
     }
@@ -201,7 +218,7 @@ async fn few_of_many_idle_workers_claim_an_item() {
 
 #[tokio::test(start_paused = true)]
 async fn tasks_of_one_queue_with_long_jobs_take_turns() {
-    let mut fleet = Fleet::with_workers(0, HOUR).await;
+    let mut fleet = Fleet::without_workers().await;
     let queue = fleet.queue(&fleet.cluster.connect().await.unwrap());
     (0..30).for_each(|_| fleet.start_worker(queue.clone(), HOUR, HOUR));
     sleep_secs(1).await;
@@ -214,7 +231,7 @@ async fn tasks_of_one_queue_with_long_jobs_take_turns() {
 
 #[tokio::test(start_paused = true)]
 async fn polling_workers_keep_their_backoff() {
-    let mut fleet = Fleet::with_workers(0, Duration::ZERO).await;
+    let mut fleet = Fleet::without_workers().await;
     fleet.add_workers(50, Duration::ZERO, SECOND).await;
     fleet.put_items(2, SECOND * 2).await;
 
@@ -235,7 +252,7 @@ async fn the_last_winner_claims_at_once_and_the_others_after_a_pause() {
 
 #[tokio::test(start_paused = true)]
 async fn no_item_waits_for_a_worker_that_is_not_polled() {
-    let mut fleet = Fleet::with_workers(0, HOUR).await;
+    let mut fleet = Fleet::without_workers().await;
     let queue = fleet.queue(&fleet.admin);
     let mut hanging = pin!(queue.take());
     assert!(timeout(SECOND, hanging.as_mut()).await.is_err());
@@ -249,6 +266,8 @@ async fn no_item_waits_for_a_worker_that_is_not_polled() {
     assert_eq!(timeout(SECOND, hanging).await.unwrap().unwrap().item().data(), "last");
 }
 
+/// In an earlier release of this crate, idle workers queued up in nodes below these paths. Such
+/// nodes must neither delay an item nor be deleted.
 #[tokio::test(start_paused = true)]
 async fn the_waiting_nodes_of_an_earlier_release_are_left_alone() {
     let cases: [(Configure, &str); 3] = [
@@ -296,6 +315,7 @@ async fn only_the_winner_transfers_the_data_of_an_item() {
     struct Case {
         configure: Configure,
         delivery_count: Option<u32>,
+        /// How often the item's 100 kB cross the workers' connection, in either direction.
         data_transfers: u64,
     }
     let cases = [
@@ -325,7 +345,8 @@ async fn only_the_winner_transfers_the_data_of_an_item() {
 #[tokio::test(start_paused = true)]
 async fn periodic_checks_do_not_make_waiting_workers_list_the_queue() {
     let fleet = Fleet::with_workers(10, HOUR).await;
-    // The cluster holds the checks back until an ACL denies a read.
+    // Recipes periodically call `exists` to find changes whose events an ACL has hidden. A
+    // `Cluster` suppresses these checks until an ACL denies a read.
     let unreadable = Acl::parse_list("world:anyone:a").unwrap();
     fleet.admin.create("/secret", b"").acl(&unreadable).await.unwrap();
     fleet.put_items(3, SECOND * 2).await;

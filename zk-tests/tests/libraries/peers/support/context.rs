@@ -1,5 +1,7 @@
 //! A chroot on a real server for each test, which its own clients and those of other libraries
 //! share.
+//!
+//! A *peer* is a session of Curator or kazoo, which runs in another process.
 
 use std::{
     cell::RefCell,
@@ -27,7 +29,7 @@ pub(crate) fn connected() -> (TestContext, Client) {
     (context, client)
 }
 
-/// Runs the cases of a test side by side, each in a thread of its name and in its own context.
+/// Runs a test's cases in parallel, each in its own context and in a thread named after it.
 pub(crate) fn for_each<C: Copy + Debug + Send>(cases: &[C], test: fn(C, TestContext, Client)) {
     thread::scope(|scope| {
         for &case in cases {
@@ -115,8 +117,8 @@ impl TestContext {
 impl Drop for TestContext {
     fn drop(&mut self) {
         for peer in self.peers.take() {
-            // The test does not wait for a busy worker, which closes the session later or ends with
-            // its process.
+            // Do not wait for the answer. A peer that is still blocked in an earlier request closes
+            // its session later, or ends with its process.
             _ = peer.start_request("session close");
         }
     }

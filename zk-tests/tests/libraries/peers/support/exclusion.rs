@@ -18,7 +18,10 @@ pub(crate) struct Guard(Box<dyn FnOnce()>);
 
 /// A request for a lock or lease.
 pub(crate) enum Acquisition {
+    /// A future of our client.
     Ours(PolledFuture<Guard>),
+    /// A request to a peer (a session of Curator or kazoo), and the guard to return once the peer
+    /// has answered.
     Theirs(PeerRequest, Guard),
 }
 

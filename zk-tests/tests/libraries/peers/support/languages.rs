@@ -19,8 +19,8 @@ const JARS: [&str; 3] = [
     "/usr/share/java/slf4j-simple.jar",
 ];
 
-/// Options of Java, with which it starts in half a second.
-const FLAGS: [&str; 6] = [
+/// With these options, the JVM starts in half a second.
+const JVM_FLAGS: [&str; 6] = [
     "-Xmx128m",
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
@@ -44,9 +44,10 @@ impl Library {
         match self {
             Self::Curator => {
                 let class_path = format!("{}:{}", curator_classes().display(), class_path());
-                Process::start(Command::new("java").args(FLAGS).args(["-cp", &class_path, "Peer"]))
+                Process::start(Command::new("java").args(JVM_FLAGS).args(["-cp", &class_path, "Peer"]))
             }
-            // Python writes no compiled copies next to the sources.
+            // `-B` keeps Python from writing bytecode next to the sources, and `-u` unbuffers its
+            // output.
             Self::Kazoo => Process::start(python().args(["-B", "-u", "-X", "utf8"]).arg(scripts("kazoo/peer.py"))),
         }
     }
@@ -87,17 +88,19 @@ fn curator_classes() -> &'static Path {
     })
 }
 
+/// Compiles into a folder of this process and then renames it to `classes`, so that other test
+/// processes never see a partial result.
 fn compile(sources: &[PathBuf], classes: &Path) {
-    let own = classes.with_extension(id().to_string());
+    let staging = classes.with_extension(id().to_string());
     let mut compiler = Command::new("javac");
-    compiler.args(["-nowarn", "-proc:none", "-cp", &class_path(), "-d"]).arg(&own).args(sources);
+    compiler.args(["-nowarn", "-proc:none", "-cp", &class_path(), "-d"]).arg(&staging).args(sources);
     let compiled = compiler.output().expect("javac is there: run .ci/install foreign");
     let reported = String::from_utf8_lossy(&compiled.stderr);
     assert!(compiled.status.success(), "the peer does not compile: run .ci/install foreign?\n{reported}");
-    match fs::rename(&own, classes) {
+    match fs::rename(&staging, classes) {
         Ok(()) => {}
         // Another process was faster.
-        Err(_) if classes.exists() => fs::remove_dir_all(&own).expect("it is ours"),
+        Err(_) if classes.exists() => fs::remove_dir_all(&staging).expect("it is ours"),
         Err(error) => panic!("{} cannot be made: {error}", classes.display()),
     }
 }

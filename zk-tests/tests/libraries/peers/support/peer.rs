@@ -1,4 +1,8 @@
 //! A session of another library, and the process that it runs in.
+//!
+//! The test talks to the process in lines, over stdin and stdout. `7 w3 lock acquire /a` is request
+//! 7, for the peer with worker number 3. The answer is `7 ok TEXT`; any other word than `ok` means
+//! a failure. `8 ? 7` asks whether request 7 is blocked, waiting for a ZooKeeper event.
 
 use std::{
     collections::HashMap,
@@ -23,10 +27,10 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 const QUOTED_LINES: usize = 60;
 
 /// The next number of a peer or a request.
-static NEXT: AtomicUsize = AtomicUsize::new(1);
+static NEXT_NUMBER: AtomicUsize = AtomicUsize::new(1);
 
-/// A process that answers requests, each on a line that begins with its number. It does not outlive
-/// the test process: it ends with its input.
+/// A child process that runs peers. It exits when its stdin closes, so it does not outlive the test
+/// process.
 pub(crate) struct Process {
     child: Mutex<Child>,
     /// Where the answers go, by the numbers of their requests.
@@ -43,7 +47,7 @@ impl Process {
         let process = Self { child: Mutex::new(child), waiting: Arc::default(), error_lines: Arc::default() };
         let waiting = process.waiting.clone();
         let error_lines = process.error_lines.clone();
-        let reading = thread::spawn(move || errors.for_each(|line| error_lines.lock().unwrap().push(line)));
+        let stderr_reader = thread::spawn(move || errors.for_each(|line| error_lines.lock().unwrap().push(line)));
         thread::spawn(move || {
             for line in answers {
                 let (number, answer) = line.split_once(' ').unwrap_or_default();
@@ -53,14 +57,14 @@ impl Process {
                 }
             }
             // Requests to a process that has ended fail, and quote its last errors.
-            _ = reading.join();
+            _ = stderr_reader.join();
             waiting.lock().unwrap().clear();
         });
         Arc::new(process)
     }
 
     fn send(self: &Arc<Self>, request: String) -> PeerRequest {
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         let (sender, answer) = mpsc::channel();
         self.waiting.lock().unwrap().insert(number.to_string(), sender);
         if let Some(input) = &mut self.child.lock().unwrap().stdin {
@@ -87,12 +91,14 @@ impl Drop for Process {
 /// A client of another library, with a session of its own. It handles one request at a time.
 #[derive(Clone)]
 pub(crate) struct Peer {
+    /// Identifies this peer within its process.
     worker: usize,
     process: Arc<Process>,
 }
 
-/// Session timeouts: of peers that keep their session, and of those that lose it.
+/// The session timeout of peers that keep their session.
 const LONG_MS: u32 = 30_000;
+/// The session timeout of peers that a test kills, so that their sessions expire soon.
 const SHORT_MS: u32 = 3_000;
 
 impl Peer {
@@ -110,7 +116,7 @@ impl Peer {
 
     #[track_caller]
     fn open_with_timeout(process: Arc<Process>, servers: &str, timeout_ms: u32) -> Self {
-        let peer = Self { worker: NEXT.fetch_add(1, Ordering::Relaxed), process };
+        let peer = Self { worker: NEXT_NUMBER.fetch_add(1, Ordering::Relaxed), process };
         let mut open = peer.start_request(&format!("session open {servers} {timeout_ms}"));
         // The process may still be starting.
         open.timeout = HANG_TIMEOUT;
@@ -124,7 +130,7 @@ impl Peer {
         self.start_request(request).answer()
     }
 
-    /// Sends a request that may take long.
+    /// Sends a request without waiting for the answer.
     pub(crate) fn start_request(&self, request: &str) -> PeerRequest {
         self.process.send(format!("w{} {request}", self.worker))
     }
@@ -146,13 +152,14 @@ pub(crate) struct PeerRequest {
 }
 
 impl PeerRequest {
-    /// Waits until the peer has answered, or waits for an event. Returns whether it waits.
+    /// Returns `true` once the request is blocked on a ZooKeeper event, or `false` once it has an
+    /// answer.
     #[track_caller]
     pub(crate) fn is_waiting(&self) -> bool {
         self.process.send(format!("? {}", self.number)).answer() == "waiting"
     }
 
-    /// Waits until the peer waits for an event. Panics if it answers instead.
+    /// Asserts that the request blocks on a ZooKeeper event instead of getting an answer.
     #[track_caller]
     pub(crate) fn assert_waiting(&self) {
         assert!(self.is_waiting(), "`{}` does not wait: {:?}", self.request, self.result());

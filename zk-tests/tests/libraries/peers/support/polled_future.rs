@@ -11,7 +11,8 @@ use zk_blocking::{Client, Wait};
 
 use super::peer::TIMEOUT;
 
-/// More requests than any recipe makes one after another before it waits.
+/// An upper bound on the round trips that a recipe makes before it waits for a watch event. A
+/// future that is still pending after this many is waiting for another client.
 pub(crate) const MAX_REQUESTS: usize = 12;
 
 /// Waits for a future of our client. Panics if it takes too long.

@@ -1,6 +1,10 @@
 //! The example programs under `explore`. Each test takes the place of a program's `main`, and
 //! checks what the program promises. A service must outlast every fault; a function may return the
 //! error of one, but must be safe to call again.
+//!
+//! `explore` reruns a test in virtual time, with a fault injected at each request. `explore_some`
+//! limits the number of runs. The client of `prepare` gets no faults. A sleep of 120 s lets any
+//! fault end and the program recover.
 #![expect(dead_code, reason = "the `main` of each example")]
 
 mod outages;
@@ -110,6 +114,7 @@ fn the_metadata_store_loses_no_change() {
                 columns.push(column.to_owned());
                 match store.put("orders", columns, version).await {
                     Ok(Some(_)) => return Ok(()),
+                    // A write that reports a conflict must not have been applied.
                     Ok(None) => assert!(!node_text(&cluster, "/documents/orders").unwrap_or_default().contains(column)),
                     Err(error) => assert!(is_fault(&error), "{error}"),
                 }
@@ -128,7 +133,8 @@ fn the_metadata_store_loses_no_change() {
 fn withdrawals_under_a_fenced_lock_do_not_overwrite_each_other() {
     explore(async |cluster: Cluster| -> Outcome {
         prepare(&cluster, &[("/balance", "100"), ("/lock", "")]).await?;
-        // Returns the amounts that it may have withdrawn, and its fencing token.
+        // Returns the two amounts that the call may have withdrawn, and its fencing token. The
+        // amounts differ only if the outcome is unknown.
         let withdraw = async |amount| -> Outcome<_> {
             let client = cluster.connect().await?;
             let lock = Lock::new(&client, "/lock")?;
@@ -145,6 +151,7 @@ fn withdrawals_under_a_fenced_lock_do_not_overwrite_each_other() {
             tokio::try_join!(withdraw(30), withdraw(5))?;
 
         let withdrawn = 100 - node_text(&cluster, "/balance").unwrap_or_default().parse::<i64>()?;
+        // The total must be the sum of one possible amount from each call.
         assert!(first_amounts.iter().any(|one| second_amounts.contains(&(withdrawn - one))), "{withdrawn}");
         let mut disk = fenced_lock::Disk::default();
         disk.write("later", first_token.max(second_token))?;
@@ -233,7 +240,7 @@ fn a_registry_lists_the_instances_that_are_registered() {
         let caller = cluster.connect().await?;
         let start = Instant::now();
         let _south = register(&cluster.reliable().connect().await?, "south", 9_002).await?;
-        // Both give up after 30 s without a server.
+        // `register` and `find` may fail, but only after 30 s without a server.
         let registration = register(&north, "north", 9_001).await;
         let (Ok(registration), Ok(provider)) = (registration, find(&caller).await) else {
             assert!(start.elapsed() >= Duration::from_secs(30));
@@ -315,7 +322,7 @@ fn workers_empty_a_work_queue() {
 
 #[test]
 fn a_dashboard_sees_its_members_come_and_go() {
-    // Most of the requests report a load, and are alike.
+    // Few runs suffice, because most requests are the same load report.
     explore_some(40, async |cluster: Cluster| -> Outcome {
         let members = Group::new(&cluster.connect().await?, "/workers")?.members()?;
         let mut workers = JoinSet::new();
@@ -323,7 +330,8 @@ fn a_dashboard_sees_its_members_come_and_go() {
             workers.spawn(dashboard::work(name, number, cluster.connect().await?));
         }
 
-        assert!(workers.join_all().await.iter().all(|left| left.as_ref().err().is_none_or(is_fault)));
+        let mut errors = workers.join_all().await.into_iter().filter_map(Result::err);
+        assert!(errors.all(|error| is_fault(&error)));
 
         sleep_secs(120).await;
         assert!(members.synced().await?.is_empty());

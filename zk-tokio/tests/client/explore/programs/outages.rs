@@ -1,5 +1,8 @@
 //! The examples during an outage that begins at any step of their work. A function must return in
 //! time. A service must outlast the outage, and still shut down in time.
+//!
+//! A *function* is example code that does one job and returns. A *service* runs until it is
+//! stopped.
 
 use std::{fs, pin::pin, time::Duration};
 
@@ -24,7 +27,7 @@ const REPLY_DELAY: Duration = Duration::from_millis(10);
 const MAX_CLOSE_TIME: Duration = Duration::from_secs(4);
 
 /// The longest that a function may take: three requests of 30 s, and the close.
-const LIMIT: Duration = Duration::from_secs(94);
+const MAX_FUNCTION_TIME: Duration = Duration::from_secs(94);
 
 /// Whether the servers refuse connections, or stop answering.
 #[derive(Clone, Copy, Debug)]
@@ -49,8 +52,10 @@ impl Outage {
 
 /// Connects as an example's `main` does.
 async fn connect(cluster: &Cluster, request_timeout: Option<Duration>) -> Client {
-    let builder = zk_tokio::builder("cluster").unwrap();
-    let builder = request_timeout.into_iter().fold(builder, |builder, limit| builder.request_timeout(limit));
+    let mut builder = zk_tokio::builder("cluster").unwrap();
+    if let Some(limit) = request_timeout {
+        builder = builder.request_timeout(limit);
+    }
     cluster.connect_with(builder).await.unwrap()
 }
 
@@ -72,13 +77,15 @@ async fn assert_ends(request_timeout: Option<Duration>, function: impl AsyncFn(&
             }
             outage.begin(&cluster);
 
-            let outcome = time::timeout(LIMIT, running).await;
+            let outcome = time::timeout(MAX_FUNCTION_TIME, running).await;
             assert!(outcome.is_ok(), "it hangs: {outage:?} after {replies} replies");
         }
     }
 }
 
-/// Runs a service into an outage of two minutes. Then stops it, as a program does on a signal.
+/// Asserts that a service keeps running through an outage of two minutes, which begins after 0 to 7
+/// replies. Then drops the service, as a program does on a signal, and asserts that the client
+/// closes in time.
 async fn assert_outlasts_and_stops(service: impl AsyncFn(&Client) -> Outcome) {
     for outage in Outage::ALL {
         for replies in 0..8 {
@@ -102,6 +109,7 @@ async fn assert_outlasts_and_stops(service: impl AsyncFn(&Client) -> Outcome) {
     }
 }
 
+/// Searches this file for a test whose name begins with the name of each example.
 #[test]
 fn every_example_is_tested_here() {
     let examples = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/examples")).unwrap();
@@ -130,6 +138,7 @@ async fn graceful_shutdown_answers_and_stops_in_time() {
             drop(stop);
 
             let outcome = time::timeout(graceful_shutdown::LEAVE + MAX_CLOSE_TIME + REPLY_DELAY, service).await;
+            // No timeout, no panic of the task, and no error of the service.
             assert!(matches!(outcome, Ok(Ok(Ok(())))), "{outage:?} after {begin:?}: {outcome:?}");
             assert_eq!(answered.await.unwrap(), "order 1 is placed");
         }
@@ -164,7 +173,7 @@ async fn dashboard_members_end() {
 
             outage.begin(&cluster);
 
-            assert!(time::timeout(LIMIT, member).await.is_ok_and(|ended| ended.is_ok()), "{outage:?} after {begin} s");
+            assert!(time::timeout(MAX_FUNCTION_TIME, member).await.is_ok_and(|ended| ended.is_ok()), "{outage:?} after {begin} s");
         }
     }
 }
