@@ -36,5 +36,7 @@ impl AdapterWithIo for OnTokio {
 }
 
 fn main() -> ExitCode {
+    // Also run on in-memory imitations of older servers and Keeper, and with injected I/O faults.
+    // As the reference adapter, tokio always runs the scenarios of the core and the recipes too.
     Suite::new(|| OnTokio).on_imitations().through_io().as_reference().run()
 }

@@ -19,8 +19,9 @@ pub(crate) struct Collector {
 /// The state of a client process.
 #[derive(Default)]
 struct ProcessState {
+    /// The socket for commands; `None` while the process is not connected.
     control: Option<TcpStream>,
-    /// How many phases it has finished.
+    /// How many `Record::PhaseDone` it has sent: one for each command that it has completed.
     phases_done: usize,
 }
 
@@ -34,10 +35,10 @@ impl Collector {
             processes: Mutex::new((0..processes).map(|_| ProcessState::default()).collect()),
             changed: Condvar::new(),
         });
-        let own = collector.clone();
+        let for_listener = collector.clone();
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
-                let collector = own.clone();
+                let collector = for_listener.clone();
                 thread::spawn(move || drop(collector.read_records(stream)));
             }
         });
@@ -60,12 +61,12 @@ impl Collector {
         }
     }
 
-    /// Waits until a client process has connected.
+    /// Waits until a client process has connected. Returns `false` on timeout.
     pub(crate) fn wait_connected(&self, process: usize, timeout: Duration) -> bool {
         self.wait(timeout, |processes| processes[process].control.is_some())
     }
 
-    /// Waits until all records of a process that has ended were read.
+    /// Waits until all records of an ended process were read. Returns `false` on timeout.
     pub(crate) fn wait_disconnected(&self, process: usize, timeout: Duration) -> bool {
         self.wait(timeout, |processes| processes[process].control.is_none())
     }

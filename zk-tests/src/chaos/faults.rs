@@ -17,21 +17,31 @@ use super::testbed::Testbed;
 pub(crate) enum Fault {
     LeaderKilled,
     LeaderPaused,
+    /// The leader is partitioned from the other servers.
     LeaderCutOff,
     FollowerKilled,
+    /// A follower is shut down gracefully, and restarted at once.
     FollowerStopped,
     FollowerPaused,
+    /// A follower is killed, and restarted without its data.
     FollowerWiped,
     FollowerCutOff,
+    /// Traffic between the leader and a follower stops in one direction.
     OneWayBetweenServers,
     QuorumLost,
+    /// The connections of a client process are closed.
     LinksCut,
+    /// As `LinksCut`, and new connections are refused for a while.
     LinksRefused,
+    /// Connections stay open, but no bytes reach the server.
     SilentToServer,
+    /// Connections stay open, but no bytes reach the client.
     SilentToClient,
     RepliesLost,
+    /// A client process reaches no server for longer than the session timeout.
     ClientsCutOff,
     ClientsPaused,
+    /// A client process is paused for longer than the session timeout.
     ClientsPausedLong,
     ClientsKilled,
 }
@@ -85,9 +95,10 @@ pub(super) fn cause_server_faults(
     let ensemble = &testbed.ensemble;
     let count = testbed.ensemble.servers().len();
     let leader = ensemble.leader().unwrap_or(0);
+    // A random member other than the leader.
     let follower = (leader + rng.between(1, count.saturating_sub(1).max(1))) % count;
     let duration = rng.millis(2_000, 8_000);
-    let others = |of: usize| (0..count).filter(move |other| *other != of);
+    let members_except = |of: usize| (0..count).filter(move |other| *other != of);
     let restart = |member: usize| {
         ensemble.server(member).kill()?;
         hold(duration);
@@ -98,9 +109,10 @@ pub(super) fn cause_server_faults(
         hold(duration);
         ensemble.server(member).resume()
     };
+    // Partitions a member. With `sever` its connections are closed; otherwise they go silent.
     let cut_off = |member: usize, sever: bool| {
         let Some(peers) = ensemble.peers() else { return Ok(()) };
-        for other in others(member) {
+        for other in members_except(member) {
             if sever {
                 peers.sever(member, other);
             } else {
@@ -137,6 +149,7 @@ pub(super) fn cause_server_faults(
             peers.heal()
         }
         Fault::QuorumLost => {
+            // The smallest majority, including the leader.
             let dead: Vec<usize> = (0..count).map(|offset| (leader + offset) % count).take(count / 2 + 1).collect();
             dead.iter().try_for_each(|member| ensemble.server(*member).kill())?;
             hold(duration);
@@ -158,8 +171,8 @@ pub(super) fn cause_client_faults(
     let index = process;
     let process = &testbed.processes[index];
     // The connections to all servers, or to one.
-    let one = rng.below(process.proxies.len());
-    let affected = if rng.once_in(3) { &process.proxies[one..=one] } else { &process.proxies[..] };
+    let server = rng.below(process.proxies.len());
+    let affected = if rng.once_in(3) { &process.proxies[server..=server] } else { &process.proxies[..] };
     let black_hole = |direction| affected.iter().for_each(|proxy| proxy.black_hole(direction));
     let cut = || affected.iter().for_each(|proxy| proxy.cut());
     match fault {

@@ -1,8 +1,8 @@
 //! The history of a run: the operations of all clients, and their outcomes.
 //!
-//! A client records an operation before it begins and after it has ended, by the machine's
-//! monotonic clock, which all processes share. An operation that has begun and never ended, because
-//! its process was killed, stays in doubt, like one that ended in doubt.
+//! A client records an operation before it begins and after it has ended, with times from the
+//! machine's monotonic clock, which all processes share. An operation is *in doubt* if it may or
+//! may not have been applied: its outcome is `Unknown`, or its process was killed before it ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,7 +24,7 @@ pub(crate) enum Record {
     Began(Op),
     Ended(OpId, Time, Outcome),
     Observation(Observation),
-    /// The client process has finished all work, and holds nothing.
+    /// The client process has completed the collector's last command, `FINISH` or `COMPARE`.
     PhaseDone,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct Op {
     pub(crate) session: i64,
     pub(crate) call: Call,
     pub(crate) start_time: Time,
-    /// When it ended, and how; nothing while it runs, or if its process was killed.
+    /// When it ended, and how; `None` while it runs, or if its process was killed.
     #[serde(default)]
     pub(crate) end: Option<(Time, Outcome)>,
 }
@@ -67,7 +67,7 @@ pub(crate) enum Call {
     Acquire {
         lock: String,
     },
-    /// Sets data in a lock's own transaction.
+    /// Sets data with `LockGuard::transaction`, which fails unless the lock is still held.
     Guarded {
         path: String,
         token: u64,
@@ -94,6 +94,7 @@ pub(crate) enum Call {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Set {
     pub(crate) path: String,
+    /// The version that the node must have; `None` for any.
     pub(crate) expected: Option<i32>,
 }
 
@@ -120,13 +121,14 @@ pub(crate) enum Outcome {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Returned {
     Nothing,
-    /// The states of nodes; nothing for one that does not exist.
+    /// The states of nodes; `None` for a node that does not exist.
     Nodes(Vec<Option<NodeRevision>>),
     Created {
         path: String,
         czxid: i64,
     },
     Names(BTreeSet<String>),
+    /// The fencing token of an acquired lock.
     Token(u64),
     Item {
         /// The operation that put the item.
@@ -161,11 +163,13 @@ pub(crate) enum Observation {
         session: i64,
         path: String,
         recursive: bool,
-        /// The node's version at the first read, and at the second.
+        /// The node's version at the first read.
         from: i32,
+        /// The node's version at the second read.
         to: i32,
-        /// The number of changes that it had reported before the second read, and after it.
+        /// The number of changes that the watch had reported when the second read began.
         before: i32,
+        /// The same count when the second read had ended.
         events: i32,
     },
     /// Whether a one-shot watch had fired by the time of a later read.
@@ -176,8 +180,9 @@ pub(crate) enum Observation {
         path: String,
         /// The kind of watch.
         what: String,
-        /// The czxid and the mzxid or pzxid when the watch was set, and at the read.
+        /// The node's czxid and mzxid (pzxid for a child watch) when the watch was set.
         left: (i64, i64),
+        /// The same zxids at the later read.
         read: (i64, i64),
         fired: bool,
     },
@@ -185,8 +190,7 @@ pub(crate) enum Observation {
     SessionEnded { client_id: u32, at: Time, session: i64 },
     /// A client changed its state.
     State { client_id: u32, at: Time, state: String },
-    /// The contents of a cache at the end: for each path, the transactions that created it and last
-    /// set it.
+    /// The contents of a cache at the end: the czxid and mzxid of each path.
     CacheContents { client_id: u32, cache: String, nodes: BTreeMap<String, (i64, i64)> },
     /// A violation that a client found itself.
     Violation { client_id: u32, at: Time, what: String },
@@ -197,11 +201,11 @@ pub(crate) enum Observation {
 pub(crate) struct History {
     pub(crate) ops: BTreeMap<OpId, Op>,
     pub(crate) observations: Vec<Observation>,
-    /// Times when an old leader may still have answered.
+    /// The periods, as start and end, in which a deposed leader may still have answered requests.
     pub(crate) in_doubt: Vec<(Time, Time)>,
     /// The session timeout that the clients asked for.
     pub(crate) session_timeout: Time,
-    /// The final state; nothing while the run continues.
+    /// The final state; `None` while the run continues.
     pub(crate) final_state: Option<FinalState>,
 }
 
@@ -210,7 +214,7 @@ pub(crate) struct History {
 pub(crate) struct FinalState {
     /// The nodes that clients set data of.
     pub(crate) nodes: BTreeMap<String, NodeRevision>,
-    /// The names of children, while the clients still existed.
+    /// Child names by parent path, read before the clients exit.
     pub(crate) names: BTreeMap<String, BTreeSet<String>>,
     /// The items left in queues, by the operation that put them.
     pub(crate) items: BTreeMap<String, Vec<u64>>,
@@ -237,7 +241,7 @@ impl Outcome {
 }
 
 impl Op {
-    /// Returns the process, as given to [`client_id`].
+    /// Returns the process number: the digits `PP` of a [`client_id`] of the form `IPPNN`.
     pub(crate) fn process(&self) -> u32 {
         self.client_id % 10_000 / 100
     }
@@ -321,8 +325,8 @@ impl fmt::Display for Op {
     }
 }
 
-/// Makes a client id with the decimal digits `IPPNN`: incarnation, process and client number.
-/// Processes count from 1 here.
+/// Makes a client id with the decimal digits `IPPNN`: incarnation (restart count), process (from 1)
+/// and client number. For example, 20103 is client 3 of the first process after two restarts.
 pub(crate) fn client_id(incarnation: u32, process: u32, number: u32) -> u32 {
     incarnation * 10_000 + process * 100 + number
 }

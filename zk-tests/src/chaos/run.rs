@@ -74,7 +74,8 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
         return Ok(false);
     }
     outcome?;
-    // While one leader replaces another, there may be no time when a sync is certain to be current.
+    // A guarantee without a single check makes the run inconclusive. The guarantee about `sync` is
+    // exempt: it cannot be checked during leader changes, which may take up the whole run.
     match checked.iter().find(|(guarantee, compared)| *compared == 0 && !guarantee.contains("sync")) {
         Some((guarantee, _)) => Err(io::Error::other(format!("the run was too short to check that {guarantee}"))),
         None => Ok(true),
@@ -90,14 +91,15 @@ fn run_clients(
     violations: &mut Vec<Violation>,
 ) -> io::Result<()> {
     thread::scope(|scope| {
-        // Client processes die with the thread that has started them, so this one stays until the
-        // end.
+        // Client processes die with the thread that started them, so the `client_faults` thread
+        // stays alive until `done_sender` is dropped.
         let (done_sender, done) = mpsc::channel::<()>();
         // Signals twice: when the processes have started, and when the client faults have ended.
         let (progress_sender, progress) = mpsc::channel();
         let client_faults = scope.spawn(move || {
             let outcome = (0..testbed.processes.len()).try_for_each(|process| testbed.start(process));
             _ = progress_sender.send(());
+            // `^ 1` gives the client faults another seed than the server faults.
             let cause_faults = || schedule.cause_client_faults(testbed, plan.session_timeout, plan.seed ^ 1);
             let outcome = outcome.and_then(|()| if plan.has_client_faults { cause_faults() } else { Ok(()) });
             let outcome = schedule.record_outcome(outcome);
@@ -105,6 +107,7 @@ fn run_clients(
             _ = done.recv();
             outcome
         });
+        // Begins at the first signal, when the client processes have started.
         let server_faults = scope.spawn(move || {
             _ = progress.recv();
             let cause_faults = || schedule.cause_server_faults(testbed, plan.seed);
@@ -138,23 +141,24 @@ fn monitor(plan: &Plan, testbed: &Testbed, schedule: &FaultSchedule) -> Option<V
     None
 }
 
-/// Lets all clients finish their operations, and checks the final state.
+/// Ends all faults, lets the clients finish and exit, and adds the final state to the history.
 fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Violation>) -> io::Result<()> {
     testbed.heal()?;
     testbed.restore_servers(RECOVERY_TIMEOUT)?;
     thread::sleep(QUIET_TIME);
-    for (command, phases) in [(FINISH, 1), (COMPARE, 2)] {
+    for (command, phases_done) in [(FINISH, 1), (COMPARE, 2)] {
         testbed.collector.send_command(command);
-        for process in testbed.collector.wait_phase_done(phases, FINISH_TIMEOUT) {
+        for process in testbed.collector.wait_phase_done(phases_done, FINISH_TIMEOUT) {
             let what = format!(
                 "the clients on {} have not finished within {FINISH_TIMEOUT:?} although all is well ({command})",
                 testbed.processes[process].adapter.name()
             );
             let history = testbed.collector.history();
+            // List the operations that hang. The history numbers processes from 1.
             let number = u32::try_from(process + 1).unwrap_or(0);
-            let latest = |op: &&Op| op.incarnation() == latest_incarnation(&history.ops, number);
+            let is_since_last_restart = |op: &&Op| op.incarnation() == latest_incarnation(&history.ops, number);
             let unfinished = history.ops.values().filter(|op| op.end.is_none() && op.process() == number);
-            violations.push(Violation::new("liveness", what, unfinished.filter(latest).take(20)));
+            violations.push(Violation::new("liveness", what, unfinished.filter(is_since_last_restart).take(20)));
         }
     }
     // Ephemeral nodes of killed processes stay until their sessions expire.

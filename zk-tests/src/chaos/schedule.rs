@@ -20,6 +20,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(120);
 /// A fault from its beginning to its end.
 pub(crate) struct FaultPeriod {
     fault: Fault,
+    /// "servers", or the adapter name of the affected client process.
     target: &'static str,
     from: Time,
     /// When the fault and its consequences ended: for servers, when there was a quorum again.
@@ -63,7 +64,7 @@ impl FaultSchedule {
         self.has_failed.load(Ordering::Relaxed)
     }
 
-    /// Waits. Returns whether more faults are to follow.
+    /// Sleeps for `span`, or until `end` is called. Returns `false` once the schedule has ended.
     fn wait(&self, span: Duration) -> bool {
         let has_ended = self.has_ended.lock().unwrap_or_else(PoisonError::into_inner);
         let waited = self.changed.wait_timeout_while(has_ended, span, |has_ended| !*has_ended);
@@ -88,9 +89,10 @@ impl FaultSchedule {
             let fault = draw(&mut deck, &Fault::SERVER_FAULTS, &mut rng);
             self.record(fault, "servers", || {
                 let outcome = cause_server_faults(testbed, fault, &mut rng, |span| _ = self.wait(span));
-                // Also starts servers again that ended by themselves, for instance because they had
-                // no quorum.
+                // If the fault's own steps failed, restore the servers instead of giving up.
                 outcome.or_else(|_| testbed.restore_servers(ELECTION_TIMEOUT))?;
+                // Wait for a quorum in any case. This also restarts servers that exited by
+                // themselves, for instance because they had no quorum.
                 testbed.restore_servers(ELECTION_TIMEOUT)
             })?;
         }
@@ -110,7 +112,7 @@ impl FaultSchedule {
         Ok(())
     }
 
-    /// Returns the times when an old leader may still have answered.
+    /// Returns the periods, as start and end, in which a deposed leader may still have answered.
     pub(crate) fn in_doubt(&self) -> Vec<(Time, Time)> {
         let periods = self.periods();
         let in_doubt = periods.iter().filter(|period| period.fault.may_leave_old_leader());

@@ -29,6 +29,7 @@ pub(crate) struct ClientProcess {
     pub(crate) proxies: Vec<Proxy>,
     config: ProcessConfig,
     child: Mutex<Option<Child>>,
+    /// How many times the process has been started.
     incarnation: AtomicU32,
 }
 
@@ -36,7 +37,7 @@ impl Testbed {
     /// Starts the servers and proxies, but not the client processes.
     pub(crate) fn build(plan: &Plan) -> io::Result<Self> {
         let builder = Builder::new().tick_time(Duration::from_millis(500));
-        // Other systems have only one loopback address.
+        // Proxies between the servers need several loopback addresses, which only Linux has.
         let builder = if cfg!(target_os = "linux") { builder.proxied_peers() } else { builder };
         let ensemble = builder.start_ensemble(plan.servers)?;
         let collector = Collector::start(plan.adapters.len())?;
@@ -71,6 +72,7 @@ impl Testbed {
     pub(crate) fn start(&self, index: usize) -> io::Result<()> {
         let process = &self.processes[index];
         let incarnation = process.incarnation.fetch_add(1, Ordering::Relaxed);
+        // A different seed for each process and each restart.
         let seed = process.config.seed ^ (u64::from(incarnation) << 32) ^ (index as u64 + 1);
         let config = ProcessConfig { incarnation, seed, ..process.config.clone() };
         let child = Command::new(std::env::current_exe()?)
@@ -108,8 +110,8 @@ impl Testbed {
         loop {
             for server in self.ensemble.servers() {
                 match server.process_id() {
-                    // Does nothing if the server was not paused, and fails if it has ended by
-                    // itself.
+                    // `resume` does nothing to a running server, and fails if the server has exited
+                    // by itself.
                     Some(_) if server.resume().is_ok() => {}
                     Some(_) => {
                         _ = server.kill();
@@ -127,7 +129,8 @@ impl Testbed {
         }
     }
 
-    /// Waits until all processes have ended. Kills those that have not, and returns them.
+    /// Waits for the client processes to exit. Kills those that still run after `PROCESS_TIMEOUT`,
+    /// and returns their adapter names.
     pub(crate) fn end(&self) -> Vec<&'static str> {
         let deadline = Instant::now() + PROCESS_TIMEOUT;
         let mut killed = Vec::new();
@@ -176,8 +179,8 @@ impl ClientProcess {
 
     fn signal(&self, signal: Signal) {
         if let Some(child) = self.child().as_ref() {
-            // If the process has ended, another check reports that. It was not waited for yet, so
-            // no other process has its pid.
+            // Ignore errors: `has_ended` detects a process that has exited. Until it is reaped, no
+            // other process can have its pid.
             _ = kill_process(Pid::from_child(child), signal);
         }
     }

@@ -1,5 +1,9 @@
 //! The clients whose loss reports are checked. They run in a child process, because some faults
 //! affect whole processes.
+//!
+//! The child prints `ready` when all clients are connected, and later one `<cause> <is_certain>`
+//! line per client. Each line on its standard input is a time in milliseconds, for which it blocks
+//! its runtime.
 
 use std::{
     env,
@@ -17,6 +21,7 @@ pub(crate) const CLIENTS: u32 = 10;
 pub(crate) const SHORTEST_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const LONGEST_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The number of worker threads of the clients' runtime.
 const WORKERS: usize = 2;
 
 /// The variable with the connect string. A process that finds it runs the clients.
@@ -90,7 +95,8 @@ fn read_lines(output: ChildStdout) -> mpsc::Receiver<String> {
     lines
 }
 
-/// Runs the clients if the environment says so, until standard input ends.
+/// In the child process, runs the clients until standard input ends, and returns `true`. In the
+/// parent, returns `false` at once.
 pub(crate) fn run_if_client_process() -> Result<bool, Box<dyn std::error::Error>> {
     let Ok(servers) = env::var(SERVERS) else { return Ok(false) };
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
@@ -107,6 +113,7 @@ pub(crate) fn run_if_client_process() -> Result<bool, Box<dyn std::error::Error>
     println!("ready");
     for line in io::stdin().lock().lines() {
         let end = Instant::now() + Duration::from_millis(line?.parse()?);
+        // Spawn more blocking tasks than there are workers, so that every worker gets one.
         for _ in 0..4 * WORKERS {
             runtime.spawn(async move { thread::sleep(end.saturating_duration_since(Instant::now())) });
         }
@@ -114,7 +121,7 @@ pub(crate) fn run_if_client_process() -> Result<bool, Box<dyn std::error::Error>
     Ok(true)
 }
 
-/// Waits until the connection is lost and there is one again, and prints why.
+/// Waits until the client has lost its connection and reconnected, then prints the cause.
 async fn report(client: Client) {
     let mut states = client.states();
     let mut is_lost = false;

@@ -42,12 +42,12 @@ impl Fault {
 
     /// Returns each fault alone, then all pairs.
     pub(crate) fn single_and_pairs() -> Vec<Vec<Self>> {
-        let alone = Self::ALL.map(|fault| vec![fault]);
+        let singles = Self::ALL.map(|fault| vec![fault]);
         let pairs = Self::ALL.iter().enumerate().flat_map(|(index, first)| {
-            let others = Self::ALL[index + 1..].iter();
-            others.map(|second| vec![*first, *second])
+            let later_faults = Self::ALL[index + 1..].iter();
+            later_faults.map(|second| vec![*first, *second])
         });
-        alone.into_iter().chain(pairs).collect()
+        singles.into_iter().chain(pairs).collect()
     }
 
     /// Returns whether this fault can begin during the other one.
@@ -99,18 +99,19 @@ impl Testbed {
         thread::sleep(LONGEST_TIMEOUT / 5 * (round % 5 + 1));
         // 1.2 to 2.1 times the longest session timeout.
         let length = LONGEST_TIMEOUT * (12 + round % 4 * 3) / 10;
-        let mut dropped = None;
-        let mut last = None;
+        let mut dropped_ports = None;
+        let mut previous = None;
         for fault in in_order(faults, round) {
-            // Closed connections are replaced at once, if nothing else prevents it.
-            if last.is_some_and(|last| last != Fault::ConnectionsCut) {
+            // The second fault begins halfway through the first. After `ConnectionsCut` it begins
+            // at once, because the clients would otherwise have reconnected already.
+            if previous.is_some_and(|previous| previous != Fault::ConnectionsCut) {
                 thread::sleep(length / 2);
             }
-            self.cause(fault, &mut clients, length, &mut dropped)?;
-            last = Some(fault);
+            self.cause(fault, &mut clients, length, &mut dropped_ports)?;
+            previous = Some(fault);
         }
         thread::sleep(length);
-        drop(dropped);
+        drop(dropped_ports);
         self.recover(&clients)?;
         Ok(clients.reported_causes(Duration::from_secs(60)))
     }
@@ -126,12 +127,14 @@ impl Testbed {
         Clients::start(&servers.join(","))
     }
 
+    /// Begins a fault. `ExecutorBlocked` ends by itself after `length`, and `NoPackets` when the
+    /// guard stored in `dropped_ports` is dropped. `recover` ends the other faults.
     fn cause(
         &self,
         fault: Fault,
         clients: &mut Clients,
         length: Duration,
-        dropped: &mut Option<DroppedPorts>,
+        dropped_ports: &mut Option<DroppedPorts>,
     ) -> io::Result<()> {
         let servers = self.ensemble.servers();
         let mut running = servers.iter().filter(|server| server.process_id().is_some());
@@ -150,7 +153,7 @@ impl Testbed {
                 Ok(())
             }
             Fault::NoPackets => {
-                *dropped = Some(DroppedPorts::new(self.proxies.iter().map(Proxy::port).collect())?);
+                *dropped_ports = Some(DroppedPorts::new(self.proxies.iter().map(Proxy::port).collect())?);
                 Ok(())
             }
             Fault::ConnectionsCut => {
@@ -164,7 +167,7 @@ impl Testbed {
 
     fn recover(&self, clients: &Clients) -> io::Result<()> {
         for server in self.ensemble.servers() {
-            // Only some of them are stopped, or down.
+            // Resuming fails for a killed server, which is restarted instead.
             _ = server.resume();
             if server.process_id().is_none() {
                 server.start_again()?;

@@ -5,7 +5,7 @@
 //! cargo run --release -p zk-tests --bin losses -- 3
 //! ```
 //!
-//! does so three times for each cause and each pair of causes, and prints the reported causes.
+//! This injects each cause and each pair of causes three times, and prints the reported causes.
 //! Fails if fewer than 95% of the clients report an injected cause, or one reports a wrong cause as
 //! certain. Needs Java, `unshare`, `ip` and `tc`: `.ci/install zookeeper`. A second number sets how
 //! many ensembles are used at the same time; the default is 3.
@@ -67,7 +67,7 @@ fn evaluate(cases: &[Vec<Fault>], reported: &[(&[Fault], ReportedCause)]) -> boo
     without_reports.iter().for_each(|faults| println!("{faults:?}: no client has named a cause"));
     let all = reported.len();
     let right = reported.len() - wrong.len();
-    let certain = wrong.iter().filter(|(_, reported)| reported.is_certain).count();
-    println!("{right} of {all} named a cause that was there, {certain} a wrong one with certainty");
-    without_reports.is_empty() && right * 100 >= all * 95 && certain == 0
+    let wrong_and_certain = wrong.iter().filter(|(_, reported)| reported.is_certain).count();
+    println!("{right} of {all} named a cause that was there, {wrong_and_certain} a wrong one with certainty");
+    without_reports.is_empty() && right * 100 >= all * 95 && wrong_and_certain == 0
 }

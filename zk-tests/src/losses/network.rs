@@ -11,8 +11,9 @@ use std::{
 /// The variable that marks the program inside of its network.
 const IN_NAMESPACE: &str = "ZK_LOSSES_OWN_NETWORK";
 
-/// Adds two queues to the loopback device: one that forwards packets, and one that drops them.
-const QUEUES: [&str; 5] = [
+/// Arguments that set up the loopback device: the first line for `ip`, the others for `tc`. Class
+/// 1:1, the default, forwards packets. Class 1:2 drops them, because its queue has length 0.
+const LOOPBACK_SETUP: [&str; 5] = [
     "link set lo up",
     "qdisc add dev lo root handle 1: htb default 1",
     "class add dev lo parent 1: classid 1:1 htb rate 10gbit quantum 60000",
@@ -20,15 +21,15 @@ const QUEUES: [&str; 5] = [
     "qdisc add dev lo parent 1:2 pfifo limit 0",
 ];
 
-/// Starts this program anew in a network namespace, where it may lose packets without harm to other
-/// programs. Returns in the new one.
+/// Re-executes this program in a new network namespace, where dropping packets harms no other
+/// program. Called again by the re-executed program, it sets up the loopback device and returns.
 pub(crate) fn enter_own_network() -> io::Result<()> {
     if env::var_os(IN_NAMESPACE).is_none() {
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--net"]).arg(env::current_exe()?).args(env::args_os().skip(1));
         return Err(command.env(IN_NAMESPACE, "yes").exec());
     }
-    let [up, queues @ ..] = QUEUES;
+    let [up, queues @ ..] = LOOPBACK_SETUP;
     run("ip", up)?;
     queues.into_iter().try_for_each(|queue| run("tc", queue))
 }

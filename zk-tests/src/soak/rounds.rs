@@ -59,6 +59,7 @@ pub(super) fn run(args: &Args, allocated: fn() -> usize) -> Vec<Sample> {
             for task in 0..TASKS {
                 let context = &context;
                 let tokio = &tokio;
+                // Three consecutive seeds, one per adapter, unique to this round and task.
                 let seed = 3 * (TASKS * samples.len() as u64 + task);
                 scope.spawn(move || tokio.block_on(context.run(Tokio, seed, format!("tokio-{task}"))));
                 scope.spawn(move || block_on(context.run(AsyncStd, seed + 1, format!("async-std-{task}"))));
@@ -69,6 +70,7 @@ pub(super) fn run(args: &Args, allocated: fn() -> usize) -> Vec<Sample> {
         let sample = measure::measure(start.elapsed(), allocated(), counters);
         eprintln!("{sample:.0?}");
         samples.push(sample);
+        // Leak on purpose if `--leak` asks for it, to test that the leak is detected.
         match args.leak {
             None => {}
             Some(Leak::Memory) => leaked_memory.push(vec![1_u8; 256 << 10]),
@@ -87,12 +89,13 @@ pub(super) fn run(args: &Args, allocated: fn() -> usize) -> Vec<Sample> {
     samples
 }
 
-/// Waits until the server has at most this many sessions.
+/// Waits until the server has at most `max_sessions` sessions and their connections, or until
+/// `EXPIRY_TIMEOUT` has passed. Returns the server's counters.
 fn wait_until_quiet(server: SocketAddr, max_sessions: u64) -> ServerCounters {
     let start = Instant::now();
     loop {
         match measure::server_counters(server) {
-            // The connection that asks counts too.
+            // `+ 1` is the connection that reads the counters.
             Ok(counters)
                 if start.elapsed() > EXPIRY_TIMEOUT
                     || (counters.sessions <= max_sessions && counters.connections <= max_sessions + 1) =>

@@ -28,12 +28,13 @@ pub(crate) struct SoakContext<'a> {
     pub(crate) proxy: &'a Proxy,
     /// The in-memory server, which can expire sessions; `None` for a real one.
     pub(crate) memory_server: Option<&'a TestServer>,
+    /// When to stop starting scenarios.
     pub(crate) until: Instant,
     /// How often each scenario was completed.
     pub(crate) completed: &'a [AtomicU64; SCENARIOS.len()],
 }
 
-/// The names of the scenarios.
+/// The names of the scenarios, in the order of the `match` in `SoakContext::run`.
 pub(crate) const SCENARIOS: [&str; 8] =
     ["dropped connecting", "dropped lazy", "watches", "cancels", "expiries", "cuts", "locks", "caches"];
 
@@ -103,16 +104,18 @@ impl<R: Runtime + Clone> Task<'_, R> {
         Ok(())
     }
 
+    /// Drops a client that may not have connected yet, with requests pending.
     async fn drop_lazy(&mut self) -> Result<(), Error> {
         let client = self.builder(&self.context.servers).connect_lazy();
-        let kept: Vec<_> = (0..self.rng.below(20)).map(|_| client.get_data("/").send()).collect();
+        let pending_reads: Vec<_> = (0..self.rng.below(20)).map(|_| client.get_data("/").send()).collect();
         let watched = client.get_data("/").watch().send();
         Timer::after(self.rng.millis(0, 3)).await;
-        drop((client, kept));
+        drop((client, pending_reads));
         drop(watched);
         Ok(())
     }
 
+    /// Sets watches of all kinds, drops a random number of them, and changes the watched node.
     async fn watches(&mut self) -> Result<(), Error> {
         let client = self.connect().await?;
         let (node, _) = client.create(&self.path("watched-"), b"0").ephemeral().sequential().await?;
@@ -133,6 +136,7 @@ impl<R: Runtime + Clone> Task<'_, R> {
         Ok(())
     }
 
+    /// Cancels pending reads and writes: some at once, some after a few milliseconds.
     async fn cancels(&mut self) -> Result<(), Error> {
         let client = self.connect().await?;
         let (node, _) = client.create(&self.path("cancelled-"), b"0").ephemeral().sequential().await?;
@@ -150,6 +154,8 @@ impl<R: Runtime + Clone> Task<'_, R> {
         Ok(())
     }
 
+    /// Expires a session that has a lock and a watch. Only the in-memory server can do that on
+    /// demand, so on a real server this runs `drop_lazy` instead.
     async fn expiry(&mut self) -> Result<(), Error> {
         let Some(server) = self.context.memory_server else { return self.drop_lazy().await };
         let client = self.connect().await?;
@@ -167,6 +173,7 @@ impl<R: Runtime + Clone> Task<'_, R> {
         Ok(())
     }
 
+    /// Cuts the connection with reads in flight. Half of the time, waits for the reconnect.
     async fn cut(&mut self) -> Result<(), Error> {
         let client = self.builder(&self.context.proxy.connect_string()).connect().await?;
         let _watcher = client.add_watch("/", AddWatchMode::Persistent).await?;
@@ -181,6 +188,7 @@ impl<R: Runtime + Clone> Task<'_, R> {
         Ok(())
     }
 
+    /// Passes a lock between two clients. The second cancels an `acquire` while the first holds it.
     async fn locks(&mut self) -> Result<(), Error> {
         let one = self.connect().await?;
         let two = self.connect().await?;
@@ -200,6 +208,7 @@ impl<R: Runtime + Clone> Task<'_, R> {
         Ok(())
     }
 
+    /// Creates and deletes a cached tree. Half of the time, drops the cache in between.
     async fn cache(&mut self) -> Result<(), Error> {
         let client = self.connect().await?;
         let (node, _) = client.create(&self.path("tree-"), b"root").sequential().await?;

@@ -1,9 +1,8 @@
 //! Decides whether a resource, such as memory or threads, grows during a soak run.
 //!
-//! Uses only the samples taken after a warm-up of the first three tenths. A line is fitted to them
-//! by least squares. Its rise from the first point to the last must stay below a limit that does
-//! not depend on the length of the run: a leak grows without end, while a buffer that had never
-//! been as full before does not.
+//! The first 30 % of the run are a warm-up. A line is fitted to the later samples by least squares,
+//! and its rise from the first sample to the last must stay below a limit. The limit is the same
+//! for runs of any length: a leak exceeds it eventually, while a buffer stops growing at its peak.
 
 use std::fmt;
 
@@ -22,6 +21,7 @@ struct Quantity {
     limit: f64,
 }
 
+/// The limits of counts lie between two integers: 1.5 tolerates a rise by one, and 0.5 none.
 const QUANTITIES: [Quantity; 6] = [
     Quantity { name: "allocated bytes", of: |sample| sample.allocated_bytes, limit: 192.0 * 1024.0 },
     Quantity { name: "resident bytes", of: |sample| sample.resident_bytes, limit: 8.0 * 1024.0 * 1024.0 },
@@ -72,18 +72,18 @@ pub(crate) fn trends(samples: &[Sample]) -> Vec<Trend> {
     QUANTITIES.iter().map(trend).collect()
 }
 
-/// Returns by how much a line through the points rises from the first to the last.
+/// Fits a line to `(time, value)` points, and returns its rise from the first time to the last.
 fn rise(points: &[(f64, f64)]) -> f64 {
     let count = points.len() as f64;
     let (Some(first), Some(last)) = (points.first(), points.last()) else { return 0.0 };
     let mean = |of: fn(&(f64, f64)) -> f64| points.iter().map(of).sum::<f64>() / count;
-    let x = mean(|point| point.0);
-    let y = mean(|point| point.1);
-    let spread: f64 = points.iter().map(|point| (point.0 - x).powi(2)).sum();
+    let mean_time = mean(|point| point.0);
+    let mean_value = mean(|point| point.1);
+    let spread: f64 = points.iter().map(|point| (point.0 - mean_time).powi(2)).sum();
     if spread == 0.0 {
         return 0.0;
     }
-    let slope = points.iter().map(|point| (point.0 - x) * (point.1 - y)).sum::<f64>() / spread;
+    let slope = points.iter().map(|point| (point.0 - mean_time) * (point.1 - mean_value)).sum::<f64>() / spread;
     slope * (last.0 - first.0)
 }
 

@@ -1,5 +1,9 @@
 //! `log` and `snapshot` with files that are missing or damaged. The files are those of an ensemble
-//! under three leaders, of which the later ones create `/epoch2` and `/epoch3`.
+//! that ran for three epochs. `/m` and `/zürich` were created in the first, `/epoch2` in the second
+//! and `/epoch3` in the third.
+//!
+//! File names end in a hexadecimal zxid, whose first digit here is the epoch. `offline` runs `zk`
+//! without a server.
 
 use crate::{
     prelude::*,
@@ -9,7 +13,7 @@ use crate::{
 const LOGS: [&str; 4] = ["log.100000001", "log.100000004", "log.200000001", "log.300000001"];
 const SNAPSHOTS: [&str; 3] = ["snapshot.0", "snapshot.100000016", "snapshot.200000003"];
 
-/// Returns a folder with all files but these.
+/// Copies all files except `missing` into a folder called `name`, and returns its path.
 fn copy_without(name: &str, missing: &[&str]) -> String {
     let folder = empty_folder(name);
     for name in LOGS.iter().chain(&SNAPSHOTS).filter(|name| !missing.contains(name)) {
@@ -46,9 +50,11 @@ fn snapshot_at_fails_only_inside_a_gap_of_the_logs() {
     for (name, missing) in [("middle", &LOGS[1..2]), ("start", &LOGS[..2]), ("end", &LOGS[1..])] {
         let folder = copy_without(name, missing);
 
+        // Both points are in `log.100000004`, which every case lacks. The error names a zxid.
         for at in [time_of_creation("/m").as_str(), "0x10000000c"] {
             offline(&["snapshot", &folder, "--at", at, "--list"]).fails(exit::ERROR, &["0x"]);
         }
+        // A point after the gap works. In the case "end", no log follows the gap.
         if name != "end" {
             let later = offline(&["snapshot", &folder, "--at", &time_of_creation("/epoch2"), "--list"]).ok();
             assert!(later.contains("/epoch2\n") && !later.contains("/epoch3"), "{later}");
@@ -59,6 +65,7 @@ fn snapshot_at_fails_only_inside_a_gap_of_the_logs() {
 #[test]
 fn a_missing_log_is_reported_across_an_epoch_change() {
     struct Case<'a> {
+        /// Names the folder. `by-…` says what reveals the gap.
         name: &'a str,
         missing: &'a [&'a str],
         options: &'a [&'a str],
@@ -113,6 +120,7 @@ fn a_missing_log_is_reported_across_an_epoch_change() {
 fn a_damaged_snapshot_does_not_hide_an_older_one() {
     let expected = offline(&["snapshot", &stored_files("3.8.0"), "--export", "--counters"]).ok_with_version_note();
     let whole = fs::read(Path::new(&stored_files("3.8.0")).join(SNAPSHOTS[2])).unwrap();
+    // Truncated, empty, only the start of a gzip header, text, and zeros.
     for damaged in [&whole[..200], b"", b"\x1f\x8b\x08", b"something else", &[0; 100]] {
         let with_logs = copy_without("damaged", &[]);
         let without_logs = copy_without("damaged-alone", &LOGS);

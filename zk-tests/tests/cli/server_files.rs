@@ -1,5 +1,8 @@
-//! Files that servers write to disk: `log` and `snapshot`. They come from real servers of 3.4.13
-//! and 3.9.3, and are part of zk-proto's tests.
+//! `zk log` and `zk snapshot`, which read a server's transaction logs and snapshots.
+//!
+//! The files are zk-proto's test data, written by real servers of 3.4.13, 3.8.0 and 3.9.3. The
+//! zxids, session ids and counts below are those of these files. In the files of `OLD` and `NEW`,
+//! `/config/db` is created with `host=db1`, set to `host=db2`, and deleted.
 
 use zk_testing::ensemble::Builder;
 
@@ -86,6 +89,7 @@ fn times_may_be_relative_or_in_a_zone() {
     let mut command = Zk::without_server().command(&["log", &folder, "--since", &local, "--tz", "local"]);
     let with_zone_of_system = Outcome::of(command.env("TZ", "Asia/Kolkata").output().unwrap()).ok();
     assert_eq!(with_zone_of_system, log(&["--since", &time(&in_utc), "--tz", "+05:30"]));
+    // "500y" means 500 years ago.
     assert_eq!(log(&["--since", "500y"]), log(&[]));
     assert_eq!(log(&["--until", "500y"]), "");
     offline(&["log", &folder, "--tz", "Mars/Olympus"]).fails(exit::USAGE, &["unknown time zone"]);
@@ -123,7 +127,7 @@ fn missing_and_damaged_pieces_are_named() {
     let path = folder.to_str().unwrap();
     offline(&["log", path]).ok();
 
-    // Damages the last record of the first log.
+    // Flip a bit in the last record of the first log. Only zero padding follows that record.
     let mut log = fs::read(folder.join("log.1")).unwrap();
     let end = log.iter().rposition(|byte| *byte != 0).unwrap();
     log[end - 2] ^= 1;
@@ -151,7 +155,8 @@ fn a_log_without_earlier_state_reports_it_as_unknown() {
     let outcome = offline(&["log", "--path", "/config/db", log.to_str().unwrap()]);
 
     assert!(outcome.text().ends_with("delete /config/db, the state before is not in these files\n"), "{outcome}");
-    // The snapshot contains the node, although it does not end right before that log.
+    // With a snapshot, the earlier state is known. `snapshot.14` contains the node; it is renamed
+    // so that it appears to end right before `log.16`.
     let folder = empty_folder("snapshot");
     fs::copy(log, folder.join("log.16")).unwrap();
     fs::copy(Path::new(&stored_files(OLD)).join("snapshot.14"), folder.join("snapshot.15")).unwrap();
@@ -165,8 +170,8 @@ fn snapshot_rebuilds_the_tree_at_any_transaction() {
         let folder = stored_files(release);
         let export = |options: &[&str]| {
             let outcome = offline(&[&["snapshot", &folder, "--export", "--counters"], options].concat());
-            let is_silent = outcome.stderr.lines().all(|line| line.contains("does not restore the data version"));
-            assert!(outcome.code == Some(0) && is_silent, "{outcome}");
+            let has_only_version_notes = outcome.stderr.lines().all(|line| line.contains("does not restore the data version"));
+            assert!(outcome.code == Some(0) && has_only_version_notes, "{outcome}");
             let nodes: Vec<Value> = serde_json::from_str(outcome.text()).unwrap();
             nodes.iter().map(|node| node["path"].as_str().unwrap().to_string()).collect::<Vec<_>>()
         };
@@ -255,8 +260,9 @@ fn snapshots_that_a_server_has_compressed_are_read_and_start_a_server_in_memory(
         let zk = Zk::on(memory.connect_string());
         assert_eq!(sorted(&zk.ok("export --acl /")), sorted(&expected), "{method}");
         zk.ok("create /config/new after");
-        let refused = TestServer::builder().snapshot(&snapshot).start();
-        assert_eq!(refused.is_ok(), method.is_empty(), "{refused:?}");
+        // The in-memory server loads only uncompressed snapshots.
+        let started = TestServer::builder().snapshot(&snapshot).start();
+        assert_eq!(started.is_ok(), method.is_empty(), "{started:?}");
     }
 }
 
@@ -297,6 +303,7 @@ fn newest_snapshot(folder: &Path) -> PathBuf {
     paths.filter(|path| number(path).is_some()).max_by_key(number).unwrap()
 }
 
+/// Returns the nodes of an export as sorted JSON strings.
 fn sorted(export: &str) -> Vec<String> {
     let nodes: Vec<Value> = serde_json::from_str(export).unwrap_or_else(|error| panic!("{error}: {export}"));
     let mut lines: Vec<_> = nodes.iter().map(Value::to_string).collect();

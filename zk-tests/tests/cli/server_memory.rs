@@ -16,6 +16,7 @@ use zk_testing::{
 
 use crate::prelude::*;
 
+/// The size of a large node in bytes, just below the server's default limit.
 const LARGE: usize = 1_000_000;
 const CLIENTS: usize = 10;
 
@@ -43,7 +44,8 @@ fn create(client: &Client, sizes: &[usize]) -> Vec<String> {
     let paths: Vec<_> = (0..sizes.len()).map(|node| format!("/t/{node:05}")).collect();
     client.create("/t", b"").wait().unwrap();
     write(client, paths.iter().zip(sizes).map(|(path, size)| Op::create(path.as_str(), data(*size))));
-    // A server keeps its last 500 transactions, with two more copies of their data.
+    // A server keeps its last 500 transactions in memory, with two more copies of their data.
+    // Displace the large creates with empty writes, to free that memory.
     for write in (0..500).map(|_| client.set_data("/t", b"").send()).collect::<Vec<_>>() {
         write.wait().unwrap();
     }
@@ -73,8 +75,8 @@ fn export(servers: &str) {
     assert!(status.unwrap().success());
 }
 
-/// Runs ten clients, which begin at the same moment. Ends the test when a server ends: its clients
-/// would wait for it for ever.
+/// Calls `work(number, client, server_address)` for ten clients at the same moment. Panics when a
+/// client loses its connection: its server has probably exited, and `work` would wait for ever.
 fn run_clients(name: &str, servers: &[&Server], work: impl Fn(usize, &Client, &str) + Sync) {
     let start = Barrier::new(CLIENTS);
     let addresses: Vec<_> = (0..CLIENTS).map(|number| servers[number % servers.len()].connect_string()).collect();
@@ -180,6 +182,8 @@ fn export_of_a_tree_as_solr_keeps_one() {
     export(&server.connect_string());
 }
 
+// The leader expands `auth` into one ACL entry per identity, so a transaction is much larger than
+// its request. A follower rejects an oversized transaction with "Unreasonable length".
 #[test]
 #[ignore = "starts an ensemble; the nightly run has it"]
 fn followers_read_the_transactions_of_bulk_writes_with_many_ids() {

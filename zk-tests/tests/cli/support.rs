@@ -27,6 +27,7 @@ pub(crate) const SIGTERM: i32 = 15;
 /// Runs `zk` with one connect string.
 pub(crate) struct Zk {
     servers: String,
+    /// Keeps the port of `without_server` reserved.
     _closed: Option<ClosedPort>,
 }
 
@@ -35,7 +36,7 @@ impl Zk {
         Self { servers: servers.into(), _closed: None }
     }
 
-    /// Returns the program with a server that refuses connections.
+    /// Returns a `Zk` whose server address refuses connections.
     pub(crate) fn without_server() -> Self {
         let closed = ClosedPort::new();
         Self { servers: closed.address.to_string(), _closed: Some(closed) }
@@ -45,11 +46,11 @@ impl Zk {
         &self.servers
     }
 
-    /// Returns the program, [`isolated`] from the user's configuration.
+    /// Returns a `zk` command, [`isolated`] from the user's configuration.
     pub(crate) fn command<S: AsRef<OsStr>>(&self, arguments: &[S]) -> Command {
         let mut command = self.shell(crate::program());
         command.args(arguments);
-        // A failing test shows this, and so names the row of its table.
+        // The output of a failed table-driven test then shows which command failed.
         println!("zk {:?}", command.get_args().collect::<Vec<_>>());
         command
     }
@@ -76,7 +77,7 @@ impl Zk {
         outcome
     }
 
-    /// Runs a script of bash, in which `zk` is the program.
+    /// Runs a bash script, with the `zk` under test in its `PATH`.
     pub(crate) fn in_shell(&self, script: &str) -> Outcome {
         Outcome::of(self.shell("bash").args(["-c", script]).output().unwrap())
     }
@@ -139,7 +140,7 @@ pub(crate) fn isolated(program: &str) -> Command {
     command
 }
 
-/// Returns a folder of this process, and creates it if necessary.
+/// Returns a temporary folder that is unique to this test process. Creates it if necessary.
 pub(crate) fn folder(name: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{}-{name}", std::process::id()));
     fs::create_dir_all(&path).unwrap();
@@ -175,7 +176,7 @@ pub(crate) struct Outcome {
 
 impl Outcome {
     pub(crate) fn of(output: Output) -> Self {
-        // On a busy machine the session may take a while, and then the program says so.
+        // Remove the notice that `zk` prints when connecting is slow, as on a busy machine.
         let is_of_interest = |line: &&str| !line.starts_with("zk: no session yet; ");
         let stderr = String::from_utf8(output.stderr).unwrap();
         let stderr = stderr.split_inclusive('\n').filter(is_of_interest).collect();
@@ -196,8 +197,8 @@ impl Outcome {
     /// As [`ok`](Self::ok), but expects one note: that an import does not restore data versions.
     #[track_caller]
     pub(crate) fn ok_with_version_note(self) -> String {
-        let is_named = self.stderr.contains("does not restore the data version") && self.stderr.lines().count() == 1;
-        assert!(self.code == Some(0) && is_named, "{self}");
+        let has_only_the_note = self.stderr.contains("does not restore the data version") && self.stderr.lines().count() == 1;
+        assert!(self.code == Some(0) && has_only_the_note, "{self}");
         String::from_utf8(self.stdout).unwrap()
     }
 
@@ -292,8 +293,8 @@ fn next_line(from: &mut impl BufRead) -> String {
 
 /// Returns the command that runs a command line on a terminal, for a minute at most.
 ///
-/// The line's program takes the place of the shell that `script` starts: some shells would stay
-/// between the two, and end at Ctrl-C although the program continues.
+/// `script` provides the terminal and starts a shell, which `exec` replaces with the program.
+/// Without `exec`, some shells would remain, and exit on Ctrl-C although the program continues.
 pub(crate) fn terminal(line: &str) -> Command {
     let mut command = isolated("timeout");
     command.args(["--foreground", "60", "script", "-qec", &format!("exec {line}"), "/dev/null"]);
@@ -328,14 +329,14 @@ pub(crate) fn on_each_server(name: &str, test: impl Fn(&Zk)) {
     test(&Zk::on(format!("{}{}", shared().connect_string(), shared().chroot(name).unwrap())));
 }
 
-/// Returns an in-memory server, and the program that uses it.
+/// Returns an in-memory server, and a `Zk` that connects to it.
 pub(crate) fn in_memory() -> (TestServer, Zk) {
     let server = TestServer::start().unwrap();
     let zk = Zk::on(server.connect_string());
     (server, zk)
 }
 
-/// Waits until a condition holds that only the server shows.
+/// Polls until `condition` holds. Panics after 30 s.
 #[track_caller]
 pub(crate) fn wait_until(condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);

@@ -36,6 +36,7 @@ fn one_library_runs_on_every_adapter() -> Result<(), Box<dyn std::error::Error>>
     tokio.block_on(tokio.spawn(library(tokio.block_on(zk_tokio::connect(&servers))?)))??;
     async_std::task::block_on(async { library(zk_async_std::connect(&servers).await?).await })?;
 
+    // One node per adapter, and `/zookeeper`.
     assert_eq!(server.children("/").unwrap().len(), 4);
     Ok(())
 }

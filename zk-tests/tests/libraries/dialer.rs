@@ -48,14 +48,16 @@ impl Network for FakeNetwork {
     }
 }
 
+/// Drives a session in virtual time, and measures how long its dials take.
 struct EventLoop {
     server: VirtualServer,
     network: FakeNetwork,
     session: Session<u32>,
     pump: Pump<Stream>,
     dialer: PumpDialer<FakeNetwork>,
-    /// The last server to which a stream was opened, and how long after it was wanted.
+    /// The server of the last opened stream, and how long the session had waited for that stream.
     opened: Option<(Server, Duration)>,
+    /// Since when the session has been asking for a connection; `None` while it asks for none.
     wanted_since: Option<Instant>,
 }
 
@@ -80,13 +82,14 @@ impl EventLoop {
         let now = self.server.now();
         let turns = iter::repeat_with(|| {
             let is_wanted = matches!(self.session.wants(), zk_proto::Wants::Link { .. });
-            self.wanted_since = self.wanted_since.or(Some(now)).filter(|_| is_wanted);
+            self.wanted_since = if is_wanted { self.wanted_since.or(Some(now)) } else { None };
             self.dialer.turn(&mut self.pump, &mut self.session, now, |_, server, ()| {
                 self.opened = Some((server.clone(), now.saturating_since(self.wanted_since.unwrap_or(now))));
                 Ok(self.server.dial(StreamBehaviour::default()))
             })
         });
-        // The streams block at about every other call.
+        // The test streams return `WouldBlock` on about every other call, so one `Next::Wait` does
+        // not mean that the loop is idle. A hundred turns are enough to finish all work.
         match turns.take(100).last() {
             Some(Next::Wait { timeout: Some(timeout), .. }) => timeout,
             other => panic!("{other:?}"),
@@ -104,6 +107,7 @@ impl EventLoop {
         panic!("the event does not come");
     }
 
+    /// Runs until the session is connected. Returns the server, and how long the dial took.
     fn connect(&mut self) -> (Server, Duration) {
         self.run_until(|event| matches!(event, Event::State(State::Connected { .. })));
         self.opened.take().unwrap()
@@ -138,10 +142,12 @@ fn silent_addresses_delay_once_and_a_hanging_lookup_delays_by_100_ms() {
     let mut event_loop = EventLoop::new("zk1");
 
     let delays = event_loop.connect().1 + (0..4).map(|_| event_loop.reconnect()).sum::<Duration>();
-    // Each of the two silent addresses delays one dial.
+    // The dialer waits 250 ms for an address before it tries the next. In five dials, each of the
+    // two silent addresses causes that delay only once.
     assert_eq!(delays, 2 * Duration::from_millis(250));
 
     event_loop.network.lookup_hangs.store(true, SeqCst);
+    // After 100 ms, the dialer uses the addresses of the previous lookup.
     assert_eq!(event_loop.reconnect(), Duration::from_millis(100));
 }
 
@@ -166,7 +172,8 @@ fn the_servers_of_a_service_are_dialled() {
 fn a_tls_server_is_not_dialled_for_a_bare_session() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
-    // `turn` cannot wrap a stream, even after `own_tls`.
+    // A bare `Session` does no TLS. `own_tls` says that the loop encrypts the streams, but only
+    // `turn_with` lets it wrap them; `turn` does not.
     for mut dialer in [Dialer::new(), Dialer::new().own_tls()] {
         let mut session = session(&format!("tls://{}", listener.local_addr().unwrap()));
         let mut pump = Pump::default();

@@ -4,19 +4,23 @@
 
 use crate::prelude::*;
 
-/// Writes a script that exits on SIGTERM, and returns its path. `start` is the shell code that
-/// starts `WORKER`. The worker ignores SIGTERM, and prints its process id and the lock's node.
+/// Writes a shell script that runs `start` and then waits for a line of input. Returns its path.
+///
+/// The word `WORKER` in `start` is replaced by a command that prints its process id and the lock's
+/// node, and sleeps. The script exits on SIGTERM, but the worker ignores that signal.
 fn job(name: &str, start: &str) -> String {
     let worker = r#"sh -c 'trap "" TERM INT; echo $$ $ZK_NODE; exec sleep 60'"#;
     temp_file(name, format!("{}\nread line\n", start.replace("WORKER", worker)).as_bytes())
 }
 
+/// Reads the process id and the lock node that a worker prints. Skips messages from `zk` itself.
 fn worker_and_node(running: &mut Running) -> (String, String) {
     let line = std::iter::repeat_with(|| running.stdout_line()).find(|line| !line.starts_with("zk: ")).unwrap();
     let (worker, node) = line.trim_end().split_once(' ').unwrap();
     (worker.to_string(), node.to_string())
 }
 
+/// Returns whether the process with this id exists and is not a zombie (state `Z`).
 fn is_running(process: &str) -> bool {
     fs::read_to_string(format!("/proc/{process}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
@@ -83,6 +87,7 @@ fn workers_that_outlive_a_command_are_reported_and_ended_orphans_are_reaped() {
     let (second, _) = worker_and_node(&mut running);
     let kill = |process: &str| Command::new("sh").args(["-c", &format!("kill -9 {process}")]).status();
     kill(&first).unwrap();
+    // The entry in `/proc` disappears only when the process has been reaped.
     wait_until(|| fs::metadata(format!("/proc/{first}")).is_err());
 
     running.stdin.take().unwrap().write_all(b"end\n").unwrap();
@@ -134,6 +139,7 @@ fn at_a_terminal_a_command_with_other_input_stays_in_the_foreground() {
         return;
     }
     let (_server, zk) = in_memory();
+    // Counts the distinct process groups (field 5 of `stat`) of the script and its parent, `zk`.
     let groups = "cut -d' ' -f5 /proc/$$/stat /proc/$PPID/stat | uniq | wc -l";
     let script = temp_file("prompt", format!("read answer </dev/tty; echo $answer in $({groups}) group").as_bytes());
     let mut running = on_terminal(&zk, &format!("lock /a -- sh {script} </dev/null"));

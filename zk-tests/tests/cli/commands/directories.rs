@@ -7,6 +7,7 @@ use std::{
 
 use crate::{prelude::*, server_files::empty_folder};
 
+/// Names and contents. A file named `zknode.data` holds the data of its directory's node.
 const FILES: [(&str, &[u8]); 5] = [
     ("empty", b""),
     ("lang/größe.txt", b"\xff\x00\r\n"),
@@ -56,7 +57,7 @@ fn nothing_is_replaced_without_overwrite() {
     let new = with_files("new-conf", &[("solrconfig.xml", b"new")]);
     let config = old.join("solrconfig.xml");
     fs::set_permissions(&config, Permissions::from_mode(0o600)).unwrap();
-    // Only root may give files away.
+    // Only root may change the owner. For other users, the test continues with the original one.
     _ = chown(&config, Some(1), Some(2));
     let owner = || fs::metadata(&config).map(|file| (file.uid(), file.gid())).unwrap();
     let owner_before = owner();
@@ -145,6 +146,7 @@ fn a_protected_tree_stays_protected_after_download_and_upload() {
         fs::write(target.join("keys/new"), "secret").unwrap();
         zk.ok(&format!("{bob} upload --overwrite {} /conf", target.display()));
 
+        // The group and other users have no permissions.
         assert_eq!([&target, &target.join("password")].map(|file| fs::metadata(file).unwrap().mode() & 0o77), [0, 0]);
         assert_eq!(zk.ok(&format!("{bob} acl get /conf/keys/new")), zk.ok(&format!("{bob} acl get /conf")));
         zk.run(&format!("{bob} upload {} /conf/other", target.display())).warns(&["/conf is protected"]);
@@ -154,13 +156,15 @@ fn a_protected_tree_stays_protected_after_download_and_upload() {
 #[test]
 fn an_upload_advances_no_counter_and_batches_its_reads() {
     let (server, zk) = in_memory();
+    // The file is named like a sequential node, with a number far above the parent's counter.
     let source = with_files("many", &[("order-0000020000", b"x")]);
     (0..300).for_each(|number| fs::create_dir(source.join(number.to_string())).unwrap());
     zk.run(&format!("upload {} /t", source.display())).warns(&["/t: the counter stays below"]);
 
     zk.run(&format!("upload --overwrite {} /t", source.display())).warns(&["/t: the counter stays below"]);
 
+    // One create for the file and for each of the 300 directories, and none to advance the counter.
     assert_eq!(server.get("/t").unwrap().1.cversion, 301);
-    // `exists` is the read that shares no request.
+    // `exists` cannot be batched, so the upload must not call it for each node.
     assert!(server.requests().get(&OpCode::Exists).is_none_or(|count| *count < 10));
 }

@@ -29,7 +29,7 @@ struct Report {
 }
 
 impl Report {
-    /// Runs `zk doctor` with these options.
+    /// Runs `zk doctor` with these options, and asserts that its exit code matches its findings.
     #[track_caller]
     fn run(zk: &Zk, options: &str) -> Self {
         let outcome = zk.run(&format!("--json doctor {options}"));
@@ -211,6 +211,7 @@ fn a_long_election_is_reported_as_harmless_to_sessions() {
 
 #[test]
 fn a_sync_limit_beyond_the_wait_for_late_writes_is_reported() {
+    // A write can be applied up to (`syncLimit` + 1) ticks late: 11 times 2 s.
     let zk = Zk::on(fake_server(&[("conf", "tickTime=2000\nsyncLimit=10\n")]));
     let finding = |options| Report::run(&zk, options).findings().find(|one| one["name"] == "long-sync-limit").cloned();
 
@@ -302,6 +303,7 @@ fn a_missing_chroot_and_a_server_without_a_quorum_are_reported() {
 #[test]
 #[ignore = "nightly"]
 fn a_follower_that_lags_or_is_down_is_reported() {
+    // Three voters, and a fourth member: an observer that is configured but never started.
     let [quorum, election, client] = &[(); 3].map(|()| ClosedPort::new());
     let observer = client.address.to_string();
     let member = format!("{}:{}:observer;{observer}", quorum.address, election.address.port());
@@ -312,18 +314,21 @@ fn a_follower_that_lags_or_is_down_is_reported() {
     let modes = healthy.json["servers"].as_array().unwrap().iter().map(|server| server["mode"].as_str().unwrap());
     assert_eq!(modes.filter(|mode| *mode == "follower").count(), 2);
 
+    // The observer is reported once it is in the connect string.
     let report = Report::run(&Zk::on(format!("{},{observer}", zk.servers())), "");
     assert_eq!(report.names(), ["server-down"], "{:#}", report.json);
     let text = report.about("server-down", &observer)["text"].as_str().unwrap();
     assert!(text.ends_with("; it is an observer, which does not vote"), "{text}");
 
+    // A follower lags.
     let leader = ensemble.leader().unwrap();
     let follower = (leader + 1) % 3;
     let lagging = ensemble.server(follower).connect_string();
     let is_done = AtomicBool::new(false);
     let report = thread::scope(|scope| {
         scope.spawn(|| {
-            // Packets of the leader arrive in bursts. This ends after a minute if the test fails.
+            // Hold back the leader's packets for 700 ms at a time. The time limit lets the scope
+            // end if the test panics before it sets `is_done`.
             let start = Instant::now();
             while !is_done.load(Ordering::Relaxed) && start.elapsed() < Duration::from_secs(60) {
                 ensemble.peers().unwrap().silence(leader, follower);
@@ -332,14 +337,15 @@ fn a_follower_that_lags_or_is_down_is_reported() {
                 thread::sleep(Duration::from_millis(2));
             }
         });
-        // If all answers arrive in one burst, `zk` sees no lag.
-        let names_lag = |report: &Report| report.findings().any(|finding| finding["name"] == "lagging-server");
-        let report = (0..10).map(|_| Report::run(&zk, "")).find(names_lag);
+        // If all replies arrive between two delays, `zk` sees no lag, so try several times.
+        let reports_lag = |report: &Report| report.findings().any(|finding| finding["name"] == "lagging-server");
+        let report = (0..10).map(|_| Report::run(&zk, "")).find(reports_lag);
         is_done.store(true, Ordering::Relaxed);
         report.expect("no report names the lagging server")
     });
     assert_eq!(report.about("lagging-server", &lagging)["severity"], "problem");
 
+    // The same follower is down.
     ensemble.server(follower).kill().unwrap();
     let report = Report::run(&zk, "");
     let text = report.about("server-down", &lagging)["text"].as_str().unwrap();
@@ -352,6 +358,7 @@ fn an_observer_is_recognized_by_either_of_its_client_addresses() {
     let voter = server.connect_string();
     let closed = ClosedPort::new();
     let observer = closed.address.to_string();
+    // A member's line ends with `<client address>;<secure client address>`.
     for addresses in [format!("{observer};0.0.0.0:2281"), format!("2181;{observer}"), format!(";{observer}")] {
         let config = format!("server.1=zk1:1:2:participant;{voter}\nserver.2=zk2:1:2:observer;{addresses}");
         Zk::on(&voter).run_with_stdin("--auth digest:super:pw set /zookeeper/config -", config).ok();

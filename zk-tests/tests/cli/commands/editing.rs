@@ -20,7 +20,7 @@ fn the_saved_text_of_the_editor_is_written() {
     edit(&zk, "/a", "sed -i s/1/2/").ok();
     assert_eq!(zk.ok("get /a"), "host=db2");
 
-    // Editors end the last line with a newline.
+    // Editors append a final newline. `zk` removes it, because the original data had none.
     edit(&zk, "/a", "sh -c 'echo new > $0'").ok();
     assert_eq!(zk.ok("get /a"), "new");
     assert_eq!(server.get("/a").unwrap().1.version, 2);
@@ -83,6 +83,7 @@ fn compressed_data_is_read_edited_and_written() {
 fn data_that_cannot_be_unpacked_is_an_error() {
     let (_server, zk) = in_memory();
     zk.ok("create /a");
+    // Unpacks to 65 MiB; the limit is 64 MiB.
     let too_much = gzip(&vec![0; 1 << 20]).repeat(65);
     for (data, message) in
         [(&b"plain"[..], "not gzip"), (&too_much[..20], "cannot unpack"), (&too_much, "67108864 bytes")]

@@ -61,7 +61,8 @@ fn with_data_from_stdin_the_node_stays_until_a_signal() {
 #[test]
 fn in_the_background_the_node_stays_until_the_command_is_ended() {
     let (server, zk) = in_memory();
-    // Shells, systemd and cron give such an input to commands in the background.
+    // Shells, systemd and cron give background commands an input that is empty, closed, or a
+    // regular file. Here that file is `$0`, the last argument of `sh`.
     for input in ["< /dev/null", "<&-", "< $0"] {
         let script = format!("'{}' create -e /a {input}", crate::program());
         let mut command = isolated("sh");
@@ -70,7 +71,7 @@ fn in_the_background_the_node_stays_until_the_command_is_ended() {
         assert_eq!(holder.stdout_line(), "/a", "{input}");
         assert_eq!(holder.stderr_line(), "zk: /a is there until Ctrl-C", "{input}");
 
-        // By now, a command that reads this input would have reached its end.
+        // Let some time pass. If the holder read its input, it would reach the end and exit.
         zk.ok("ls /");
         assert!(server.get("/a").is_some(), "{input}");
         holder.signal("TERM");

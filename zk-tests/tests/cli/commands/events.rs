@@ -84,10 +84,10 @@ fn a_watch_ends_quietly_when_its_output_is_closed() {
 #[test]
 fn wait_ends_when_a_node_is_created_changed_or_deleted() {
     on_each_server("wait", |zk| {
-        let there = zk.start("wait /a");
+        let until_created = zk.start("wait /a");
         let done = zk.start("--json wait /a --data done");
         zk.ok("create /a begun");
-        assert!(there.end().0.success());
+        assert!(until_created.end().0.success());
         zk.ok("set /a done");
         let mut done = done;
         let value: Value = serde_json::from_str(&done.stdout_line()).unwrap();
@@ -160,7 +160,8 @@ fn a_command_that_is_interrupted_ends_the_watch() {
 fn after_an_expiry_the_watch_is_set_before_the_command_runs() {
     let (server, zk) = in_memory();
     zk.ok("create /a");
-    // The command itself makes the change that follows its read.
+    // On `SessionExpired` the script changes the node. That causes `NodeDataChanged` only if `zk`
+    // has set the new watch before it runs the script.
     let script = "echo $ZK_EVENT; test $ZK_EVENT != SessionExpired || zk set /a x";
     let mut watching = zk.start_words(&["watch", "/a", "--", "sh", "-c", script]);
     watching.stderr_line();
@@ -202,7 +203,7 @@ fn a_node_that_is_unreadable_for_a_time_causes_a_warning_and_then_a_resync() {
     zk.ok("create /a");
     let mut commands = [zk.start("watch /a"), zk.start("mirror /a /b --follow")];
     commands.iter_mut().for_each(|command| _ = command.stderr_line());
-    // After this event, the first check is over.
+    // Once both commands have seen this change, their initial permission check is over.
     zk.ok("set /a x");
     commands[0].stdout_line();
     zk.ok("wait /b --data x");
@@ -221,6 +222,7 @@ fn a_node_that_is_unreadable_for_a_time_causes_a_warning_and_then_a_resync() {
 #[test]
 fn a_recursive_watch_lists_no_large_tree() {
     let (server, zk) = in_memory();
+    // `watch -R` looks for unreadable nodes only in trees with at most 1,000 descendants.
     let creates = String::from_iter((0..1_001).map(|number| format!("create /t/{number}\n")));
     zk.run_with_stdin("shell", format!("create /t\n{creates}")).ok();
     let mut watch = zk.start("watch -R /t");
@@ -229,5 +231,6 @@ fn a_recursive_watch_lists_no_large_tree() {
     zk.ok("set /t/0 x");
 
     assert_eq!(watch.stdout_line(), "NodeDataChanged /t/0");
+    // The child list of `/t` would have been a larger reply.
     assert!(server.peaks().reply_bytes < 1_000, "{:?}", server.peaks());
 }

@@ -10,7 +10,7 @@ pub(crate) fn gzip(text: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// The tree of [`check`], as zk-shell writes it, with a child before its parent.
+/// A sample tree as the program zk-shell exports it, with a child before its parent.
 const ZK_SHELL: &str = r#"{
     "/prod/app/binary": {
         "content": "/wA=",
@@ -24,6 +24,7 @@ const ZK_SHELL: &str = r#"{
 fn zoonavigator() -> String {
     let node = |path: &str, data: &str, permissions: &[&str], children: Value| {
         let acl = json!([{ "id": "anyone", "scheme": "world", "permissions": permissions }]);
+        // `h` is the node itself, and `t` its children.
         json!({ "h": { "acl": acl, "path": path, "data": data }, "t": children })
     };
     let all = ["create", "read", "write", "delete", "admin"];
@@ -32,7 +33,7 @@ fn zoonavigator() -> String {
 }
 
 #[track_caller]
-fn check(zk: &Zk, parent: &str) {
+fn assert_sample_tree(zk: &Zk, parent: &str) {
     assert_eq!(zk.ok(&format!("ls {parent}")), "app\napp-2\n");
     assert_eq!(zk.ok(&format!("get {parent}/app")), "hello");
     assert_eq!(zk.run(&format!("get {parent}/app/binary")).stdout, b"\xff\x00");
@@ -43,13 +44,13 @@ fn check(zk: &Zk, parent: &str) {
 fn exports_of_other_programs_are_imported_below_the_path() {
     on_each_server("foreign", |zk| {
         zk.run_with_stdin("import /one", ZK_SHELL).ok();
-        check(zk, "/one/prod");
+        assert_sample_tree(zk, "/one/prod");
 
         zk.ok(&format!("import /two {}", temp_file("znode-export.gz", &gzip(zoonavigator().as_bytes()))));
-        check(zk, "/two");
+        assert_sample_tree(zk, "/two");
 
         zk.run_with_stdin("import /three", gzip(zk.ok("export --acl /two").as_bytes())).ok();
-        check(zk, "/three");
+        assert_sample_tree(zk, "/three");
     });
 }
 
@@ -62,7 +63,7 @@ fn parents_that_a_file_does_not_have_keep_their_data() {
     zk.run_with_stdin("import /prod", zoonavigator()).fails(exit::CONFLICT, &["/prod/app: node exists"]);
     zk.run_with_stdin("import --overwrite /prod", zoonavigator()).ok();
 
-    check(&zk, "/prod");
+    assert_sample_tree(&zk, "/prod");
     assert_eq!(zk.ok("get /prod"), "kept");
 }
 

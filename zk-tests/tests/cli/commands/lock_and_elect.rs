@@ -4,15 +4,16 @@ use crate::prelude::*;
 
 /// A command that prints its node, and runs until its standard input ends.
 const WAITS_FOR_STDIN: &str = "echo $ZK_NODE; read line; exit 7";
-/// A command that ends when it gets a signal, and reports that.
+/// Like `WAITS_FOR_STDIN`, but prints "asked" and exits on SIGTERM or SIGINT.
 const EXITS_ON_SIGNAL: &str = "trap 'echo asked; exit 9' TERM INT; echo $ZK_NODE; read line; exit 7";
-/// A command that ignores the signal.
+/// Like `WAITS_FOR_STDIN`, but ignores SIGTERM.
 const IGNORES_SIGTERM: &str = "trap '' TERM; echo $ZK_NODE; read line; exit 7";
 
 // The exit codes of these scripts.
 const STDIN_ENDED: i32 = 7;
 const SIGNAL_HANDLED: i32 = 9;
 
+/// Starts `zk <line> -- sh -c <script>`.
 fn start(zk: &Zk, line: &str, script: &str) -> Running {
     let mut words: Vec<&str> = line.split_whitespace().collect();
     words.extend(["--", "sh", "-c", script]);
@@ -107,8 +108,8 @@ fn a_command_is_ended_when_its_node_is_deleted() {
             let Ended { code, stdout, stderr } = wait_for_exit(running);
             assert_eq!(code, Some(exit::LOCK_LOST), "{stderr}");
             assert_eq!(stdout, "asked\n", "{stderr}");
-            let node = if line.starts_with("lock") { "its node" } else { "the node" };
-            let expected = format!("another client has deleted {node}; telling the command to end");
+            let node_wording = if line.starts_with("lock") { "its node" } else { "the node" };
+            let expected = format!("another client has deleted {node_wording}; telling the command to end");
             assert!(stderr.contains(&expected), "{stderr}");
         }
     });
@@ -142,18 +143,19 @@ fn the_grace_period_ends_before_the_session_may_expire() {
     let paused = std::time::Instant::now();
 
     assert_eq!(holders.each_mut().map(|running| running.stdout_line()), ["asked"; 2]);
+    // The signal is due 4 s before the session's 15 s of validity end. Allow 1 s of delay.
     assert!(paused.elapsed() < Duration::from_secs(12), "the session is valid for 15 s");
 }
 
 #[test]
 #[ignore = "nightly"]
 fn commands_end_when_a_changed_password_ends_the_client() {
-    let login = |password| {
+    let write_jaas_file = |password| {
         let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
         temp_file("rotated-jaas.conf", format!("Server {{ {module} required user_app=\"{password}\"; }};").as_bytes())
     };
     let server = zk_testing::ensemble::Builder::new()
-        .system_property("java.security.auth.login.config", login("first"))
+        .system_property("java.security.auth.login.config", write_jaas_file("first"))
         .property("authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
         .max_session_timeout(Duration::from_secs(600));
     let server = server.start().unwrap();
@@ -166,7 +168,7 @@ fn commands_end_when_a_changed_password_ends_the_client() {
     });
 
     server.stop().unwrap();
-    login("second");
+    write_jaas_file("second");
     server.start_again().unwrap();
 
     for (running, code) in holders.into_iter().zip([exit::LOCK_LOST, exit::ZK_FAILED]) {
@@ -236,6 +238,8 @@ fn signals_are_forwarded_to_the_command_and_its_children() {
             assert_eq!(code, Some(SIGNAL_HANDLED), "{line}: {stderr}");
             assert_eq!(stdout, "asked\n", "{line}: {stderr}");
 
+            // The signal must reach the background `sleep` too, or standard output stays open. It
+            // is always SIGTERM, because background jobs of `sh` ignore SIGINT.
             let mut running = start(&zk, line, "sleep 1000 & echo $ZK_NODE; exec sleep 1000");
             running.stdout_line();
             running.signal("TERM");
@@ -343,8 +347,10 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
         assert_eq!(shown[0]["role"], "holds");
         assert_eq!(shown[1]["role"], "waits");
         let id = shown[0]["id"].as_str().unwrap();
+        // The default id is `<host>:<process id>`.
         assert!(id.ends_with(&format!(":{}", holder.child.id())) && id.len() > 4, "{id}");
         assert_eq!(shown[1]["id"], "me");
+        // "20" is the beginning of the year.
         assert!(zk.ok("lock --show /locks/a").starts_with("holds since 20"));
         drop(holder.stdin.take());
         assert!(holder.end().0.success() || waiter.end().0.success());
@@ -354,6 +360,7 @@ fn the_holder_and_the_waiters_of_a_lock_are_shown() {
 #[test]
 fn a_full_pipe_on_standard_error_does_not_delay_the_signal() {
     let (server, zk) = in_memory();
+    // `cat` fills the pipe, which the test never reads.
     let mut running = start(&zk, "lock /a", &format!("timeout 0.2 cat /dev/zero >&2; {EXITS_ON_SIGNAL}"));
     running.stdout_line();
 
@@ -425,5 +432,6 @@ fn ancestors_of_a_lock_are_containers_only_on_request() {
     zk.run_with_stdin("shell", "lock --container-ancestors /orders/3/lock -- true").ok();
     zk.in_shell("ZK_CONTAINER_ANCESTORS=true zk lock /orders/4/lock -- true").ok();
 
+    // The server deletes empty containers, so only the persistent `/orders/1` remains.
     wait_until(|| server.children("/orders").unwrap() == ["1"]);
 }

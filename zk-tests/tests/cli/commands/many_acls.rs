@@ -20,7 +20,7 @@ fn assert_each_acl_matches_data(exported: &str) {
     assert_eq!(nodes.iter().find(|node| node["acl"] != json!([node["data"]])), None);
 }
 
-/// Returns how many sessions an export has closed.
+/// Runs a command line, and returns how many sessions it has used, counted as they close.
 fn count_sessions(server: &TestServer, zk: &Zk, line: &str) -> u64 {
     let closed = |requests: BTreeMap<OpCode, u64>| requests[&OpCode::CloseSession];
     let before = closed(server.requests());
@@ -103,6 +103,8 @@ fn a_process_with_few_file_descriptors_gives_the_same_result() {
 
 #[test]
 fn acls_from_a_server_with_another_state_are_read_again() {
+    // Two unrelated servers with the same paths but different ACLs and zxids. An export that took
+    // data from one and ACLs from the other would not match.
     let [(first, on_first), (second, on_second)] = [in_memory(), in_memory()];
     second.begin_epoch();
     create_tree(&on_first, 0);

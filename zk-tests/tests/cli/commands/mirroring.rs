@@ -15,6 +15,7 @@ fn mirror(zk: &Zk, arguments: &str) -> (Value, String) {
     (serde_json::from_str(outcome.text()).unwrap(), outcome.stderr)
 }
 
+/// Creates `/a` and `/b`, which differ in data (`other`), ACL (`closed`) and nodes (`new`, `old`).
 fn create_nodes(zk: &Zk) {
     for line in [
         "create /a top",
@@ -91,13 +92,15 @@ fn ephemeral_nodes_are_neither_copied_nor_deleted() {
     });
 }
 
-/// Writes until `stop` is set. Returns the values that were certainly written.
+/// Creates, sets and deletes children of `/app` until `stop` is set. Returns the final data of each
+/// path, or `None` if the node was deleted.
 fn write(client: &Client, stop: &AtomicBool) -> BTreeMap<String, Option<String>> {
     let mut written = BTreeMap::new();
     for round in 0_u32.. {
         if stop.load(Ordering::Acquire) {
             break;
         }
+        // Cycles through 40 names, out of order.
         let path = format!("/app/{}", round * 7 % 40);
         let data = round.to_string();
         match client.create(&path, data.as_bytes()).wait() {
@@ -159,8 +162,8 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
         target.ok("wait /mark --data x --timeout 30s");
         // The mirror survives a lost connection.
         let writer = client.session().unwrap();
-        let others = old.sessions().into_iter().filter(|session| session.id != writer);
-        others.for_each(|session| _ = old.cut_session(session.id));
+        let other_sessions = old.sessions().into_iter().filter(|session| session.id != writer);
+        other_sessions.for_each(|session| _ = old.cut_session(session.id));
         zk.ok("set /mark y");
         target.ok("wait /mark --data y --timeout 30s");
         stop.store(true, Ordering::Release);
@@ -169,6 +172,7 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
         writing.join().unwrap()
     });
 
+    // The writer has stopped. A last pass copies what the interrupted mirror has missed.
     mirror(&zk, &format!("/ / --other {new}"));
 
     assert_eq!(zk.ok(&format!("diff / / --other {new}")), "");

@@ -96,6 +96,7 @@ fn nodes_of_every_kind_are_created() {
         assert_eq!(zk.ok("create --sequential /job- x"), "/job-0000000001\n");
         assert_eq!(zk.ok("create -c /container"), "/container\n");
         assert_eq!(zk.ok("create --ttl 3600000 /ttl"), "/ttl\n");
+        // The sequence number counts all four earlier children, sequential or not.
         assert_eq!(zk.ok("create -s --ttl 3600000 /ttl-"), "/ttl-0000000004\n");
         zk.run("create -s -c /x").fails(exit::USAGE, &["cannot be used with"]);
         zk.run("create -e --ttl 5 /x").fails(exit::USAGE, &["cannot be used with"]);
@@ -148,6 +149,7 @@ fn shell_commands_default_to_the_current_node() {
 
     let shown = zk.run_with_stdin("shell", "cd a\nls\nls -R\nfind --name c\ndu -d 0\ncd\nls\n").ok();
 
+    // `ls`, `ls -R`, `find` and `du` show `/a`. A bare `cd` returns to the root for the last `ls`.
     assert_eq!(shown, "b\n/a\n/a/b\n/a/b/c\n/a/b/c\n         0       3 /a\na\nzookeeper\n");
     assert_eq!(zk.ok("ls"), "a\nzookeeper\n");
 }
@@ -177,6 +179,7 @@ fn set_with_create_protects_a_new_node_from_the_start() {
         let created = as_bob("set --create --acl auth::cdrwa /secret first");
         as_bob("set --create --acl world:anyone:r /secret second");
 
+        // The ACL came with the create, not with a later `setACL`.
         assert_eq!(created["stat"]["aversion"], 0);
         assert_eq!(as_bob("get /secret")["data"], "second");
         zk.run("get /secret").fails(exit::NO_AUTH, &[]);

@@ -80,6 +80,7 @@ fn blank_lines_take_no_memory_of_their_own() {
     for (command, line, exists) in [("multi", "create /a", true), ("rm -", "/a", false)] {
         let input = temp_file("blank-lines", ("\n".repeat(sized(100_000, 3_000_000)) + line).as_bytes());
 
+        // Limit the heap of `zk` to about 60 MB.
         zk.in_shell(&format!("ulimit -d 60000; zk {command} < {input}")).ok();
 
         assert_eq!(server.get("/a").is_some(), exists);

@@ -2,7 +2,7 @@
 
 use crate::prelude::*;
 
-/// Creates `/t` with some nodes below it.
+/// Creates a tree of six nodes at `/t`.
 fn create_nodes(zk: &Zk) {
     for line in ["create /t top", "create /t/b", "create /t/a 123", "create /t/a/x", "create /t/a/y", "create /t/b/z"] {
         zk.ok(line);
@@ -30,6 +30,7 @@ fn long_lists_have_columns() {
 
         let list = zk.ok("ls -l /t");
 
+        // Columns: modification time, version, data length, children, ephemeral owner, name.
         let columns: Vec<Vec<&str>> = list.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(columns[0][1..], ["0", "3", "2", "-", "a"]);
         assert_eq!(columns[1][1..], ["1", "8", "1", "-", "b"]);
@@ -137,7 +138,7 @@ fn cp_copies_a_node_or_a_tree() {
         assert_eq!(zk.ok("ls -R /all"), "/all\n/all/a\n/all/a/x\n/all/a/y\n/all/b\n/all/b/z\n");
         assert_eq!(zk.ok("get /all/a"), "123");
         assert_eq!(zk.ok("acl get /all/a"), "world:anyone:cdrwa\nip:127.0.0.1:r\n");
-        // A node is not below another because its name begins alike.
+        // `/tt` begins with `/t` but is not inside it, so the copy is allowed.
         zk.ok("cp -r --no-acl /t /tt");
         assert_eq!(zk.ok("acl get /tt/a"), "world:anyone:cdrwa\n");
     });
@@ -200,7 +201,7 @@ fn reads_are_batched_only_with_small_nodes() {
     let by_export = batches();
     zk.run_with_stdin("import --small-nodes 1K --overwrite /t", export("new")).ok();
 
-    // The size of a batch depends on how many reads the driver's thread finds waiting.
+    // Both the export and the import sent batches. How many depends on thread timing.
     assert!(0 < by_export && by_export < batches());
     assert_eq!(server.dump("/t").len(), 3_001);
     assert!(server.dump("/t").iter().all(|node| node.data.as_deref() == Some(b"new")));
@@ -230,6 +231,7 @@ fn a_long_walk_mentions_small_nodes_at_a_terminal() {
     assert_eq!(mentions("diff /t /t"), 1);
     assert_eq!(mentions("du --small-nodes 4 /t"), 0);
     assert_eq!(mentions("du /t/0"), 0);
+    // Without a terminal there is no hint: `ok` asserts that standard error is empty.
     zk.ok("du /t");
 }
 
@@ -377,6 +379,7 @@ fn ten_thousand_nodes_make_the_round_trip() {
         let exported = zk.ok("export --no-acl /t");
         zk.run_with_stdin("import /u", exported.clone()).ok();
 
+        // One line per node, and two for the brackets of the array.
         assert_eq!(exported.lines().count(), 10_003);
         zk.run("export /u").fails_with_output(0, &exported, &["no access control lists were read"]);
         assert_eq!(zk.ok("ls -R /u").lines().count(), 10_001);

@@ -1,4 +1,4 @@
-//! Completion by Tab: in other shells, and in the shell of `zk`. A test types lines on a terminal.
+//! Tab completion in bash, zsh, fish and `zk shell`. In the typed lines, `\t` is the Tab key.
 
 use std::env;
 
@@ -123,12 +123,14 @@ fn each_shell_inserts_any_name_as_text() {
         return;
     }
     let (_server, zk) = in_memory();
+    // Names that a shell would expand or execute unless they are quoted. Name N becomes the only
+    // child of `/N`, with the data N, so `zk get` prints N if the completion is right.
     let names = ["$(echo x)", "`echo x`", "\";echo x;\"", "';echo x;'", "!!;x", "a\\b *", "h:1=ü@x"];
     // Each entry is the text before the Tab, and the number of the node that it must complete to.
     let mut lines = Vec::new();
     for (number, name) in names.iter().enumerate() {
         zk.run_words(&["create", "-p", &format!("/{number}/{name}"), &number.to_string()]).ok();
-        lines.extend(["/#/", "\"/#/", "'/#/"].map(|word| (word.replace('#', &number.to_string()), number)));
+        lines.extend(["", "\"", "'"].map(|quote| (format!("{quote}/{number}/"), number)));
     }
     let partly_typed =
         [("/6/h:", 6), ("/6/h:1", 6), ("/6/h:1=ü@", 6), ("'/6/h:", 6), ("/0/\\$\\(echo\\ ", 0), ("\"/5/a\\\\b ", 5)];
@@ -146,6 +148,7 @@ fn each_shell_inserts_any_name_as_text() {
             continue;
         }
         let mut lines = lines.clone();
+        // For bash, also open a quote in the middle of the word.
         if program == "bash" {
             lines.extend([("/3/'".into(), 3), ("/4/\"".into(), 4)]);
         }
@@ -166,5 +169,6 @@ fn an_old_completion_script_gets_no_name_that_it_would_execute() {
     let (_server, zk) = in_memory();
     zk.run_with_stdin("multi", "create /a$(x)\ncreate '/a b'").ok();
 
+    // Old scripts call `zk complete` like this, and do not escape `$(x)`, so that name is omitted.
     assert_eq!(zk.run_words(&["complete", "--", "zk get \"/a"]).ok(), "/a b\n");
 }

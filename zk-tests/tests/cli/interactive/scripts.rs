@@ -2,6 +2,7 @@
 
 use crate::prelude::*;
 
+// An unset variable leaves an empty path or a double slash, as in `"$NODE"` or `/app/$NAME/`.
 #[test]
 fn a_path_with_an_unset_variable_is_not_the_current_node_or_a_parent() {
     let (server, zk) = in_memory();
@@ -17,6 +18,7 @@ fn a_path_with_an_unset_variable_is_not_the_current_node_or_a_parent() {
     assert_eq!(server.get("/app").unwrap().1.version, 0);
 }
 
+// `/topics/` may be `/topics/$NAME` with an unset variable.
 #[test]
 fn destructive_commands_refuse_a_final_slash_or_dots_in_scripts() {
     let (server, zk) = in_memory();
@@ -45,6 +47,7 @@ fn destructive_commands_refuse_a_final_slash_or_dots_in_scripts() {
     if skip::without_program("script") {
         return;
     }
+    // On a terminal, `zk` asks instead.
     assert!(type_into(&zk.command(&["rm", "-r", "/topics/"]), "\n").contains("means all of /topics. Go on?"));
     assert_eq!(server.dump("/"), before);
 
@@ -58,6 +61,8 @@ fn each_line_of_a_pipe_runs_as_it_arrives_and_no_command_takes_the_next() {
     let mut shell = zk.start("shell");
     let mut input = shell.stdin.take().unwrap();
 
+    // The first line's `\r\n` arrives in two writes, and counts as one line end. `cat` must not
+    // consume the rest of the script.
     for (line, printed) in
         [("ls\r", "zookeeper"), ("\nlock /a -- sh -c 'cat; echo ended'\n", "ended"), ("create /b\n", "/b")]
     {
@@ -73,6 +78,7 @@ fn each_line_of_a_pipe_runs_as_it_arrives_and_no_command_takes_the_next() {
 fn data_may_begin_with_a_hash() {
     let (_server, zk) = in_memory();
 
+    // `#` begins a comment, unless it begins a longer word in the position of the data.
     zk.run_with_stdin("shell", "#colours\ncreate /c #ff0000\ncreate /d # none\ncreate /e\nset /e #0f0 #green\n").ok();
     zk.run_with_stdin("multi", "create /f #00f\n").ok();
 
@@ -153,6 +159,7 @@ fn a_script_continues_after_a_lock_and_after_failures_if_wanted() {
 #[test]
 fn data_is_not_taken_for_help() {
     let (_server, zk) = in_memory();
+    // `-host` begins with `-h`, but must not print the help and succeed.
     zk.run("set /a -host").fails(exit::USAGE, &["after --"]);
     zk.run_with_stdin("shell", "set /a -host\n").fails(exit::USAGE, &["after --"]);
 }
@@ -218,6 +225,7 @@ fn dash_s_still_selects_servers_and_addauth_errors_hide_the_secret() {
     let (_one, zk) = in_memory();
     let (other, elsewhere) = in_memory();
     elsewhere.ok("create /b there");
+    // In zkCli, `-s` asks for the stat. Followed by an address, it keeps its meaning in `zk`.
     let script = format!("get -s {0} /b\nset -s {0} /b 1\nls -s {0}\n", other.connect_string());
     assert_eq!(zk.run_with_stdin("shell", script).ok(), "there\nb\nzookeeper\n");
 

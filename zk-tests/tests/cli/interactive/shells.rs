@@ -59,6 +59,7 @@ fn help_is_the_documentation() {
         );
     }
     assert!(zk.ok("multi --help").contains("create [-s] [-c] [--ttl MS] PATH [DATA]"));
+    // The help of a simple command fits on a terminal of 24 lines.
     assert!(zk.ok("get --help").lines().count() <= 24);
     assert!(zk.ok("admin --help").contains("mntr"));
     assert!(zk.ok("--version").starts_with("zk "));
@@ -89,7 +90,7 @@ fn commands(help: &str) -> Vec<&str> {
 
 #[test]
 fn the_tour_in_the_docs_consists_of_command_lines() {
-    /// Where a host may have the files of a real server.
+    /// Folders that may hold a real server's files. The test redirects them to an empty folder.
     const HOST_FOLDERS: [&str; 4] = ["/etc/", "/opt/", "/usr/", "/var/"];
     let docs = docs();
     let root = folder("tour-root");
@@ -99,11 +100,11 @@ fn the_tour_in_the_docs_consists_of_command_lines() {
     let lines: Vec<&str> = docs.lines().filter(|line| line.starts_with("zk ")).collect();
     for line in &lines {
         let words = line.split_whitespace().skip(1).take_while(|word| !["#", ">", "|"].contains(word));
-        // Only this server is used, which does not exist.
-        let is_server = |before: &str| ["-s", "--servers", "--other"].contains(&before);
-        let mut before = "";
-        let words = words.map(|word| match std::mem::replace(&mut before, word) {
-            option if is_server(option) => nowhere.clone(),
+        // Replace each server address with the closed port, so that no real server is contacted.
+        let is_server_option = |previous_word: &str| ["-s", "--servers", "--other"].contains(&previous_word);
+        let mut previous_word = "";
+        let words = words.map(|word| match std::mem::replace(&mut previous_word, word) {
+            option if is_server_option(option) => nowhere.clone(),
             _ if HOST_FOLDERS.iter().any(|folder| word.starts_with(folder)) => format!("{}{word}", root.display()),
             _ => word.to_owned(),
         });
@@ -127,7 +128,7 @@ fn a_long_walk_shows_its_progress_on_a_terminal_alone() {
     let nodes: Vec<String> = (0..300).map(|n| format!("{{\"path\":\"/{n}\"}}")).collect();
     zk.run_with_stdin("import /t -", format!("[{{\"path\":\"/\"}},{}]", nodes.join(","))).ok();
     zk.ok("cp -r /t /u");
-    // Longer than the time after which the progress is shown, and each reply takes as long.
+    // Make the command slow enough for the progress display to appear.
     server.delay_replies(Duration::from_millis(500));
 
     let program = crate::program();
@@ -146,10 +147,11 @@ fn a_long_walk_shows_its_progress_on_a_terminal_alone() {
 #[test]
 fn a_closed_output_hides_no_error_and_ends_no_work() {
     let (server, zk) = in_memory();
-    // Their results do not fit into the buffer of the output.
+    // Names of 1,000 digits, so that the results overflow the output buffer while `rm` still works.
     let trees: Vec<_> = (0..20).map(|number| format!("/{number:01000}")).collect();
     zk.run_with_stdin("multi", trees.iter().map(|tree| format!("create {tree}\n")).collect::<Vec<_>>().concat()).ok();
     let without_reader = |line: &str| {
+        // The reading end is dropped at once, so every write to standard output fails.
         let (output, _) = std::os::unix::net::UnixStream::pair().unwrap();
         let mut command = zk.command(&line.split(' ').collect::<Vec<_>>());
         command.stdout(std::os::fd::OwnedFd::from(output)).stderr(Stdio::piped()).spawn().unwrap()
@@ -157,6 +159,7 @@ fn a_closed_output_hides_no_error_and_ends_no_work() {
 
     let removed = without_reader(&format!("--json rm -r /none {}", trees.join(" "))).wait().unwrap();
     assert_eq!(removed.code(), Some(exit::NO_NODE));
+    // Only `/zookeeper` is left.
     assert_eq!(server.children("/").unwrap().len(), 1);
 
     let mut holder = without_reader("create -e /me");

@@ -2,8 +2,8 @@
 
 use crate::prelude::*;
 
-/// Clears the screen, by ESC and by its short form, reverses the direction of text, and ends a
-/// line.
+/// Control sequences: "clear screen" with `ESC [` and with the single character CSI, a
+/// right-to-left override, and a line separator.
 const HARMFUL: &str = "\u{1b}[2J\u{9b}2J\u{202e}\u{2028}x";
 const SHOWN: &str = "\\u{1b}[2J\\u{9b}2J\\u{202e}\\u{2028}x";
 

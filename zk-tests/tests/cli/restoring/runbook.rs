@@ -55,7 +55,8 @@ fn replace_disk(ensemble: &Ensemble, member: usize) {
     Step::CreateFolders.run(server, &[("ID", &(member + 1).to_string())]);
 }
 
-/// Runs steps 2 to 5, after the first `lost` servers have lost their disks.
+/// Runs steps 2 to 5 of the page's restore procedure, after the first `lost` servers have lost
+/// their disks. `zxid` is the last transaction of the backup.
 fn restore(ensemble: &Ensemble, backup: &str, zxid: &str, lost: usize) {
     (0..lost).for_each(|member| replace_disk(ensemble, member));
     for server in ensemble.servers() {
@@ -64,9 +65,11 @@ fn restore(ensemble: &Ensemble, backup: &str, zxid: &str, lost: usize) {
     let survivors = &ensemble.servers()[lost..];
     let printed: String = survivors.iter().map(|server| Step::PrintEpochs.run(server, &[])).collect();
     let epochs: Vec<u64> = printed.lines().map(|line| line.parse().unwrap()).collect();
+    // If all servers have kept their epoch files and these agree, there is nothing to write.
     if lost == 0 && epochs.iter().min() == epochs.iter().max() {
         return;
     }
+    // A surviving majority knows the highest epoch. Otherwise estimate it with the page's formula.
     let epoch = if survivors.len() > lost {
         epochs.iter().max().unwrap().to_string()
     } else {
@@ -117,6 +120,7 @@ fn a_restore_brings_back_the_data_and_fencing_tokens_keep_growing() {
         assert_restored();
     }
 
+    // A single server that loses its disk needs no backup: it gets the data from the leader.
     ensemble.server(0).kill().unwrap();
     replace_disk(&ensemble, 0);
     start(&ensemble, &[0]);

@@ -8,6 +8,7 @@ fn every_command_accepts_every_acl_syntax() {
     let directory = temp_file("listed", b"") + ".d";
     fs::create_dir_all(&directory).unwrap();
     on_each_server("list-forms", |zk| {
+        // One entry per line, entries separated by commas, and the output of zkCli's `getAcl`.
         for acl in [ACL, "ip:10.0.0.1:r, world:anyone:cdrwa", "'ip,'10.0.0.1\n: r\n'world,'anyone\n: cdrwa"] {
             zk.run_words(&["create", "/a", "--acl", acl]).ok();
             zk.run_words(&["upload", &directory, "/b", "--acl", acl]).ok();
@@ -34,6 +35,7 @@ fn an_id_keeps_its_commas_in_a_command_of_zkcli() {
 #[test]
 fn the_error_for_a_mistyped_acl_hides_its_password() {
     let zk = Zk::without_server();
+    // The password is `§§`, so any `§` in the message is a leak.
     for command in ["acl set /a", "create /a --acl", "create /a data", "upload . /a --acl", "find / --acl"] {
         for acl in ["digest:bob:§§", "digest:bob:§§:rx", "auth:bob:§§:cdrwa world:anyone:r", "auth:bob:§§:r,", ""]
         {
@@ -46,6 +48,8 @@ fn the_error_for_a_mistyped_acl_hides_its_password() {
 
 #[test]
 fn kafkas_default_acl_keeps_secrets_and_protected_subtrees_unreadable() {
+    // With this property, new nodes are readable by all, unless they are below a path where Kafka
+    // stores secrets (`/config/users`) or below an unreadable parent (`/vault`).
     let kafka = format!("--auth digest:kafka:pw --client-config {}", temp_file("broker", b"zookeeper.set.acl=true"));
     on_each_server("kafka-secrets", |zk| {
         zk.ok("create -p /config/users");
@@ -85,12 +89,13 @@ fn an_x509_subject_is_normalized_in_arguments_but_not_in_imports() {
     assert_eq!(zk.ok("acl get /a"), "x509:CN=app,O=Lab:w\nworld:anyone:r\n");
     assert_eq!(zk.ok("acl get /b"), format!("{typed}\nworld:anyone:r\n"));
     assert_eq!(zk.run_words(&["find", "/", "--acl", typed]).ok(), "/a\n/b\n");
-    let rare = zk.run_words(&["create", "/c", "--acl", "x509:GIVENNAME=Jo, CN=app:r"]);
-    assert!(rare.stderr.contains("matches no client"), "{rare}");
+    let with_rare_attribute = zk.run_words(&["create", "/c", "--acl", "x509:GIVENNAME=Jo, CN=app:r"]);
+    assert!(with_rare_attribute.stderr.contains("matches no client"), "{with_rare_attribute}");
 }
 
 #[test]
 fn a_stored_entry_that_looks_like_two_is_found_and_shown_as_one() {
+    /// A single entry, whose id is `kafka:cdrwa,world:anyone`.
     const MERGED: &str = "sasl:kafka:cdrwa,world:anyone:w";
     let server = TestServer::builder().sasl_user("kafka", "pw").start().unwrap();
     let zk = Zk::on(server.connect_string());
@@ -99,6 +104,7 @@ fn a_stored_entry_that_looks_like_two_is_found_and_shown_as_one() {
     let shown = zk.run("acl get /a");
     zk.run_words(&["create", "/copy", "--acl", shown.text()]).ok();
 
+    // `acl get` succeeds with a warning, and prints that entry in zkCli's unambiguous syntax.
     shown.fails_with_output(0, "'sasl,'kafka:cdrwa%2Cworld:anyone\n: w\nworld:anyone:r\n", &["inside its id"]);
     assert_eq!(server.node("/copy").unwrap().acl, server.node("/a").unwrap().acl);
     assert_eq!(zk.ok(&format!("find / --acl {MERGED}")), "/a\n/copy\n");

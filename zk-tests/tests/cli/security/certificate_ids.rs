@@ -61,6 +61,8 @@ fn a_file_gives_the_id_of_its_first_certificate_or_says_what_it_contains() {
 #[test]
 fn a_subject_in_the_order_of_openssl_causes_a_warning() {
     let (_server, zk) = with_certificates();
+    // OpenSSL prints a subject's parts in the reverse of the servers' order, so `CN` comes last.
+    // With spaces around `=`, `zk` recognizes OpenSSL's format and corrects the order itself.
     for (subject, is_warned) in [
         ("C=US, O=Lab, CN=app", true),
         ("DC=org,DC=lab,CN=app", true),

@@ -2,6 +2,7 @@
 
 use crate::prelude::*;
 
+/// The start of a JAAS entry for DIGEST-MD5.
 pub(super) const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
 
 pub(super) fn run_with_env(zk: &Zk, line: &str, variables: &[(&str, &str)]) -> Outcome {
@@ -28,21 +29,24 @@ fn options_replace_variables_and_these_replace_properties() {
     );
     let config = temp_file("kafka.properties", properties.as_bytes());
     let zk = Zk::on("");
-    let both = format!("--client-config {config} --jaas {jaas}");
-    let ann = [("ZK_SASL", "digest-md5:ann:hunter3"), ("ZK_CLIENT_CONFIG", &config)];
+    let config_and_jaas = format!("--client-config {config} --jaas {jaas}");
+    let ann_variables = [("ZK_SASL", "digest-md5:ann:hunter3"), ("ZK_CLIENT_CONFIG", &config)];
     let create = format!("create /a {}", "x".repeat(300));
 
-    assert!(run_with_env(&zk, &format!("{both} whoami"), &ann).ok().contains("sasl: bob\n"));
-    assert!(run_with_env(&zk, "whoami", &ann).ok().contains("sasl: ann\n"));
+    // `--jaas` (bob) overrides `ZK_SASL` (ann). Without the option, the variables apply.
+    assert!(run_with_env(&zk, &format!("{config_and_jaas} whoami"), &ann_variables).ok().contains("sasl: bob\n"));
+    assert!(run_with_env(&zk, "whoami", &ann_variables).ok().contains("sasl: ann\n"));
     assert!(
         run_with_env(&zk, "whoami", &[("ZK_JAAS", &jaas), ("ZK_CLIENT_CONFIG", &config)]).ok().contains("sasl: bob\n")
     );
-    assert!(run_with_env(&zk, &format!("{both} whoami"), &[("ZK_SASL", "invalid")]).ok().contains("sasl: bob\n"));
-    assert!(zk.run_with_stdin(&format!("{both} shell"), "whoami\n").ok().contains("sasl: bob\n"));
-    zk.run(&format!("{both} {create}")).fails(exit::ERROR, &["the limit is"]);
-    zk.ok(&format!("{both} --max-size 1k {create}"));
-    assert_eq!(zk.ok(&format!("{both} acl get /a")), "sasl:bob:cdrwa\nworld:anyone:r\n");
-    Zk::without_server().run(&format!("{both} --timeout 100ms ls")).fails(exit::CONNECTION, &[]);
+    assert!(run_with_env(&zk, &format!("{config_and_jaas} whoami"), &[("ZK_SASL", "invalid")]).ok().contains("sasl: bob\n"));
+    assert!(zk.run_with_stdin(&format!("{config_and_jaas} shell"), "whoami\n").ok().contains("sasl: bob\n"));
+    // `jute.maxbuffer` applies, unless `--max-size` overrides it.
+    zk.run(&format!("{config_and_jaas} {create}")).fails(exit::ERROR, &["the limit is"]);
+    zk.ok(&format!("{config_and_jaas} --max-size 1k {create}"));
+    assert_eq!(zk.ok(&format!("{config_and_jaas} acl get /a")), "sasl:bob:cdrwa\nworld:anyone:r\n");
+    // `ZK_SERVERS`, here a closed port, overrides `zookeeper.connect`.
+    Zk::without_server().run(&format!("{config_and_jaas} --timeout 100ms ls")).fails(exit::CONNECTION, &[]);
 }
 
 #[test]
@@ -83,6 +87,7 @@ fn passwords_of_stores_and_keys_come_from_variables_and_files() {
             refused.fails(exit::USAGE, &["zk: TLS: ", "password"]);
         }
     }
+    // `--tls-key-store` overrides these variables, which name missing files.
     let replaced = [("ZK_TLS_CERT", "a"), ("ZK_TLS_KEY", "b"), ("ZK_TLS_KEY_STORE_PASSWORD", "hunter2")];
     assert_eq!(run_with_env(&zk, &by_store, &replaced).ok(), "zookeeper\n");
 }
@@ -127,6 +132,8 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
         assert!(as_user(&by_keytab, properties, &cache, "whoami").ok().contains("bob@EXAMPLE.COM"));
         assert!(as_user(&by_cache, properties, "MEMORY:empty", "whoami").ok().contains("ann@EXAMPLE.COM"));
     }
+    // The default service name, `zookeeper`, does not match the server's principal.
     as_user(&by_keytab, "zookeeper.sasl.client=true", &cache, "whoami").fails(exit::NO_AUTH, &["zookeeper@localhost"]);
+    // A child command still sees the user's own ticket cache.
     assert_eq!(as_user(&by_keytab, service, &cache, "lock /a -- printenv KRB5CCNAME").ok().trim(), cache);
 }

@@ -4,6 +4,12 @@
 use super::java_files::{DIGEST, run_with_env};
 use crate::prelude::*;
 
+// The layers, as indexes into the result of `Setting::by_layer`.
+const LINE: usize = 0;
+const OPTIONS: usize = 1;
+const VARIABLES: usize = 2;
+const PROPERTIES: usize = 3;
+
 /// A setting as options, as variables and as properties; empty where a layer does not have it.
 #[derive(Debug)]
 struct Setting {
@@ -19,19 +25,20 @@ impl Setting {
     }
 }
 
-/// Makes a setting from three templates, in which `value` replaces `@`.
+/// Makes a setting from three templates. `value` replaces the word `VALUE` in each.
 fn setting(option: &str, variable: &str, property: &str, value: &str) -> Setting {
     Setting {
-        options: option.replace('@', value),
-        variables: variable.replace('@', value),
-        properties: property.replace('@', value),
+        options: option.replace("VALUE", value),
+        variables: variable.replace("VALUE", value),
+        properties: property.replace("VALUE", value),
     }
 }
 
-/// Runs `whoami` with `higher` over `lower` in each pair of layers that has them.
+/// Runs `whoami` once for each pair of layers, with `higher` in the upper layer and `lower` in the
+/// other. Skips a pair if a setting has no form for its layer. `name` names the temporary files.
 fn in_each_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Setting) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
-    for (high, low) in [(0, 1), (0, 2), (0, 3), (1, 2), (1, 3), (2, 3)] {
+    for (high, low) in [(LINE, OPTIONS), (LINE, VARIABLES), (LINE, PROPERTIES), (OPTIONS, VARIABLES), (OPTIONS, PROPERTIES), (VARIABLES, PROPERTIES)] {
         let mut layers = [""; 4];
         layers[high] = higher.by_layer()[high];
         layers[low] = lower.by_layer()[low];
@@ -40,10 +47,11 @@ fn in_each_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Setting) -> Vec<O
         }
         let [line, options, variables, properties] = layers;
         let variables: Vec<_> = variables.split(' ').filter_map(|pair| pair.split_once('=')).collect();
+        // `zk` refuses a file without settings, so the file always has an unrelated property.
         let config =
             temp_file(&format!("{name}.properties"), format!("zookeeper.sync.time.ms=1\n{properties}").as_bytes());
         let script = temp_file(&format!("{name}.script"), format!("whoami {line}").as_bytes());
-        let words = format!("{options} --client-config {config} {}", if high == 0 { "shell" } else { "whoami" });
+        let words = format!("{options} --client-config {config} {}", if high == LINE { "shell" } else { "whoami" });
         let mut command = zk.command(&words.split_whitespace().collect::<Vec<_>>());
         let output = command.envs(variables).stdin(fs::File::open(script).unwrap()).output().unwrap();
         outcomes.push(Outcome::of(output));
@@ -56,13 +64,13 @@ fn in_each_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Setting) -> Vec<O
 fn only_the_identity_of_the_higher_layer_reaches_the_server() {
     let server = TestServer::builder().sasl_user("high", "p").sasl_user("low", "p").start().unwrap();
     let zk = Zk::on(server.connect_string());
-    let auth = |user: &str| setting("--auth digest:@:p", "ZK_AUTH=digest:@:p", "", user);
-    let auth_file = |user| setting("--auth-file @", "", "", &temp_file(user, format!("digest:{user}:p").as_bytes()));
-    let sasl = |user| setting("--sasl digest-md5:@:p", "ZK_SASL=digest-md5:@:p", "", user);
+    let auth = |user: &str| setting("--auth digest:VALUE:p", "ZK_AUTH=digest:VALUE:p", "", user);
+    let auth_file = |user| setting("--auth-file VALUE", "", "", &temp_file(user, format!("digest:{user}:p").as_bytes()));
+    let sasl = |user| setting("--sasl digest-md5:VALUE:p", "ZK_SASL=digest-md5:VALUE:p", "", user);
     let jaas = |user| {
         let text = format!("Client {{ {DIGEST} username={user} password=p; }};");
         let path = temp_file(&format!("{user}.jaas"), text.as_bytes());
-        setting("--jaas @", "ZK_JAAS=@", "java.security.auth.login.config=@", &path)
+        setting("--jaas VALUE", "ZK_JAAS=VALUE", "java.security.auth.login.config=VALUE", &path)
     };
 
     for (higher, lower) in [
@@ -91,23 +99,24 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
     let ca = temp_file("layers-ca.pem", authority.pem().as_bytes());
     let own = temp_file("layers-own.pem", authority.issue(["a client"]).key_store().as_bytes());
     let crl = temp_file("layers.crl", authority.revoke([]).as_bytes());
-    let trusting = "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=@";
+    let trusting = "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=VALUE";
     let working = Setting {
         options: format!("--tls-ca {ca} --tls-crl {crl} --tls-key-store {own} --tls-name 127.0.0.1"),
         variables: format!("ZK_TLS_CA={ca} ZK_TLS_CRL={crl} ZK_TLS_CERT={own} ZK_TLS_KEY={own} ZK_TLS_NAME=127.0.0.1"),
-        properties: format!("{}\nzookeeper.ssl.keyStore.location={own}", trusting.replace('@', &ca)),
+        properties: format!("{}\nzookeeper.ssl.keyStore.location={own}", trusting.replace("VALUE", &ca)),
     };
     // No option turns TLS off, so that layer has an unrelated option.
     let off = setting("--read-only", "ZK_TLS=false", "zookeeper.client.secure=false", "");
 
-    // Each names a missing file, or an invalid name, which is an error only if it is in effect.
+    // `/no/such` is neither a file nor a valid host name. So an error proves that the higher layer
+    // has overridden the lower one, which would work.
     for (option, variable) in [
-        ("--tls-ca @", "ZK_TLS_CA=@"),
-        ("--tls-trust-store @", "ZK_TLS_TRUST_STORE=@"),
-        ("--tls-cert @ --tls-key @", "ZK_TLS_CERT=@ ZK_TLS_KEY=@"),
-        ("--tls-key-store @", "ZK_TLS_KEY_STORE=@"),
-        ("--tls-crl @", "ZK_TLS_CRL=@"),
-        ("--tls-name @", "ZK_TLS_NAME=@"),
+        ("--tls-ca VALUE", "ZK_TLS_CA=VALUE"),
+        ("--tls-trust-store VALUE", "ZK_TLS_TRUST_STORE=VALUE"),
+        ("--tls-cert VALUE --tls-key VALUE", "ZK_TLS_CERT=VALUE ZK_TLS_KEY=VALUE"),
+        ("--tls-key-store VALUE", "ZK_TLS_KEY_STORE=VALUE"),
+        ("--tls-crl VALUE", "ZK_TLS_CRL=VALUE"),
+        ("--tls-name VALUE", "ZK_TLS_NAME=VALUE"),
     ] {
         let higher = setting(option, variable, "", "/no/such");
         for outcome in in_each_pair(&secure, "tls", &higher, &working) {
@@ -117,23 +126,31 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
             outcome.fails(exit::USAGE, &["TLS: "]);
         }
     }
+
+    // A `tcp://` address never uses TLS. That is an error if a higher layer asks for TLS, but not
+    // if the address and the TLS option are in the same layer.
     let with_tcp_scheme = format!("tcp://{}", plain.servers());
     run_with_env(&plain, &format!("--tls-ca {ca} whoami"), &[("ZK_SERVERS", &with_tcp_scheme)])
         .fails(exit::USAGE, &["to no server"]);
     run_with_env(&plain, &format!("--tls-ca {ca} -s {with_tcp_scheme} whoami"), &[]).ok();
     let script = format!("whoami --tls-ca {ca}\n");
     assert!(plain.run_with_stdin(&format!("-s {with_tcp_scheme} shell"), script).to_string().contains("to no server"));
-    let config = temp_file("secure.properties", trusting.replace('@', "/no/such").as_bytes());
+
+    // A properties file that a shell line names overrides `ZK_TLS=false`.
+    let config = temp_file("secure.properties", trusting.replace("VALUE", "/no/such").as_bytes());
     let script = temp_file("secure.script", format!("whoami --client-config {config}").as_bytes());
     let mut shell = plain.command(&["shell"]);
     let output = shell.env("ZK_TLS", "false").stdin(fs::File::open(script).unwrap()).output().unwrap();
     Outcome::of(output).fails(exit::USAGE, &["TLS: ", "/no/such"]);
+
+    // So does an option, even if a variable has the same value.
     let same = [("ZK_TLS", "false"), ("ZK_TLS_CA", "/no/such")];
     run_with_env(&plain, "--tls-ca /no/such whoami", &same).fails(exit::USAGE, &["/no/such"]);
     let shell = secure.run_with_stdin(&format!("{} shell", working.options), "whoami --tls-name 127.0.0.1\n");
     assert!(shell.ok().contains("ip: "), "the line keeps the authority of the shell");
 
-    let any_name = format!("{}\nzookeeper.ssl.hostnameVerification=false", trusting.replace('@', &ca));
+    // An explicit TLS name is verified, although the properties turn verification off.
+    let any_name = format!("{}\nzookeeper.ssl.hostnameVerification=false", trusting.replace("VALUE", &ca));
     let config = temp_file("any-name.properties", any_name.as_bytes());
     for (option, variable) in [("--tls-name other", ""), ("", "other")] {
         let line = format!("--client-config {config} {option} doctor");
@@ -174,6 +191,7 @@ fn a_setting_that_cannot_take_effect_is_named_before_any_connection() {
         .fails(exit::USAGE, &["no credentials in "]);
 }
 
+// Kubernetes sets `ZK_TLS_PORT` for a service named `zk-tls`, and a secret may end in a newline.
 #[test]
 fn variables_of_kubernetes_and_of_scripts_change_nothing() {
     let (_server, zk) = in_memory();
@@ -205,6 +223,8 @@ fn an_ignored_but_harmless_setting_causes_one_warning() {
         assert_eq!(outcome.code, Some(0), "{name}: {outcome}");
         assert_eq!(outcome.stderr.matches("zk: warning: ").count(), 1, "{name}: {outcome}");
     }
+    // An unknown variable is ignored if it turns security off. If it asks for authentication and
+    // there are no credentials, it is an error.
     run_with_env(&zk, "ls", &[("ZK_USE_TLS", "0")]).ok();
     run_with_env(&zk, "ls", &[("ZK_ENABLE_AUTH", "yes")]).fails(exit::USAGE, &["unknown variable"]);
 }

@@ -3,6 +3,7 @@
 use super::java_files::run_with_env;
 use crate::{commands::foreign_exports::gzip, prelude::*};
 
+/// Creates a named pipe, and returns its path.
 fn pipe(name: &str) -> String {
     let path = temp_file(name, b"");
     fs::remove_file(&path).unwrap();
@@ -21,27 +22,27 @@ fn every_file_has_a_size_limit_and_a_timeout() {
     let silent = pipe("silent-pipe");
     let other_file = temp_file("some-file", b"");
 
-    // `@` is the file under test, and `&` any other file. `variable` also names the file under
-    // test.
+    // `TESTED` is replaced by the file under test, and `OTHER` by an empty file. If a row has a
+    // variable, that variable is set to the file under test.
     for (options, variable) in [
-        ("--auth-file @", ""),
-        ("--jaas @", ""),
-        ("--client-config @", ""),
-        ("--tls-ca @", ""),
-        ("--tls-trust-store @", ""),
-        ("--tls-cert @ --tls-key &", ""),
-        ("--tls-cert & --tls-key @", ""),
-        ("--tls-key-store @", ""),
-        ("--tls-crl @", ""),
-        ("--tls-cert & --tls-key &", "ZK_TLS_KEY_PASSWORD_FILE"),
-        ("--tls-key-store &", "ZK_TLS_KEY_STORE_PASSWORD_FILE"),
-        ("--tls-trust-store &", "ZK_TLS_TRUST_STORE_PASSWORD_FILE"),
+        ("--auth-file TESTED", ""),
+        ("--jaas TESTED", ""),
+        ("--client-config TESTED", ""),
+        ("--tls-ca TESTED", ""),
+        ("--tls-trust-store TESTED", ""),
+        ("--tls-cert TESTED --tls-key OTHER", ""),
+        ("--tls-cert OTHER --tls-key TESTED", ""),
+        ("--tls-key-store TESTED", ""),
+        ("--tls-crl TESTED", ""),
+        ("--tls-cert OTHER --tls-key OTHER", "ZK_TLS_KEY_PASSWORD_FILE"),
+        ("--tls-key-store OTHER", "ZK_TLS_KEY_STORE_PASSWORD_FILE"),
+        ("--tls-trust-store OTHER", "ZK_TLS_TRUST_STORE_PASSWORD_FILE"),
     ] {
         for Case { path, timeout, message } in [
             Case { path: &silent, timeout: "50ms", message: "did not end within 50ms" },
             Case { path: "/dev/zero", timeout: "60s", message: "the limit of" },
         ] {
-            let line = format!("--timeout {timeout} {} ls", options.replace('@', path).replace('&', &other_file));
+            let line = format!("--timeout {timeout} {} ls", options.replace("TESTED", path).replace("OTHER", &other_file));
             let variables = if variable.is_empty() { vec![] } else { vec![(variable, path)] };
             run_with_env(&zk, &line, &variables).fails(exit::USAGE, &[message]);
         }
@@ -62,6 +63,7 @@ fn credentials_from_a_pipe_serve_every_session_of_a_command() {
     let writer = path.clone();
     thread::spawn(move || fs::write(writer, "digest:bob:hunter2\n"));
 
+    // `-s` makes the line open a second session, but the pipe can be read only once.
     let ids = zk.run_with_stdin(&format!("--auth-file {path} shell"), format!("whoami -s {}\n", zk.servers()));
 
     assert!(ids.ok().contains("digest: bob\n"));

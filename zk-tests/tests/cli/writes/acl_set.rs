@@ -1,4 +1,7 @@
 //! The checks of `acl set` before it writes, and how it handles a lost connection.
+//!
+//! The command warns of three risks: it opens a protected node to all clients, it covers the whole
+//! tree, or the caller loses the permission to undo it.
 
 use super::*;
 
@@ -51,7 +54,7 @@ fn the_server_decides_whether_an_acl_is_valid_or_locks_the_caller_out() {
 fn a_tree_that_may_be_administered_but_not_read_is_repaired() {
     on_each_server("acl-repair", |zk| {
         zk.run_with_stdin("shell", "create -p /t/a/b/c\ncreate /t/d\nacl set -R /t world:anyone:a").ok();
-        // This ACL would leave the children out of reach.
+        // With this ACL the caller still could not list the children, so nothing is changed.
         zk.run(&format!("acl set -R /t {}", owned_by("eve"))).fails(exit::NO_AUTH, &["0 nodes have the new list"]);
 
         let outcome = zk.run("--json acl set -R /t world:anyone:cdrwa");
@@ -76,7 +79,7 @@ fn acl_set_continues_after_a_disconnect() {
         Case { option: "-R", acl: "world:anyone:r", code: 0, changed_nodes: 3 },
         Case { option: "--version 0", acl: "world:anyone:ra", code: 0, changed_nodes: 1 },
         Case { option: "-R", acl: bob.as_str(), code: 0, changed_nodes: 3 },
-        // The command cannot see whether the lost write was applied.
+        // The new ACL locks the caller out, so `zk` cannot check whether its write was applied.
         Case { option: "--version 0", acl: bob.as_str(), code: exit::CONNECTION, changed_nodes: 1 },
     ] {
         let (server, zk) = in_memory();

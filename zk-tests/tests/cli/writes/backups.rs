@@ -13,6 +13,8 @@ fn hashes_and_times_beside_a_sequence_do_not_stop_an_import() {
         next: u32,
     }
     let (_server, zk) = in_memory();
+    // `next` is the parent's counter after the import. The first three names end in a sequence
+    // number. The last three end in a hash or a time, so their parents only count one create.
     let cases = [
         Case { parent: "log", name: "log-0000000005", next: 6 },
         Case { parent: "nodes", name: "node10000000042", next: 43 },
@@ -40,8 +42,8 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
     let back_up = |zk: &Zk| {
         let drained = "create -p -s /t/q/\ncreate -s /t/q/\nrm /t/q/0000000000 /t/q/0000000001\n";
         let in_use = "create -p -s /t/r/\ncreate -s /t/r/\nrm /t/r/0000000000\n";
-        let others = "create -p /t/phones/0987654321\nset /t/r a\nset /t/r b\n";
-        zk.run_with_stdin("shell", [drained, in_use, others].concat()).ok();
+        let phone_number_and_sets = "create -p /t/phones/0987654321\nset /t/r a\nset /t/r b\n";
+        zk.run_with_stdin("shell", [drained, in_use, phone_number_and_sets].concat()).ok();
 
         let plain = zk.run("export /t");
         zk.run_with_stdin("import /u", zk.run("export --counters /t").ok_with_version_note()).ok();
@@ -68,7 +70,8 @@ fn an_invalid_counter_changes_nothing() {
     assert!(server.get("/t").is_none());
 }
 
-/// Returns a server with an idle lock that was taken so often, and a queue whose item has number 9.
+/// Returns a server on which `/t/lock` has no children and the counter `acquisitions`, and `/t/q`
+/// has one child, with the sequence number 9.
 fn with_lock_and_queue(acquisitions: i32) -> (TestServer, Zk) {
     let (server, zk) = in_memory();
     zk.run_with_stdin("shell", "create -p /t/lock\ncreate /t/q").ok();
@@ -96,6 +99,7 @@ fn counters_with_children_come_first_and_the_advised_run_finishes_the_others() {
     let backup = zk.ok("export --counters /t");
     let advice = "--overwrite --max-counter-steps 5 ";
 
+    // The queue needs all 9 steps, which leaves none of the 5 that the lock needs.
     zk.run_with_stdin("import /u --max-counter-steps 9", &*backup)
         .fails(exit::COUNTER_SKIPPED, &["/u/lock: counter skipped", advice]);
     zk.run_with_stdin(&format!("import /u {advice}"), backup).ok();
@@ -173,8 +177,10 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
 #[test]
 fn import_warns_early_if_a_second_run_needs_other_credentials() {
     struct Case<'a> {
+        /// The ACL of `/log`, whose counter the first run skips.
         counter_acl: &'a [&'a str],
         other_acl: &'a str,
+        /// Whether eve, who makes the first run, has the permissions for the second.
         can_finish: bool,
     }
     let bob = owned_by("bob");

@@ -3,7 +3,8 @@
 use super::{BOB, Reply, owned_by, relay, stderr_of_success, strict_server};
 use crate::{prelude::*, server_files::empty_folder};
 
-/// Returns an export that changes the root and fills more than a batch before its last node.
+/// Returns an export that changes the root, adds many nodes, and ends with `last`. In a full-size
+/// run, the added nodes exceed one write batch.
 fn ending_with(last: Value) -> String {
     let filling = (0..sized(50, 1100)).map(|number| json!({ "path": format!("/{number}") }));
     [json!({ "path": "/", "data": "new" })].into_iter().chain(filling).chain([last]).collect::<Value>().to_string()
@@ -62,6 +63,7 @@ fn an_error_in_the_last_node_of_an_import_changes_nothing() {
             Case { last: with_acl("/z", &["digest:bob:x:r"]), code: exit::NO_AUTH, message: "hides hashes" },
             Case { last: with_acl("/mine", &[&owned_by("bob")]), code: exit::NO_AUTH, message: "any credentials" },
             Case {
+                // The data is below the 1 MiB limit, but the whole request is not.
                 last: json!({ "path": "/z", "data": "x".repeat((1 << 20) - 40) }),
                 code: exit::ERROR,
                 message: "--max-size",
@@ -70,6 +72,7 @@ fn an_error_in_the_last_node_of_an_import_changes_nothing() {
             zk.run_with_stdin("import --overwrite /t", ending_with(last))
                 .fails(code, &[message, "nothing was changed"]);
         }
+        // The export already has a node `/7`.
         zk.run_with_stdin("import /u", ending_with(json!({ "path": "/7" })))
             .fails(exit::CONFLICT, &["/u/7: node exists"]);
 
@@ -170,6 +173,7 @@ fn commands_begin_with_a_sync_and_end_in_time_when_the_server_is_gone_after_it()
     for (line, code) in
         [("get /", exit::CONNECTION), ("lock --try /a -- true", exit::ZK_FAILED), ("lock --show /a", exit::ZK_FAILED)]
     {
+        // The server becomes unreachable at the first `sync`, so only a command that syncs fails.
         let mut is_synced = false;
         let relay = relay(server.address(), move |op| {
             is_synced |= op == OpCode::Sync;

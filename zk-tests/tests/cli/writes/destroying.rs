@@ -1,5 +1,8 @@
 //! Safeguards against unintended changes and deletions: overlapping trees, `/zookeeper`, swapped
 //! arguments, and concurrent writers.
+//!
+//! "Following" in a test name means `zk mirror --follow`. Error messages end with the side that
+//! failed, as in `(server 127.0.0.1:2181, target)`.
 
 use super::{Reply, SUPER, owned_by, relay, stderr_of_success, strict_server};
 use crate::prelude::*;
@@ -45,6 +48,7 @@ fn a_copy_into_a_node_above_the_source_never_replaces_the_source() {
     let (_server, zk) = in_memory();
     zk.ok("create -p /app/v2/db new");
     zk.ok("cp -r --overwrite /app/v2 /app");
+    // The copy of this node would be `/app/v2/db`, which is part of the source.
     zk.ok("create -p /app/v2/v2/db inner");
 
     zk.run("cp -r --overwrite /app/v2 /app").fails(exit::USAGE, &["/app/v2/v2", "overlap"]);
@@ -155,20 +159,21 @@ fn replacing_a_root_needs_confirmation_only_on_a_terminal() {
     let backup = temp_file("root-backup", br#"[{"path":"/"},{"path":"/new"}]"#);
     let directory = format!("{backup}.d");
     fs::create_dir_all(format!("{directory}/new")).unwrap();
+    // `None` runs the command without a terminal. `SERVER` is replaced by the server's address.
     let answers = if skip::without_program("script") { &[None][..] } else { &[None, Some("y\n"), Some("n\n")] };
     for line in [
-        "-s @ mirror /template / --other @/all",
-        "-s @/all cp -r --overwrite /app /",
-        &format!("-s @/all import --overwrite / {backup}"),
-        &format!("-s @/all upload --overwrite {directory} /"),
-        "-s @/all acl set -R / world:anyone:r",
-        "-s @ acl set -R / world:anyone:ra",
+        "-s SERVER mirror /template / --other SERVER/all",
+        "-s SERVER/all cp -r --overwrite /app /",
+        &format!("-s SERVER/all import --overwrite / {backup}"),
+        &format!("-s SERVER/all upload --overwrite {directory} /"),
+        "-s SERVER/all acl set -R / world:anyone:r",
+        "-s SERVER acl set -R / world:anyone:ra",
     ] {
         for answer in answers {
             let (server, zk) = in_memory();
             zk.run_with_stdin("shell", "create -p /template/app/new x\ncreate -p /all/app/new").ok();
             let before = server.dump("/all");
-            let line = line.replace('@', zk.servers());
+            let line = line.replace("SERVER", zk.servers());
 
             let shown = match answer {
                 None => stderr_of_success(zk.run(&line)),
@@ -299,6 +304,7 @@ fn a_mirror_does_not_delete_a_node_that_was_created_again_after_the_comparison()
     zk.ok("create -p /b/old");
     let other = zk_blocking::connect(&server.connect_string()).unwrap();
     let relay = relay(server.address(), move |op| {
+        // `mirror` has compared the trees and created `/b/new`. It deletes `/b/old` next.
         if op == OpCode::Multi {
             other.delete("/b/old").wait().unwrap();
             other.create("/b/old", b"theirs").wait().unwrap();
@@ -322,6 +328,7 @@ fn a_node_that_changes_between_read_and_write_keeps_the_change() {
         }
         let other = zk_blocking::connect(&server.connect_string()).unwrap();
         let relay = relay(server.address(), move |_| {
+            // Change the node after every request, so any version that `zk` has read is stale.
             other.set_data(path, b"count=7").wait().unwrap();
             Reply::Pass
         });

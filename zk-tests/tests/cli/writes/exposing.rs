@@ -22,6 +22,7 @@ fn no_temporary_entry_is_added_if_the_acls_allow_the_copy() {
         zk.ok(&format!("{BOB} cp -r /t /u"));
 
         for path in ["/t", "/t/a", "/u", "/u/a"] {
+            // Removing a temporary entry would have raised the ACL version.
             assert_eq!(zk.json(&format!("{BOB} acl get {path}"))[0]["aversion"], 0, "{path}");
         }
     });
@@ -29,6 +30,7 @@ fn no_temporary_entry_is_added_if_the_acls_allow_the_copy() {
 
 #[test]
 fn nodes_that_lock_the_importer_out_are_complete_in_any_order() {
+    // More than a write batch of other nodes separates `/a` from its descendants in the export.
     let leaves: Vec<_> = (0..1100).map(|number| format!("/n{number}")).collect();
     let paths = ["/", "/a", "/b"].into_iter().chain(leaves.iter().map(String::as_str)).chain(["/a/x", "/a/x/y"]);
     let export = secrets(&paths.collect::<Vec<_>>());
@@ -36,7 +38,7 @@ fn nodes_that_lock_the_importer_out_are_complete_in_any_order() {
         zk.run_with_stdin(&format!("{EVE} import /t"), export.clone()).ok();
 
         let imported: Vec<Value> = serde_json::from_str(&zk.ok(&format!("{BOB} export --acl /t"))).unwrap();
-        assert_eq!(imported.len(), 1105);
+        assert_eq!(imported.len(), leaves.len() + 5);
         assert_eq!(imported.iter().find(|node| **node != secret(node["path"].as_str().unwrap())), None);
     };
     on_each_server("any-order", import);
@@ -85,6 +87,7 @@ fn a_user_in_both_the_old_and_the_new_acl_never_loses_access() {
     let app = owned_by("app");
     let watched = server.clone();
     let relay = relay(server.address(), move |_| {
+        // Make the import fail if `app` is missing from the ACL after any request.
         if acl_of(&watched, "/t").contains(&app) { Reply::Pass } else { Reply::CutPermanently }
     });
 
@@ -128,6 +131,7 @@ fn a_concurrent_change_never_pairs_secret_data_with_an_open_acl() {
         zk.ok(&format!("create /a secret --acl {}", owned_by("bob")));
         let mut other = Some(connect_as(&server.connect_string(), "bob:pw"));
         let relay = relay(server.address(), move |op| {
+            // Once, right after `zk` has read the secret data: replace it, and open the node.
             if let Some(other) = other.take_if(|_| op == OpCode::GetData) {
                 other.set_data("/a", b"public").wait().unwrap();
                 other.set_acl("/a", &Acl::open()).wait().unwrap();
@@ -141,6 +145,7 @@ fn a_concurrent_change_never_pairs_secret_data_with_an_open_acl() {
     }
 }
 
+// A server masks the hashes of `digest` entries for a client without the `ADMIN` permission.
 #[test]
 fn an_acl_with_masked_hashes_is_neither_compared_nor_written() {
     let (server, zk) = strict_server();

@@ -5,7 +5,8 @@ use super::*;
 
 const NOTE: &str = "zk: 1 ephemeral nodes were left out\n";
 
-/// `data/joined-exports/make` writes these files with a released program.
+/// The script `data/joined-exports/make` wrote these files with earlier releases of `zk`, which are
+/// named by their commits.
 #[test]
 fn the_joined_exports_of_each_release_are_imported() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/data/joined-exports");

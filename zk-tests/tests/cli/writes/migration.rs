@@ -1,5 +1,8 @@
 //! Migration with `mirror`, `cp` and `import`. A copy keeps the sequence counters, ACLs and quotas
 //! that applications depend on.
+//!
+//! A node's *counter* is the number that its next sequential child gets. `zk` advances a counter in
+//! *steps*, each of which creates and deletes a child.
 
 use zk_blocking::{
     Error, ErrorCode,
@@ -12,7 +15,8 @@ use zk_testing::ensemble::Builder;
 use super::{BOB, SUPER, acl_of, connect_as, owned_by, stderr_of_success, strict_server};
 use crate::prelude::*;
 
-/// Creates a log that keeps the last three of six entries, and a counter of ids without children.
+/// Creates two nodes whose counters are 6: `/old/log` still has its last three children, and
+/// `/old/ids` has none.
 fn create_sequences(zk: &Zk) {
     let mut lines = String::from("create /old\ncreate /old/log\ncreate /old/ids\n");
     for number in 0..6 {
@@ -35,6 +39,7 @@ fn sequence_numbers_continue_in_a_copy() {
             assert_eq!(zk.ok(&format!("diff /old {copy}")), "");
             assert_eq!(zk.ok(&format!("create -s {copy}/log/e-")), format!("{copy}/log/e-0000000006\n"));
         }
+        // The export had no counters, and `ids` has no child from which the import could infer one.
         for copy in ["/mirrored", "/copied"] {
             assert_eq!(zk.ok(&format!("create -s {copy}/ids/id-")), format!("{copy}/ids/id-0000000006\n"));
         }
@@ -48,6 +53,7 @@ fn counters_that_are_behind_are_differences() {
     stderr_of_success(zk.run("mirror /old /new --no-counters"));
     let between_ensembles = format!("diff /old /new --other {}", server.connect_string());
 
+    // The counter of a node without children is compared only with `--other`.
     zk.run("diff /old /new").fails_with_output(exit::CONFLICT, "~ /log counter 6 -> 3\n", &[]);
     zk.run(&between_ensembles).fails_with_output(exit::CONFLICT, "~ /ids counter 6 -> 0\n~ /log counter 6 -> 3\n", &[]);
     assert_eq!(zk.ok("mirror /old /new --dry-run"), "~ /ids counter 0 -> 6\n~ /log counter 3 -> 6\n");
@@ -68,6 +74,7 @@ fn a_counter_that_would_take_too_long_is_refused() {
         assert!(server.get(copy).is_none());
     }
 
+    // The copy needs 2003 steps: 2000 for `ids`, and 3 for the deleted children of `log`.
     server.set_sequence("/old/ids", 2000);
     zk.run("mirror /old /a --max-counter-steps 2002").fails(exit::ERROR, &["/a/ids"]);
     stderr_of_success(zk.run("mirror /old /a --max-counter-steps 2003"));
@@ -125,7 +132,7 @@ fn quotas_are_compared_and_copied_with_their_protection() {
     assert_eq!(zk.ok(&format!("diff {trees}")), "");
     assert_eq!(on_new.ok("quota /moved/jobs"), zk.ok("quota /app/jobs"));
     assert_eq!(acl_of(&new, "/zookeeper/quota/moved/jobs/zookeeper_limits"), ["world:anyone:r"]);
-    // A tree that has grown with its quota.
+    // The source's quota is raised, and its tree grows beyond the target's old quota.
     zk.ok(&format!("{SUPER} quota /app/jobs --hard-nodes 3"));
     zk.ok("create /app/jobs/y");
     stderr_of_success(zk.run(&format!("{SUPER} mirror {trees}")));
@@ -174,6 +181,7 @@ fn a_tree_too_large_to_keep_in_memory_is_checked_and_copied() {
     for number in 0..70 {
         client.create(&format!("/big/{number}"), vec![number; 1_000_000]).wait().unwrap();
     }
+    // One node too few for `/q` and two copies of 71 nodes each.
     zk.ok("quota /q --hard-nodes 142");
 
     assert_eq!(stderr_of_success(zk.run("mirror /big /q/mirrored")), "zk: 70 nodes created, 0 changed, 1 deleted\n");
@@ -250,6 +258,7 @@ impl Application {
         guard.release().wait().unwrap();
     }
 
+    /// Takes and acknowledges one job. Returns `false` if the queue is empty.
     fn do_job(&mut self, queue: &WorkQueue) -> bool {
         let Some(job) = queue.try_take().wait().unwrap() else { return false };
         self.done.push(String::from_utf8(job.item().data().to_vec()).unwrap());
@@ -281,12 +290,13 @@ fn a_running_application_moves_between_two_real_ensembles() {
     (0..10).for_each(|_| application.work(&client));
     let mirror = format!("{SUPER} mirror / / --other {}", new.connect_string());
 
+    // Mirror while the application works. After 30 rounds in all, its last id is 29.
     let mut following = zk.start(&format!("{mirror} --follow"));
     (0..10).for_each(|_| application.work(&client));
     while !following.stderr_line().contains("following") {}
     (0..10).for_each(|_| application.work(&client));
     on_new.ok(&format!("{BOB} wait /app/private/last --data 29 --timeout 30s"));
-    // Only the last step copies these.
+    // Stop following, and work five more rounds (ids 30 to 34), which only the final pass copies.
     following.signal("INT");
     following.end();
     (0..5).for_each(|_| application.work(&client));
@@ -294,6 +304,8 @@ fn a_running_application_moves_between_two_real_ensembles() {
     stderr_of_success(zk.run(&mirror));
 
     assert_eq!(zk.ok(&format!("{SUPER} diff / / --other {}", new.connect_string())), "");
+
+    // Continue on the new server: ids keep rising, and each job is done once and in order.
     old.stop().unwrap();
     let client = connect_as(&new.connect_string(), "bob:pw");
     assert_eq!(client.get_data("/app/private/last").wait().unwrap().0, "34");
@@ -303,6 +315,8 @@ fn a_running_application_moves_between_two_real_ensembles() {
     let Application { ids, done } = application;
     assert!(ids.is_sorted_by(|a, b| a < b), "{ids:?}");
     assert_eq!(done, ids.iter().flat_map(|id| [format!("{id}a"), format!("{id}b")]).collect::<Vec<_>>());
+
+    // The lock, the ACLs and the quota work there too.
     let lock = Lock::new(&client, "/app/lock").unwrap();
     let _guard = lock.acquire().wait().unwrap();
     on_new.run("lock --try /app/lock -- true").fails(exit::TIMED_OUT, &[]);

@@ -23,7 +23,7 @@ const SUPER: &str = "--auth digest:super:test";
 const EVE: &str = "--auth digest:eve:pw";
 const BOB: &str = "--auth digest:bob:pw";
 
-/// Returns an in-memory server that has a super user and enforces quotas, and the program.
+/// Returns an in-memory server that has a super user and enforces quotas, and a `Zk` for it.
 fn strict_server() -> (TestServer, Zk) {
     let builder = TestServer::builder().super_digest(&digest_id("super", "test"));
     let server = builder.options(|options| options.enforce_quota = true).start().unwrap();

@@ -8,10 +8,11 @@ use crate::prelude::*;
 /// With this limit, the tree of [`create_tree`] does not fit into a request.
 const SMALL_REQUESTS: &str = "--max-size 2k";
 
+/// Creates `/a` with two children: `q`, which has had one sequential child, and bob's `secret`.
 fn create_tree(zk: &Zk) {
     let data = "x".repeat(1000);
-    let lines = format!("create /a {data}\ncreate /a/q {data}\ncreate -s /a/q/\ndelete /a/q/0000000000\n");
-    zk.run_with_stdin("multi", lines.replace("q/", "q/n-")).ok();
+    let lines = format!("create /a {data}\ncreate /a/q {data}\ncreate -s /a/q/n-\ndelete /a/q/n-0000000000\n");
+    zk.run_with_stdin("multi", lines).ok();
     zk.ok(&format!("{BOB} create /a/secret s --acl auth::cdrwa"));
 }
 
@@ -22,6 +23,7 @@ fn mv_keeps_acls_and_counters_and_is_atomic_if_it_fits_one_request() {
         let export = zk.ok(&format!("{BOB} export --acl --counters /a"));
 
         assert_eq!(zk.json(&format!("{BOB} mv /a /b")), [json!({ "path": "/b", "moved": 3, "atomic": true })]);
+        // The same transaction has deleted `/a` and created `/b/q`.
         assert_eq!(zk.json("stat /")[0]["stat"]["pzxid"], zk.json("stat /b/q")[0]["stat"]["czxid"]);
         assert_eq!(zk.json(&format!("{BOB} {SMALL_REQUESTS} mv /b /c"))[0]["atomic"], false);
 
@@ -58,6 +60,7 @@ fn mv_changes_nothing_unless_it_can_move_the_whole_tree() {
         Case { line: "/zookeeper/quota /b", code: exit::USAGE, message: "own nodes" },
     ] {
         let outcome = zk.run(&format!("mv {line}"));
+        // Unlike `cp` and `mirror`, `mv` does not label its errors with a side.
         assert!(!outcome.stderr.contains("target)"), "{outcome}");
         outcome.fails(code, &[message]);
     }
@@ -79,10 +82,11 @@ fn has_their_data(server: &TestServer, path: &str) -> bool {
     server.get(path).is_some_and(|(data, _)| data.unwrap() == "theirs")
 }
 
-/// Runs `mv` repeatedly, with the change after a later request each time, until the move wins.
+/// Runs `mv /a /b` repeatedly, and applies the change after a later request each time. Checks that
+/// the change is kept or reported. Stops when the change comes too late to find `/a/q`.
 fn change_during_moves(Change { apply, is_shown, may_be_reported }: Change) {
     for options in ["", SMALL_REQUESTS] {
-        for at in (1..).step_by(sized(7, 1)) {
+        for change_after_request in (1..).step_by(sized(7, 1)) {
             let (server, zk) = in_memory();
             create_tree(&zk);
             let other = zk_blocking::connect(&server.connect_string()).unwrap();
@@ -90,7 +94,7 @@ fn change_during_moves(Change { apply, is_shown, may_be_reported }: Change) {
             let (sender, changes) = std::sync::mpsc::channel();
             let relay = relay(server.address(), move |op| {
                 requests += 1;
-                if requests == at {
+                if requests == change_after_request {
                     sender.send(apply(&other).then_some(op)).unwrap();
                 }
                 Reply::Pass
@@ -98,18 +102,19 @@ fn change_during_moves(Change { apply, is_shown, may_be_reported }: Change) {
 
             let outcome = Zk::on(relay.connect_string()).run(&format!("{BOB} {options} mv /a /b"));
 
-            let Ok(Some(after)) = changes.try_recv() else {
+            // No message: `mv` sent fewer requests. `None`: the change failed, as `/a/q` was gone.
+            let Ok(Some(preceding_op)) = changes.try_recv() else {
                 outcome.ok();
                 break;
             };
             assert!([Some(0), Some(exit::CONFLICT)].contains(&outcome.code), "{outcome}");
             if outcome.stderr.contains("/a/q: another client has replaced the node") {
                 assert!(
-                    may_be_reported && after == OpCode::Exists && outcome.code == Some(exit::CONFLICT),
-                    "{after:?}: {outcome}"
+                    may_be_reported && preceding_op == OpCode::Exists && outcome.code == Some(exit::CONFLICT),
+                    "{preceding_op:?}: {outcome}"
                 );
             } else {
-                assert!(is_shown(&server, if outcome.code == Some(0) { "/b/q" } else { "/a/q" }), "{at}: {outcome}");
+                assert!(is_shown(&server, if outcome.code == Some(0) { "/b/q" } else { "/a/q" }), "{change_after_request}: {outcome}");
             }
         }
     }
@@ -147,6 +152,7 @@ fn a_number_that_is_taken_during_a_move_is_kept_or_reported() {
     let take = |other: &Client| other.create("/a/q/n", b"").wait().is_ok() && other.delete("/a/q/n").wait().is_ok();
     change_during_moves(Change {
         apply: take,
+        // Two creates and two deletes: one pair by `create_tree`, and one by `take`.
         is_shown: |server, path| server.get(path).unwrap().1.cversion == 4,
         may_be_reported: true,
     });
@@ -181,6 +187,7 @@ fn an_interrupted_move_says_how_to_finish_it() {
     let server = Arc::new(server);
     let export = zk.ok("export /a");
     let watched = server.clone();
+    // Cut the connection once `mv` has deleted this child of the source.
     let relay = relay(server.address(), move |_| match watched.get("/a/39") {
         Some(_) => Reply::Pass,
         None => Reply::CutPermanently,

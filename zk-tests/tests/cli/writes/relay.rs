@@ -17,7 +17,7 @@ pub(super) enum Reply {
 /// Calls `after` when the server has answered a request, before the client has the reply. The
 /// server must send no events.
 pub(super) fn relay(server: SocketAddr, after: impl FnMut(OpCode) -> Reply + Send + 'static) -> Proxy {
-    // The function is gone after `CutPermanently`.
+    // `None` after `CutPermanently`, which makes later connections close at their first request.
     let after = Mutex::new(Some(after));
     Proxy::start_with(server, move |mut client, mut server| {
         for number in 0.. {

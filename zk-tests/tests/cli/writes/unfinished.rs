@@ -35,27 +35,28 @@ fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
         ("rm /a/000 /a/001", "up to 2 were not"),
         ("acl set -R /a world:anyone:ra", "may still have their old ones"),
     ] {
+        // `None` is an outage: the server becomes unreachable, and no signal is sent.
         for signal in [Some(("HUP", SIGHUP)), Some(("TERM", SIGTERM)), None] {
             let (server, zk) = in_memory();
             create_tree(&zk, 30);
             let before = server.dump("/");
-            let (cut, is_cut) = mpsc::channel();
+            let (first_write_sender, first_write) = mpsc::channel();
             let relay = relay(server.address(), move |_| {
                 if server.dump("/") == before {
                     return Reply::Pass;
                 }
-                // Withholds the reply until the test drops the sender.
+                // The first write was applied. Withhold its reply until the test drops `release`.
                 let (release, released) = mpsc::channel::<()>();
-                cut.send(release).unwrap();
+                first_write_sender.send(release).unwrap();
                 _ = released.recv();
                 Reply::CutPermanently
             });
             let mut command = Zk::on(relay.connect_string()).shell("env");
-            // The tests themselves may run under nohup.
+            // Under `nohup`, `zk` would inherit an ignored SIGHUP, so `env` resets that signal.
             command.args(cfg!(target_os = "linux").then_some("--default-signal=HUP"));
             command.args(["zk", "--timeout", if signal.is_some() { "60s" } else { "2s" }]).args(line.split(' '));
             let mut running = Running::of(command);
-            let release = is_cut.recv().unwrap();
+            let release = first_write.recv().unwrap();
 
             let mut stderr = String::new();
             if let Some((name, _)) = signal {
@@ -102,6 +103,7 @@ fn a_closed_output_hides_no_finding() {
         (&format!("{with_one_down} doctor"), exit::PROBLEMS_FOUND),
         (&format!("{with_one_down} srvr"), exit::CONNECTION),
     ] {
+        // The reading end is dropped at once, so every write to standard output fails.
         let (output, _) = UnixStream::pair().unwrap();
 
         let ended = zk.command(&line.split(' ').collect::<Vec<_>>()).stdout(OwnedFd::from(output)).output().unwrap();
@@ -118,7 +120,8 @@ fn an_interrupted_export_prints_no_more_nodes_than_it_says() {
     let mut running = zk.start("export /a");
     // The full pipe keeps the export from finishing.
     let before = std::iter::repeat_with(|| running.stdout_line()).take(200).collect::<String>();
-    // After its message, the process then waits a while for its session to close.
+    // With the server paused, `zk` waits a while for its session to close after it has reported
+    // the interruption. It must print no further nodes in that time.
     server.pause();
 
     running.signal("TERM");
@@ -126,6 +129,7 @@ fn an_interrupted_export_prints_no_more_nodes_than_it_says() {
     let message =
         std::iter::repeat_with(|| running.stderr_line()).find(|note| !note.contains("no session yet")).unwrap();
     let printed = before + &std::io::read_to_string(running.stdout.take().unwrap()).unwrap();
+    // The first number in the message is the most nodes that were printed.
     let reported_max: usize = message.split(' ').find_map(|word| word.parse().ok()).unwrap();
     let nodes = printed.matches("\"path\"").count();
     assert!(nodes <= reported_max, "{nodes} nodes: {message}");

@@ -108,6 +108,7 @@ fn in_thread(servers: &str, session_timeout: Duration, run: fn(Client, Driver)) 
 fn run_mio_driver(driver: Driver) {
     let mut poll = mio::Poll::new().unwrap();
     let waker = mio_waker(Arc::new(mio::Waker::new(poll.registry(), mio::Token(0)).unwrap()));
+    // Token 0 is the waker's. The driver may use the tokens 1 to 16 for its sockets.
     let mut driver = MioDriver::new(driver, poll.registry(), 1..17, waker).unwrap();
     let mut events = mio::Events::with_capacity(64);
     while driver.turn().is_none() {
@@ -141,8 +142,8 @@ impl Writer {
     }
 }
 
-/// The waker of a watcher. It runs in the client's loop, and causes the next event before it
-/// returns. So the loop has input at every turn.
+/// Keeps a client's loop busy with watch events. It is the waker of a watcher of `BUSY`, so the
+/// loop calls it for each event, and it causes the next event before it returns.
 struct Flood {
     writer: Writer,
     watcher: Mutex<Watcher>,
@@ -209,8 +210,11 @@ fn a_guard_ends_in_time_while_its_loop_is_blocked() {
         let client = start(&server.connect_string(), Duration::from_secs(2));
         let held = block_on_with_timeout(name, Lock::new(&client, &format!("/{name}")).unwrap().acquire()).unwrap();
         let (unblock, blocked) = mpsc::channel::<()>();
+        // The task runs in the client's loop, and blocks that loop until `unblock` is dropped.
         client.spawn(|_| async move { _ = blocked.recv() });
 
+        // Without heartbeats the session expires, and another client gets the lock. By then the
+        // first guard must report the loss.
         let successor = zk_blocking::connect(&server.connect_string()).unwrap();
         let _next = block_on_with_timeout(name, Lock::new(&successor, &format!("/{name}")).unwrap().acquire()).unwrap();
 
@@ -236,8 +240,8 @@ fn watching_session<T>(server: &TestServer, tag: T) -> Session<T, ()> {
     session
 }
 
-/// Returns a handler that causes the next event for each event, and meanwhile makes a request. It
-/// closes the session at the reply.
+/// Returns an event handler that changes `BUSY` on each event, which causes the next event. After
+/// `WARM_UP_EVENTS` events it submits one request, and closes the session when that is answered.
 fn flooding_handler(server: &TestServer) -> impl FnMut(Event<&'static str, ()>, &mut Session<&'static str, ()>) {
     let writer = Writer::new(server);
     let mut events = 0;
@@ -290,7 +294,8 @@ fn the_frame_loop_writes_under_steady_input() {
     let mut game = frame_loop::Game::default();
     let watch = AddWatch { path: BUSY, mode: AddWatchMode::Persistent };
     frame_loop::create_piece(&mut network.session).unwrap();
-    // The game treats this reply as that of a published position.
+    // The example is a game that publishes a player's position. It has no tag for `AddWatch`, so
+    // this request borrows `Publish`, and its reply counts as one published position.
     network.session.submit_watched(&watch, frame_loop::Request::Publish, (), SubmitOptions::default()).unwrap();
 
     let mut frames = 0;
@@ -302,7 +307,7 @@ fn the_frame_loop_writes_under_steady_input() {
     }
 }
 
-/// A target with one connection, which is open already.
+/// The I/O for the `no_std` example: one TCP connection, which is already open.
 struct OneStream {
     stream: TcpStream,
     began: SystemInstant,

@@ -78,8 +78,8 @@ fn changes_reach_visitors_after_a_reconnect() {
         for round in 0..5 {
             server.cut_connections();
             let text = format!("round {round}");
-            // A request that is cut off in flight is in doubt. One that waits for the next
-            // connection is not lost.
+            // The write may go out on the connection that was just cut, and be lost. Retry until
+            // the server has the text.
             while server.get("/greeting").is_none_or(|(data, _)| data.as_deref() != Some(text.as_bytes())) {
                 _ = smol::block_on(client.set_data("/greeting", text.as_bytes()).send());
             }
@@ -118,6 +118,7 @@ fn a_visitor_that_never_reads_delays_no_other() {
     with_service(|service, client, _| {
         let mut never_reads = TcpStream::connect(service).unwrap();
         never_reads.set_nonblocking(true).unwrap();
+        // Write without reading the echo, until the socket buffers are full.
         let refused = loop {
             if let Err(error) = never_reads.write(&[b'x'; 64 * 1024]) {
                 break error;

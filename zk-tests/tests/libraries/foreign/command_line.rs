@@ -14,6 +14,7 @@ fn the_command_line_runs_its_commands() {
     command.args(["org.apache.zookeeper.ZooKeeperMain", "-server", &server.connect_string()]);
     command.args(["-timeout", &script::SESSION_TIMEOUT.as_millis().to_string()]);
     let mut shell = Shell(Process::start(with_errors_in_output(&command)));
+    // zkCli prints this event when it has connected.
     shell.expect("type:None path:null");
 
     shell.run("create /cli one", "Created /cli");
@@ -68,7 +69,7 @@ fn the_command_line_runs_its_commands() {
 struct Shell(Process);
 
 impl Shell {
-    /// Sends a command, and waits until its output contains the answer.
+    /// Sends a command, and waits for a line that contains `answer`, unless `answer` is empty.
     fn run(&mut self, command: &str, answer: &str) {
         self.0.send(command);
         if !answer.is_empty() {

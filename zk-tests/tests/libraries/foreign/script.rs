@@ -1,4 +1,7 @@
-//! The scripts of the C client, the Java client and kazoo, and the process that runs one.
+//! Runs a test script in each *foreign* client (C, Java and kazoo) against the in-memory server.
+//!
+//! A script prints `ok: STEP` after each step. It requests a fault by printing `? cut` or
+//! `? expire`, and continues when it reads `done`.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -21,8 +24,8 @@ pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The session timeout of the foreign clients, and how long a script waits for an event.
 ///
-/// A client that stalls for two thirds of it drops its connection, which no script expects. No
-/// script waits for it to pass: the server expires sessions on request.
+/// It is long because a client that stalls for two thirds of it drops its connection, which no
+/// script expects. That costs no time: the server expires sessions on request.
 pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The steps that every client performs, in this order.

@@ -1,5 +1,7 @@
 //! Barriers: Curator's `DistributedBarrier` and `DistributedDoubleBarrier`, kazoo's `Barrier` and
 //! `DoubleBarrier`.
+//!
+//! A *peer* is a Curator or kazoo client in another process, which takes requests as text.
 
 use std::fmt::Debug;
 
@@ -59,9 +61,11 @@ fn all_enter_and_leave_together(layout: DoubleBarrierLayout, last: usize) {
     }
 }
 
-/// Asserts that the members wait for the last one, and that all continue then.
+/// Lets all three members enter or leave: the peers by `request`, and our client by polling `ours`.
+/// Asserts that the first two wait for the member `last`. Returns the output of `ours`.
 fn pass_together<T: Debug>(mut ours: PolledFuture<T>, peers: &[Peer], last: usize, request: &str, answer: &str) -> T {
     let mut theirs = Vec::new();
+    // Start the two other members. `peers.get(OURS)` is `None`.
     for member in [(last + 1) % 3, (last + 2) % 3] {
         let started = peers.get(member).map(|peer| peer.start_request(request));
         match &started {

@@ -1,4 +1,8 @@
 //! Elections: Curator's `LeaderLatch` and `LeaderSelector`, kazoo's `Election`.
+//!
+//! A *peer* is a Curator or kazoo client in another process, which takes requests as text:
+//! `stand ID` joins the election, `lead` waits until the peer leads, `leads` asks whether it does,
+//! and `resign` leaves the election.
 
 use zk_blocking::{
     Client,
@@ -36,13 +40,13 @@ impl Kind {
 
     /// Sends a peer a request about the election at `/election`.
     #[track_caller]
-    fn request(self, peer: &Peer, verb: &str) -> String {
+    fn request(self, peer: &Peer, request: &str) -> String {
         let recipe = match self {
             Self::Latch => "latch",
             Self::Selector => "selector",
             Self::Kazoo => "election",
         };
-        let (verb, rest) = verb.split_once(' ').unwrap_or((verb, ""));
+        let (verb, rest) = request.split_once(' ').unwrap_or((request, ""));
         peer.request(format!("{recipe} {verb} /election {rest}").trim_end())
     }
 
@@ -110,6 +114,7 @@ fn candidates_lead_in_turn() {
         assert_eq!(leader.token, term.fencing_token());
         assert_eq!(leader.path.as_str(), term.path());
 
+        // Our candidate steps down, and queues again behind the remaining peer.
         candidacy.relinquish(&term);
         assert_eq!(kind.request(&last, "lead"), "leads");
         kind.wait_for_candidates(&client, &["last", "ours"]);
@@ -167,8 +172,8 @@ fn peers_see_proclaimed_data_but_it_stalls_curators_latch() {
         if kind != Kind::Latch {
             return assert_eq!(kind.request(&peer, "lead"), "leads");
         }
-        // Curator's latch gets only the first event of the node ahead, and lists the candidates
-        // again only if that event is the deletion.
+        // Curator's latch has a one-shot watch on its predecessor, and lists the candidates again
+        // only on a deletion. `proclaim` has used up that watch, so the latch misses the deletion.
         kind.wait_for_candidates(&client, &["peer"]);
         // These round trips give it time to react.
         for _ in 0..20 {

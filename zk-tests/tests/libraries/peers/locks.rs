@@ -1,4 +1,8 @@
 //! Locks: Curator's `InterProcessMutex`, kazoo's `Lock`, and recipes built on them.
+//!
+//! A *peer* is a Curator or kazoo client in another process, which takes requests as text. In
+//! `lock acquire /lock kazoo lock-`, the last two words are kazoo's identifier and an extra lock
+//! pattern, with which it recognizes Curator's nodes. A *layout* is a library's way to name nodes.
 
 use zk_blocking::{
     Client, Wait,
@@ -130,6 +134,8 @@ fn an_election_of_another_library_is_a_lock() {
     waiting.finish().release().wait().unwrap();
 }
 
+// Curator treats every child as a contender, and waits for those that sort before its own sequence
+// number, as `#config` does.
 #[test]
 fn other_nodes_below_a_lock_only_block_curator() {
     let (context, client) = connected();
@@ -265,6 +271,7 @@ fn waits_for(challenger: Kind, holder: Kind) -> bool {
     }
 }
 
+/// Returns a function that begins to acquire the lock at a path, as a contender of this kind.
 fn contender(context: &TestContext, kind: Kind) -> Contender {
     let (peer, acquire, rest) = match kind {
         Ours(layout) => {
@@ -303,6 +310,7 @@ fn number_by_go(name: &str) -> Option<usize> {
 fn go_zookeeper_can_read_the_numbers_of_all_layouts() {
     let (context, client) = connected();
     let mut acquisition = KINDS.map(|kind| contender(&context, kind)("/lock"));
+    // Drive each contender until it holds the lock or waits, so that all nodes exist.
     acquisition.iter_mut().for_each(|acquisition| _ = acquisition.is_waiting());
 
     let (names, _) = client.get_children("/lock").wait().unwrap();

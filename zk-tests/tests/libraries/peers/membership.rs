@@ -1,5 +1,9 @@
 //! Nodes that show which clients are alive: Curator's `GroupMember`, `PersistentNode` and
 //! `ServiceDiscovery`, kazoo's `Party` and `ShallowParty`.
+//!
+//! A *peer* is a Curator or kazoo client in another process, which takes requests as text. For
+//! example, `group join /g ID DATA` joins a group, and `group members /g 2` waits for two members
+//! and lists them. `service list` answers with `ID=URI=PAYLOAD` for each instance.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +21,7 @@ fn group(client: &Client, layout: GroupLayout) -> Group {
     Group::new(client, "/g").unwrap().layout(layout)
 }
 
-/// Waits until the members have these ids, and returns their data.
+/// Waits until the members have these ids. Returns `id=data` for each member, sorted.
 #[track_caller]
 fn wait_for_members(members: &Members, expected: &[&str]) -> Vec<String> {
     let mut view = block_on(members.synced()).unwrap();
@@ -137,7 +141,7 @@ fn discovery(client: &Client) -> Discovery {
     Discovery::new(client, "/s").unwrap()
 }
 
-fn ours(id: &str) -> ServiceInstance {
+fn web_instance(id: &str) -> ServiceInstance {
     let spec: UriSpec = "http://{address}:{port}".parse().unwrap();
     ServiceInstance::new("web", id).address("host").port(80).payload("text").uri_spec(spec)
 }
@@ -158,8 +162,8 @@ fn curator_reads_our_instances() {
     let context = TestContext::new();
     let client = context.client();
     let peer = context.curator();
-    let registration = discovery(&client).register(&ours("one")).unwrap();
-    let permanent = discovery(&client).register(&ours("two").service_type(ServiceType::Permanent)).unwrap();
+    let registration = discovery(&client).register(&web_instance("one")).unwrap();
+    let permanent = discovery(&client).register(&web_instance("two").service_type(ServiceType::Permanent)).unwrap();
     block_on(registration.registered()).unwrap();
     block_on(permanent.registered()).unwrap();
 
@@ -185,7 +189,7 @@ fn without_enabled_omits_the_field_so_readers_see_an_enabled_instance() {
         let (data, _) = client.get_data("/s/web/one").wait().unwrap();
         serde_json::from_slice::<serde_json::Value>(&data).unwrap().get("enabled").cloned()
     };
-    let mut disabled = ours("one");
+    let mut disabled = web_instance("one");
     disabled.enabled = false;
 
     let with_field = discovery(&client).register(&disabled).unwrap();
@@ -216,9 +220,10 @@ fn our_client_reads_curators_instances() {
     peer.request("service register /s web one host 80 text");
     let view = wait_until(&directory, |view| view.len() == 1);
     let found = view.iter().next().unwrap();
-    let expected = ours("one").registered_at_ms(found.registered_at_ms);
+    let expected = web_instance("one").registered_at_ms(found.registered_at_ms);
     assert_eq!(&found.instance, &expected);
     assert_eq!(&*found.node, "one");
+    // Later than 2017, so the unit is milliseconds.
     assert!(found.registered_at_ms > 1_500_000_000_000);
     assert_eq!(found.uri(|_| None).as_deref(), Some("http://host:80"));
 
@@ -241,7 +246,7 @@ fn instances_disappear_when_their_sessions_end() {
     let killable_peer = context.killable_peer(Library::Curator);
     killable_peer.request("service register /s web theirs host 80 text");
     let proxied_client = context.proxied_client();
-    let registration = discovery(&proxied_client.client).register(&ours("ours")).unwrap();
+    let registration = discovery(&proxied_client.client).register(&web_instance("ours")).unwrap();
     block_on(registration.registered()).unwrap();
     let directory = discovery(&client).directory("web").unwrap();
     wait_until(&directory, |view| view.len() == 2);

@@ -12,7 +12,8 @@ use crate::chaos::{REGISTERS, TREE};
 /// How long a cache may take to show the final state.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns tasks that follow a tree and a node, and report their contents in the phase `Compare`.
+/// Returns two tasks: one caches a tree, the other a node. Each records the contents of its cache
+/// in `Phase::Compare`, when all writes have stopped.
 pub(in crate::chaos::client_process) fn caches(client: &Arc<RecordedClient>) -> Vec<Task> {
     vec![Box::pin(tree(client.clone())), Box::pin(node(client.clone()))]
 }
@@ -36,8 +37,8 @@ async fn node(client: Arc<RecordedClient>) {
     let path = format!("/chaos/reg/{}", client.client_id as usize % REGISTERS);
     let Ok(cache) = NodeCache::new(&client.zk, &path) else { return };
     wait_until_quiet(&client).await;
-    let is_fresh = |view: &zk_proto::recipes::NodeView| (!view.is_stale).then(|| view.node.clone());
-    let Ok(Ok(node)) = client.zk.timeout(SYNC_TIMEOUT, cache.when(is_fresh)).await else {
+    let node_if_fresh = |view: &zk_proto::recipes::NodeView| (!view.is_stale).then(|| view.node.clone());
+    let Ok(Ok(node)) = client.zk.timeout(SYNC_TIMEOUT, cache.when(node_if_fresh)).await else {
         client.report_violation(format!("the cache of {path} does not come to know it"));
         return;
     };
@@ -61,6 +62,6 @@ async fn wait_until_quiet(client: &RecordedClient) {
             break;
         }
     }
-    // Caches read the nodes of these events again.
+    // Give the caches time to re-read the nodes that these events name.
     _ = client.zk.sleep(Duration::from_secs(1)).await;
 }

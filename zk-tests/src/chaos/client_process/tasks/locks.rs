@@ -14,7 +14,7 @@ use super::{REQUEST_TIMEOUT, RecordedClient};
 use crate::chaos::LOCKS;
 use crate::chaos::history::{Call, NodeRevision, Observation, Outcome, Returned, now};
 
-/// How often to look for a leftover node, four times a second, before it is a violation.
+/// A leftover lock node is a violation if this many checks, 250 ms apart, all find one.
 const MAX_CHECKS: usize = 40;
 
 /// Acquires locks, writes to the guarded nodes, and releases or drops the locks.
@@ -43,9 +43,10 @@ pub(super) async fn acquire_and_release(client: Arc<RecordedClient>, mut rng: Rn
     }
 }
 
-/// Checks that this client, which neither holds nor awaits a lock now, has no node left in its
-/// queue. Other clients would wait for such a node as long as its session lives. Nodes are deleted
-/// in the background, so the check allows some time, in which the server must answer.
+/// Checks that this client, which neither holds nor awaits a lock now, has no lock node left. Other
+/// clients would wait for such a node as long as its session lives.
+///
+/// Nodes are deleted in the background, so the check polls. It reports nothing if a request fails.
 async fn check_leftover_nodes(client: &RecordedClient) {
     let Some(session) = client.session().await else { return };
     let mut left = Vec::new();
@@ -62,6 +63,8 @@ async fn check_leftover_nodes(client: &RecordedClient) {
     client.report_violation(format!("{left:?} are left of locks that session {session} does not hold"));
 }
 
+/// Writes to the node `guarded` a few times under the lock at `path`, then releases or drops the
+/// guard. Records until when the guard claims to be valid, and when it reports a loss.
 async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str, guard: LockGuard, rng: &mut Rng) {
     let token = guard.fencing_token().0;
     let mut loss = None;
@@ -92,8 +95,8 @@ async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str
         // Imitate a holder that ignores the loss, and writes as soon as it can. If the session
         // lives, it may still hold the lock.
         if let Some(session) = client.session().await {
-            let is_over = session != guard.session() || matches!(loss, Loss::SessionOver | Loss::Removed);
-            write(client, guarded, &guard, is_over).await;
+            let is_certainly_lost = session != guard.session() || matches!(loss, Loss::SessionOver | Loss::Removed);
+            write(client, guarded, &guard, is_certainly_lost).await;
         }
     }
     let (id, _) = client.next_op();

@@ -47,12 +47,13 @@ pub(super) fn all(client: &Arc<RecordedClient>, rng: &mut Rng) -> Vec<Task> {
 /// Records the states of a client until it ends.
 pub(super) async fn states(client: Arc<RecordedClient>) {
     let mut states = client.zk.states();
-    let mut last = None;
+    let mut last_session = None;
     while let Some(state) = states.next().await {
         let at = now();
         let client_id = client.client_id;
         if let State::Connected { session, .. } = &state {
-            if let Some(before) = last.replace(*session).filter(|before| before != session) {
+            // A new session id means that the previous session has ended.
+            if let Some(before) = last_session.replace(*session).filter(|before| before != session) {
                 client.record_observation(Observation::SessionEnded { client_id, at, session: before.0 });
             }
         }

@@ -13,7 +13,7 @@ use crate::chaos::{EPHEMERALS, SEQUENTIALS};
 /// The number of ephemeral nodes that a client keeps.
 const MAX_NODES: usize = 4;
 
-/// Creates ephemeral nodes, and deletes the oldest of its session when there are enough.
+/// Creates ephemeral nodes, and deletes the oldest when the session has more than `MAX_NODES`.
 pub(super) async fn create_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
     let mut own: VecDeque<(SessionId, String)> = VecDeque::new();
     while let Some(session) = client.session().await {
@@ -29,8 +29,8 @@ pub(super) async fn create_ephemerals(client: Arc<RecordedClient>, mut rng: Rng)
     }
 }
 
-/// Lists ephemeral nodes after a write of its own, so that the list shows everything that was
-/// acknowledged before.
+/// Lists the ephemeral nodes of all clients. A write before each listing makes the server catch up
+/// with the leader, so the listing includes every change that was acknowledged earlier.
 pub(super) async fn list_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
     while let Some(session) = client.session().await {
         let (id, _) = client.next_op();

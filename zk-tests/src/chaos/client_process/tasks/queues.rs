@@ -19,7 +19,10 @@ const MAX_ITEMS: usize = 1_000;
 /// long.
 const ITEM_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Puts items into both queues.
+/// A consumer chooses among this many of the oldest items.
+const CANDIDATES: usize = 4;
+
+/// Puts items into both queues. The data of an item is the id of the operation that put it.
 pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
     let (Ok(fifo), Ok(work)) = (Queue::new(&client.zk, FIFO), WorkQueue::new(&client.zk, WORK)) else { return };
     let fifo = with_receipts(&client, fifo).limit(MAX_ITEMS, WhenFull::Refuse);
@@ -45,7 +48,7 @@ pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
 /// Takes items from the plain queue.
 pub(super) async fn take(client: Arc<RecordedClient>, mut rng: Rng) {
     let Ok(queue) = Queue::new(&client.zk, FIFO) else { return };
-    let queue = with_receipts(&client, queue).among(4);
+    let queue = with_receipts(&client, queue).among(CANDIDATES);
     loop {
         let (id, _) = client.next_op();
         let to_outcome = |taken: &Option<Taken>| match taken {
@@ -65,10 +68,10 @@ pub(super) async fn take(client: Arc<RecordedClient>, mut rng: Rng) {
     }
 }
 
-/// Works on items, and acknowledges some of them.
+/// Takes items from the work queue. Acknowledges most of them, and gives the others back.
 pub(super) async fn work(client: Arc<RecordedClient>, mut rng: Rng) {
     let Ok(queue) = WorkQueue::new(&client.zk, WORK) else { return };
-    let queue = queue.among(4);
+    let queue = queue.among(CANDIDATES);
     loop {
         let (id, _) = client.next_op();
         let item_of = |delivery: &Delivery| writer_of(&delivery.item().data());
@@ -78,7 +81,7 @@ pub(super) async fn work(client: Arc<RecordedClient>, mut rng: Rng) {
         };
         let call = Call::Take { queue: WORK.to_owned() };
         let taken = client.record(id, None, call, queue.take_timeout(ITEM_TIMEOUT), to_outcome).await;
-        let found = taken.as_ref().map(Option::is_some).map_err(Clone::clone);
+        let found_item = taken.as_ref().map(Option::is_some).map_err(Clone::clone);
         if let Ok(Some(delivery)) = taken {
             client.pause(rng.millis(1, 60)).await;
             // Sometimes give the item back, by `nack` or by dropping it.
@@ -90,7 +93,7 @@ pub(super) async fn work(client: Arc<RecordedClient>, mut rng: Rng) {
                 acknowledge(&client, delivery).await;
             }
         }
-        if should_stop(&client, found) {
+        if should_stop(&client, found_item) {
             return;
         }
         client.pause(rng.millis(1, 200)).await;
@@ -112,15 +115,17 @@ async fn acknowledge(client: &RecordedClient, delivery: Delivery) {
     }
 }
 
-/// Enables [`Queue::exact`] for every second client. The others need not support its receipts.
+/// Enables [`Queue::exact`] for every second client. Such a client writes receipt nodes, to learn
+/// the outcome of a call whose reply was lost. Clients with and without receipts can share a queue.
 fn with_receipts(client: &RecordedClient, queue: Queue) -> Queue {
     if client.client_id % 2 == 0 { queue.exact() } else { queue }
 }
 
-/// Returns whether the queue is empty, or the client has ended.
-fn should_stop(client: &RecordedClient, found: Result<bool, Error>) -> bool {
-    match found {
-        Ok(found) => client.phase() >= Phase::Finish && !found,
+/// Returns whether a consumer should stop: the client has ended, or the run is finishing and the
+/// last take found no item. Reports any other error of that take as a violation.
+fn should_stop(client: &RecordedClient, found_item: Result<bool, Error>) -> bool {
+    match found_item {
+        Ok(found_item) => client.phase() >= Phase::Finish && !found_item,
         Err(Error::Ended { .. }) => client.has_ended(),
         Err(error) => {
             client.report_violation(format!("nothing can be taken: {error}"));

@@ -12,22 +12,24 @@ use crate::chaos::history::{Call, NodeRevision, Outcome, Returned, Set};
 /// Reads, writes, compares and sets, syncs, and sets two registers at once.
 pub(super) async fn read_and_write(client: Arc<RecordedClient>, mut rng: Rng) {
     // The register that was read last, with its version.
-    let mut last: Option<(String, i32)> = None;
+    let mut last_read: Option<(String, i32)> = None;
     while let Some(session) = client.session().await {
         let path = random_register(&mut rng);
         if rng.once_in(20) {
             client.get_or_cancel(session, &path, rng.millis(0, 10)).await;
         }
         // The ranges are the weights of the operations.
-        match (rng.below(20), &last) {
+        match (rng.below(20), &last_read) {
             (0..=8, _) => {
-                last = client.get(session, &path).await.ok().map(|revision| (path, revision.version));
+                last_read = client.get(session, &path).await.ok().map(|revision| (path, revision.version));
             }
             (9..=11, _) => {
-                last = client.sync_and_get(session, &path).await.ok().map(|revision| (path, revision.version));
+                last_read = client.sync_and_get(session, &path).await.ok().map(|revision| (path, revision.version));
             }
             (12..=14, _) | (_, None) => drop(client.set(session, &path, None).await),
+            // Compare-and-set of the register that was read last.
             (15..=17, Some((path, version))) => drop(client.set(session, path, Some(*version)).await),
+            // The same, in one transaction with an unconditional write to a second register.
             (_, Some((first, version))) if *first != path => {
                 let (id, data) = client.next_op();
                 let sets = vec![
@@ -45,7 +47,8 @@ pub(super) async fn read_and_write(client: Arc<RecordedClient>, mut rng: Rng) {
                 };
                 _ = client.record(id, Some(session), Call::Set(sets), multi.into_future(), to_outcome).await;
             }
-            (_, Some(_)) => last = None,
+            // The transaction needs two different registers, so skip it.
+            (_, Some(_)) => last_read = None,
         }
         let pause = client.mean_pause;
         client.pause(rng.duration(pause / 2, pause * 3 / 2)).await;

@@ -17,8 +17,8 @@ use zk_testing::sim::Rng;
 use super::{REQUEST_TIMEOUT, RecordedClient, nodes::random_tree_node, registers::random_register};
 use crate::chaos::history::{Observation, now};
 
-/// Follows a register by a persistent watch, or all registers by a recursive one, until its session
-/// ends or for a while.
+/// Watches one register (a node that all clients write) with a persistent watch, or all registers
+/// with a recursive one. Starts over after a random number of reads, or when the session ends.
 pub(super) async fn watch_persistently(client: Arc<RecordedClient>, mut rng: Rng) {
     while let Some(session) = client.session().await {
         let path = random_register(&mut rng);
@@ -35,7 +35,8 @@ pub(super) async fn watch_persistently(client: Arc<RecordedClient>, mut rng: Rng
     }
 }
 
-/// Counts the events of a watch between reads.
+/// Reads `path` up to `rounds` times, and records how many changes `watcher` has reported before
+/// and after each read. The checker compares these counts with the rise of the node's version.
 async fn count_events(
     client: &RecordedClient,
     session: SessionId,
@@ -45,11 +46,11 @@ async fn count_events(
     rounds: usize,
     rng: &mut Rng,
 ) {
-    // The version since which all changes were reported, and the number of changes since.
-    let mut known: Option<(i32, i32)> = None;
+    // The node's version when counting began, and the number of change events since then. `None`
+    // at first, and after a failed read or a gap in the events.
+    let mut baseline: Option<(i32, i32)> = None;
     for _ in 0..rounds {
-        // The events so far are of changes before the read. Otherwise the read would show an older
-        // state than the events.
+        // The read must reflect every change whose event has arrived before it.
         let before = take_buffered(watcher, path);
         let reading = client.get(session, path).await;
         let after = take_buffered(watcher, path);
@@ -57,15 +58,15 @@ async fn count_events(
             if before.is_over || after.is_over || !client.is_working() {
                 return;
             }
-            known = None;
+            baseline = None;
             client.pause(rng.millis(50, 200)).await;
             continue;
         };
         if before.has_gap || after.has_gap {
-            known = None;
-        } else if let Some((from, events)) = &mut known {
-            let before = *events + before.changes;
-            *events = before + after.changes;
+            baseline = None;
+        } else if let Some((from, events)) = &mut baseline {
+            let events_before_read = *events + before.changes;
+            *events = events_before_read + after.changes;
             client.record_observation(Observation::PersistentWatch {
                 client_id: client.client_id,
                 at: now(),
@@ -74,11 +75,12 @@ async fn count_events(
                 recursive,
                 from: *from,
                 to: revision.version,
-                before,
+                before: events_before_read,
                 events: *events,
             });
         } else if after.changes == 0 {
-            known = Some((revision.version, 0));
+            // No event arrived during the read, so every later event is newer than this version.
+            baseline = Some((revision.version, 0));
         }
         if before.is_over || after.is_over || !client.is_working() {
             return;
@@ -90,9 +92,11 @@ async fn count_events(
 /// The events that a watcher had buffered.
 #[derive(Default)]
 struct BufferedEvents {
+    /// The number of `NodeDataChanged` events for the path, since the last gap.
     changes: i32,
     /// Whether the watcher has reported that it may have missed events.
     has_gap: bool,
+    /// Whether the watch has ended.
     is_over: bool,
 }
 
@@ -136,7 +140,7 @@ pub(super) async fn watch_once(client: Arc<RecordedClient>, mut rng: Rng) {
             continue;
         };
         let [when_set, when_read] = [when_set, when_read].map(|stat| covered_state(stat, kind));
-        // Events come before the replies that show their cause.
+        // If `exists` has seen a change, the event arrived before its reply, so one poll finds it.
         if event.is_none() {
             event = match pin!(watcher.changed()).poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(event) => Some(event),
@@ -199,7 +203,7 @@ async fn set_watch(
     })
 }
 
-/// Returns two numbers that change with what a watch covers.
+/// Returns the zxids whose change must fire a watch of this kind, or zeros for a missing node.
 fn covered_state(stat: Option<Stat>, kind: WatchKind) -> (i64, i64) {
     match (kind, stat) {
         (WatchKind::Data | WatchKind::Presence, Some(stat)) => (stat.czxid.0, stat.mzxid.0),

@@ -15,8 +15,7 @@ use crate::{
     writes::{BOB, EVE, SUPER, connect_as, entry_text, strict_server},
 };
 
-/// The limit of requests. The largest nodes are a few bytes above or below it, by their paths and
-/// ACLs.
+/// The `--max-size` of every command: the largest request, in bytes.
 const MAX_SIZE: u64 = 2048;
 
 /// Draws the parts of a case.
@@ -55,6 +54,8 @@ impl Random {
 
     fn data(&mut self) -> String {
         match self.below(30) {
+            // The request for such a node is just above or just below `MAX_SIZE`, depending on the
+            // lengths of its path and ACL.
             0 => "x".repeat((MAX_SIZE - 40 - self.below(80)) as usize),
             other => format!("data-{}", other % 6),
         }
@@ -69,7 +70,8 @@ pub(super) fn nodes_of(server: &TestServer) -> Nodes {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Command {
-    /// With `chroots`, it uses `--other`, and that many components of each path become a chroot.
+    /// With `chroots`, the command uses `--other`. The two numbers say how many leading components
+    /// of the source and of the target path move into the connect strings, as chroots.
     Mirror {
         chroots: Option<[usize; 2]>,
     },
@@ -81,6 +83,7 @@ pub(super) enum Command {
     Import {
         file: String,
         overwrites: bool,
+        /// The path of that node, and its ACL in the file.
         given: (String, Vec<Acl>),
     },
     /// Uploads a directory that has the source tree.
@@ -125,7 +128,8 @@ impl Case {
             clients.push(client);
             server
         };
-        // Selects the command below. The first three values mirror between two servers.
+        // Selects the command in the `match` below, whose ranges are weights. The values 0 to 2 are
+        // mirrors between two servers.
         let kind = random.below(25);
         let source_server = start(random);
         let target_server = if kind < 3 { start(random) } else { source_server.clone() };
@@ -147,8 +151,10 @@ impl Case {
                 Command::Import { file: export(&source_before, &source, &given), overwrites, given }
             }
             16..19 => {
-                // Few trees near the root have no ephemeral node.
+                // `mv` refuses a tree with an ephemeral node, as most trees near the root are. So
+                // pick the source at any depth.
                 source = random.pick(&Vec::from_iter(copyable_nodes(&source_before, "/"))).1.path.clone();
+                // `mv` has no `--overwrite`. Reuse that draw to mostly choose an unused target.
                 if overwrites {
                     target = "/new".into();
                 }
@@ -165,6 +171,7 @@ impl Case {
             }
             13 => Command::Remove,
             14 => Command::SetAcls(random.acl()),
+            // Only 15 is left. The draw for `overwrites` chooses between two commands.
             _ if overwrites => Command::Create(random.acl()),
             _ => Command::Set,
         };
@@ -185,10 +192,10 @@ impl Case {
     /// Returns whether the super user can run the command again to complete it.
     pub(super) fn is_repeatable(&self) -> bool {
         // With other credentials, `auth` would mean another ACL.
-        let is_fixed = |acl: &[Acl]| !acl.iter().any(|entry| entry_text(entry).starts_with("auth:"));
+        let has_no_auth_entry = |acl: &[Acl]| !acl.iter().any(|entry| entry_text(entry).starts_with("auth:"));
         match &self.command {
             Command::Import { overwrites, given: (_, acl), .. } | Command::Upload { overwrites, acl, .. } => {
-                *overwrites && is_fixed(acl)
+                *overwrites && has_no_auth_entry(acl)
             }
             command => matches!(command, Command::Mirror { .. } | Command::Copy { overwrites: true, .. }),
         }
@@ -201,9 +208,10 @@ impl Case {
         let entries = |acl: &[Acl], between| acl.iter().map(entry_text).collect::<Vec<_>>().join(between);
         let credentials = format!("--max-size {MAX_SIZE} {credentials}");
         let command = match &self.command {
-            Command::Mirror { chroots: Some([one, other]) } => {
-                let [(one, source), (other, target)] = [split(source, *one), split(target, *other)];
-                return format!("{credentials} -s {first}{one} mirror {source} {target} --other {second}{other}");
+            Command::Mirror { chroots: Some([source_depth, target_depth]) } => {
+                let (source_chroot, source) = split(source, *source_depth);
+                let (target_chroot, target) = split(target, *target_depth);
+                return format!("{credentials} -s {first}{source_chroot} mirror {source} {target} --other {second}{target_chroot}");
             }
             Command::Mirror { chroots: None } => format!("mirror {source} {target}"),
             Command::Copy { is_recursive, overwrites } => {
@@ -242,7 +250,8 @@ impl fmt::Display for Case {
     }
 }
 
-/// Creates random nodes. Names repeat on each level, so that trees overlap in their copies too.
+/// Creates a random tree of up to `levels` levels. Every level uses the same names, so that a copy
+/// often meets existing nodes at its target.
 fn create_random_tree(client: &Client, random: &mut Random, parent: &str, levels: u32) {
     for (name, one_in) in [("a", 1), ("b", 1), ("zookeeper", 8), ("n-", 4), ("n-", 4)] {
         let is_skipped = random.below(one_in) > 0 || (parent != "/" && random.below(4) == 0);
@@ -259,6 +268,7 @@ fn create_random_tree(client: &Client, random: &mut Random, parent: &str, levels
         let data = random.data();
         let acl = random.acl();
         let (path, _) = client.create(&path, data.as_bytes()).mode(mode).acl(&acl).wait().unwrap();
+        // Delete half of the sequential nodes, which leaves gaps in the sequence numbers.
         if name == "n-" && random.below(2) == 0 {
             client.delete(&path).wait().unwrap();
         } else if levels > 1 && mode == CreateMode::Persistent {
@@ -267,6 +277,7 @@ fn create_random_tree(client: &Client, random: &mut Random, parent: &str, levels
     }
 }
 
+/// Picks an existing path of at most two components, outside `/zookeeper`.
 fn near_the_root(random: &mut Random, nodes: &Nodes) -> String {
     let depth = *random.pick(&[1, 1, 2]);
     let is_near = |path: &&String| path.matches('/').count() <= depth && !is_within(path, "/zookeeper");
@@ -294,6 +305,7 @@ fn is_directory(nodes: &Nodes, path: &str) -> bool {
     copyable_nodes(nodes, path).count() > 1
 }
 
+/// Writes the tree at `root` to a directory for `zk upload`, and returns the directory.
 fn directory(nodes: &Nodes, root: &str) -> PathBuf {
     let directory = empty_folder("random-upload");
     for (below, node) in copyable_nodes(nodes, root) {
@@ -307,6 +319,8 @@ fn directory(nodes: &Nodes, root: &str) -> PathBuf {
     directory
 }
 
+/// Writes the tree at `root` to a file for `zk import`, and returns the file's path. The node at
+/// `given_path` gets the ACL `given`.
 fn export(nodes: &Nodes, root: &str, (given_path, given): &(String, Vec<Acl>)) -> String {
     let entry = |(below, node): (&str, &NodeInfo)| {
         let data = node.data.as_deref().map(String::from_utf8_lossy);
@@ -316,7 +330,8 @@ fn export(nodes: &Nodes, root: &str, (given_path, given): &(String, Vec<Acl>)) -
     temp_file("random", copyable_nodes(nodes, root).map(entry).collect::<Value>().to_string().as_bytes())
 }
 
-/// Splits a path into a chroot of at most so many names, and the rest.
+/// Splits a path into a chroot of at most `names` components and the rest. For example,
+/// `split("/a/b", 1)` is `("/a", "/b")`.
 fn split(path: &str, names: usize) -> (&str, &str) {
     let end = path.match_indices('/').nth(names).map_or(path.trim_end_matches('/').len(), |(at, _)| at);
     (&path[..end], if end == path.len() { "/" } else { &path[end..] })

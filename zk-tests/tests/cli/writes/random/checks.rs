@@ -14,10 +14,13 @@ use crate::{
     writes::{SUPER, entry_text},
 };
 
+const PANIC_EXIT_CODE: i32 = 101;
+
 /// A node as the command was asked to leave it.
 struct ExpectedNode {
     data: Option<Bytes>,
     acl: Vec<Acl>,
+    /// The lowest acceptable sequence number for the node's next sequential child.
     min_counter: i32,
 }
 
@@ -38,20 +41,23 @@ impl Case {
             let old = self.target_before.get(path);
             let grants_no_more = |acl: &[Acl], other: &[Acl], perms| self.grants_no_more(acl, other, perms);
             let Some(expected) = expected.get(path) else {
+                // Any other node must be unchanged, or be a new ancestor of the target.
                 let is_parent = old.is_none() && is_within(&self.target, path);
                 ensure(is_parent || old.is_some_and(|old| node.data == old.data), path, "was written unasked")?;
                 ensure(is_parent || old.is_some_and(|old| node.acl == old.acl), path, "has another ACL")?;
                 continue;
             };
-            let is_settled = node.acl == expected.acl || old.is_some_and(|old| old.acl == node.acl);
-            ensure(is_settled || self.is_granted(&node.acl, Perms::ADMIN), path, "has locked the command out")?;
-            let is_as_before = |perms| old.is_some_and(|old| grants_no_more(&node.acl, &old.acl, perms));
-            let is_as_expected = |perms| grants_no_more(&node.acl, &expected.acl, perms);
-            ensure(is_as_expected(Perms::ALL) || is_as_before(Perms::ALL), path, "is more open than either ACL")?;
+            // A temporary ACL must leave the command the permission to replace it.
+            let has_old_or_final_acl = node.acl == expected.acl || old.is_some_and(|old| old.acl == node.acl);
+            ensure(has_old_or_final_acl || self.is_granted(&node.acl, Perms::ADMIN), path, "has locked the command out")?;
+            let is_within_old_acl = |perms| old.is_some_and(|old| grants_no_more(&node.acl, &old.acl, perms));
+            let is_within_final_acl = |perms| grants_no_more(&node.acl, &expected.acl, perms);
+            ensure(is_within_final_acl(Perms::ALL) || is_within_old_acl(Perms::ALL), path, "is more open than either ACL")?;
+            // New data may be read only as the final ACL allows, and old data as the old ACL did.
             if old.is_none_or(|old| old.data != node.data) {
-                ensure(is_as_expected(Perms::READ), path, "shows the new data to others")?;
+                ensure(is_within_final_acl(Perms::READ), path, "shows the new data to others")?;
             } else if node.data != expected.data {
-                ensure(is_as_before(Perms::READ), path, "shows the old data to others")?;
+                ensure(is_within_old_acl(Perms::READ), path, "shows the old data to others")?;
             }
         }
         Ok(())
@@ -59,9 +65,11 @@ impl Case {
 
     /// Checks a run that nothing has interrupted: it has done all that it could, or nothing.
     pub(super) fn check_undisturbed(&self, outcome: &Outcome) -> Result<(), String> {
-        // These proceed node by node, and a plain copy only leaves out what it cannot read.
+        // A failed command must have changed nothing, with two exceptions: commands that work node
+        // by node, and `cp` without `--overwrite`, which skips the nodes that it cannot read.
         let is_node_by_node = matches!(self.command, Command::Remove | Command::SetAcls(_) | Command::Create(_));
         let is_skip = |line: &str| line.contains("permission missing (") || line.contains("these users (server");
+        // Errors name their server; warnings do not.
         let mut failures = outcome.stderr.lines().filter(|line| line.contains("(server "));
         let may_skip = matches!(self.command, Command::Copy { overwrites: false, .. });
         let has_skipped = may_skip && outcome.code == Some(exit::NO_AUTH) && failures.all(is_skip);
@@ -71,9 +79,10 @@ impl Case {
         ensure(nodes_of(&self.target_server) == self.target_before, &self.target, "was changed by a refused command")
     }
 
+    /// Checks the final state. After a success, all expected writes and deletions must be complete.
     pub(super) fn check_at_end(&self, outcome: &Outcome) -> Result<(), String> {
         self.check_at_any_time()?;
-        ensure(outcome.code != Some(101), "zk", "has panicked")?;
+        ensure(outcome.code != Some(PANIC_EXIT_CODE), "zk", "has panicked")?;
         let now = nodes_of(&self.target_server);
         if let Command::Download(directory) = &self.command {
             return self.check_files(directory, outcome.code == Some(0));
@@ -96,6 +105,8 @@ impl Case {
         }
     }
 
+    /// Checks a download: the existing file `older` is kept, protected nodes are in private files,
+    /// and, if `is_complete`, each file has its node's data.
     fn check_files(&self, directory: &Path, is_complete: bool) -> Result<(), String> {
         ensure(fs::read(directory.join("older")).unwrap() == b"kept", "the older file", "has changed")?;
         for (below, node) in copyable_nodes(&self.source_before, &self.source) {
@@ -112,20 +123,21 @@ impl Case {
         Ok(())
     }
 
-    /// Returns the entry that `auth` stands for.
+    /// Returns an ACL entry for the command's credentials, or `None` if it has none.
     fn own_entry(&self, perms: Perms) -> Option<Acl> {
         let (user, password) = self.credentials.strip_prefix("--auth digest:")?.split_once(':')?;
         Some(Acl::digest(perms, &digest_id(user, password)))
     }
 
+    /// Returns whether `acl` grants `perms` to the command. All generated `ip` entries match it.
     fn is_granted(&self, acl: &[Acl], perms: Perms) -> bool {
         let own = self.own_entry(Perms::NONE).map(|entry| entry_text(&entry));
         let ids = Vec::from_iter(own.into_iter().chain(["world:anyone".into(), "ip:".into()]));
         self.credentials == SUPER || is_granted_to(acl, perms, &ids)
     }
 
-    /// Returns whether `other` grants all of `perms` that `acl` grants to any client but the
-    /// command's.
+    /// Returns whether `acl` is at most as permissive as `other`. Compares only the permissions in
+    /// `perms`, and ignores entries for the command's own credentials.
     fn grants_no_more(&self, acl: &[Acl], other: &[Acl], perms: Perms) -> bool {
         let own = self.own_entry(Perms::ALL).map(|entry| entry.id);
         // The super user may have run the command again.
@@ -139,21 +151,23 @@ impl Case {
         })
     }
 
-    /// Returns an ACL as the server stores it.
-    fn stored(&self, acl: &[Acl]) -> Vec<Acl> {
+    /// Returns an ACL as the server stores it: `auth` becomes the command's credentials.
+    fn stored_acl(&self, acl: &[Acl]) -> Vec<Acl> {
         let is_auth = |entry: &Acl| entry.id.scheme.as_deref() == Some("auth");
         acl.iter()
             .filter_map(|entry| if is_auth(entry) { self.own_entry(entry.perms) } else { Some(entry.clone()) })
             .collect()
     }
 
-    /// Returns the ACL of an uploaded node that is given none.
-    fn inherited(&self, before: &Nodes, path: &str) -> Vec<Acl> {
+    /// Returns the ACL of a node uploaded without `--acl`: that of the nearest existing node on its
+    /// path within the target, or else the open ACL.
+    fn inherited_acl(&self, before: &Nodes, path: &str) -> Vec<Acl> {
         let nearest =
             path::ancestors(path).take_while(|path| is_within(path, &self.target)).find_map(|path| before.get(path));
         nearest.map_or_else(Acl::open, |node| node.acl.clone())
     }
 
+    /// Checks that a copy leaves its source unchanged, and that a move loses no node.
     fn check_source(&self) -> Result<(), String> {
         let now = nodes_of(&self.source_server);
         let are_separate_servers = !Arc::ptr_eq(&self.source_server, &self.target_server);
@@ -184,39 +198,40 @@ impl Case {
             return is_within(&node.path, &self.source) && node.stat.ephemeral_owner.0 == 0;
         }
         let is_copy = !matches!(self.command, Command::Remove | Command::SetAcls(_) | Command::Set);
-        let is_foreign = is_copy && node.stat.ephemeral_owner.0 != 0;
-        let replaces = !self.keeps_nodes() && !matches!(self.command, Command::Create(_) | Command::Download(_));
-        replaces && !is_foreign && is_within(&node.path, &self.target) && !is_within(&node.path, "/zookeeper")
+        let is_spared_ephemeral = is_copy && node.stat.ephemeral_owner.0 != 0;
+        let replaces = !self.copies_without_overwrite() && !matches!(self.command, Command::Create(_) | Command::Download(_));
+        replaces && !is_spared_ephemeral && is_within(&node.path, &self.target) && !is_within(&node.path, "/zookeeper")
     }
 
     /// Returns whether the command copies without `--overwrite`.
-    fn keeps_nodes(&self) -> bool {
+    fn copies_without_overwrite(&self) -> bool {
         use Command::{Copy, Import, Upload};
         matches!(self.command, Copy { overwrites, .. } | Import { overwrites, .. } | Upload { overwrites, .. } if !overwrites)
     }
 
     /// Returns the nodes that the command was asked to write.
     fn expected(&self) -> BTreeMap<String, ExpectedNode> {
-        let below = |below: &str| match format!("{}{below}", self.target.trim_end_matches('/')) {
+        let in_target = |below: &str| match format!("{}{below}", self.target.trim_end_matches('/')) {
             path if path.is_empty() => "/".to_owned(),
             path => path,
         };
         let node = |data: &Option<Bytes>, acl: &[Acl], min_counter| ExpectedNode {
             data: data.clone(),
-            acl: self.stored(acl),
+            acl: self.stored_acl(acl),
             min_counter,
         };
+        // The data that `Case::line` passes to `set` and `create`.
         let given = Some(Bytes::from("given"));
         let source = copyable_nodes(&self.source_before, &self.source);
         let mut expected: BTreeMap<_, _> = match &self.command {
             Command::Move if self.target_before.contains_key(&self.target) => BTreeMap::new(),
             Command::Mirror { .. } | Command::Copy { is_recursive: true, .. } | Command::Move => {
-                source.map(|(path, old)| (below(path), node(&old.data, &old.acl, counter(old)))).collect()
+                source.map(|(path, old)| (in_target(path), node(&old.data, &old.acl, counter(old)))).collect()
             }
             Command::Upload { acl, .. } => {
                 let acl_for =
-                    |path: &str| if acl.is_empty() { self.inherited(&self.target_before, path) } else { acl.clone() };
-                source.map(|(path, old)| (below(path), node(&old.data, &acl_for(&below(path)), 0))).collect()
+                    |path: &str| if acl.is_empty() { self.inherited_acl(&self.target_before, path) } else { acl.clone() };
+                source.map(|(path, old)| (in_target(path), node(&old.data, &acl_for(&in_target(path)), 0))).collect()
             }
             Command::Import { given: (given_path, given), .. } => {
                 let min_counter = |parent: &NodeInfo| {
@@ -224,11 +239,11 @@ impl Case {
                     children.filter_map(|child| path::sequence(child)).max().map_or(0, |last| last as i32 + 1)
                 };
                 let acl_for = |old: &NodeInfo| if old.path == *given_path { given.clone() } else { old.acl.clone() };
-                source.map(|(path, old)| (below(path), node(&old.data, &acl_for(old), min_counter(old)))).collect()
+                source.map(|(path, old)| (in_target(path), node(&old.data, &acl_for(old), min_counter(old)))).collect()
             }
             Command::Copy { .. } => {
                 let old = &self.source_before[&self.source];
-                [(below(""), node(&old.data, &old.acl, 0))].into()
+                [(in_target(""), node(&old.data, &old.acl, 0))].into()
             }
             Command::Remove | Command::Download(_) => BTreeMap::new(),
             Command::SetAcls(acl) => {
@@ -237,20 +252,20 @@ impl Case {
             }
             Command::Set => {
                 let old = self.target_before.get(&self.target);
-                old.map(|old| (below(""), node(&given, &old.acl, 0))).into_iter().collect()
+                old.map(|old| (in_target(""), node(&given, &old.acl, 0))).into_iter().collect()
             }
-            Command::Create(acl) => [(below(""), node(&given, acl, 0))].into(),
+            Command::Create(acl) => [(in_target(""), node(&given, acl, 0))].into(),
         };
-        // The two exceptions that commands state: the servers' own nodes, and the root.
+        // No command writes below `/zookeeper`, and a copy writes the root only with `--overwrite`.
         expected.retain(|path, _| !is_within(path, "/zookeeper"));
-        if self.keeps_nodes() {
+        if self.copies_without_overwrite() {
             expected.remove("/");
         }
         expected
     }
 }
 
-/// Compares a node without its children.
+/// Returns whether a node was not recreated, and neither its data nor its ACL was written.
 fn is_untouched(node: &NodeInfo, old: &NodeInfo) -> bool {
     let own = |NodeInfo { stat, .. }: &NodeInfo| (stat.czxid, stat.mzxid, stat.aversion);
     own(node) == own(old)

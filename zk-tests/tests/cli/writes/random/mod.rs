@@ -23,6 +23,7 @@ use crate::prelude::*;
 enum Interruption {
     Terminate,
     Kill,
+    /// The connection is closed once, before the reply.
     Cut,
     /// The servers stay unreachable, so this takes as long as the command's timeouts.
     Outage,
@@ -32,6 +33,7 @@ enum Interruption {
 #[derive(Default)]
 struct RelayState {
     requests: u64,
+    /// The first violated invariant.
     violation: Option<String>,
 }
 
@@ -54,6 +56,7 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> Run {
     let case = Arc::new(Case::new(seed));
     let state = Arc::new(Mutex::new(RelayState::default()));
     let process = Arc::new(OnceLock::<Pid>::new());
+    // After each request, a relay checks the invariants, and interrupts the command if that is due.
     let relays = [&case.source_server, &case.target_server].map(|server| {
         let case = case.clone();
         let state = state.clone();
@@ -61,8 +64,11 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> Run {
         relay(server.address(), move |_| {
             let mut state = state.lock().unwrap();
             state.requests += 1;
-            state.violation = state.violation.take().or_else(|| case.check_at_any_time().err());
+            if state.violation.is_none() {
+                state.violation = case.check_at_any_time().err();
+            }
             let signal = |signal| {
+                // The request may arrive before the test thread has stored the process id.
                 while process.get().is_none() {
                     thread::yield_now();
                 }
@@ -78,6 +84,8 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> Run {
             }
         })
     });
+
+    // Run the command through the relays.
     let kind = interruption.map(|(_, kind)| kind);
     let timeout = if kind == Some(Interruption::Outage) { "500ms" } else { "30s" };
     let line =
@@ -87,21 +95,22 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> Run {
     process.set(Pid::from_child(&child)).unwrap();
     let outcome = Outcome::of(child.wait_with_output().unwrap());
 
-    let expect = |checked: Result<(), String>, outcome: &Outcome| {
+    let assert_holds = |checked: Result<(), String>, outcome: &Outcome| {
         if let Err(violation) = checked {
             panic!("SEED={seed}..{} {interruption:?}: {violation}\nzk {line}\n{outcome}\n{case}", seed + 1);
         }
     };
     let RelayState { requests, violation } = std::mem::take(&mut *state.lock().unwrap());
-    expect(violation.map_or(Ok(()), Err), &outcome);
-    expect(case.check_at_end(&outcome), &outcome);
+    assert_holds(violation.map_or(Ok(()), Err), &outcome);
+    assert_holds(case.check_at_end(&outcome), &outcome);
     if interruption.is_none() {
-        expect(case.check_undisturbed(&outcome), &outcome);
+        assert_holds(case.check_undisturbed(&outcome), &outcome);
     }
+    // Run the interrupted command again as the super user, and check that result too.
     if interruption.is_some() && case.is_repeatable() {
         let addresses = [&case.source_server, &case.target_server].map(|server| server.address());
         let repaired = Zk::on("").run(&case.line(addresses, SUPER));
-        expect(case.check_at_end(&repaired), &repaired);
+        assert_holds(case.check_at_end(&repaired), &repaired);
     }
     Run { requests, code: outcome.code, line }
 }
