@@ -24,17 +24,18 @@ const HANDOVERS: &str = "handovers";
 /// The group of bugs that the cost table finds.
 const COSTS: &str = "costs";
 
-/// Mistakes that an application rarely sees: the client distributes everything that one read has
-/// brought at once, so a caller that finds the reply mostly finds the event too. The tests of the
-/// session find them.
+/// Bugs that the simulator need not catch, because an application rarely sees them. The client
+/// delivers everything from one socket read at once, so a caller that has the reply usually has the
+/// event too. The session's own tests find these bugs.
 const RARELY_VISIBLE: &[&str] = &["delivers a reply before an earlier watch event"];
 
 struct Outcome {
     mistake: &'static str,
+    /// Whether any run executed the buggy code.
     was_reached: bool,
     /// The first seed that finds the bug, and the message of its failure.
     caught: Option<(u64, String)>,
-    /// Whether `.ci/test` has that run.
+    /// Whether that seed is among those that `.ci/test` runs.
     is_found_in_ci: bool,
 }
 
@@ -54,7 +55,8 @@ fn search_for(mistake: &'static str, workload: &dyn Workload) -> Outcome {
     Outcome { mistake, was_reached, caught, is_found_in_ci }
 }
 
-/// Returns the mistakes of the workloads that `ZK_MISTAKES` names, or all, each with its workload.
+/// Returns the bugs to search for, each with the workload that must find it. `MISTAKES` groups the
+/// bugs by workload name. If `ZK_MISTAKES` is set, only the groups that it lists are returned.
 fn selected() -> Vec<(&'static str, &'static dyn Workload)> {
     let named = env::var("ZK_MISTAKES").unwrap_or_default();
     let named: Vec<&str> = named.split_whitespace().collect();
@@ -92,8 +94,8 @@ fn the_simulator_finds_every_mistake() {
         workers.into_iter().flat_map(|worker| worker.join().expect("a worker does not panic")).collect()
     });
 
-    let late = outcomes.iter().filter(|outcome| !outcome.is_found_in_ci);
-    eprintln!("not found by the runs of CI: {:#?}", late.map(|outcome| outcome.mistake).collect::<Vec<_>>());
+    let missed_by_ci = outcomes.iter().filter(|outcome| !outcome.is_found_in_ci);
+    eprintln!("not found by the runs of CI: {:#?}", missed_by_ci.map(|outcome| outcome.mistake).collect::<Vec<_>>());
 
     let missed = outcomes.iter().filter(|outcome| !outcome.is_as_expected());
     let missed: Vec<&str> = missed.map(|outcome| outcome.mistake).collect();
@@ -101,7 +103,8 @@ fn the_simulator_finds_every_mistake() {
     assert!(missed.is_empty(), "not as expected within {SEEDS} seeds: {missed:?}");
 }
 
-/// `.ci/same-runs` relies on this: it must notice a change that no check objects to.
+/// `.ci/same-runs` compares the digests (hashes) of runs to detect changed behaviour. So a digest
+/// must change even if the new behaviour violates no invariant.
 #[test]
 fn a_mistake_changes_the_digest_of_a_run_that_still_passes() {
     let locks = workload("locks").expect("there is such a workload");
@@ -111,6 +114,7 @@ fn a_mistake_changes_the_digest_of_a_run_that_still_passes() {
     };
     let mistake = Some("liveness: takes only handshakes as proof that the session lives");
 
+    // The digests with and without the bug, for each seed that passes both times.
     let passing = (0..20).filter_map(|seed| digest(seed, mistake).zip(digest(seed, None)));
 
     assert!(passing.filter(|(with, without)| with != without).count() > 0);

@@ -56,13 +56,13 @@ impl Authority {
         Self { certificate, key }
     }
 
-    /// Returns its certificate as PEM. Its peers must trust it.
+    /// Returns the authority's own certificate as PEM, for the trust stores of clients and servers.
     pub fn pem(&self) -> String {
         self.certificate.pem()
     }
 
-    /// Issues a certificate for a server with these names and addresses, or for a client. The
-    /// subject is `CN=` and the first of them.
+    /// Issues a certificate that a server or a client can use. `names` are host names or IP
+    /// addresses; the first is also the subject's common name.
     pub fn issue<const N: usize>(&self, names: [&str; N]) -> Identity {
         self.issue_until(names, FAR_FUTURE_YEAR)
     }
@@ -127,8 +127,9 @@ fn params<const N: usize>(names: [&str; N], expiry_year: i32) -> (CertificatePar
     params.not_after = date_time_ymd(expiry_year, 1, 1);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let key = KeyPair::generate().expect("there is randomness");
-    // Derived from the key, as in rcgen: positive, and different for each key.
+    // As in rcgen, the serial number is derived from the key, so it differs for each certificate.
     let mut serial = key.public_key_raw().iter().rev().take(16).copied().collect::<Vec<u8>>();
+    // Clears the sign bit, and sets the next one: the number is positive, without a leading zero.
     serial[0] = serial[0] & 0x7F | 0x40;
     let serial = SerialNumber::from(serial);
     params.serial_number = Some(serial.clone());

@@ -1,4 +1,5 @@
-//! The comparison fails with each injected bug of `zk-tests/mistakes/costs.diff`.
+//! Checks that the cost table catches each injected bug ("mistake") of
+//! `zk-tests/mistakes/costs.diff`: with the bug enabled, some row must exceed its stored costs.
 
 use zk_proto::mistakes::{MISTAKES, set};
 
@@ -11,6 +12,8 @@ use crate::{
 
 /// Returns a message for each injected bug that causes no regression against the stored table.
 pub(crate) fn missed(stored: &Table) -> Vec<String> {
+    // Enables `mistake` (`None` disables all), measures one row at the normal scale of 1.0, and
+    // describes its first regression, if any.
     let regression = |program: Program, condition: Condition, mistake| {
         set(mistake);
         let row = (Key { program: program.name.into(), condition }, measure(program, condition, 1.0).costs);

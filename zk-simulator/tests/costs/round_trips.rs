@@ -1,7 +1,7 @@
 //! The exact number of round trips that everyday calls take.
 //!
-//! The slack of `table.txt` would hide one more round trip, so these counts have their own file,
-//! `round-trips.txt`, and must match it.
+//! The cost table, `table.txt`, tolerates small increases, and so would hide one extra round trip.
+//! These counts must match their own file, `round-trips.txt`, exactly.
 
 use std::{cell::RefCell, fs, time::Duration};
 
@@ -23,10 +23,10 @@ use crate::run::Fallible;
 const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/costs/round-trips.txt");
 const ROUND_TRIP: Duration = Duration::from_millis(10);
 
-/// After this time without requests, a connection's window is back at its minimum.
+/// After this time without requests, a connection's flow-control window is back at its minimum.
 const IDLE_TIME: Duration = Duration::from_secs(2);
 
-/// Stores today's counts.
+/// Measures the counts, and overwrites `round-trips.txt` with them.
 pub(crate) fn write() -> Fallible {
     Ok(fs::write(STORED, measure()?.join("\n") + "\n")?)
 }
@@ -70,11 +70,13 @@ struct Meter {
 }
 
 impl Meter {
+    /// Measures `call` after `IDLE_TIME`, so that it gains nothing from earlier requests.
     async fn after_idling<T>(&self, name: &str, call: impl IntoFuture<Output = T>) -> T {
         self.controls.sleep(IDLE_TIME).await;
         self.at_once(name, call).await
     }
 
+    /// Measures `call` now, and adds the row `name` with its duration in round trips.
     async fn at_once<T>(&self, name: &str, call: impl IntoFuture<Output = T>) -> T {
         let start = self.controls.now();
         let output = call.await;
@@ -156,7 +158,8 @@ async fn trees(meter: &Meter, client: &Client) -> Fallible {
     Ok(())
 }
 
-/// Creates the nodes below `/app`, and starts each recipe of a [`Service`] alone.
+/// Measures the start of single recipes. Also creates the nodes below `/app`, which
+/// `service_lifecycle` uses afterwards.
 async fn service_parts(meter: &Meter, client: &Client) -> Fallible {
     for path in ["/app/services/web", "/app/services/db", "/app/config", "/app/leader"] {
         ensure_path(&meter.operator, path, None).await?;
@@ -178,6 +181,7 @@ async fn service_parts(meter: &Meter, client: &Client) -> Fallible {
     Ok(())
 }
 
+/// Measures how a [`Service`] starts, recovers from a disconnect and from an expiry, and closes.
 async fn service_lifecycle(meter: &Meter) -> Fallible {
     meter.after_idling("connect with credentials", meter.connect_with_credentials()).await?;
 
@@ -194,13 +198,15 @@ async fn service_lifecycle(meter: &Meter) -> Fallible {
     let guard = Lock::new(client, "/locks/existing")?.acquire().await?;
     meter.controls.sleep(IDLE_TIME).await;
 
-    // The back-off is random, so the next rows count from the end of the handshake.
+    // A short outage causes a reconnect. The back-off before it is random, so the next rows count
+    // from the end of the handshake.
     join(meter.controls.restart(ROUND_TRIP), meter.wait_until(|| guard.status() != LockStatus::Held)).await;
     client.connected().await?;
     let ready = meter.at_once("service: ready after a reconnect", service.ready(meter));
     let held = meter.at_once("Lock: held after a reconnect", meter.wait_until(|| guard.status() == LockStatus::Held));
     join(ready, held).await.0?;
 
+    // A long outage makes the session expire.
     let old_session = client.session();
     meter.controls.restart(Duration::from_secs(60)).await;
     meter.wait_until(|| client.session().is_some_and(|session| Some(session) != old_session)).await;
@@ -210,7 +216,7 @@ async fn service_lifecycle(meter: &Meter) -> Fallible {
     Ok(())
 }
 
-/// A typical process: it registers, follows its settings and another service, and becomes leader.
+/// A typical process: it registers, watches its settings and another service, and becomes leader.
 struct Service {
     client: Client,
     registration: ServiceRegistration,

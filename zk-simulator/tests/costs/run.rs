@@ -22,7 +22,14 @@ use crate::{conditions::Condition, programs::Program, table::Costs};
 /// what the client's flow control aims at.
 const HELD_BYTES_LIMIT: usize = 16 << 20;
 
-/// An error that ends a program is harm.
+/// The row of a run that violated an invariant of the simulator: only the `harm` column is set.
+const ONLY_HARM: Costs = [1, 0, 0, 0, 0, 0, 0, 0, 0];
+
+/// Each measurement starts at a multiple of this time. So it starts at the same point in the
+/// disk's commit cycle, however long the setup has taken.
+const START_ALIGNMENT_MS: usize = 6_000;
+
+/// The result of a program, or of a part of it. An error that ends a program counts as harm.
 pub(crate) type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 
 pub(crate) fn ensure(holds: bool, harm: &str) -> Fallible {
@@ -34,10 +41,14 @@ pub(crate) struct Measured {
     pub(crate) harm: Option<String>,
 }
 
+/// Runs `program` under `condition`. `scale` is 1.0 for the stored table; a larger one multiplies
+/// the program's load, and makes the condition harsher.
 pub(crate) fn measure(program: Program, condition: Condition, scale: f64) -> Measured {
+    // Each scale has its own fixed seed.
     let seed = (scale * 1_000.0) as u64;
     let measured = scripted::run(seed, async move |controls, operator| {
         controls.set_round_trip(condition.round_trip(scale));
+        // The setup runs with ample capacity, whatever the condition.
         controls.set_capacity(Condition::Near.capacity(scale));
         let run = Run {
             operator,
@@ -50,9 +61,10 @@ pub(crate) fn measure(program: Program, condition: Condition, scale: f64) -> Mea
         run.finish((program.run)(&run).await)
     });
     measured
-        .unwrap_or_else(|violation| Measured { costs: [1, 0, 0, 0, 0, 0, 0, 0, 0], harm: Some(violation.to_string()) })
+        .unwrap_or_else(|violation| Measured { costs: ONLY_HARM, harm: Some(violation.to_string()) })
 }
 
+/// Gives a program its clients and its clock, and records its costs.
 pub(crate) struct Run {
     /// Prepares nodes and checks results. No condition affects it, and its requests cost nothing.
     pub(crate) operator: Client,
@@ -69,6 +81,7 @@ struct Tally {
     failed_calls: Cell<usize>,
     missing_writes: Cell<usize>,
     longest_wait: Cell<Duration>,
+    /// The number of watch events that arrived before the measurement began.
     setup_events: Cell<usize>,
 }
 
@@ -99,14 +112,15 @@ impl Run {
         Ok(paths)
     }
 
-    /// Ends the setup: from now on the condition applies, and costs count. Its fault, if it
-    /// has one, comes after `fault_millis`, which a program chooses to be in the middle of its
-    /// work.
+    /// Ends the setup: from now on the condition applies, and costs count.
+    ///
+    /// Some conditions include a fault, such as a server restart. It happens after `fault_millis`,
+    /// which a program chooses to be in the middle of its work.
     pub(crate) async fn begin_with_fault_after_ms(&self, fault_millis: usize) {
-        // Lets the clients become idle. Then waits for the same point in the disk's commit cycle,
-        // however long the setup has taken.
+        // Lets the clients become idle.
         self.sleep_ms(2_000).await;
-        self.sleep_ms(6_000 - self.millis() % 6_000).await;
+        self.sleep_ms(START_ALIGNMENT_MS - self.millis() % START_ALIGNMENT_MS).await;
+        // Excludes the events and the traffic of the setup from the costs.
         self.tally.setup_events.set(self.events());
         self.controls.take_traffic();
         self.controls.set_capacity(self.condition.capacity(self.scale));
@@ -138,7 +152,7 @@ impl Run {
         }
     }
 
-    /// Counts a wait that ends now.
+    /// Records a wait that ends now. The table reports the longest wait of the run.
     pub(crate) fn note_wait(&self, since: Instant) {
         self.tally.longest_wait.set(self.tally.longest_wait.get().max(self.now().saturating_since(since)));
     }
@@ -171,7 +185,7 @@ impl Run {
         output
     }
 
-    /// Makes a call whose failure is a cost, but no harm.
+    /// Times a call. If it fails, counts the failure as a cost, and lets the program continue.
     pub(crate) async fn call<T, E>(&self, call: impl IntoFuture<Output = Result<T, E>>) {
         self.note_call(self.timed(call).await.is_ok());
     }
@@ -192,6 +206,7 @@ impl Run {
     fn finish(&self, result: Fallible) -> Measured {
         let traffic = self.controls.take_traffic();
         let result = result.and(ensure(traffic.held_bytes <= HELD_BYTES_LIMIT, "replies pile up in the server"));
+        // In the order of `table::COLUMNS`.
         let costs = [
             usize::from(result.is_err()),
             self.tally.failed_calls.get(),

@@ -1,4 +1,5 @@
-//! The table as text, and the comparison of two tables.
+//! The cost table, with one row for each program and condition: its text format (`table.txt`), and
+//! the comparison of measured costs with stored ones.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -74,6 +75,7 @@ impl FromStr for Table {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        // Numbers the lines for error messages, then skips the header and blank lines.
         let lines = text.lines().zip(1..).skip(1).filter(|(line, _)| !line.trim().is_empty());
         let rows = lines.map(|(line, number)| parse_row(line).ok_or(format!("table.txt:{number}: no row of costs")));
         Ok(Self { rows: rows.collect::<Result<_, _>>()? })

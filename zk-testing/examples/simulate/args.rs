@@ -32,7 +32,8 @@ pub(crate) struct Args {
     pub(crate) workload: String,
     /// The settings of each run.
     pub(crate) config: Config,
-    /// Whether no flag changes `config`.
+    /// Whether the runs use the default clients, servers and faults. `--trace` does not affect
+    /// this.
     pub(crate) is_default: bool,
     /// Whether to print the digest of each run instead of the coverage.
     pub(crate) prints_digests: bool,
@@ -72,6 +73,7 @@ impl Args {
         Ok(Some(parsed))
     }
 
+    /// Applies a flag that takes a value.
     fn set(&mut self, flag: &str, value: &str) -> Result<(), String> {
         let config = &mut self.config;
         self.is_default &= matches!(flag, "--seeds" | "--seed" | "--workload");
@@ -99,7 +101,8 @@ impl Args {
             }
             "--faults" => config.fault_limit = Some(number(value)?),
             _ => {
-                // The remaining flag is `--without`.
+                // The remaining flag is `--without`. Each name is either a `Fault` or a `Refusal`,
+                // a kind of fault in which servers refuse requests.
                 for name in value.split(',') {
                     config.faults = match (Fault::named(name), Refusal::named(name)) {
                         (Some(fault), _) => config.faults.without(fault),
@@ -117,6 +120,7 @@ fn number<T: FromStr>(text: &str) -> Result<T, String> {
     text.parse().map_err(|_| format!("{text:?} is not such a number"))
 }
 
+/// Parses `N` or `N..=M` as a non-empty range of positive counts.
 fn range(text: &str) -> Result<std::ops::RangeInclusive<usize>, String> {
     let (min, max) = text.split_once("..=").unwrap_or((text, text));
     let min = number(min)?;
@@ -144,8 +148,9 @@ pub(crate) fn flags(config: &Config) -> String {
     if let Some(limit) = config.fault_limit {
         flags += &format!(" --faults {limit}");
     }
+    // `--without` lists the disabled faults, and then the disabled refusals.
     let faults = Faults::ALL.iter().filter(|fault| !config.faults.contains(*fault)).map(Fault::name);
-    // Removing the enabled refusals from all leaves the disabled ones.
+    // Starts from `Faults::ALL` and removes each enabled refusal, which leaves the disabled ones.
     let refusals = config.faults.refusals().fold(Faults::ALL, Faults::without_refusal).refusals();
     let without: Vec<&str> = faults.chain(refusals.map(Refusal::name)).collect();
     if !without.is_empty() {

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use args::{Args, HELP};
 use zk_testing::sim::{self, Config, Coverage, Failure, Workload};
 
-/// Runs of at least this many seeds must cover everything.
+/// With this many seeds and the default settings, every case that `sim::expected` lists must occur.
 const FULL_COVERAGE_SEEDS: u64 = 2_000;
 
 fn main() -> ExitCode {
@@ -43,7 +43,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints a line for each seed, in their order. `.ci/same-runs` compares these lines.
+/// Prints the digest (hash) of each run, in seed order. `.ci/same-runs` compares these lines.
 fn print_digests(args: &Args) -> ExitCode {
     let workload = sim::workload(&args.workload).expect("`Args::parse` checked the name");
     let mut exit_code = ExitCode::SUCCESS;
@@ -67,6 +67,7 @@ struct Totals {
     failure: Option<Failure>,
 }
 
+/// Runs the seeds on all processors, and then reports either a failure or the coverage.
 fn simulate(args: &Args) -> ExitCode {
     let workload = sim::workload(&args.workload).expect("`Args::parse` checked the name");
     let begun = Instant::now();
@@ -75,6 +76,7 @@ fn simulate(args: &Args) -> ExitCode {
     let has_failed = AtomicBool::new(false);
     let totals = Mutex::new(Totals::default());
     let count = args.seeds.end - args.seeds.start;
+    // Each worker thread takes the next seed, until none is left or a run has failed.
     let work = || {
         while !has_failed.load(Ordering::Relaxed) {
             let seed = next_seed.fetch_add(1, Ordering::Relaxed);
@@ -92,7 +94,8 @@ fn simulate(args: &Args) -> ExitCode {
                 }
                 Err(failure) => {
                     has_failed.store(true, Ordering::Relaxed);
-                    // Keeps the smallest failing seed, so that each run reports the same one.
+                    // Keeps the smallest failing seed, so that thread timing does not affect the
+                    // report.
                     if totals.failure.as_ref().is_none_or(|known| known.seed > failure.seed) {
                         totals.failure = Some(failure);
                     }
@@ -103,6 +106,7 @@ fn simulate(args: &Args) -> ExitCode {
     thread::scope(|scope| {
         let threads = thread::available_parallelism().map_or(1, usize::from);
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
+        // Meanwhile, this thread shows the progress: often on a terminal, rarely in a log.
         let mut shown = Instant::now();
         while workers.iter().any(|worker| !worker.is_finished()) {
             thread::sleep(Duration::from_millis(20));
@@ -114,6 +118,7 @@ fn simulate(args: &Args) -> ExitCode {
         }
     });
     if std::io::stderr().is_terminal() {
+        // Erases the progress bar.
         eprint!("\r\x1b[K");
     }
     let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -129,6 +134,8 @@ fn simulate(args: &Args) -> ExitCode {
         done as f64 / seconds.max(0.001),
         totals.simulated.as_secs_f64() / 3600.0
     );
+    // Checks the coverage. A case is "missing" if it was expected and never occurred, and
+    // "undecided" if it occurred and `sim::expected` does not classify it.
     let missing = totals.coverage.missing(sim::expected(workload));
     for (class, name) in &missing {
         println!("never seen: {class} {name}");

@@ -32,8 +32,8 @@ pub trait Adapter: Send + Sync + 'static {
 pub trait AdapterWithIo: Adapter {
     /// Runs a driver in a task of its own, with `fault` injected into the adapter's `Io`.
     ///
-    /// A runtime whose tasks are `Send` calls `spawn(drive(driver, FaultyIo::new(io, fault)))` with
-    /// a [`FaultyIo`](super::FaultyIo). Only the adapter can write this call, because only there
-    /// the compiler knows that the future is `Send`.
+    /// Implement it as `spawn(drive(driver, FaultyIo::new(io, fault)))`, with a
+    /// [`FaultyIo`](super::FaultyIo). The suite cannot make this call itself: the compiler needs
+    /// the concrete `Io` type to prove that the future is `Send`.
     fn start_bent(&self, driver: Driver, fault: IoFault);
 }

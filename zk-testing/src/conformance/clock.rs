@@ -87,21 +87,23 @@ fn start_timer(deadline: Instant, waker: TimerWaker) {
 
 /// Wakes the tasks that are due, until all senders are dropped.
 fn run_timers(timers: &Receiver<(Instant, TimerWaker)>) {
+    // The id in the key keeps timers with the same deadline apart.
     let mut waiting: BTreeMap<(Instant, u64), TimerWaker> = BTreeMap::new();
-    let mut count = 0;
+    let mut last_id = 0;
     loop {
         let now = Instant::now();
         let next = waiting.first_key_value().map(|((deadline, _), _)| deadline.saturating_duration_since(now));
         match timers.recv_timeout(next.unwrap_or(Duration::from_secs(3600))) {
             Ok((deadline, waker)) => {
-                count += 1;
-                waiting.insert((deadline, count), waker);
+                last_id += 1;
+                waiting.insert((deadline, last_id), waker);
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
         let later = waiting.split_off(&(Instant::now(), u64::MAX));
-        for waker in std::mem::replace(&mut waiting, later).into_values() {
+        let due = std::mem::replace(&mut waiting, later);
+        for waker in due.into_values() {
             let waker = lock(&waker).take();
             if let Some(waker) = waker {
                 waker.wake();

@@ -45,13 +45,14 @@ const SCENARIO_TIMEOUT: Duration = Duration::from_secs(150);
 #[derive(Clone)]
 pub struct TestContext {
     kind: Kind,
+    /// How the scenario's proxies split the bytes that they forward.
     pieces: Pieces,
     adapter: Arc<dyn Adapter>,
     /// Starts a client's driver.
     start: Arc<dyn Fn(Driver) + Send + Sync>,
     /// Starts a driver on a faulty `Io`, if the adapter has an `Io`.
     start_with_fault: Option<Arc<dyn Fn(Driver, IoFault) + Send + Sync>>,
-    /// A proxy in front of the shared server.
+    /// The proxy through which clients reach the shared server, if `pieces` requires splitting.
     proxy: Option<Arc<Proxy>>,
     chroot: String,
 }
@@ -60,7 +61,7 @@ pub struct TestContext {
 ///
 /// # Panics
 ///
-/// If the setting is one of those for [`run_through_io`].
+/// If the setting needs an [`AdapterWithIo`]. Use [`run_through_io`] then.
 pub(super) fn run<A: Adapter>(adapter: A, setting: Setting, scenario: fn(TestContext) -> Running) {
     let needs_io = matches!(setting, Setting::MemoryByIo | Setting::MemoryByIoOfSingleBytes);
     assert!(!needs_io, "this needs an adapter with an Io");
@@ -170,7 +171,8 @@ impl TestContext {
     /// Returns a builder of clients that reconnect after 10 to 100 ms.
     pub fn builder(&self, servers: &str) -> Builder<AdapterRuntime> {
         let backoff = Backoff { initial: Duration::from_millis(10), max: Duration::from_millis(100) };
-        // Checks for withheld events would hide missed events, and change the counts of requests.
+        // Turns off the periodic recheck of watched nodes. It would make up for an event that the
+        // client has missed, and so hide a bug. It would also change the request counts.
         Builder::new(servers)
             .unwrap()
             .backoff(backoff)
@@ -190,9 +192,9 @@ impl TestContext {
         client
     }
 
-    /// Lets a client find out which operations its server does not support. That causes a
-    /// disconnect and loses the requests in flight, which must not happen in the middle of
-    /// scenarios about something else.
+    /// Sends an operation that the imitated old server does not support, so that the client learns
+    /// the server's capabilities now. The detection causes a disconnect and loses the requests in
+    /// flight, which would disturb a scenario if it happened later.
     async fn detect_capabilities(&self, client: &Client) {
         let probe = match self.kind {
             Kind::Memory(Version::V3_4) => in_time(client.create("/", b"")).await.map(|_| ()),
@@ -200,6 +202,7 @@ impl TestContext {
             Kind::Memory(_) | Kind::Real => return,
         };
         assert!(probe.is_err(), "the operation is unsupported, or the node exists");
+        // Waits until the client has reconnected.
         in_time(client.exists("/").resend()).await.unwrap();
     }
 
@@ -241,7 +244,8 @@ impl TestContext {
         self.kind
     }
 
-    /// Starts a server that speaks TLS, with the certificate that `certify` issues.
+    /// Starts a TLS server with the certificate that `certify` issues. `clients` is its policy on
+    /// client certificates.
     pub fn secure_server(&self, clients: Clients, certify: impl FnOnce(&Authority) -> Identity) -> SecureServer {
         SecureServer::start(self, clients, certify)
     }
@@ -256,7 +260,7 @@ impl TestContext {
         OwnServer::start(self.kind, settings)
     }
 
-    /// Starts an in-memory server for this scenario alone, which can do what real servers cannot.
+    /// Starts an in-memory server for this scenario alone. Unlike a real one, it can inject faults.
     ///
     /// # Panics
     ///
@@ -295,6 +299,7 @@ impl TestContext {
 
 /// Returns the in-memory server that all scenarios of the process share.
 fn shared_memory_server(version: Version) -> &'static TestServer {
+    // One server for each imitated version, started on first use.
     static SHARED: [OnceLock<TestServer>; 5] = [const { OnceLock::new() }; 5];
     SHARED[version as usize].get_or_init(|| TestServer::builder().version(version).start().unwrap())
 }

@@ -34,11 +34,17 @@ pub(super) struct Group {
     pub(super) scenarios: &'static [Scenario],
 }
 
-/// Defines the table, and a macro that calls another macro for each group. `$dollar` is a literal
-/// `$`, which the generated macro needs for its own variables.
+/// Defines `GROUPS` and the macro `conformance_groups!` from entries of this form:
+///
+/// ```text
+/// group_name: Layer needs [NeedOfAllScenarios] { scenario_name needs [FurtherNeed], }
+/// ```
+///
+/// Each `needs` list is optional. The first token, `$dollar`, must be a literal `$`: the generated
+/// macro needs it to declare its own variables.
 macro_rules! define_scenarios {
     ($dollar:tt $(
-        $group:ident: $layer:ident $(needs [$($all:ident),+])? {
+        $group:ident: $layer:ident $(needs [$($group_need:ident),+])? {
             $($name:ident $(needs [$($need:ident),+])?,)+
         }
     )+) => {
@@ -46,7 +52,7 @@ macro_rules! define_scenarios {
         pub(super) const GROUPS: &[Group] = &[$(Group {
             name: stringify!($group),
             layer: Layer::$layer,
-            needs: &[$($(Need::$all),+)?],
+            needs: &[$($(Need::$group_need),+)?],
             scenarios: &[$(Scenario {
                 name: stringify!($name),
                 needs: &[$($(Need::$need),+)?],
@@ -54,13 +60,13 @@ macro_rules! define_scenarios {
             }),+],
         }),+];
 
-        /// Calls a macro for each group, with these arguments, the name, layer and requirements of
-        /// the group, and its scenarios with theirs.
+        /// Calls `callback` once for each group, as `callback! { arguments group [Layer Need…] {
+        /// scenario [Need…] … } }`.
         #[doc(hidden)]
         #[macro_export]
         macro_rules! conformance_groups {
             ([$dollar($dollar callback:tt)+] $dollar arguments:tt) => {$(
-                $dollar($dollar callback)+! { $dollar arguments $group [$layer $($($all)+)?] { $($name [$($($need)+)?])+ } }
+                $dollar($dollar callback)+! { $dollar arguments $group [$layer $($($group_need)+)?] { $($name [$($($need)+)?])+ } }
             )+};
         }
     };

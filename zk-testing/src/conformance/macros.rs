@@ -1,10 +1,12 @@
 //! Macros that generate a `#[test]` for each conformance scenario, for test binaries that use the
 //! standard harness.
 
-/// Generates a test for each scenario and [`Setting`](crate::conformance::Setting), for an
-/// [`Adapter`](crate::conformance::Adapter): `memory::…` on an in-memory server, `real::…` on real
-/// servers, and some of them again on an in-memory server that imitates ZooKeeper 3.8, and through
-/// a proxy that forwards single bytes or pieces of random length.
+/// Generates the conformance tests of an [`Adapter`](crate::conformance::Adapter), with one module
+/// for each [`Setting`](crate::conformance::Setting).
+///
+/// `memory::…` runs on an in-memory server, and `real::…` on real servers. The other modules repeat
+/// some scenarios on an imitation of ZooKeeper 3.8, or through a proxy that forwards single bytes
+/// or pieces of random length.
 ///
 /// Call it at the root of a test binary, because scenarios with a child process run that binary
 /// again. A test binary without other tests builds faster with a
@@ -30,9 +32,9 @@ macro_rules! conformance {
     };
 }
 
-/// Generates tests on in-memory servers that imitate ZooKeeper 3.5 and 3.4 and ClickHouse Keeper,
-/// of the scenarios that these support. The core makes up for the operations that they lack, so it
-/// is enough to run this for one adapter.
+/// Generates tests on in-memory servers that imitate ZooKeeper 3.5, ZooKeeper 3.4 and ClickHouse
+/// Keeper. Each runs the scenarios that it supports. The fallbacks for unsupported operations are
+/// in `zk-proto`, so it is enough to run these tests for one adapter.
 ///
 /// Call it beside [`conformance!`](crate::conformance!).
 #[macro_export]
@@ -80,12 +82,12 @@ macro_rules! conformance_settings {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_group {
-    ([$run:ident $adapter:expr, $setting:ident] $group:ident $all:tt { $($name:ident $needs:tt)+ }) => {
+    ([$run:ident $adapter:expr, $setting:ident] $group:ident $group_items:tt { $($name:ident $needs:tt)+ }) => {
         mod $group {
             #[allow(unused_imports)]
             use super::*;
 
-            $($crate::conformance_if_for! { $setting $all $needs {
+            $($crate::conformance_if_for! { $setting $group_items $needs {
                 #[test]
                 fn $name() {
                     let setting = $crate::conformance::Setting::$setting;
@@ -96,21 +98,24 @@ macro_rules! conformance_group {
     };
 }
 
-/// Expands to `$body` if a scenario with this layer and these requirements runs in a setting, and
-/// to nothing otherwise. It checks the list one item at a time.
+/// Expands to `$body` if a scenario runs in `$setting`, and to nothing otherwise.
+///
+/// The lists hold the scenario's `Layer` and its `Need`s, such as `[Recipe Ensemble]`. The macro
+/// checks the first item, and then calls itself with the rest.
 ///
 /// `suite::scenarios` and `Need::unsupported_reason` make the same decision; a test compares them.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_if_for {
     // Joins the group's list and the scenario's.
-    ($setting:ident [$($all:ident)*] [$($need:ident)*] $body:tt) => {
-        $crate::conformance_if_for! { $setting [$($all)* $($need)*] $body }
+    ($setting:ident [$($group_items:ident)*] [$($need:ident)*] $body:tt) => {
+        $crate::conformance_if_for! { $setting [$($group_items)* $($need)*] $body }
     };
 
-    // The scenario runs if no item excluded it. `MemoryByIo` runs only those that need a resolver.
+    // `MemoryByIo` runs only the scenarios that need a `Resolver`.
     (MemoryByIo [Resolver $($rest:ident)*] { $($body:tt)* }) => { $($body)* };
     (MemoryByIo [] $body:tt) => {};
+    // In other settings, the scenario runs if no item has excluded it.
     ($setting:ident [] { $($body:tt)* }) => { $($body)* };
 
     // The items that exclude a scenario, by setting.

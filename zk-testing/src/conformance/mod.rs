@@ -38,11 +38,13 @@
 //! `io::…`. Under the standard test harness, [`conformance!`](crate::conformance!) makes a
 //! `#[test]` of each.
 //!
-//! The in-memory server is a [`TestServer`](crate::TestServer), which imitates older servers, and
-//! ClickHouse Keeper, too ([`Suite::on_imitations`]); the real ones come from
-//! [`ensemble`](crate::ensemble) and need Java. The table of all scenarios, in `table.rs`, says
-//! what each needs; a scenario that a server does not support is reported as ignored, with the
-//! reason. Nothing waits by sleeping: events, states and replies are awaited, with a timeout.
+//! The in-memory server is a [`TestServer`](crate::TestServer). It can also imitate older servers
+//! and ClickHouse Keeper ([`Suite::on_imitations`]). Real servers come from
+//! [`ensemble`](crate::ensemble) and need Java.
+//!
+//! `table.rs` lists all scenarios with their requirements. A scenario that a server does not
+//! support is reported as ignored, with the reason. Scenarios await events, states and replies with
+//! a timeout, instead of sleeping.
 
 mod adapter;
 mod clock;
@@ -59,7 +61,8 @@ mod suite;
 mod table;
 mod waiting;
 
-/// Faults that scenarios inject into the adapter's IO or into a connection. Most use a `line`.
+/// Faults that scenarios inject into the adapter's IO or into a connection, mostly with the proxy
+/// in `line`.
 mod faults {
     pub(super) mod faulty_io;
     pub(super) mod hostile;

@@ -1,4 +1,5 @@
-//! The requirements that a conformance scenario can have, and which settings meet them.
+//! The requirements that a conformance scenario can have, and which settings meet them. A `Setting`
+//! is a kind of server together with the way in which clients reach it.
 
 use super::{Setting, setting::Kind};
 use crate::{ensemble, server::Version};
@@ -26,7 +27,7 @@ pub(super) enum Need {
     SessionCount,
     /// A server that refuses clients without authentication, which came with 3.6 and 3.7.
     RequiredAuthentication,
-    /// Read-only servers that refuse sessions of the quorum, which came with 3.7.
+    /// A read-only server that refuses to resume a session created by the quorum, as since 3.7.
     RefusedSessions,
     /// Quotas that the server enforces, which came with 3.7.
     EnforcedQuotas,
@@ -48,17 +49,17 @@ pub(super) enum Need {
     ServerInMemory,
     /// A resolver that gives the answers that the scenario sets.
     Resolver,
-    /// A current server without a special proxy. The scenario takes seconds of real time, or starts
-    /// servers with its own settings, and its subject does not depend on the setting.
+    /// The setting `Memory` or `Real`. This marks scenarios that are not worth repeating in other
+    /// settings: they take seconds, or configure their own servers, and would test nothing new.
     DefaultSetting,
     /// A connection that is fast enough for large amounts of data.
     FastConnection,
     /// Many seconds of processor time. The scenario runs only with a filter or
     /// `--include-ignored`.
     MuchProcessorTime,
-    /// Servers of its own, of which each real one takes seconds of processor time. On real servers,
-    /// the scenario runs only with a filter or `--include-ignored`. One scenario each for TLS,
-    /// SASL, a restart and a failover is not marked, so that it always runs.
+    /// Dedicated servers. Starting a real one takes seconds of processor time, so on real servers
+    /// the scenario runs only with a filter or `--include-ignored`. TLS, SASL, restarts and
+    /// failovers each have one scenario without this mark, so that they are always tested.
     SlowIfReal,
     /// Signals, `/proc`, or a listener that drops connection attempts when its queue is full.
     Linux,
@@ -84,7 +85,7 @@ impl Need {
     /// Returns why the servers of a setting do not meet this requirement, or `None` if they do.
     /// Asks real servers for their version.
     pub(super) fn unsupported_reason(self, setting: Setting) -> Option<&'static str> {
-        // ClickHouse Keeper supports the operations of ZooKeeper 3.4.
+        // For ClickHouse Keeper, `minor_version` is the ZooKeeper 3.x whose operations it supports.
         let (is_keeper, minor_version) = match setting.kind() {
             Kind::Memory(Version::Keeper) => (true, 4),
             Kind::Memory(Version::V3_4) => (false, 4),
@@ -121,7 +122,7 @@ impl Need {
             | Self::DefaultSetting
             | Self::FastConnection
             | Self::MuchProcessorTime
-            | Self::SlowIfReal => (false, ""),
+            | Self::SlowIfReal => return None,
         };
         is_unsupported.then_some(reason)
     }

@@ -1,9 +1,9 @@
 //! Clients in a child process. A scenario can pause it, and count its resources apart from those of
 //! other tests.
 //!
-//! The child process is the test binary itself, with an environment variable that names the task.
-//! Under the standard test harness, an otherwise ignored test does this. The process reports events
-//! line by line, and ends when its input ends, and so with its parent.
+//! The child process is the test binary itself, with an environment variable that names its task.
+//! Under the standard test harness, an otherwise ignored test runs that task. The child reports
+//! events as lines on stdout. It exits when its stdin closes, so it never outlives its parent.
 
 use std::{
     env,
@@ -23,6 +23,8 @@ use zk_proto::{
 
 use super::{Adapter, TestContext, context, in_time, is_suspended, pause, wait_for_state, within};
 
+/// Its value is `<task> <connect string> <session timeout in ms>`. Only the task `hold` uses the
+/// timeout.
 const TASK_VARIABLE: &str = "ZK_TESTING_PROCESS";
 
 /// The name of the ignored test that runs the child's task, if
@@ -128,6 +130,7 @@ pub fn main(adapter: impl Adapter) {
     let Ok(task) = env::var(TASK_VARIABLE) else { return };
     let [what, servers, timeout_ms] = task.split(' ').collect::<Vec<_>>()[..] else { panic!("no such task: {task}") };
     let timeout = Duration::from_millis(timeout_ms.parse().unwrap());
+    // The parent never writes to stdin, so this read returns only when the pipe closes.
     thread::spawn(|| {
         _ = io::stdin().read(&mut [0]);
         std::process::exit(0);
@@ -139,6 +142,7 @@ pub fn main(adapter: impl Adapter) {
     });
 }
 
+/// The child's side of `Process::hold_a_session`. Prints each state of the client.
 async fn hold_session(context: &TestContext, servers: &str, timeout: Duration) {
     let client = in_time(context.builder(servers).session_timeout(timeout).connect()).await.unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
@@ -197,7 +201,9 @@ impl ResourceCounts {
     }
 }
 
+/// The child's side of `Process::create_and_drop_clients`. Panics if a client leaks a resource.
 async fn create_and_drop_clients(context: &TestContext, servers: &str) {
+    // Ends the line that the test harness has begun.
     println!();
     // A runtime may have sockets of its own, as tokio has for signals.
     let own_sockets = ResourceCounts::now(context).sockets;
@@ -218,6 +224,7 @@ async fn create_and_drop_clients(context: &TestContext, servers: &str) {
         assert!(ResourceCounts::now(context).sockets > before.sockets, "a connected client has a socket");
         let lost = in_time(context.builder(servers).session_timeout(SHORT_TIMEOUT).connect()).await.unwrap();
         let mut states = lost.states();
+        // Nothing listens on port 1, so the client stays disconnected.
         lost.set_servers("127.0.0.1:1".parse().unwrap());
         wait_for_state(&mut states, is_suspended).await;
         let connecting = context.builder(servers).connect_lazy();
@@ -226,14 +233,15 @@ async fn create_and_drop_clients(context: &TestContext, servers: &str) {
         idle.spawn(|client| async move { while client.exists("/").await.is_ok() {} });
         let closing = context.connect(servers).await;
         let close = closing.close();
+        // Cancels a `connect`, at a later stage in each round.
         _ = within(Duration::from_micros(100 * round), context.builder(servers).connect()).await;
         drop((idle, lost, connecting, pending, watcher, closing, close));
     }
 
-    // If each client has a thread, that of the first client may have been about to end when it was
-    // counted.
+    // Fewer threads than `before` are fine: if the adapter has a thread for each client, `before`
+    // may include the thread of `first`, which was about to exit.
     wait_for_resources(context, |counts| {
-        ResourceCounts { threads: counts.threads.max(before.threads), ..counts } == before
+        counts.sockets == before.sockets && counts.tasks == before.tasks && counts.threads <= before.threads
     })
     .await;
     println!("nothing is left");

@@ -43,7 +43,7 @@ pub(super) enum Kind {
 }
 
 impl Setting {
-    /// Returns the prefix of its test names.
+    /// Returns the prefix of the test names in this setting.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Memory => "memory",
@@ -60,8 +60,8 @@ impl Setting {
         }
     }
 
-    /// Returns whether scenarios of a layer run in this setting. Recipes do no IO, so they do not
-    /// run in the settings that split the byte stream.
+    /// Returns whether scenarios of a layer run in this setting. Recipes do no IO, so they skip the
+    /// settings that only vary the transport. They also skip `Memory38`.
     pub(super) fn is_for(self, layer: Layer) -> bool {
         match self {
             Self::Memory | Self::Memory35 | Self::Memory34 | Self::MemoryKeeper | Self::Real => true,
@@ -89,6 +89,7 @@ impl Setting {
         }
     }
 
+    /// Returns how proxies split the bytes that they forward in this setting.
     pub(super) fn pieces(self) -> Pieces {
         match self {
             Self::MemoryBySingleBytes => Pieces::SingleBytes,

@@ -65,6 +65,7 @@ impl<T> Future for Spawned<T> {
 struct Guard<T>(Arc<Mutex<Shared<T>>>);
 
 impl<T> Guard<T> {
+    /// Records `outcome` unless the task already has one, and wakes the handle.
     fn end(&self, outcome: Outcome<T>) {
         let mut shared = lock(&self.0);
         if matches!(shared.outcome, Outcome::Running) {
@@ -80,6 +81,7 @@ impl<T> Guard<T> {
 
 impl<T> Drop for Guard<T> {
     fn drop(&mut self) {
+        // After a normal end, the outcome is already set, and this does not change it.
         self.end(Outcome::Panicked);
     }
 }

@@ -1,4 +1,7 @@
-//! The suite as a test binary, with one test for each scenario and setting.
+//! The conformance suite as a test binary, with one test for each scenario and [`Setting`].
+//!
+//! The hidden functions `run`, `run_through_io` and `selected` serve the `conformance!` macros,
+//! which run the same scenarios under the standard test harness.
 
 use std::{
     any::Any,
@@ -51,11 +54,13 @@ type Run<A> = fn(A, Setting, fn(TestContext) -> Running);
 /// }
 /// ```
 ///
-/// Arguments and output are those of the standard test harness. Without a filter, the suite runs
-/// the scenarios in which adapters can differ, and a fixed sample of the others, which a number in
-/// `ZK_TEST_ROTATION` changes. It leaves out the heaviest, and most of those that start real
-/// servers of their own. With a filter, it runs all that match. `--include-ignored` runs
-/// everything. Scenarios that a server does not support are reported as ignored, with the reason.
+/// Arguments and output are those of the standard test harness. A filter runs all scenarios that
+/// match, and `--include-ignored` runs everything. Scenarios that a server does not support are
+/// reported as ignored, with the reason.
+///
+/// Without arguments, the suite runs the scenarios in which adapters can differ, and a fixed sample
+/// of the others. Set `ZK_TEST_ROTATION` to another number for another sample. Such a run omits the
+/// most CPU-intensive scenarios, and most of those that start their own real servers.
 ///
 /// On Windows, it runs on in-memory servers only. `ZK_TESTING_TIMES=1` lists how long each scenario
 /// took.
@@ -66,7 +71,7 @@ pub struct Suite<A> {
 }
 
 impl<A: Adapter> Suite<A> {
-    /// Creates the suite for an adapter. Each scenario gets a new one.
+    /// Creates the suite. It calls `adapter` once for each scenario.
     pub fn new(adapter: fn() -> A) -> Self {
         let settings = [
             Setting::Memory,
@@ -81,14 +86,14 @@ impl<A: Adapter> Suite<A> {
         Self { adapter, settings: Vec::new(), is_reference: false }.on(settings, context::run)
     }
 
-    /// Adds in-memory servers that imitate ZooKeeper 3.5 and 3.4 and ClickHouse Keeper. The core
-    /// makes up for the operations that they lack, so it is enough to run this on one adapter.
+    /// Adds in-memory servers that imitate ZooKeeper 3.5, ZooKeeper 3.4 and ClickHouse Keeper. The
+    /// fallbacks for these servers are in `zk-proto`, so it is enough to run this on one adapter.
     pub fn on_imitations(self) -> Self {
         self.on([Setting::Memory35, Setting::Memory34, Setting::MemoryKeeper], context::run)
     }
 
-    /// Makes this the reference adapter, on which the scenarios of the core and the recipes
-    /// always run too.
+    /// Makes this the reference adapter. Its default run also includes the scenarios that do not
+    /// depend on the adapter: those of the recipes, and those on real servers.
     pub fn as_reference(mut self) -> Self {
         self.is_reference = true;
         self
@@ -106,18 +111,18 @@ impl<A: Adapter> Suite<A> {
             return ExitCode::SUCCESS;
         }
         let mut arguments = Arguments::from_args();
-        // Scenarios wait for half of their time, so two run at a time for each processor.
         arguments.test_threads = arguments.test_threads.or_else(threads);
-        let skips_sampling =
+        let is_explicit_selection =
             arguments.filter.is_some() || arguments.include_ignored || arguments.ignored || arguments.list;
         let times = ScenarioTimes::default();
         let mut trials = Vec::new();
         let mut skipped = 0;
-        // Without ZooKeeper, a default run skips real servers. Explicitly selected scenarios fail.
-        let skips_real = !skips_sampling && crate::ensemble::skip::without_server();
+        // If ZooKeeper is not installed, a default run skips the settings with real servers. An
+        // explicit selection keeps them, so that they fail.
+        let skips_real = !is_explicit_selection && crate::ensemble::skip::without_server();
         for (setting, run) in self.settings.iter().filter(|(setting, _)| !skips_real || setting.kind() != Kind::Real) {
             for (group, scenario) in scenarios(*setting) {
-                if skips_sampling || self.runs_by_default(*setting, group, scenario) {
+                if is_explicit_selection || self.runs_by_default(*setting, group, scenario) {
                     trials.push(trial(self.adapter, *run, *setting, group, scenario, &times));
                 } else {
                     skipped += 1;
@@ -141,21 +146,21 @@ impl<A: Adapter> Suite<A> {
         if needs(Need::MuchProcessorTime) || (needs(Need::SlowIfReal) && setting.kind() == Kind::Real) {
             return false;
         }
-        let is_chosen = match (setting, group.layer) {
+        let always_runs = match (setting, group.layer) {
             (Setting::Memory, Layer::Link | Layer::Core) => true,
             (Setting::MemoryByIo | Setting::MemoryByIoOfSingleBytes, _) => true,
-            // An adapter cannot tell a real server from one in memory: it reaches both by sockets.
+            // One adapter is enough for the rest: recipes do no IO, and an adapter reaches real and
+            // in-memory servers through the same sockets.
             (Setting::Memory | Setting::Real, _) => self.is_reference,
             _ => false,
         };
-        is_chosen || sample_hash(&name(setting, group, scenario), rotation()) % SAMPLE_ONE_IN == 0
+        always_runs || sample_hash(&name(setting, group, scenario), rotation()) % SAMPLE_ONE_IN == 0
     }
 }
 
 impl<A: AdapterWithIo> Suite<A> {
-    /// Adds scenarios that inject faults into the adapter's `Io`: names
-    /// that resolve to several addresses, and reads and writes of one byte, which no network can be
-    /// made to do.
+    /// Adds scenarios that inject faults into the adapter's `Io`: names that resolve to several
+    /// addresses, and reads and writes of exactly one byte, which a real network cannot guarantee.
     pub fn through_io(self) -> Self {
         self.on([Setting::MemoryByIo, Setting::MemoryByIoOfSingleBytes], context::run_through_io)
     }
@@ -238,12 +243,14 @@ fn run_by_name<A: Adapter>(adapter: fn() -> A, run: Run<A>, setting: Setting, gr
         .find(|(its_group, scenario)| its_group.name == group && scenario.name == name)
         .unwrap_or_else(|| panic!("no scenario {group}::{name} is for {setting:?}"));
     match unsupported_reason(setting, group, scenario) {
-        // The standard test harness cannot show this apart from success.
+        // Under the standard harness, a running test cannot mark itself as ignored, so it passes.
         Some(reason) => println!("ignored, {reason}"),
         None => run(adapter(), setting, scenario.run),
     }
 }
 
+/// Returns `RUST_TEST_THREADS`, or else two threads for each processor, because scenarios spend
+/// half of their time waiting.
 fn threads() -> Option<usize> {
     let asked = env::var("RUST_TEST_THREADS").ok().and_then(|threads| threads.parse().ok());
     asked.or_else(|| thread::available_parallelism().ok().map(|processors| 2 * processors.get()))
@@ -251,15 +258,18 @@ fn threads() -> Option<usize> {
 
 /// Returns the number that selects the sample: zero, unless a variable sets it.
 fn rotation() -> u64 {
-    // The second is the former name.
+    // `ZK_TESTING_DAY` is the variable's former name.
     let number = env::var("ZK_TEST_ROTATION").or_else(|_| env::var("ZK_TESTING_DAY"));
     number.map_or(0, |number| number.parse().expect("ZK_TEST_ROTATION is a number"))
 }
 
-/// The FNV-1a hash of name and rotation, which spreads the sample over all names.
+/// Returns the FNV-1a hash of `name` and `rotation`, without its lowest bits, which FNV mixes
+/// poorly.
 fn sample_hash(name: &str, rotation: u64) -> u64 {
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    name.bytes().chain(rotation.to_le_bytes()).fold(0xcbf2_9ce4_8422_2325, step) >> 7
+    const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const FNV_PRIME: u64 = 0x100_0000_01b3;
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
+    name.bytes().chain(rotation.to_le_bytes()).fold(FNV_OFFSET_BASIS, step) >> 7
 }
 
 /// How long scenarios took.

@@ -3,6 +3,16 @@
 //! Each block is a module of [`scenarios`](super::scenarios), followed by the [`Layer`] that it
 //! tests. Each line is a function of that module. `needs` lists the [`Need`]s of a scenario, or of
 //! all scenarios in the block.
+//!
+//! The layers are `Core` (protocol logic), `Link` (the adapter's IO) and `Recipe`. Most needs name
+//! a server feature. The less obvious ones are:
+//!
+//! * `DefaultSetting`: not repeated on imitations of other servers, or with a split byte stream.
+//! * `SlowIfReal`: on real servers, runs only when it is selected explicitly.
+//! * `LaterReads`: read operations added in 3.6 and 3.7, such as `multiRead`.
+//! * `ListsAsGiven`: the server stores ACLs unchanged.
+//! * `KnownOperations`: the server does not disconnect over an unsupported operation.
+//! * `LastingSessions`: sessions survive a reconnect.
 
 use super::{
     Need,

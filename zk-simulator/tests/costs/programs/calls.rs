@@ -1,4 +1,8 @@
 //! Programs for the cost table in which one client makes plain reads and writes.
+//!
+//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
+//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
+//! `run.operator` is a client that no fault affects, and whose requests are not counted.
 
 use std::time::Duration;
 
@@ -22,8 +26,8 @@ pub(super) async fn steady_writes(run: &Run, client: &Client) -> Fallible {
     Ok(())
 }
 
-/// Makes 300 calls a second for 15 s, whether or not the earlier ones have ended. Returns their
-/// number.
+/// Makes 300 calls a second for 15 s (9 calls every 30 ms), without waiting for earlier ones.
+/// Returns the number of calls.
 async fn steady<T>(run: &Run, send: impl Fn() -> ResponseFuture<T>) -> Fallible<usize> {
     run.operator.create("/node", vec![0; 1_000]).await?;
     run.begin_with_fault_after_ms(5_005).await;
@@ -53,8 +57,9 @@ pub(super) async fn large_then_small(run: &Run, client: &Client) -> Fallible {
 
 /// Holds a lock, reads 100 small nodes, and then makes 120 reads of 135 kB at once.
 ///
-/// The small replies open the window for the large ones, which delay the heartbeat on a slow link.
-/// That is a limit which `docs/guarantees.md` states, so the lost lock counts as a failed call.
+/// After the small replies, flow control allows many reads in flight. On a slow connection, the
+/// large replies then delay the heartbeat, and the lock may be lost. `docs/guarantees.md` states
+/// this limitation, so a lost lock counts as a failed call and does not fail the test.
 pub(super) async fn small_then_large(run: &Run, client: &Client) -> Fallible {
     run.operator.create("/large", vec![0; 135_000]).await?;
     let paths = run.create_tree(100, 100).await?;
@@ -74,7 +79,8 @@ pub(super) async fn large_write_burst(run: &Run, client: &Client) -> Fallible {
     write_burst(run, client, run.scaled(6_000), &[0; 3_000]).await
 }
 
-/// Pipelines writes, and a marker that tells readers that all are there. Retries those that fail.
+/// Pipelines `count` writes to `/node`, and then one to `/marker`, which tells readers that the
+/// others are complete. Retries the writes that fail.
 async fn write_burst(run: &Run, client: &Client, count: usize, data: &[u8]) -> Fallible {
     run.operator.multi().create("/node", b"").create("/marker", b"").await?;
     let paths = [vec!["/node"; count], vec!["/marker"]].concat();
@@ -83,16 +89,17 @@ async fn write_burst(run: &Run, client: &Client, count: usize, data: &[u8]) -> F
     let began = run.now();
 
     let results = join_all(paths.iter().copied().map(write)).await;
-    let has_hole = run.version("/marker").await? > 0 && run.version("/node").await? < count;
+    let is_marker_early = run.version("/marker").await? > 0 && run.version("/node").await? < count;
 
     let failed = paths.iter().zip(results).filter(|(_, result)| result.is_err());
     join_all(failed.map(|(path, _)| run.call(write(path)))).await;
     run.note_wait(began);
     run.note_writes(count, run.version("/node").await?);
-    ensure(!has_hole, "the marker is written, and writes before it are missing")
+    ensure(!is_marker_early, "the marker is written, and writes before it are missing")
 }
 
-/// Closes behind many reads and a last write, while a successor waits for the session to end.
+/// Closes the client while many reads and a last write are pending. Meanwhile, a successor waits
+/// for the session's ephemeral node to disappear.
 pub(super) async fn close(run: &Run, client: &Client) -> Fallible {
     client.create("/member", vec![0; 10_000]).ephemeral().await?;
     run.begin_with_fault_after_ms(2).await;

@@ -1,4 +1,9 @@
 //! Programs for the cost table that use counters, updates, tree walks and batched writes.
+//!
+//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
+//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
+//! `run.operator` is a client that no fault affects, and whose requests are not counted.
+//! `contend` runs a closure on several concurrent clients, several times ("turns") on each.
 
 use std::num::NonZeroU32;
 
@@ -39,6 +44,7 @@ pub(super) async fn id_allocator(run: &Run) -> Fallible {
 }
 
 pub(super) async fn updates(run: &Run) -> Fallible {
+    // Each update adds one byte, so the final length is the number of applied updates.
     let append = |found: Option<&Found>| Change::set(vec![0; found.map_or(0, |found| found.data.len()) + 1]);
     contend(run, async |client, _| {
         run.note_call(update(client, "/log", append).await?.applied().is_some());
@@ -49,7 +55,7 @@ pub(super) async fn updates(run: &Run) -> Fallible {
     Ok(())
 }
 
-/// Each client swaps the data of its node with that of its neighbour's.
+/// Client `n` swaps the data of nodes `n` and `n + 1`, so each turn makes two writes.
 pub(super) async fn transactions(run: &Run) -> Fallible {
     let paths = run.create_tree(20, 100).await?;
     contend(run, async |client, number| {
@@ -89,6 +95,7 @@ async fn walk(run: &Run, client: &Client, children: usize, bytes: usize) -> Fall
         found += usize::from(walked?.node.is_ok());
     }
     run.note_wait(began);
+    // The walk also returns `/tree` itself.
     ensure(found == children + 1, "the walk has missed nodes")
 }
 

@@ -1,4 +1,9 @@
 //! Programs for the cost table that elect and observe leaders.
+//!
+//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
+//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
+//! `run.operator` is a client that no fault affects, and whose requests are not counted.
+//! `contend` runs a closure on several concurrent clients, several times ("turns") on each.
 
 use zk_proto::recipes::{LeadOutcome, LeaderLatch, LeaderObserver, Leadership};
 
@@ -15,8 +20,7 @@ pub(super) async fn latch(run: &Run) -> Fallible {
     .await
 }
 
-/// Twenty observers follow five leaders. The measured wait lasts until all of them know the next
-/// one.
+/// Five candidates lead in turn. Measures how long twenty observers take to see each change.
 pub(super) async fn observers(run: &Run) -> Fallible {
     let mut observations = Vec::new();
     for client in run.clients(20).await? {
@@ -27,7 +31,9 @@ pub(super) async fn observers(run: &Run) -> Fallible {
     run.begin_with_fault_after_ms(102).await;
     while !candidates.is_empty() {
         let former = observations[0].leader();
+        // Drops the leader, which is the only candidate with a term.
         candidates.retain(|candidate| candidate.leadership().term().is_none());
+        // Observers must see a different leader, or none once the last candidate has left.
         let is_successor = |leader: Option<_>| leader != former && leader.is_none() == candidates.is_empty();
         run.timed(run.until(|| observations.iter().all(|observation| is_successor(observation.leader())))).await;
         run.sleep_ms(50).await;
@@ -35,7 +41,7 @@ pub(super) async fn observers(run: &Run) -> Fallible {
     Ok(())
 }
 
-/// Each leader runs one job, which numbers its term and tells the observers about it.
+/// Each leader runs one job: it obtains the epoch number of its term, and publishes it as its data.
 pub(super) async fn jobs(run: &Run) -> Fallible {
     contend(run, async |client, _| {
         let candidate = LeaderLatch::new(client, "/election")?.campaign();
@@ -53,7 +59,7 @@ pub(super) async fn jobs(run: &Run) -> Fallible {
     .await
 }
 
-/// Five candidates give up four terms each, while an observer follows them.
+/// Five candidates each win and relinquish the leadership four times, while an observer watches.
 pub(super) async fn terms(run: &Run) -> Fallible {
     let observer = LeaderObserver::new(&run.client().await?, "/election")?;
     let clients = run.clients(5).await?;

@@ -2,6 +2,10 @@
 //! tasks, or that revoke them.
 //!
 //! An unsuccessful `try_acquire` counts as a failed call only if the lock was free.
+//!
+//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
+//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
+//! `contend` runs a closure on several concurrent clients, several times ("turns") on each.
 
 use std::{cell::Cell, pin::pin, time::Duration};
 
@@ -14,10 +18,11 @@ use zk_proto::{
 use super::locks::{contend, work};
 use crate::run::{Fallible, Run, ensure};
 
-/// Long enough for all other contenders, on a slow disk too.
-const LIMIT: Duration = Duration::from_secs(120);
+/// Long enough for all other contenders to finish, even if the server's disk is slow.
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Works for a moment, or until the guard's status has `changed`. Fails if the guard is `lost`.
+/// Simulates 10 ms of work. `lost` and `changed` are a guard's futures of the same names: `changed`
+/// ends the work early, and `lost` makes it fail.
 pub(super) async fn work_under_guard(run: &Run, lost: impl Future, changed: impl Future) -> Fallible {
     match select(pin!(lost), select(pin!(changed), pin!(run.sleep_ms(10)))).await {
         Either::Left(_) => Err("a guard is lost".into()),
@@ -25,7 +30,8 @@ pub(super) async fn work_under_guard(run: &Run, lost: impl Future, changed: impl
     }
 }
 
-/// Ten tasks of one client take four turns each. Every other task tries first.
+/// Ten tasks of one client acquire the lock four times each. Even-numbered tasks call `try_acquire`
+/// before they wait.
 pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
     let lock = Lock::new(client, "/lock")?;
     let is_held = Cell::new(false);
@@ -35,7 +41,7 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
             let tried = if task % 2 == 0 { lock.try_acquire().await? } else { None };
             let guard = match tried {
                 Some(guard) => guard,
-                None => lock.acquire_timeout(LIMIT).await?.ok_or("a task has starved")?,
+                None => lock.acquire_timeout(ACQUIRE_TIMEOUT).await?.ok_or("a task has starved")?,
             };
             ensure(!is_held.replace(true), "two tasks hold the lock")?;
             guard.run(work_under_guard(run, guard.lost(), guard.changed(LockStatus::Held))).await??;
@@ -46,7 +52,7 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
     run.each(0..run.scaled(10), take_turns).await.map(drop)
 }
 
-/// A task tries a lock that no other task wants, right after it has dropped the last guard.
+/// Calls `try_acquire` on an uncontended lock, each time right after dropping the previous guard.
 pub(super) async fn try_after_drop(run: &Run, client: &Client) -> Fallible {
     let lock = Lock::new(client, "/lock")?;
     run.begin_with_fault_after_ms(102).await;
@@ -56,7 +62,7 @@ pub(super) async fn try_after_drop(run: &Run, client: &Client) -> Fallible {
     Ok(())
 }
 
-/// An administrator lists the contenders, and asks the holder to leave, until all have held.
+/// An administrator revokes the lock from one holder after another, until every client has held it.
 pub(super) async fn revocation(run: &Run) -> Fallible {
     let clients = run.clients(5).await?;
     let administrator = run.client().await?;
@@ -87,20 +93,21 @@ pub(super) async fn revocation(run: &Run) -> Fallible {
     try_join(run.each(&clients, hold), ask_holders).await.map(drop)
 }
 
-/// Contenders try before they wait. Every fourth client writes, and then reads.
+/// Each client waits only if its `try_*` call fails. Every fourth client takes the write lock, and
+/// downgrades it to a read lock.
 pub(super) async fn rw_lock_tries(run: &Run) -> Fallible {
     contend(run, async |client, number| {
         let lock = RwLock::new(client, "/lock")?;
         let reader = if number % 4 == 0 {
             let writer = match lock.try_write().await? {
                 Some(writer) => writer,
-                None => lock.write_timeout(LIMIT).await?.ok_or("a writer has starved")?,
+                None => lock.write_timeout(ACQUIRE_TIMEOUT).await?.ok_or("a writer has starved")?,
             };
             writer.downgrade().await?
         } else {
             match lock.try_read().await? {
                 Some(reader) => reader,
-                None => lock.read_timeout(LIMIT).await?.ok_or("a reader has starved")?,
+                None => lock.read_timeout(ACQUIRE_TIMEOUT).await?.ok_or("a reader has starved")?,
             }
         };
         ensure(!lock.contenders().await?.is_empty(), "the reader is not listed")?;
@@ -109,13 +116,13 @@ pub(super) async fn rw_lock_tries(run: &Run) -> Fallible {
     .await
 }
 
-/// Contenders try before they wait. Each shares a lock with each of its two neighbours.
+/// Client `n` needs locks `n` and `n + 1`. It waits for them only if `try_acquire` fails.
 pub(super) async fn multi_lock_tries(run: &Run) -> Fallible {
     contend(run, async |client, number| {
         let locks = MultiLock::new(client, [number, number + 1].map(|lock| format!("/locks/{lock}")))?;
         let guards = match locks.try_acquire().await? {
             Some(guards) => guards,
-            None => locks.acquire_timeout(LIMIT).await?.ok_or("a contender has starved")?,
+            None => locks.acquire_timeout(ACQUIRE_TIMEOUT).await?.ok_or("a contender has starved")?,
         };
         guards.run(work_under_guard(run, guards.lost(), std::future::pending::<()>())).await?
     })
@@ -132,13 +139,14 @@ pub(super) async fn simultaneous_tries(run: &Run) -> Fallible {
     Ok(())
 }
 
-/// Contenders take one or two of four leases, by each of the calls that can.
+/// Clients take one or two of four leases. A client's index selects the acquire method that it
+/// uses.
 pub(super) async fn several_leases(run: &Run) -> Fallible {
     contend(run, async |client, number| {
         let semaphore = Semaphore::new(client, "/semaphore", 4)?;
         let leases = match number % 3 {
-            0 => semaphore.acquire_timeout(LIMIT).await?.map(|lease| vec![lease]),
-            1 => semaphore.acquire_many_timeout(2, LIMIT).await?,
+            0 => semaphore.acquire_timeout(ACQUIRE_TIMEOUT).await?.map(|lease| vec![lease]),
+            1 => semaphore.acquire_many_timeout(2, ACQUIRE_TIMEOUT).await?,
             _ => match semaphore.try_acquire_many(2).await? {
                 Some(leases) => Some(leases),
                 None => Some(semaphore.acquire_many(2).await?),

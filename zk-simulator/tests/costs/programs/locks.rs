@@ -1,4 +1,8 @@
 //! Programs for the cost table in which clients contend for locks and leases.
+//!
+//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
+//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
+//! `run.operator` is a client that no fault affects, and whose requests are not counted.
 
 use std::time::{Duration, SystemTime};
 
@@ -31,7 +35,7 @@ pub(super) async fn contend(run: &Run, turn: impl AsyncFn(&Client, usize) -> Fal
     run.each(clients.iter().enumerate(), take_turns).await.map(drop)
 }
 
-/// Works for a moment under a guard.
+/// Simulates 10 ms of work, and then fails if the guard's `status` is `Lost`.
 pub(super) async fn work(run: &Run, status: impl Fn() -> LockStatus) -> Fallible {
     run.sleep_ms(10).await;
     ensure(!matches!(status(), LockStatus::Lost(_)), "a guard is lost")
@@ -62,7 +66,7 @@ pub(super) async fn rw_lock(run: &Run) -> Fallible {
     .await
 }
 
-/// Each client shares a lock with each of its two neighbours.
+/// Client `n` needs locks `n` and `n + 1`, so it contends with both of its neighbours.
 pub(super) async fn multi_lock(run: &Run) -> Fallible {
     contend(run, async |client, number| {
         let guards =

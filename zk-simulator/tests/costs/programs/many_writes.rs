@@ -1,5 +1,9 @@
 //! Programs for the cost table in which one client makes 800 independent calls that each create a
 //! node, and does not retry them.
+//!
+//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
+//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
+//! `run.operator` is a client that no fault affects, and whose requests are not counted.
 
 use futures_util::future::try_join_all;
 use zk_proto::recipes::{Change, Put, WorkQueue, update};
@@ -16,8 +20,11 @@ pub(super) enum Pace {
     Steady,
 }
 
-/// Makes the calls, and returns their number. `call` returns whether it has succeeded. The fault of
-/// a burst comes after `first_write_millis`, when its first writes are in flight.
+/// Runs `call` once for each index, and returns the number of calls. `call` returns `true` on
+/// success.
+///
+/// `first_write_millis` is a time at which the first writes of a burst are in flight; a burst gets
+/// its fault then. A steady run gets its fault after about a second.
 async fn make_calls(
     run: &Run,
     pace: Pace,
@@ -38,14 +45,14 @@ async fn make_calls(
 
 pub(super) async fn puts(run: &Run, pace: Pace) -> Fallible {
     let queue = WorkQueue::new(&run.client().await?, "/queue")?;
-    // Creates the nodes of the queue.
+    // This extra item creates the queue's parent nodes. It is subtracted from the count below.
     _ = queue.put(b"first").await?;
     let calls = make_calls(run, pace, 7, async |_| Ok(queue.put(b"job").await? == Put::Done)).await?;
     run.note_writes(calls, WorkQueue::new(&run.operator, "/queue")?.len().await? - 1);
     Ok(())
 }
 
-/// Each update reads before it writes.
+/// Each update reads before it writes, so the fault comes later than in the other programs.
 pub(super) async fn updates(run: &Run, pace: Pace) -> Fallible {
     run.create_tree(0, 0).await?;
     let client = run.client().await?;

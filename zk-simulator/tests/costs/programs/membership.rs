@@ -1,5 +1,9 @@
 //! Programs for the cost table that use groups, service discovery, barriers and partitions. In
 //! most, all members start at once.
+//!
+//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
+//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
+//! `run.operator` is a client that no fault affects, and whose requests are not counted.
 
 use std::cell::Cell;
 
@@ -16,7 +20,8 @@ use crate::run::{Fallible, Run, ensure, with_background};
 
 const MEMBERS: usize = 20;
 
-/// Starts each member with its name, and keeps what it returns until all have started.
+/// Runs `start` concurrently for all members, each with its own client and name. Keeps the returned
+/// handles alive until every `start` has finished.
 async fn start_fleet<T>(run: &Run, start: impl AsyncFn(&Client, &str) -> Fallible<T>) -> Fallible {
     let clients = run.clients(MEMBERS).await?;
     run.begin_with_fault_after_ms(22).await;
@@ -48,12 +53,14 @@ pub(super) async fn discovery(run: &Run) -> Fallible {
     .await
 }
 
-/// Each of ten instances registers before its predecessor unregisters, while a consumer follows.
+/// Each of ten instances registers before its predecessor unregisters. A consumer picks an instance
+/// after each change; finding none counts as a failed call.
 pub(super) async fn rolling_deploy(run: &Run) -> Fallible {
     let register = |client: &Client, number: usize| {
         Discovery::new(client, "/services")?.register(&ServiceInstance::new("db", &format!("db-{number}")))
     };
     let clients = run.clients(10).await?;
+    // The initial instance gets a number that none of its replacements uses.
     let mut current = register(&run.client().await?, clients.len())?;
     current.registered().await?;
     let consumer = Discovery::new(&run.client().await?, "/services")?;
@@ -117,7 +124,7 @@ pub(super) async fn double_barrier(run: &Run) -> Fallible {
     .await
 }
 
-/// Five members share 30 partitions. The wait lasts until each partition has a holder.
+/// Five members share 30 partitions. Measures the time until each partition has a holder.
 pub(super) async fn partitioner(run: &Run) -> Fallible {
     let partitions = Vec::from_iter((0..30).map(|number| format!("p{number}")));
     let clients = run.clients(5).await?;
@@ -132,6 +139,7 @@ pub(super) async fn partitioner(run: &Run) -> Fallible {
     };
     let member = async |(number, client)| {
         let share = Partitioner::new(client, "/partitions", &partitions)?.join(&format!("m{number}"))?;
+        // Each `hold` serves one partition at a time, and a member may be assigned all of them.
         try_join_all(partitions.iter().map(|_| hold(&share))).await
     };
     run.begin_with_fault_after_ms(22).await;

@@ -1,5 +1,9 @@
 //! Programs for the cost table that use queues. An item contains the time of its put, so that the
 //! consumer can measure how long it has waited.
+//!
+//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
+//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
+//! `run.operator` is a client that no fault affects, and whose requests are not counted.
 
 use std::{
     cell::{Cell, RefCell},
@@ -32,7 +36,7 @@ pub(super) const SINGLE_ITEMS: Load =
     Load { workers: 60, puts: 20, items_per_put: 1, millis_between_puts: 500, millis_per_item: 100 };
 pub(super) const BATCHES: Load =
     Load { workers: 60, puts: 3, items_per_put: 30, millis_between_puts: 6_000, millis_per_item: 1_000 };
-/// The largest pool that decision 0018 promises to serve.
+/// The largest supported worker pool; see `docs/decisions/0018-waiting-workers-list-again.md`.
 pub(super) const LARGE_POOL: Load = Load { workers: 100, ..SINGLE_ITEMS };
 pub(super) const LARGE_POOL_BATCHES: Load = Load { workers: 100, puts: 2, ..BATCHES };
 pub(super) const BACKLOG: Load =
@@ -68,6 +72,7 @@ impl<'a> Jobs<'a> {
         ensure(self.queue.put_all(&vec![&new_item(self.run)[..]; count]).await? == Put::Done, "a put has failed")
     }
 
+    /// Runs one worker, which takes and acknowledges items for ever.
     async fn work(&self, client: &Client, millis_per_item: usize) -> Fallible {
         let queue = WorkQueue::new(client, PATH)?;
         loop {
@@ -78,7 +83,7 @@ impl<'a> Jobs<'a> {
         }
     }
 
-    /// Lets workers wait, puts the items, and ends when `wanted` items have been taken.
+    /// Starts the workers, puts the items, and returns when `wanted` items have been taken.
     async fn serve(&self, load: Load, wanted: usize) -> Fallible {
         let clients = self.run.clients(load.workers).await?;
         with_background(try_join_all(clients.iter().map(|client| self.work(client, load.millis_per_item))), async {
@@ -106,20 +111,22 @@ pub(super) async fn flood(run: &Run) -> Fallible {
     Jobs::new(run).await?.serve(load, workers).await
 }
 
-/// One of three workers fails every job. The others must do each item before it is diverted.
+/// One of three workers breaks, and then rejects every item. The healthy workers must finish each
+/// item before five failures divert it to the dead letters.
 pub(super) async fn failing_worker(run: &Run) -> Fallible {
     const ITEMS: usize = 20;
     let jobs = Jobs::new(run).await?;
-    let broken = Cell::new(None);
+    let broken_worker = Cell::new(None);
     let worker = async |(number, client): (usize, Client)| -> Fallible {
         let queue = WorkQueue::new(&client, PATH)?.divert_after(5);
         loop {
             let delivery = queue.take().await?;
-            // The worker that has won before is the most likely to win again.
-            if jobs.taken.get() >= 5 && broken.get().is_none() {
-                broken.set(Some(number));
+            // After five items, the next worker to get one breaks. It is the worst choice, because
+            // a worker that has won the race for an item is the most likely to win again.
+            if jobs.taken.get() >= 5 && broken_worker.get().is_none() {
+                broken_worker.set(Some(number));
             }
-            if broken.get() == Some(number) {
+            if broken_worker.get() == Some(number) {
                 run.sleep_ms(20).await;
                 run.call(delivery.nack()).await;
             } else {
@@ -143,7 +150,8 @@ pub(super) async fn failing_worker(run: &Run) -> Fallible {
     .await
 }
 
-/// Four workers poll a backlog without waiting. Each job goes to the tail once, and is then done.
+/// Four workers poll a backlog with `try_take`. Each item is requeued at its first delivery, and
+/// acknowledged at its second. Here an item contains its number, not a time.
 pub(super) async fn requeue(run: &Run) -> Fallible {
     const ITEMS: usize = 20;
     let jobs = Jobs::new(run).await?;
@@ -208,6 +216,7 @@ pub(super) async fn deploy(run: &Run) -> Fallible {
     let worker = async |(number, client): (usize, Client)| {
         let kill = async {
             run.until(|| killed.get() > number).await;
+            // Imitates a crash: the client stops without closing its session.
             _ = client.detach();
             Ok(())
         };
@@ -221,7 +230,8 @@ pub(super) async fn deploy(run: &Run) -> Fallible {
                 jobs.put(1).await?;
                 run.sleep_ms(250).await;
             }
-            // The claim of a killed worker would last until its session expires.
+            // Drains the queue before the kill. An item that the killed worker had claimed would
+            // stay blocked until its session expires.
             while !jobs.queue.is_empty().await? {
                 run.sleep_ms(50).await;
             }
@@ -301,6 +311,7 @@ async fn pass_items<Q>(
             run.sleep_ms(100).await;
         }
         run.until(|| taken.get() >= stored).await;
+        // The item of each applied put was either taken or is still in the queue.
         run.note_writes(puts, taken.get() + run.child_count(PATH).await?);
         Ok(())
     })

@@ -1,4 +1,8 @@
 //! Programs for the cost table that use caches and shared configuration.
+//!
+//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
+//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
+//! `run.operator` is a client that no fault affects, and whose requests are not counted.
 
 use std::time::Duration;
 
@@ -26,10 +30,12 @@ async fn load_cache(run: &Run, client: &Client, children: usize, bytes: usize) -
     run.create_tree(children, bytes).await?;
     run.begin_with_fault_after_ms(40).await;
     let view = run.timed(TreeCache::new(client, "/tree")?.synced()).await?;
+    // The cache also contains `/tree` itself.
     ensure(view.len() == children + 1, "the cache lacks nodes")
 }
 
-/// All nodes change at once, so after a restart the small `Stat`s lead to large reads.
+/// All cached nodes grow from 1 kB to 100 kB. After a server restart, the cache first gets small
+/// replies, the `Stat`s, and must then read the large data of each changed node.
 pub(super) async fn changed_cache(run: &Run, client: &Client) -> Fallible {
     let paths = run.create_tree(run.scaled(200), 1_000).await?;
     let cache = TreeCache::new(client, "/tree")?;
@@ -99,7 +105,8 @@ pub(super) async fn releases(run: &Run) -> Fallible {
     .await
 }
 
-/// While the operator adds 20 nodes, one client waits for the last of them by each kind of cache.
+/// While the operator adds 20 nodes, one client waits for the last of them in five ways at once.
+/// Each `by_*` future below uses a different cache API.
 pub(super) async fn cache_waits(run: &Run, client: &Client) -> Fallible {
     const LAST: &str = "/tree/19";
     run.create_tree(0, 0).await?;
@@ -149,14 +156,16 @@ pub(super) async fn cache_waits(run: &Run, client: &Client) -> Fallible {
     run.timed(try_join(add_nodes, try_join5(by_tree, by_children, by_events, by_view, by_condition))).await.map(drop)
 }
 
-/// Ten clients follow five changes. The measured wait lasts from a write until all of them show it.
+/// Writes five texts in turn, and measures how long each takes to reach ten clients.
+///
+/// `subscribe` creates a client's cache, and `shows` tells whether that cache contains a text.
 async fn follow_changes<V, T>(
     run: &Run,
-    follow: impl Fn(&Client) -> Result<V, Error>,
+    subscribe: impl Fn(&Client) -> Result<V, Error>,
     write: impl AsyncFn(&String) -> Result<T, Error>,
     shows: impl Fn(&V, &String) -> bool,
 ) -> Fallible {
-    let views = run.clients(10).await?.iter().map(follow).collect::<Result<Vec<_>, _>>()?;
+    let views = run.clients(10).await?.iter().map(subscribe).collect::<Result<Vec<_>, _>>()?;
     run.begin_with_fault_after_ms(450).await;
     for version in 0..5 {
         let text = format!("version {version}");

@@ -69,6 +69,7 @@ impl BlackHole {
     pub(crate) fn new() -> Self {
         let (listener, address) = listen();
         SockRef::from(&listener).listen(0).unwrap();
+        // Fills the accept queue: connects until an attempt times out.
         let mut queued = Vec::new();
         loop {
             assert!(queued.len() < Self::MAX_QUEUED, "the system queues more connections than it was told to");

@@ -34,7 +34,7 @@ const OPCODE_OFFSET: usize = 8;
 struct ProxiedRun {
     /// How many writes the proxy has forwarded.
     writes: AtomicUsize,
-    /// The xid of the request whose reply the proxy must drop, once it is known.
+    /// The xid of the request whose reply the proxy must drop, or 0 if there is none at present.
     xid_to_drop: AtomicI32,
 }
 
@@ -59,7 +59,8 @@ pub async fn losing_replies(context: &TestContext, mut scenario: impl AsyncFnMut
         let client = context.connect(&context.below(&proxy.connect_string())).await;
         scenario(client, path, number).await;
 
-        // The scenario may make its last writes in the background, without waiting for their
+        // If the run never reached write `number`, every write has had its turn. This counts writes
+        // rather than dropped replies, because a scenario may end without awaiting its last
         // replies.
         if run.writes.load(Ordering::Acquire) <= number {
             assert!(number > 0, "there was no write whose reply could be lost");
@@ -71,11 +72,11 @@ pub async fn losing_replies(context: &TestContext, mut scenario: impl AsyncFnMut
 
 impl ProxiedRun {
     /// Forwards both directions of a connection, until one of them ends.
-    fn forward(&self, client: &TcpStream, server: &TcpStream, answered: usize) -> io::Result<()> {
+    fn forward(&self, client: &TcpStream, server: &TcpStream, target_write: usize) -> io::Result<()> {
         thread::scope(|scope| {
             scope.spawn(|| {
                 // The client handles failed connections.
-                _ = self.forward_requests(client, server, answered);
+                _ = self.forward_requests(client, server, target_write);
                 _ = server.shutdown(Shutdown::Both);
             });
             let outcome = self.forward_replies(server, client);
@@ -84,14 +85,14 @@ impl ProxiedRun {
         })
     }
 
-    /// Forwards requests, and notes the write that follows the first `answered` ones.
-    fn forward_requests(&self, from: &TcpStream, mut to: &TcpStream, answered: usize) -> io::Result<()> {
+    /// Forwards requests, and records the xid of write number `target_write`, counted from 0.
+    fn forward_requests(&self, from: &TcpStream, mut to: &TcpStream, target_write: usize) -> io::Result<()> {
         let mut from = io::BufReader::new(from);
         // The first frame is the connect request.
         to.write_all(&read_frame(&mut from)?)?;
         loop {
             let frame = read_frame(&mut from)?;
-            if is_write(&frame) && self.writes.fetch_add(1, Ordering::AcqRel) == answered {
+            if is_write(&frame) && self.writes.fetch_add(1, Ordering::AcqRel) == target_write {
                 self.xid_to_drop.store(xid(&frame), Ordering::Release);
             }
             to.write_all(&frame)?;
@@ -104,6 +105,7 @@ impl ProxiedRun {
         to.write_all(&read_frame(&mut from)?)?;
         loop {
             let frame = read_frame(&mut from)?;
+            // Only ordinary requests have positive xids; pings and watch events have negative ones.
             if xid(&frame) > 0 && xid(&frame) == self.xid_to_drop.load(Ordering::Acquire) {
                 self.xid_to_drop.store(0, Ordering::Release);
                 return Ok(());

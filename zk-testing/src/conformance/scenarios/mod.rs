@@ -3,9 +3,11 @@
 //! `table.rs` lists them all.
 //!
 //! A scenario belongs here if an adapter or a real server can break it, or if it shows the ordinary
-//! use of a recipe. Recipes are tested with faults in virtual time: in `every_recipe` of
-//! `zk-proto`'s tests, and in the workloads of the simulator. Those accept an unknown outcome after
-//! a lost reply, so the scenarios that lose replies here check which outcomes a recipe must know.
+//! use of a recipe.
+//!
+//! Most fault tests of recipes run in virtual time instead: in `zk-proto`'s `every_recipe` tests,
+//! and in the simulator. Those tests allow a recipe to report an unknown outcome after any lost
+//! reply. The lost-reply scenarios here are stricter: they check when the outcome must be known.
 
 /// Requests and their replies, on a connection that works.
 mod operations {

@@ -1,4 +1,4 @@
-//! A server for one scenario, which may break it.
+//! [`OwnServer`], a server that belongs to one scenario, so the scenario may kill or pause it.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use crate::{TestServer, conformance::setting::Kind, ensemble, server::ReadOnly, 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Settings {
-    /// The settings of the shared server.
+    /// The same settings as the server that all scenarios share.
     Default,
     /// A tick of 100 ms, so that the server grants session timeouts of 200 ms.
     ShortTick,
@@ -17,8 +17,8 @@ pub enum Settings {
     SuperUser,
     /// Serves only clients that have authenticated by digest.
     DigestRequired,
-    /// SASL with DIGEST-MD5, for `bob` with the password `secret`, and for a user with a name that
-    /// needs quoting.
+    /// SASL with DIGEST-MD5, for `bob` with the password `secret`, and for a second user whose name
+    /// and password contain special characters.
     Sasl,
     /// As `Sasl`, but serves only clients that have authenticated.
     SaslRequired,
@@ -28,7 +28,7 @@ pub enum Settings {
     QuotasEnforced,
 }
 
-/// A server of the same kind as the scenario's shared one.
+/// A dedicated server. It is in-memory or real, like the server that the scenario otherwise uses.
 #[derive(Debug)]
 pub enum OwnServer {
     /// An in-memory server.
@@ -99,7 +99,7 @@ impl OwnServer {
         self.address().to_string()
     }
 
-    /// Returns one of the server's own metrics.
+    /// Returns the metric `key` from the server's `mntr` output.
     pub fn monitored(&self, key: &str) -> i64 {
         words::monitored(self.address(), key)
     }
@@ -112,6 +112,8 @@ impl OwnServer {
         match self {
             Self::Memory(server) => {
                 server.refuse_connections(true);
+                // Imitates the downtime: this cuts all connections, and stops sessions from
+                // expiring.
                 server.set_read_only(Some(ReadOnly::NoSessions));
                 // A paused server must run again to close connections.
                 server.resume();

@@ -20,7 +20,7 @@ pub(crate) fn ask(server: SocketAddr, word: &str) -> String {
     answer
 }
 
-/// Returns one of a server's own metrics.
+/// Returns the metric `key` from a server's `mntr` output.
 pub(crate) fn monitored(server: SocketAddr, key: &str) -> i64 {
     let text = ask(server, "mntr");
     let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('\t'));
@@ -30,6 +30,7 @@ pub(crate) fn monitored(server: SocketAddr, key: &str) -> i64 {
 /// Returns the paths on which a server has data watches for a session, sorted.
 pub(crate) fn watched_paths(server: SocketAddr, session: SessionId) -> Vec<String> {
     let text = ask(server, "wchc");
+    // `wchc` prints each session id on a line, followed by that session's paths, indented by a tab.
     let own = text.lines().skip_while(|line| *line != session.to_string()).skip(1);
     let mut paths: Vec<String> = own.map_while(|line| line.strip_prefix('\t')).map(String::from).collect();
     paths.sort_unstable();

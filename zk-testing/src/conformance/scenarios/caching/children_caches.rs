@@ -37,6 +37,7 @@ pub async fn children_are_followed_with_their_data_and_in_their_order(context: T
     expect_events(&mut events, ["+/parent/b=2"]).await;
     other.set_data("/parent/a", b"3").await.unwrap();
     expect_events(&mut events, ["*/parent/a=3"]).await;
+    // Neither a grandchild nor the parent's own data causes an event.
     other.create("/parent/b/below", b"").await.unwrap();
     other.set_data("/parent", b"of no interest").await.unwrap();
     other.delete("/parent/a").await.unwrap();
@@ -59,6 +60,8 @@ pub async fn a_slow_reader_gets_the_newest_state_of_each_child(context: TestCont
     let mut events = cache.events();
     expect_events(&mut events, ["+/parent/anew=old", "+/parent/gone=", "synced"]).await;
 
+    // While `events` is not read, `gone` is deleted, `anew` is recreated and updated, and `short`
+    // is created and deleted many times. Only the net changes must be reported.
     client.delete("/parent/gone").await.unwrap();
     client.delete("/parent/anew").await.unwrap();
     client.create("/parent/anew", b"0").await.unwrap();
@@ -104,7 +107,7 @@ pub async fn an_unreadable_child_is_left_out_and_does_not_delay_the_others(conte
     let view = wait_for_children(&cache, ["open"]).await;
     let errors: Vec<_> = view.errors().collect();
     assert_eq!(errors, [("/parent/mine", &Error::Server(ErrorCode::NoAuth))]);
-    // There is no event when the node becomes readable.
+    // An ACL change fires no watch, so the cache must retry the read by itself.
     owner.set_acl("/parent/mine", &Acl::open()).await.unwrap();
 
     let view = wait_for_children(&cache, ["mine", "open"]).await;
@@ -144,8 +147,8 @@ pub async fn a_dropped_cache_ends_its_events_and_leaves_no_watch(context: TestCo
     expect_events(&mut events, ["stale"]).await;
     assert_eq!(in_time(events.next()).await, None);
     wait_until(|| context.watched_paths(session).is_empty()).await;
-    // `watched_paths` does not list child watches. They would fire here, and the cache would
-    // read again.
+    // `watched_paths` lists only data watches. If a child watch were left, this create would fire
+    // it, and the cache would read again.
     client.create("/parent/b", b"").await.unwrap();
     in_time(Client::close(&client)).await;
 }

@@ -18,7 +18,7 @@ async fn current_view(cache: &NodeCache) -> NodeView {
     in_time(cache.when(|view| (!view.is_stale).then(|| view.clone()))).await.unwrap()
 }
 
-/// Waits for a view with this data, or of a missing node.
+/// Waits until the cache shows `data`. `None` waits until it shows that the node is absent.
 async fn wait_for_data(cache: &NodeCache, data: Option<&str>) -> NodeView {
     let is_met = |view: &NodeView| match (&view.node, data) {
         (NodeState::Absent, None) => true,
@@ -39,6 +39,7 @@ pub async fn a_node_is_followed_through_deletions_and_creations(context: TestCon
     let mut reported = Vec::new();
     for round in 0..3 {
         for data in [format!("{round}.0"), format!("{round}.1")] {
+            // The first value of a round creates the node, and the second overwrites it.
             match other.create("/node", data.as_bytes()).await {
                 Ok(_) => {}
                 Err(_) => _ = other.set_data("/node", data.as_bytes()).await.unwrap(),
@@ -51,6 +52,7 @@ pub async fn a_node_is_followed_through_deletions_and_creations(context: TestCon
         reported.push(view.data().cloned());
     }
 
+    // "-" stands for a deleted node.
     let expected = ["0.0", "0.1", "-", "1.0", "1.1", "-", "2.0", "2.1", "-"];
     let reported: Vec<_> = reported.iter().map(|data| data.as_deref().unwrap_or(b"-")).collect();
     assert_eq!(reported, expected.map(str::as_bytes));
@@ -70,7 +72,7 @@ pub async fn an_unreadable_node_shows_the_error_until_it_is_readable(context: Te
     assert_eq!(hidden.node, NodeState::Unknown);
     assert!(hidden.is_stale);
     assert_eq!(hidden.trouble, no_auth);
-    // There is no event when the node becomes readable.
+    // An ACL change fires no watch, so the cache must retry the read by itself.
     owner.set_acl("/mine", &Acl::open()).await.unwrap();
 
     let view = wait_for_data(&cache, Some("secret")).await;
@@ -91,6 +93,7 @@ pub async fn a_dropped_cache_leaves_no_watch(context: TestContext) {
     let paths = [format!("{}/absent", context.chroot()), format!("{}/node", context.chroot())];
     assert_eq!(context.watched_paths(session), paths);
 
+    // The clone keeps the watch on `/node` alive.
     let clone = cache.clone();
     drop((cache, absent));
     wait_until(|| context.watched_paths(session) == paths[1..]).await;

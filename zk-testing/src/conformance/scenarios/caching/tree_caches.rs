@@ -79,6 +79,7 @@ pub async fn nodes_are_reported_parents_first_and_deletions_children_first(conte
         assert_eq!(cache.children("/root"), ["a", "a-b"]);
         assert!(cache.children("/root/a-b").is_empty());
         assert_eq!(cache.get("/root/a/b").unwrap().data, "1");
+        // Deletes the whole tree at once. Each child must be reported before its parent.
         let all = ["/root/a/b/c", "/root/a/b", "/root/a-b", "/root/a", "/root"];
         let deletions = all.map(|path| Op::Delete(zk_proto::request::Delete { path, version: Version::Any }));
         let mut multi = other.multi();
@@ -111,6 +112,7 @@ pub async fn a_cache_contains_only_the_selected_nodes(context: TestContext) {
         }
     }
     for builder in builders(&client, "/root") {
+        // `accept` omits a node but keeps its descendants; `descend` does the opposite.
         let builder = builder.accept(|path| path != "/root/a").descend(|path| path != "/root/closed");
         let cache = builder.without_data().start();
         let expected = ["/root", "/root/a/b", "/root/a/b/c", "/root/closed"];
@@ -144,6 +146,8 @@ pub async fn a_whole_chroot_is_followed_from_its_root(context: TestContext) {
     }
 }
 
+/// Makes random edits and cuts the connection at random. With either kind of watch, the cache must
+/// converge on the real tree, and its events must add up to its view.
 pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestContext) {
     const EDITS: usize = 400;
     const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -152,7 +156,9 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
     let other = context.client().await;
     let caches = builders(&client, "/root").map(TreeCacheBuilder::start);
     let mut streams = caches.each_ref().map(TreeCache::events);
+    // For each cache, a copy of the tree that is built from its events alone.
     let mut replays: [BTreeMap<Arc<str>, Arc<CachedNode>>; 2] = Default::default();
+    // The data that the server has at each path.
     let mut model: BTreeMap<String, String> = BTreeMap::new();
     let mut rng = Rng::new(7);
     for edit in 0..EDITS {
@@ -161,6 +167,7 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
             path = format!("{path}/{}", rng.choose(&NAMES));
         }
         let data = edit.to_string();
+        // On success, the node's new data, or `None` if it was deleted.
         let outcome = match rng.below(3) {
             0 => other.create(&path, data.as_bytes()).await.map(|_| Some(data)),
             1 => other.set_data(&path, data.as_bytes()).await.map(|_| Some(data)),
@@ -169,6 +176,7 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
         match outcome {
             Ok(Some(data)) => _ = model.insert(path, data),
             Ok(None) => _ = model.remove(&path),
+            // A random edit is often impossible, for example because the parent is missing.
             Err(Error::Server(_)) => {}
             Err(error) => panic!("{error}"),
         }
@@ -191,10 +199,12 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
             }
         }
     }
+    // The edits have built a tree that is not trivial.
     assert!(model.len() > 3, "{model:?}");
 }
 
-/// Applies an event to a copy of the tree, and asserts that it fits the copy's state.
+/// Applies an event to a copy of the tree, and asserts that both agree on the node's previous
+/// state.
 fn apply(replay: &mut BTreeMap<Arc<str>, Arc<CachedNode>>, event: CacheEvent) {
     match event {
         CacheEvent::Added { path, node } => assert_eq!(replay.insert(path, node), None),
@@ -223,7 +233,8 @@ pub async fn dropped_caches_leave_no_watch(context: TestContext) {
 }
 
 pub async fn a_tree_is_followed_on_a_server_without_persistent_watches(context: TestContext) {
-    // One server does not support persistent watches, the other sends their events in another form.
+    // The old server does not know `addWatch`. The other imitates ZooKeeper's
+    // `WatchManagerOptimized`, which answers it with a marshalling error.
     for is_old in [true, false] {
         let builder = TestServer::builder().options(move |options| {
             options.persistent_watches = !is_old;
@@ -272,6 +283,7 @@ pub async fn a_new_child_among_thousands_costs_one_read(context: TestContext) {
             view = in_time(children.changed(&view)).await.unwrap();
         }
         let mut tree_view = tree.snapshot();
+        // The tree also contains the parent and the new child.
         while tree_view.len() < count + 2 {
             tree_view = in_time(tree.changed(&tree_view)).await.unwrap();
         }
@@ -290,7 +302,7 @@ fn answered_requests(metrics: &Metrics, op: OpCode) -> u64 {
     metrics.operations.iter().find(|tally| tally.op == op).map_or(0, |tally| tally.ok + tally.errors)
 }
 
-/// Returns the next changes.
+/// Returns the next `count` node events as `+path`, `*path` or `-path`. Skips other events.
 async fn next_changes(events: &mut CacheEvents, count: usize) -> Vec<String> {
     let mut reported = Vec::new();
     while reported.len() < count {
@@ -304,7 +316,7 @@ async fn next_changes(events: &mut CacheEvents, count: usize) -> Vec<String> {
     reported
 }
 
-/// Creates a tree of 300 nodes with 233 children each.
+/// Creates a tree of somewhat more than 2^16 nodes at `/big`, and returns their number.
 async fn create_tree(client: &Client) -> usize {
     const NODES: usize = 300;
     const CHILDREN: usize = 233;
@@ -329,11 +341,9 @@ pub async fn more_nodes_than_16_bits_count_are_read_and_followed(context: TestCo
     assert!(count > 1 << 16, "{count}");
     let session = client.session();
 
-    for builder in
-        [TreeCache::builder(&client, "/big"), TreeCache::builder(&client, "/big").map(|b| b.watch_each_node())]
-    {
+    for builder in builders(&client, "/big") {
         let begun = Instant::now();
-        let cache = builder.unwrap().start();
+        let cache = builder.start();
         let view = in_time(cache.synced()).await.unwrap();
         assert_eq!(view.len(), count);
         eprintln!("{count} nodes are read in {:?}", begun.elapsed());

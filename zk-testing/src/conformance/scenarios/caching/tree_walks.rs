@@ -11,6 +11,7 @@ use zk_proto::{
 
 use crate::conformance::{TestContext, in_time};
 
+/// The leaves of the test tree. `/tree-top` shares a prefix with `/tree`, but is outside of it.
 const PATHS: [&str; 6] = ["/tree/a/x", "/tree/a/y/z", "/tree/a-b", "/tree/b", "/tree/é", "/tree-top"];
 
 async fn create_tree(client: &Client) {
@@ -43,6 +44,7 @@ pub async fn nodes_come_before_their_children_and_by_name(context: TestContext) 
     let expected = ["/tree", "/tree/a", "/tree/a/x", "/tree/a/y", "/tree/a/y/z", "/tree/a-b", "/tree/b", "/tree/é"];
     assert_eq!(paths(&walked), expected);
     assert_eq!(walked.iter().map(|node| node.depth).collect::<Vec<_>>(), [0, 1, 2, 2, 3, 1, 1, 1]);
+    // `is_last` marks the last node among its siblings.
     let last: Vec<_> = walked.iter().filter(|node| node.is_last).map(|node| &*node.path).collect();
     assert_eq!(last, ["/tree", "/tree/a/y", "/tree/a/y/z", "/tree/é"]);
     for node in &walked {
@@ -79,7 +81,7 @@ pub async fn a_walk_can_go_children_first_skip_nodes_and_end_early(context: Test
     assert_eq!(node.stat.num_children, 4);
     assert_eq!(&acl[..], &[Acl::anyone(Perms::ALL)][..]);
 
-    // A dropped walk leaves nothing behind.
+    // The client still works after a walk is dropped halfway.
     let mut dropped = walk();
     in_time(dropped.next()).await.unwrap().unwrap();
     drop(dropped);
@@ -119,7 +121,8 @@ pub async fn a_walk_from_a_missing_node_is_an_error(context: TestContext) {
     assert!(matches!(TreeWalk::new(&client, "missing"), Err(Error::Invalid(_))));
 }
 
-/// Creates nodes with this many children each, and returns the number of all nodes.
+/// Creates `nodes` nodes below `/wide`, with `children` children each, all with 4 bytes of data.
+/// Returns the size of the tree.
 async fn create_wide_tree(client: &Client, nodes: usize, children: usize) -> usize {
     let mut paths = vec!["/wide".to_owned()];
     for node in 0..nodes {
@@ -141,11 +144,13 @@ pub async fn a_walk_survives_lost_connections_and_sessions(context: TestContext)
     for children_first in [false, true] {
         let mut walk = TreeWalk::new(&client, "/wide").unwrap();
         if children_first {
+            // This walk also batches its reads: it declares that no node exceeds 4 bytes.
             walk = TreeWalk::new(&client.with_small_nodes(4), "/wide").unwrap().children_first();
         }
         let mut paths = Vec::new();
         while let Some(walked) = in_time(walk.next()).await {
             paths.push(walked.unwrap().path);
+            // Interrupts the walk three times on its way through about 3,000 nodes.
             match paths.len() {
                 10 | 1_500 => server.cut_connections(),
                 500 => server.expire_sessions(),

@@ -34,7 +34,8 @@ pub async fn clients_spread_over_the_addresses_of_a_name(context: TestContext) {
     }
 
     let counts = proxies.each_ref().map(Proxy::connections);
-    // If all clients began with the same address, it would have all of them.
+    // An even spread is 15 each. If all clients tried the same address first, two counts would be
+    // 0.
     assert!(counts.iter().all(|count| *count >= 2), "{counts:?}");
 }
 
@@ -58,6 +59,7 @@ pub async fn an_address_that_did_not_answer_is_not_tried_first_again(context: Te
         let client = context.resolving_to(NAME, [silent.address(), context.address()]);
         in_time(client.connected()).await.unwrap();
 
+        // Attempts count from 0, so at most one attempt went to the silent address.
         assert!(client.server().unwrap().attempt <= 1);
         in_time(client.close()).await;
     }

@@ -1,6 +1,11 @@
 //! Conformance scenarios for [`Barrier`] and [`DoubleBarrier`].
 //!
-//! A double barrier opens when a member creates its child `ready`.
+//! Each member of a double barrier has a child of the barrier's node. The barrier opens when a
+//! member creates the child `ready`. On leaving, the member whose child sorts lowest deletes it
+//! last.
+//!
+//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
+//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
 
 use std::time::Duration;
 
@@ -97,7 +102,8 @@ pub async fn members_enter_when_enough_have_come_and_leave_when_all_leave(contex
         leaving.push(context.spawn(async move { inside.leave().await.unwrap() }));
     }
     in_time(async {
-        // One of the two has the lowest node and keeps it, unless the third member has it.
+        // There were four children: three members and `ready`. Waits for only one deletion, because
+        // the other leaving member may have the lowest node, which stays until the end.
         while client.get_children("/rooms/three").await.unwrap().0.len() > 3 {}
     })
     .await;
@@ -119,14 +125,14 @@ pub async fn a_leaving_member_waits_for_all_though_one_deletes_ready_early(conte
     };
     kazoo.create("/rooms", b"").await.unwrap();
     kazoo.create("/rooms/mixed", b"").await.unwrap();
+    // `kazoo` imitates a member that uses the Python client kazoo. Its node sorts lowest.
     let theirs = "/rooms/mixed/00000000000000000000000000000000";
     kazoo.create(theirs, b"").mode(CreateMode::Ephemeral).await.unwrap();
     let other = context.spawn(enter(&context.client().await));
     let inside = in_time(enter(&client)).await;
     let other = in_time(other).await;
 
-    // kazoo leaves in this way: it deletes `ready` first, and the lowest node, which is this one,
-    // last.
+    // When kazoo leaves, it deletes `ready` first. It deletes `theirs`, the lowest node, last.
     kazoo.delete("/rooms/mixed/ready").await.unwrap();
     let leaving = [inside, other].map(|inside| context.spawn(async move { inside.leave().await.unwrap() }));
     wait_for_children(&kazoo, "/rooms/mixed", 1).await;

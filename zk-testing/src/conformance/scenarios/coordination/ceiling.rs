@@ -28,6 +28,7 @@ pub async fn a_holder_learns_how_many_numbers_are_left(context: TestContext) {
     in_time(guard.release()).await.unwrap();
 
     assert!(server.set_sequence("/lock", i32::MAX - 1));
+    // The counter stops at its maximum, and the lock can still be acquired.
     for left in [1, 0, 0] {
         let guard = in_time(lock.acquire()).await.unwrap();
         assert_eq!(guard.remaining_sequence(), left);
@@ -51,7 +52,8 @@ pub async fn a_lock_without_numbers_goes_by_the_order_of_creation(context: TestC
     create_near_last_number(&server, &client, "/lock", 1).await;
     let lock = Lock::new(&client, "/lock").unwrap();
     let mut guard = in_time(lock.acquire()).await.unwrap();
-    // Servers that handle several creates at once can give this name.
+    // A server that handles several creates at once can wrap around to `i32::MIN`. Such a node
+    // joins the queue before waiter 2, and must keep that place in spite of its low number.
     let overflowed = "/lock/_c_3be498f4-e420-4aaa-bb40-031367eba665-lock--2147483648";
     let mut waiting = Vec::new();
     for number in 0..5 {
@@ -60,6 +62,7 @@ pub async fn a_lock_without_numbers_goes_by_the_order_of_creation(context: TestC
         }
         let newcomer = lock.clone().layout([LockLayout::Curator, LockLayout::Kazoo][number % 2]);
         waiting.push(context.spawn(async move { newcomer.acquire().await.unwrap() }));
+        // The holder, waiters `0..=number`, and `overflowed` once it exists.
         let contender_count = number + 2 + usize::from(number >= 2);
         while in_time(lock.contenders()).await.unwrap().len() < contender_count {}
     }
@@ -101,8 +104,8 @@ pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: Te
     in_time(in_time(writing).await.release()).await.unwrap();
 }
 
-/// The native layout still works. In the simple layout, the second item's name collides with the
-/// first.
+/// Once the counter is exhausted, all items get the same number. The default layout still gives
+/// them distinct names. With `QueueLayout::Simple`, the second item's name collides with the first.
 pub async fn only_a_queue_with_its_own_names_works_without_numbers(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
     create_near_last_number(&server, &client, "/ceiling", 0).await;

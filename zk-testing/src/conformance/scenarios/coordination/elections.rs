@@ -1,8 +1,10 @@
 //! Conformance scenarios for leader election with [`LeaderLatch`] and [`LeaderObserver`].
 //!
-//! A [`Term`] is one period in which a [`Candidate`] leads.
+//! A [`Term`] is one period in which a [`Candidate`] leads. A candidate that waits for its turn is
+//! `Leadership::Standing`.
 //!
-//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
+//! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `sever`
+//! disconnects them, and `mend` allows reconnects again.
 
 use std::{
     future::pending,
@@ -152,6 +154,7 @@ pub async fn work_ends_with_its_term_and_the_term_with_its_work(context: TestCon
     let is_dropped = Arc::new(AtomicBool::new(false));
     let dropped = DropFlag(is_dropped.clone());
 
+    // When the term ends, `lead` drops the work.
     let mut leading = Box::pin(candidate.lead(|_| async move {
         let _dropped = dropped;
         pending::<()>().await;
@@ -161,12 +164,13 @@ pub async fn work_ends_with_its_term_and_the_term_with_its_work(context: TestCon
     assert_eq!(in_time(leading).await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
     assert!(is_dropped.load(Ordering::Acquire));
 
+    // When the work is dropped, the candidate gives up its term.
     let next = wait_for_term(&candidate).await;
     let mut leading = Box::pin(candidate.lead(|_| pending::<()>()));
     assert!(poll_once(leading.as_mut()).is_pending());
     drop(leading);
     let given_up = Leadership::Lost(next.fencing_token(), LeadershipLoss::GivenUp);
-    // The driver may have won the next term already. `changed` reports the end of this one first.
+    // The candidate may have won a third term already. `changed` still reports the loss first.
     let known = Leadership::Leading(next.clone());
     assert_eq!(poll_once(candidate.changed(&known)), Poll::Ready(given_up));
     let third = wait_for_term(&candidate).await;
@@ -226,7 +230,8 @@ pub async fn observers_see_the_leader_and_its_data(context: TestContext) {
 pub async fn participants_can_have_names_that_another_program_expects(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;
-    // As BookKeeper's bookies elect their auditor.
+    // Imitates Apache BookKeeper, whose servers ("bookies") elect an auditor with nodes named
+    // `V_…`.
     one.create("/auditors", b"").await.unwrap();
     let (vote, _) = one.create("/auditors/V_", b"bookieId: \"a:3181\"").ephemeral().sequential().await.unwrap();
     let latch = LeaderLatch::new(&two, "/auditors").unwrap().node_prefix("V_").unwrap();
@@ -253,6 +258,8 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
         }
         candidate.relinquish(&term);
         if expected == 3 {
+            // Once the term's node is deleted, the term can read its epoch, but not obtain a new
+            // one.
             while latch.participants().await.unwrap().iter().any(|other| other.path == term.path()) {}
             let late = in_time(candidate.epoch(&term, "/epochs/one")).await;
             assert_eq!(late, Ok(3), "a term that has ended keeps its epoch");
@@ -267,6 +274,7 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
     assert!(data.starts_with(b"3 "), "{data:?}");
 
     let term = wait_for_term(&candidate).await;
+    // Counters that another program wrote: text is refused, and a plain number is continued.
     client.create("/epochs/words", b"one").await.unwrap();
     let foreign = in_time(candidate.epoch(&term, "/epochs/words")).await;
     assert_eq!(foreign, Err(EpochError::Foreign { path: "/epochs/words".into() }));
@@ -276,7 +284,7 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
 
 pub async fn closing_the_client_ends_elections_at_once(context: TestContext) {
     let witness = context.client().await;
-    // Longer than any scenario waits.
+    // If `close` waited for the recipes until this timeout, the scenario would time out first.
     let builder = context.builder(&context.servers()).close_timeout(Duration::from_secs(600));
     let client = in_time(builder.connect()).await.unwrap();
     let candidate = campaign(&client, "/elections/closing", "a");

@@ -39,8 +39,8 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
     // The server could delete a container before the last assertion on its children.
     in_time(clients[0].create("/lock", b"")).await.unwrap();
     let mut guard = in_time(Lock::new(&clients[0], "/lock").unwrap().acquire()).await.unwrap();
-    // In this order, no contenders that watch the same node belong to one session, which would
-    // share its watches.
+    // Queues the waiters one by one, taking the clients in turn. So contenders that watch the same
+    // node are in different sessions; within one session they would share a watch.
     let mut waiting: Vec<Waiter> = Vec::new();
     for number in 1..CONTENDERS {
         let client = &clients[number % CLIENTS];
@@ -54,6 +54,7 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
     }
     wait_until_all_watch(&server, &clients, &mut waiting).await;
 
+    // Passes the lock along the queue, and records the traffic of each hand-over.
     let mut costs = Vec::new();
     while !waiting.is_empty() {
         let before = Traffic::of(&server);
@@ -62,22 +63,31 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
         wait_until_all_watch(&server, &clients, &mut waiting).await;
         costs.push(Traffic::of(&server).since(&before));
         if costs.len() == MEASURED_HANDOVERS {
-            // The waiters in the middle give up. They delete their nodes in the background.
+            // Shortens the queue: the waiters at its end give up, and delete their nodes in the
+            // background.
             waiting.drain(MEASURED_HANDOVERS..);
         }
     }
     in_time(guard.release()).await.unwrap();
     assert_eq!(server.children("/lock").unwrap(), [""; 0]);
 
+    assert_constant_cost(&costs);
+}
+
+/// Asserts that each hand-over took the same few requests, however long the queue was.
+fn assert_constant_cost(costs: &[Traffic]) {
+    // Skips the hand-over whose traffic includes the deletions of the waiters that gave up.
     for (number, cost) in costs.iter().enumerate().filter(|(number, _)| *number != MEASURED_HANDOVERS) {
-        // The waiter behind the next holder lists the queue, and watches that holder and itself.
+        // The former holder deletes its node. The waiter that is now second in the queue lists the
+        // children, and sets two watches with `GetData`: on the new holder's node, and on its own.
+        // There is one such waiter, except in the last hand-over.
         let second_waiters = u64::from(number + 1 < costs.len());
         let mut requests = cost.requests.clone();
         let reads = requests.remove(&OpCode::GetData).unwrap_or(0);
         let mut expected = BTreeMap::from([(OpCode::Delete, 1), (OpCode::GetChildren2, second_waiters)]);
         expected.retain(|_, count| *count > 0);
         assert_eq!(requests, expected, "hand-over {number}");
-        // The next holder reads its node again if it has waited for long.
+        // One more read is allowed: after a long wait, the new holder reads its own node again.
         assert!((2 * second_waiters..=2 * second_waiters + 1).contains(&reads), "hand-over {number}: {reads} reads");
         // The frames are replies, and events for the former holder and the two waiters.
         let replies: u64 = cost.requests.values().sum();
@@ -134,8 +144,8 @@ fn watched(server: &TestServer) -> Vec<String> {
     )
 }
 
-/// Returns the names of the nodes that the contenders must watch: the holder its own, the next one
-/// the holder's and its own, and the others the second node ahead.
+/// Returns a node name for each expected watch. The holder watches its own node. The first waiter
+/// watches the holder's node and its own. Every other waiter watches the node two places ahead.
 fn expected_watches(server: &TestServer) -> Vec<String> {
     let queue = sorted_by_number(server.children("/lock").unwrap());
     let by_holder = &queue[..1];
@@ -151,8 +161,8 @@ fn sorted_by_number(names: impl IntoIterator<Item = String>) -> Vec<String> {
     names
 }
 
-/// The frames that a server has received and sent, without pings and the requests by which this
-/// scenario waits.
+/// The frames that a server has received and sent. Excludes pings, and the `sync` requests that
+/// this scenario uses for waiting.
 struct Traffic {
     requests: BTreeMap<OpCode, u64>,
     sent: u64,

@@ -38,6 +38,7 @@ pub async fn several_locks_are_held_all_or_none(context: TestContext) {
     assert!(in_time(lock(&two, "/locks/b").try_acquire()).await.unwrap().is_none());
     in_time(guards.release()).await.unwrap();
 
+    // While only `/locks/b` is taken, a failed attempt on both must release `/locks/a` again.
     let guard = in_time(lock(&one, "/locks/b").acquire()).await.unwrap();
     assert!(in_time(others.try_acquire()).await.unwrap().is_none());
     assert_eq!(lock(&one, "/locks/a").contenders().await.unwrap(), [""; 0], "the first was released");

@@ -28,7 +28,7 @@ pub async fn many_readers_or_one_writer_hold_the_lock(context: TestContext) {
         in_time(first.release()).await.unwrap();
         in_time(second.release()).await.unwrap();
 
-        // The third reader was dropped, and its node is deleted in the background.
+        // The guard from `try_read` was dropped. `write` waits until its node has been deleted.
         let writer = in_time(lock.write()).await.unwrap();
         assert!(in_time(other.try_read()).await.unwrap().is_none(), "a lock of another client does not admit a reader");
         assert!(in_time(lock.try_read()).await.unwrap().is_none(), "it is not reentrant");
@@ -86,6 +86,7 @@ pub async fn a_writer_downgrades_and_no_other_writer_comes_between(context: Test
         });
         wait_for_contenders(&lock, 3).await;
 
+        // The reader keeps the writer's place in the queue: the same ten-digit sequence number.
         let number = writer.path()[writer.path().len() - 10..].to_string();
         let reader = in_time(writer.downgrade()).await.unwrap();
         assert!(reader.path().ends_with(&number), "{} has the number {number}", reader.path());

@@ -26,7 +26,7 @@ fn with_three_leases(client: &Client, path: &str, layout: SemaphoreLayout) -> Se
     Semaphore::new(client, path, 3).unwrap().layout(layout)
 }
 
-/// Returns the lock that contains the queue of clients that wait for leases.
+/// Returns the semaphore's internal lock. Its contenders are the clients that wait for a lease.
 fn waiter_lock(client: &Client, path: &str, layout: SemaphoreLayout) -> Lock {
     let (path, names) = match layout {
         SemaphoreLayout::Kazoo => (format!("{path}-__lock__"), LockLayout::Kazoo),
@@ -161,7 +161,7 @@ pub async fn with_kazoos_layout_all_clients_must_use_the_same_maximum(context: T
     assert_eq!(in_time(kazoo(2).try_acquire()).await.unwrap_err(), SemaphoreError::OtherMaximum { stored: 3, max: 2 });
     assert_eq!(kazoo(3).leases().await.unwrap().len(), 1);
 
-    // The node may have data of another program.
+    // Data that is not a number may belong to another program. It is ignored and left unchanged.
     client.set_data("/semaphores/agreed", b"about trains").await.unwrap();
     let second = in_time(kazoo(2).acquire()).await.unwrap();
     assert!(in_time(kazoo(2).try_acquire()).await.unwrap().is_none());
@@ -180,6 +180,7 @@ pub async fn a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers(c
         let mine = Semaphore::new(&one, &path, max.clone()).unwrap().layout(layout);
         let others = Semaphore::new(&two, &path, max).unwrap().layout(layout);
         assert!(in_time(mine.try_acquire()).await.unwrap().is_none(), "the maximum is not set yet");
+        // Creating the node with a maximum of 1 admits the first waiter.
         let queue = waiter_lock(&one, &path, layout);
         let waiting = mine.clone();
         let waiting = context.spawn(async move { waiting.acquire().await.unwrap() });
@@ -187,12 +188,14 @@ pub async fn a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers(c
         two.create(&max_path, encode(1)).await.unwrap();
         let first = in_time(waiting).await;
 
+        // With one lease held, a request for two more waits until the maximum is 3.
         let waiting = context.spawn(async move { mine.acquire_many(2).await.unwrap() });
         two.set_data(&max_path, encode(2)).await.unwrap();
         wait_for_waiters(&queue, 1).await;
         two.set_data(&max_path, encode(3)).await.unwrap();
         let both = in_time(waiting).await;
 
+        // A lowered maximum keeps newcomers out, but the existing leases stay valid.
         two.set_data(&max_path, encode(1)).await.unwrap();
         in_time(first.release()).await.unwrap();
         assert!(in_time(others.try_acquire()).await.unwrap().is_none(), "two leases are above the maximum");
@@ -200,6 +203,7 @@ pub async fn a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers(c
         release(both).await;
         release(vec![in_time(others.acquire()).await.unwrap()]).await;
 
+        // The maximum must be a four-byte integer.
         two.set_data(&max_path, b"a few more").await.unwrap();
         let error = in_time(others.acquire()).await.unwrap_err();
         assert_eq!(error, SemaphoreError::NotACount { path: max_path, length: 10 });
@@ -224,6 +228,7 @@ pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context
         context.spawn(async move {
             while !should_stop.load(Ordering::Relaxed) {
                 let lease = semaphore.acquire_timeout(Duration::from_secs(2)).await.unwrap();
+                // Even-numbered tasks release their lease explicitly; the others drop it.
                 if let Some(lease) = lease.filter(|_| number % 2 == 0) {
                     lease.release().await.unwrap();
                 }
@@ -253,6 +258,7 @@ pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context
     }
 
     in_time(async {
+        // The client must retry the throttled deletions until no node is left.
         while !user.get_ephemerals("/").await.is_ok_and(|nodes| nodes.is_empty()) {
             user.sleep(Duration::from_millis(50)).await.unwrap();
         }

@@ -1,5 +1,8 @@
 //! Conformance scenarios for [`TimeLease`] and [`MultiTimeLease`], which expire at a wall-clock
 //! time. Each scenario controls that clock.
+//!
+//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
+//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
 
 use std::{
     sync::{
@@ -37,14 +40,17 @@ impl Clock {
     }
 }
 
+/// Hour 0 is 2001-09-09T01:46:40 UTC.
 fn at_hour(hour: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000) + HOUR * u32::try_from(hour).unwrap()
 }
 
+/// The result for a caller that now has the lease until `hour`.
 fn obtained(hour: u64) -> Leased {
     Leased::Obtained { until: at_hour(hour) }
 }
 
+/// The result for a caller that is refused, because `holder` has the lease until `hour`.
 fn held(holder: &str, hour: u64) -> Leased {
     Leased::Held { holder: holder.into(), until: at_hour(hour) }
 }
@@ -110,6 +116,7 @@ pub async fn of_several_leases_each_holder_gets_the_first_that_is_free(context: 
         let clock = clock.clone();
         MultiTimeLease::new(&client, "/leases/many", 2, holder, move || clock.now()).unwrap()
     };
+    // `try_obtain` returns the index of the obtained lease, and its expiry.
     assert_eq!(in_time(lease("a").try_obtain(HOUR)).await.unwrap(), Some((0, at_hour(1))));
     assert_eq!(in_time(lease("b").try_obtain(2 * HOUR)).await.unwrap(), Some((1, at_hour(2))));
     assert_eq!(in_time(lease("c").try_obtain(HOUR)).await.unwrap(), None);

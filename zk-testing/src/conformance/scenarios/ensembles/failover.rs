@@ -33,8 +33,8 @@ async fn connect_to_a_follower(context: &TestContext, ensemble: &Ensemble, timeo
     }
 }
 
-/// Writes without pause until `/end` exists. Returns the answered writes, and how often the
-/// connection was lost.
+/// Creates nodes below `/list` until `/end` exists. Returns the paths of the confirmed creates, and
+/// the number of creates whose outcome is unknown because the connection was lost.
 fn keep_writing(context: &TestContext, client: &Client) -> Spawned<(Vec<String>, usize)> {
     let client = client.clone();
     context.spawn(async move {
@@ -64,6 +64,7 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     let writer = keep_writing(&context, &client);
     let mut states = client.states();
 
+    // First failure: the client's own server dies.
     let first = serving_member(&client, &ensemble);
     ensemble.server(first).kill().unwrap();
     wait_for_resume(&mut states).await;
@@ -71,7 +72,7 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     ensemble.start_again(&[first]).unwrap();
     ensemble.wait_quorum(EVENT_TIMEOUT).unwrap();
 
-    // No member serves clients until there is another leader.
+    // Second failure: the leader dies. No member serves clients until there is another leader.
     let leader = ensemble.leader().unwrap();
     ensemble.server(leader).kill().unwrap();
     wait_for_resume(&mut states).await;
@@ -79,6 +80,7 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     in_time(client.sync("/")).await.unwrap();
 
     assert_eq!(client.session(), session);
+    // A client of a surviving member checks that the ephemeral node and the watches still exist.
     let other = context.connect(&ensemble.server((leader + 1) % 3).connect_string()).await;
     other.sync("/").await.unwrap();
     assert!(other.exists("/own").await.unwrap().is_some());
@@ -86,10 +88,12 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     other.create("/absent", b"").await.unwrap();
     assert_eq!(next_event(&mut data).await, (NodeDataChanged, "/node".to_string()));
     assert_eq!(next_event(&mut absent).await, (NodeCreated, "/absent".to_string()));
+    // Skips the `Resync` events that the reconnects have caused.
     let mut last = next_event(&mut tree).await;
     while last != (NodeDataChanged, "/node".to_string()) {
         last = next_event(&mut tree).await;
     }
+    // Stops the writer. Every confirmed create must exist, and each lost one may.
     other.create("/end", b"").await.unwrap();
     let (answered, lost) = in_time(writer).await;
     let names = client.get_children("/list").await.unwrap().0;

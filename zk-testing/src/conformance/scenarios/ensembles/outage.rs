@@ -59,7 +59,7 @@ pub async fn a_paused_server_is_noticed_and_its_session_continues(context: TestC
     assert!(client.exists("/own").await.unwrap().is_some());
 }
 
-/// About 10 MiB of paths.
+/// With `long_path`, the watched paths total about 10 MiB.
 const WATCH_COUNT: usize = 100_000;
 
 fn long_path(number: usize) -> String {
@@ -85,7 +85,7 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
     wait_for_state(&mut states, is_suspended).await;
     server.start_again();
     wait_for_state(&mut states, is_connected).await;
-    // The watches are sent before every request.
+    // The client restores its watches before it sends any request, so this waits for all of them.
     in_time(client.sync("/")).await.unwrap();
 
     assert!(has_all_watches());
@@ -99,8 +99,11 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
         0,
         "no other watch fired"
     );
-    // Old servers remove some thousand watches a second. Of the watches that stay, four have fired.
+    // Dropped watchers are removed from the server. Drops only a tenth, because old servers remove
+    // just a few thousand watches a second.
     let kept = WATCH_COUNT - WATCH_COUNT / 10;
     watchers.truncate(kept);
+    // Four of the six watches that fired above are among the kept ones; the server has removed
+    // them.
     wait_until(|| server.monitored("zk_watch_count") == kept as i64 - 4).await;
 }

@@ -48,7 +48,8 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     assert_eq!(error_code(reader.sync("/").await), ErrorCode::NotReadOnly);
     assert_eq!(error_code(reader.multi().delete("/node", None).await), ErrorCode::NotReadOnly);
     assert_eq!(reader.exists("/node").await.unwrap(), Some(stat));
-    // Such a server may refuse a write before it answers the reads in front of it.
+    // A read-only server may refuse a write before it answers earlier reads. The client must accept
+    // these out-of-order replies without disconnecting.
     let lost = reader.metrics().links_lost;
     for _ in 0..200 {
         let before = reader.get_data("/node").send();
@@ -60,12 +61,14 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     }
     assert_eq!(reader.metrics().links_lost, lost);
 
+    // A client without `read_only` cannot connect, so its requests stay queued.
     let writer_builder = context.builder(&servers).connect_timeout(Duration::from_millis(500));
     let error = in_time(writer_builder.connect()).await.unwrap_err();
     assert!(matches!(error, Error::Connect(_)), "{error:?}");
     let lazy_writer = context.builder(&servers).connect_lazy();
     let queued = lazy_writer.create("/new", b"").send();
 
+    // A second member restores the quorum.
     let mut states = reader.states();
     ensemble.start_again(&[1]).unwrap();
     wait_for_state(&mut states, |state| matches!(state, State::Connected { read_only: false, .. })).await;
@@ -85,7 +88,8 @@ pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(
     let (_, mut watcher) = client.exists("/own").watch().await.unwrap();
     let mut states = client.states();
 
-    // Such a server refuses the session, which the client must not take for an expiry.
+    // Without local sessions, a read-only server refuses every session, as the second client below
+    // shows. `client` must not take that refusal for an expiry.
     kill_all_but_one(&ensemble);
     let refused = context.builder(&ensemble.server(SURVIVOR).connect_string()).read_only();
     let error = in_time(refused.connect_timeout(Duration::from_millis(500)).connect()).await.unwrap_err();
@@ -126,7 +130,7 @@ pub async fn a_server_cut_off_from_its_quorum_serves_readers_only(context: TestC
     writer.create("/node", b"data").await.unwrap();
     let mut states = writer.states();
     server.set_read_only(Some(ReadOnly::LocalSessions));
-    // An earlier request could go out on the connection that is being cut.
+    // The switch disconnects `writer`. Waits for that, so that its next write is queued, not lost.
     wait_for_state(&mut states, is_suspended).await;
 
     let reader = in_time(context.builder(&server.connect_string()).read_only().connect()).await.unwrap();

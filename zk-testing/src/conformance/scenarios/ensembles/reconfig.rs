@@ -25,6 +25,7 @@ fn reconfigurable() -> Ensemble {
 
 pub async fn a_removed_member_disappears_from_the_configuration(context: TestContext) {
     let ensemble = reconfigurable();
+    // The chroot must not affect the path of the configuration node.
     let client = context.connect(&format!("{}/below", ensemble.connect_string())).await;
     let (config, stat, mut watcher) = client.get_config().watch().await.unwrap();
     let config = String::from_utf8(config.to_vec()).unwrap();
@@ -39,8 +40,10 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
     let own = ensemble.servers().iter().position(|server| server.port() == client.server().unwrap().port).unwrap();
     let leaving = (0..3).find(|index| ![leader, own].contains(index)).unwrap();
     in_time(client.add_auth(AuthInfo::digest("super", "test"))).await.unwrap();
+    // A change that is based on an outdated version of the configuration is refused.
     let stale = client.reconfig().leaving("1").from_config(Zxid(1)).await;
     assert_eq!(error_code(stale), ErrorCode::BadVersion);
+    // Server ids count from 1, and indexes from 0.
     let number = (leaving + 1).to_string();
     let (changed, _) = in_time(client.reconfig().leaving(&number)).await.unwrap();
 
@@ -52,11 +55,12 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
     assert_eq!(read.data.as_deref(), Some(changed.as_bytes()));
 }
 
-/// A client with a local session returns to the server that knows it, and `follow_ensemble` keeps a
-/// client's server list current.
+/// A *local* session is known only to the server that created it, so its client must return there
+/// after a move. Also checks that `follow_ensemble` keeps a client's server list current.
 ///
-/// Both parts share an ensemble, which takes long to start. Its servers have one host.
+/// These checks share one ensemble, because it is slow to start. Its servers differ only by port.
 pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(context: TestContext) {
+    // `read_only` also enables local sessions.
     let builder = Builder::new().read_only().super_digest(SUPER_DIGEST).property("reconfigEnabled", "true");
     let ensemble = builder.start_ensemble(3).unwrap();
     let leader = ensemble.leader().unwrap();
@@ -75,7 +79,8 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
     admin.create("/config", b"").await.unwrap();
     assert_eq!(next_event(&mut watcher).await, (NodeCreated, "/config".to_string()));
 
-    // An ephemeral node makes the session known to all servers. They may still be behind it.
+    // An ephemeral node makes the session known to all servers, so now it can move. That may take
+    // several tries, because the other servers may lag behind.
     client.create("/mine", b"").ephemeral().await.unwrap();
     while client.server().unwrap().port == first_port {
         client.move_to_another_server();
@@ -83,6 +88,7 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
     }
     assert_eq!(client.session(), session);
 
+    // A client that was given one follower learns of all members, and of that follower's removal.
     let leaving = (leader + 1) % 3;
     let tracking_client = context.connect(&ensemble.server(leaving).connect_string()).await;
     tracking_client.follow_ensemble().await.unwrap();
@@ -93,6 +99,6 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
     members.remove(&ensemble.server(leaving).port());
     wait_until(|| ports() == members).await;
     ensemble.server(leaving).kill().unwrap();
-    // Its local session ends with the server that has left.
+    // The client's local session ends with that server. Waits until it has a new one elsewhere.
     while in_time(tracking_client.exists("/")).await.is_err() {}
 }

@@ -1,7 +1,8 @@
 //! Conformance scenarios for [`KeptNode`], which recreates its node whenever it is lost, like
-//! Curator's `PersistentNode`.
+//! Curator's `PersistentNode`. `KeptNode::keep` starts this, and returns the handle [`Kept`].
 //!
-//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
+//! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `expire`
+//! disconnects a client and ends its session, and `mend` allows reconnects again.
 
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ async fn wait_for_kept_state(kept: &Kept, is_met: impl Fn(&KeptState) -> bool) -
     follow_until(kept.state(), async |state| kept.changed(state).await, is_met).await
 }
 
-/// Waits until the node was created again.
+/// Waits until a new node with the latest data has replaced the one created at zxid `before`.
 async fn wait_until_recreated(kept: &Kept, before: Zxid) -> Presence {
     let is_new = |state: &KeptState| matches!(state, KeptState::Present(p) if p.created != before && p.is_current);
     match wait_for_kept_state(kept, is_new).await {
@@ -65,14 +66,15 @@ pub async fn a_kept_node_has_its_data_until_it_is_removed(context: TestContext) 
 pub async fn dropping_a_kept_node_before_its_number_is_known_deletes_no_other_node(context: TestContext) {
     let line = context.line();
     let other = context.client().await;
-    // A server that is silent for long must not make the client lose a reply.
+    // The long timeout keeps the client from disconnecting while the proxy holds replies back.
     let client = context.connect_by(context.builder(&line.through).session_timeout(Duration::from_secs(60))).await;
-    // The client must detect the server's capabilities before replies are held back.
+    // This first create also detects the server's capabilities, while replies still arrive.
     client.create("/beside", b"").await.unwrap();
     let keep = || KeptNode::new(&client, "/beside/node-").unwrap().mode(KeptMode::EphemeralSequential).keep();
     let wait_for_child_count = async |number| while child_names(&other, "/beside").await.len() != number {};
 
     for _ in 0..8 {
+        // The server applies both creates, but the client does not yet learn which node is whose.
         line.proxy.black_hole(Direction::ToClient);
         let dropped = keep();
         in_time(wait_for_child_count(1)).await;
@@ -137,10 +139,12 @@ pub async fn a_node_of_another_session_is_awaited_replaced_or_an_error(context: 
     owner.create("/taken", b"theirs").ephemeral().await.unwrap();
     let builder = KeptNode::new(&client, "/taken").unwrap().data(b"ours");
 
+    // `OnForeign::Fail` reports the other session's node as an error.
     let refused = builder.clone().on_foreign(OnForeign::Fail).keep();
     assert_eq!(in_time(refused.established()).await.unwrap_err().code(), Some(ErrorCode::NodeExists));
     drop(refused);
 
+    // By default, the recipe waits until the other session's node is deleted.
     let waiting = builder.clone().keep();
     let blocked = KeptState::Blocked { owner: owner.session().unwrap() };
     wait_for_kept_state(&waiting, |state| *state == blocked).await;
@@ -155,6 +159,7 @@ pub async fn a_node_of_another_session_is_awaited_replaced_or_an_error(context: 
     wait_until_present(&waiting).await;
     assert_eq!(client.get_data("/taken").await.unwrap().0, "ours");
 
+    // `OnForeign::Steal` replaces the node, so its former keeper is blocked again.
     let thief = context.client().await;
     let stolen = KeptNode::new(&thief, "/taken").unwrap().on_foreign(OnForeign::Steal).keep();
     wait_until_present(&stolen).await;
@@ -199,30 +204,33 @@ pub async fn a_kept_node_does_not_delay_the_end_of_its_client(context: TestConte
     assert_eq!(other.exists("/end").await.unwrap(), None);
 }
 
+/// The recipe keeps the node alive by writing to its child `touch`, so the node's own data watches
+/// do not fire.
 pub async fn a_kept_node_with_a_ttl_is_refreshed_before_it_expires(context: TestContext) {
     let client = context.client().await;
     let other = context.client().await;
-    // Long enough for a machine that halts for a moment.
+    // Long enough to survive a short stall of the test machine.
     let ttl = Duration::from_secs(2);
     let kept = KeptNode::new(&client, "/ttl/node").unwrap().data(b"data").ttl(ttl).keep();
     wait_until_present(&kept).await;
     let mut parent = other.add_watch("/ttl", AddWatchMode::Persistent).await.unwrap();
     let mut node = other.add_watch("/ttl/node", AddWatchMode::Persistent).await.unwrap();
-    let wait_for_touch = async |version: i32| {
+    let wait_for_touch_version_above = async |version: i32| {
         while other.exists("/ttl/node/touch").await.unwrap().is_none_or(|stat| stat.version <= version) {
             pause(Duration::from_millis(5)).await;
         }
     };
-    in_time(wait_for_touch(1)).await;
+    in_time(wait_for_touch_version_above(1)).await;
     assert_eq!(received_events(&mut parent), [], "the node does not change");
     let are_child_events = |events: Vec<(WatchedEventKind, String)>| {
         events.iter().all(|(kind, _)| *kind == WatchedEventKind::NodeChildrenChanged)
     };
     assert!(are_child_events(received_events(&mut node)));
 
-    // Another client deletes the child that keeps the node alive, so the server may delete both.
+    // Without `touch`, the server may delete the node too. The recipe must create `touch` again,
+    // and keep refreshing it.
     other.delete("/ttl/node/touch").await.unwrap();
-    in_time(wait_for_touch(0)).await;
+    in_time(wait_for_touch_version_above(0)).await;
 
     in_time(kept.remove()).await.unwrap();
     in_time(other.sync("/")).await.unwrap();

@@ -59,6 +59,7 @@ async fn release_surplus(share: &Share, owned: Vec<Partition>) -> Vec<Partition>
     kept
 }
 
+/// Waits until `count` members hold or wait for the lock of a partition.
 async fn wait_for_contenders(client: &Client, partition: &str, count: usize) {
     let lock = Lock::new(client, &format!("{PATH}/locks/{partition}")).unwrap();
     while in_time(lock.contenders()).await.unwrap().len() != count {}
@@ -76,18 +77,19 @@ pub async fn partitions_are_divided_among_all_and_reassigned_as_members_change(c
     wait_for_members(&ann, &["ann", "bob"]).await;
     wait_for_members(&bob, &["ann", "bob"]).await;
     let owned = release_surplus(&ann, owned).await;
-    let others = take_all(&bob, Vec::new()).await;
-    assert!(owned.len().abs_diff(others.len()) == 1 && owned.len() + others.len() == 5, "{} of 5", owned.len());
-    assert!(owned.iter().all(|partition| others.iter().all(|other| other.name() != partition.name())));
+    let owned_by_bob = take_all(&bob, Vec::new()).await;
+    assert!(owned.len().abs_diff(owned_by_bob.len()) == 1 && owned.len() + owned_by_bob.len() == 5, "{} of 5", owned.len());
+    assert!(owned.iter().all(|partition| owned_by_bob.iter().all(|other| other.name() != partition.name())));
 
+    // Bob leaves, but still holds his locks. Ann queues for them, and gets them when he drops them.
     in_time(bob.leave()).await.unwrap();
     wait_for_members(&ann, &["ann"]).await;
-    for partition in &others {
+    for partition in &owned_by_bob {
         assert_eq!(in_time(partition.ended()).await, PartitionEnd::Left);
         wait_for_contenders(&one, partition.name(), 2).await;
     }
     assert!(poll_once(ann.next()).is_pending(), "nothing was released yet");
-    drop(others);
+    drop(owned_by_bob);
     assert_eq!(take_all(&ann, owned).await.len(), 5);
 }
 
@@ -100,6 +102,8 @@ pub async fn a_partition_is_reassigned_only_after_its_release(context: TestConte
 
     let bob = join(&two, "bob");
     wait_for_members(&bob, &["ann", "bob"]).await;
+    // Bob queues for the locks of his partitions. Ann is told to give them up, but still holds
+    // them.
     let assigned = bob.state().due;
     for name in assigned.iter() {
         wait_for_contenders(&one, name, 2).await;

@@ -88,13 +88,15 @@ pub async fn instances_that_cannot_be_decoded_are_reported_and_left_out(context:
     let discovery = Discovery::new(&client, "/base").unwrap();
     let registration = discovery.register(&instance("good")).unwrap();
     wait_until_registered(&registration).await;
-    let hidden = Discovery::new(&owner, "/base").unwrap().acl(&Acl::creator_all());
-    let hidden = [hidden.register(&instance("hidden")), hidden.register(&ServiceInstance::new("secret", "id1"))];
+    // Only `owner` may read these: one instance of "svc", and the whole service "secret".
+    let restricted = Discovery::new(&owner, "/base").unwrap().acl(&Acl::creator_all());
+    let hidden = [restricted.register(&instance("hidden")), restricted.register(&ServiceInstance::new("secret", "id1"))];
     for hidden in &hidden {
         wait_until_registered(hidden.as_ref().unwrap()).await;
     }
     client.create("/base/svc/empty", b"").await.unwrap();
     client.create("/base/svc/garbage", b"\xFF{").await.unwrap();
+    // Missing and unknown fields are tolerated.
     client.create("/base/svc/old", br#"{"name":"svc","id":"old","surprise":1}"#).await.unwrap();
 
     let directory = discovery.directory("svc").unwrap();
@@ -114,6 +116,7 @@ pub async fn instances_that_cannot_be_decoded_are_reported_and_left_out(context:
         view.unreadable().iter().map(|(path, error)| (&**path, error)).collect::<Vec<_>>(),
         [("/base/secret", &refused)]
     );
+    // An instance appears once its data is valid.
     client.set_data("/base/svc/empty", instance("empty").to_json()).await.unwrap();
     wait_for_view(&directory, |view| view.len() == 3).await;
 }
@@ -135,16 +138,18 @@ pub async fn a_pick_looks_at_few_of_many_instances(context: TestContext) {
     let directory = Discovery::new(&client, "/base").unwrap().directory("svc").unwrap();
     wait_for_view(&directory, |view| view.len() == INSTANCES).await;
 
+    // Each strategy, with the number of distinct instances that its picks may return.
     for (strategy, distinct) in
         [(Strategy::RoundRobin, PICKS..=PICKS), (Strategy::Random, PICKS / 2..=PICKS), (Strategy::Sticky, 1..=1)]
     {
         let filter_calls = Arc::new(AtomicUsize::new(0));
         let counter = filter_calls.clone();
+        // The filter counts the instances that the provider looks at, and rejects a tenth of them.
         let provider = directory.provider(strategy).filter(move |one| {
             counter.fetch_add(1, Ordering::Relaxed);
             !one.id.ends_with('7')
         });
-        // A sticky provider looks at all instances to choose one.
+        // The first pick is not counted, because a sticky provider looks at all instances for it.
         let first = provider.pick().unwrap().id.clone();
         filter_calls.store(0, Ordering::Relaxed);
 
@@ -152,7 +157,9 @@ pub async fn a_pick_looks_at_few_of_many_instances(context: TestContext) {
 
         assert!(distinct.contains(&picked.len()), "{strategy:?}: {} instances", picked.len());
         assert!(picked.iter().all(|id| !id.ends_with('7')), "{strategy:?}");
-        assert!(distinct != (1..=1) || picked.contains(&first));
+        if matches!(strategy, Strategy::Sticky) {
+            assert!(picked.contains(&first));
+        }
         let filter_calls = filter_calls.load(Ordering::Relaxed);
         assert!(filter_calls < 2 * PICKS, "{strategy:?}: {filter_calls} filter calls for {PICKS} picks");
     }
@@ -167,6 +174,8 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
     wait_until_registered(&two).await;
     let directory = discovery.directory("svc").unwrap();
     wait_for_view(&directory, |view| view.len() == 2).await;
+    // Two errors mark an instance as down. If all are down, `provider` uses them anyway, while
+    // `strict` picks none.
     let policy = DownPolicy { errors: 2, window: Duration::from_secs(3_600), hides_last: false };
     let provider = directory.provider(Strategy::RoundRobin).down_policy(policy);
     let strict = directory.provider(Strategy::Random).down_policy(DownPolicy { hides_last: true, ..policy });
@@ -186,10 +195,12 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
     assert_eq!(provider.all(), all, "all are down");
     assert!(strict.pick().is_none());
 
+    // An instance that registers again is no longer down.
     in_time(one.unregister()).await.unwrap();
     let again = discovery.register(&instance("one")).unwrap();
     wait_until_registered(&again).await;
     wait_until(|| provider.all().iter().map(|found| found.id.as_str()).eq(["one"])).await;
+    // "two" is still down, but it is the only instance that passes this filter.
     let filtered = provider.clone().filter(|instance| instance.id == "two");
     assert_eq!(filtered.pick().map(|found| found.id.clone()).as_deref(), Some("two"));
 }
@@ -234,6 +245,7 @@ pub async fn registering_waits_for_an_id_that_another_client_uses(context: TestC
 
 pub async fn instances_of_druid_spring_cloud_and_dubbo_are_found(context: TestContext) {
     let client = context.client().await;
+    // Most of these frameworks write Curator's JSON, with their own port conventions and payloads.
     let curator = |id: &str, ports: &str, payload: &str| {
         let rest = r#""registrationTimeUTC":1700000000000,"serviceType":"DYNAMIC","uriSpec":null"#;
         format!(r#"{{"name":"a:b","id":"{id}","address":"host",{ports},"payload":{payload},{rest}}}"#)
@@ -274,6 +286,7 @@ pub async fn instances_of_druid_spring_cloud_and_dubbo_are_found(context: TestCo
         Case { id: "host:80", json: curator("host:80", plain, dubbo), port: Some(80), ssl_port: None },
         Case { id: "go", json: dubbo_go.to_string(), port: Some(20000), ssl_port: None },
         Case {
+            // With a byte order mark and a trailing line break.
             id: "marked",
             json: format!("\u{FEFF}{}\r\n", curator("marked", plain, "null")),
             port: Some(80),
@@ -295,6 +308,7 @@ pub async fn instances_of_druid_spring_cloud_and_dubbo_are_found(context: TestCo
         assert_eq!(found.ssl_port, *ssl_port, "{id}");
     }
     let provider = directory.provider(Strategy::RoundRobin);
+    // One round picks every instance except the one that Spring has marked as out of service.
     let picked: BTreeSet<_> = cases.iter().map(|_| provider.pick().unwrap().id.clone()).collect();
     assert!(picked.len() == cases.len() - 1 && !picked.contains("spring-out"), "{picked:?}");
 }

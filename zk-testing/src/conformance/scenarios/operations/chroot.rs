@@ -41,6 +41,8 @@ pub async fn clients_of_one_session_can_have_different_chroots(context: TestCont
     assert!(matches!(client.chroot("app"), Err(Error::Invalid(_))));
 }
 
+/// Creating a child does not create a missing chroot. Creating `/` does, but the chrooted client
+/// cannot delete it again.
 pub async fn a_missing_chroot_can_only_be_created_from_above(context: TestContext) {
     let client = context.client().await;
     let app = client.chroot("/app").unwrap();

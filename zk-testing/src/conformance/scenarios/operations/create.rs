@@ -93,6 +93,7 @@ pub async fn the_server_refuses_nodes_that_do_not_fit_the_tree(context: TestCont
     assert_eq!(error_code(client.create("/ephemeral/child", b"").await), ErrorCode::NoChildrenForEphemerals);
     let unknown = [Acl::new(Perms::ALL, "no-such-scheme", "somebody")];
     assert_eq!(error_code(client.create("/other", b"").acl(&unknown).await), ErrorCode::InvalidAcl);
+    // `creator_all` is invalid for a client that has not authenticated.
     assert_eq!(error_code(client.create("/other", b"").acl(&Acl::creator_all()).await), ErrorCode::InvalidAcl);
     assert_eq!(client.exists("/other").await.unwrap(), None);
 }

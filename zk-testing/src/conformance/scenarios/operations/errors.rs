@@ -28,7 +28,8 @@ macro_rules! assert_codes {
     )*};
 }
 
-/// Returns the server's error code, or `Ok` for none.
+/// Returns the server's error code, or `ErrorCode::Ok` on success. In this file, a bare `Ok` is
+/// that error code: the glob import shadows `Result::Ok`.
 fn outcome_code<T>(outcome: Result<T, Error>) -> ErrorCode {
     match outcome {
         Result::Ok(_) => Ok,
@@ -49,6 +50,7 @@ async fn create_tree(client: &Client) {
 pub async fn creating(context: TestContext) {
     let client = context.client().await;
     create_tree(&client).await;
+    // `creator_all` is invalid for a client that has not authenticated.
     let creator = Acl::creator_all();
     let unknown = [Acl::new(Perms::ALL, "no-such-scheme", "somebody")];
     let invalid_ip = [Acl::new(Perms::ALL, "ip", "somewhere")];
@@ -100,6 +102,7 @@ pub async fn changing_and_deleting(context: TestContext) {
         // Servers check the version first.
         client.delete("/node").version(1) => BadVersion,
         client.delete("/leaf").version(1) => BadVersion,
+        // Only -1 means "any version"; other negative versions match nothing.
         client.delete("/leaf").version(-2) => BadVersion,
         unrooted.delete("/") => BadArguments,
         unrooted.delete("/zookeeper") => BadArguments,
@@ -171,12 +174,14 @@ pub async fn without_permission(context: TestContext) {
         client.create("/closed/new", b"").ephemeral().sequential() => NoAuth,
         client.delete("/closed/child") => NoAuth,
         client.delete("/closed/none") => NoAuth,
+        // A delete needs permission on the parent, not on the node itself.
         client.delete("/closed") => NotEmpty,
         client.sync("/closed") => Ok,
         client.multi().check("/closed", None) => NoAuth,
         client.multi().set_data("/closed", b"", None) => NoAuth,
         client.multi().delete("/closed/child", None) => NoAuth,
         client.multi().create("/closed/new", b"") => NoAuth,
+        // ACLs are not inherited.
         client.get_data("/closed/child") => Ok,
         client.set_data("/closed/child", b"") => Ok,
     }
@@ -212,6 +217,7 @@ pub async fn one_permission_at_a_time(context: TestContext) {
             client.set_data(path, b"") => ok_only_on("/write"),
             client.create(&new, b"") => ok_only_on("/create"),
             client.delete(&child) => ok_only_on("/delete"),
+            // Either READ or ADMIN allows reading the ACL.
             client.get_acl(path) => if path == "/read" { Ok } else { ok_only_on("/admin") },
             client.set_acl(path, &open) => ok_only_on("/admin"),
         }
@@ -279,6 +285,8 @@ pub async fn beyond_a_quota(context: TestContext) {
     let client = context.connect(&server.connect_string()).await;
     client.create("/limited", b"").await.unwrap();
     client.create("/zookeeper/quota/limited", b"").await.unwrap();
+    // ZooKeeper's quota format: no soft limits, and hard limits of 20 bytes and 3 nodes. `/limited`
+    // itself counts as a node.
     let limits = "count=-1,bytes=-1=;byteHardLimit=20;countHardLimit=3";
     client.create("/zookeeper/quota/limited/zookeeper_limits", limits).await.unwrap();
     client.create("/zookeeper/quota/limited/zookeeper_stats", b"").await.unwrap();

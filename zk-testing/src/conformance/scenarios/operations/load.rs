@@ -18,13 +18,15 @@ use crate::conformance::{TestContext, in_time};
 const SET_DATA_OVERHEAD: usize = 8 + 4 + 4 + 4;
 
 pub async fn data_up_to_the_limit_is_written_and_read_and_more_is_refused(context: TestContext) {
-    // A megabyte in single bytes takes long on a busy machine.
+    // The timeout is long, because a proxy that splits a megabyte into small pieces is slow on a
+    // busy machine.
     let client = context.connect_by(context.builder(&context.servers()).session_timeout(Duration::from_secs(60))).await;
     client.create("/node", b"").await.unwrap();
     let session = client.session();
     let limit = Limits::default().send_frame_bytes;
-    let path = client.root().to_server("/node").len();
-    let largest: Vec<u8> = (0..limit - SET_DATA_OVERHEAD - path).map(|index| (index % 251) as u8).collect();
+    let path_len = client.root().to_server("/node").len();
+    // The pattern has a prime period, so that misplaced chunks show in the comparison.
+    let largest: Vec<u8> = (0..limit - SET_DATA_OVERHEAD - path_len).map(|index| (index % 251) as u8).collect();
 
     let stat = in_time(client.set_data("/node", &largest)).await.unwrap();
     assert_eq!(stat.data_length as usize, largest.len());
@@ -46,6 +48,7 @@ pub async fn data_up_to_the_limit_is_written_and_read_and_more_is_refused(contex
 
 pub async fn a_list_of_children_may_be_longer_than_any_request(context: TestContext) {
     let client = context.client().await;
+    // 6,500 names of 200 bytes make a reply of 1.3 MB. Requests are limited to 1 MB.
     let names: Vec<String> = (0..6_500).map(|number| format!("/{number:0>200}")).collect();
     let mut pending = Vec::new();
     for chunk in names.chunks(1_000) {
@@ -85,24 +88,27 @@ pub async fn requests_are_sent_in_the_order_of_the_calls_awaited_or_not(context:
     assert_eq!(in_time(created).await.unwrap().0, "/node");
 }
 
+const TASKS: usize = 64;
+const ROUNDS_PER_TASK: usize = 25;
+
 pub async fn many_tasks_share_a_session_and_each_gets_its_own_replies(context: TestContext) {
     let client = context.client().await;
     client.create("/counter", b"0").await.unwrap();
     let session = client.session();
 
-    let tasks: Vec<_> = (0..64).map(|number| context.spawn(write_and_read_back(client.clone(), number))).collect();
+    let tasks: Vec<_> = (0..TASKS).map(|number| context.spawn(write_and_read_back(client.clone(), number))).collect();
     for task in tasks {
         in_time(task).await.unwrap();
     }
 
-    assert_eq!(client.get_data("/counter").await.unwrap().1.version, 64 * 25);
+    assert_eq!(client.get_data("/counter").await.unwrap().1.version as usize, TASKS * ROUNDS_PER_TASK);
     assert_eq!(client.session(), session);
 }
 
 async fn write_and_read_back(client: Client, number: usize) -> Result<(), Error> {
     let path = format!("/node-{number}");
     client.create(&path, b"").await?;
-    for round in 0..25 {
+    for round in 0..ROUNDS_PER_TASK {
         let content = format!("{number} in round {round}");
         client.set_data("/counter", b"").await?;
         let stat = client.set_data(&path, &content).await?;
@@ -139,20 +145,21 @@ pub async fn a_full_session_delays_awaited_calls_and_refuses_others(context: Tes
         in_time(task).await.unwrap();
     }
 
+    // Of the `send` calls, at least a full queue of 8 was accepted, but not all.
     assert!((8..100).contains(&done), "{done} requests were accepted");
     assert_eq!(client.exists("/node").await.unwrap().unwrap().version, done + 100);
 }
 
-const LIMIT_BYTES: usize = 10_000;
+const REPLY_LIMIT_BYTES: usize = 10_000;
 
-/// Returns limits that allow replies of at most [`LIMIT_BYTES`].
+/// Returns limits that allow replies of at most [`REPLY_LIMIT_BYTES`].
 pub(crate) fn limits() -> Limits {
     let mut limits = Limits::default();
-    limits.receive_frame_bytes = LIMIT_BYTES;
+    limits.receive_frame_bytes = REPLY_LIMIT_BYTES;
     limits
 }
 
-/// Creates a node with a child list that is three times as long as the limit.
+/// Creates a node with a child list that is three times as long as `REPLY_LIMIT_BYTES`.
 async fn create_children(client: &Client, path: &str) {
     client.create(path, b"").await.unwrap();
     let children: Vec<_> = (0..300).map(|number| format!("{path}/{number:0100}")).collect();
@@ -165,13 +172,14 @@ async fn create_children(client: &Client, path: &str) {
 #[track_caller]
 fn assert_too_large<T>(outcome: Result<T, Error>) {
     match outcome {
-        Err(Error::ReplyTooLarge { bytes, limit: LIMIT_BYTES }) if bytes > 30_000 => {}
+        Err(Error::ReplyTooLarge { bytes, limit: REPLY_LIMIT_BYTES }) if bytes > 3 * REPLY_LIMIT_BYTES => {}
         Err(error) => panic!("{error:?}"),
         Ok(_) => panic!("a reply above the limit was accepted"),
     }
 }
 
-/// Requests a reply above the limit, between other requests.
+/// Asserts that oversized replies fail only their own requests, and cause no disconnect. `client`
+/// must have been built with [`limits`].
 pub(crate) async fn assert_only_large_replies_fail(client: &Client) {
     create_children(client, "/large").await;
     let session = client.session();
@@ -203,7 +211,7 @@ pub async fn recipes_report_a_list_that_is_too_large(context: TestContext) {
     let servers = context.servers();
     let client = in_time(context.builder(&servers).limits(limits()).connect()).await.unwrap();
     create_children(&client, "/queue").await;
-    // A work queue has its entries there.
+    // `WorkQueue` lists `/queue/entries`; the other queues list `/queue` itself.
     create_children(&client, "/queue/entries").await;
     let limit = Duration::from_secs(3600);
 
@@ -256,8 +264,8 @@ pub async fn requests_are_counted_by_operation_and_outcome(context: TestContext)
     assert_eq!(latency.count(), 10);
     assert!(latency.longest() > Duration::ZERO && latency.sum() >= latency.longest(), "{latency:?}");
     assert!(latency.percentile(50) <= latency.percentile(99) && latency.percentile(99) <= Some(latency.longest()));
-    // Ten requests of at least 17 bytes, and nine answers with a Stat.
-    assert!(metrics.bytes_sent > 170 && metrics.bytes_received > 9 * 68, "{metrics:?}");
+    // Ten requests of at least 17 bytes each, and nine replies with a 68-byte `Stat`.
+    assert!(metrics.bytes_sent > 10 * 17 && metrics.bytes_received > 9 * 68, "{metrics:?}");
     assert_eq!(metrics.queued, 0);
     assert_eq!(metrics.queued_bytes, 0);
     assert_eq!(metrics.in_flight, 0);

@@ -38,6 +38,7 @@ pub async fn a_multi_applies_all_its_operations(context: TestContext) {
             other => panic!("{other:?}"),
         })
         .collect();
+    // The sequence number is 3, because three children of the root were created before.
     assert_eq!(created, ["/plain", "/plain/child", "/own-0000000003"]);
     assert_eq!(client.get_data("/plain/child").await.unwrap().0, "2");
     assert_eq!(client.exists("/old").await.unwrap(), None);
@@ -70,6 +71,7 @@ pub async fn a_failed_multi_names_the_failed_operation_and_applies_none(context:
 
     assert_eq!(failure.index, 2);
     assert_eq!(failure.error, ErrorCode::NoNode);
+    // The server reports `Ok` before the failed operation, and `RuntimeInconsistency` after it.
     let codes = [ErrorCode::Ok, ErrorCode::Ok, ErrorCode::NoNode, ErrorCode::RuntimeInconsistency];
     assert_eq!(failure.codes, codes);
     assert_eq!(client.exists("/new").await.unwrap(), None);
@@ -77,6 +79,7 @@ pub async fn a_failed_multi_names_the_failed_operation_and_applies_none(context:
     let failed = Error::Multi(failure);
     assert!(failed.is_certainly_not_applied());
     assert_eq!(error_code::<()>(Err(failed)), ErrorCode::NoNode);
+    // The low-level `request` returns a failed multi as an inner `Err`.
     let as_request = Multi { ops: vec![Op::Check { path: "/node", version: 7.into() }] };
     assert_eq!(client.request(as_request).await.unwrap().unwrap_err().error, ErrorCode::BadVersion);
 }

@@ -19,6 +19,7 @@ pub async fn data_is_replaced_only_at_the_expected_version(context: TestContext)
     assert_eq!(stat.version, 1);
     assert_eq!(stat.data_length, 1);
     assert_eq!(error_code(client.set_data("/node", b"2").version(0).await), ErrorCode::BadVersion);
+    // Only -1 means "any version"; other negative versions match nothing.
     assert_eq!(error_code(client.set_data("/node", b"2").version(-2).await), ErrorCode::BadVersion);
     assert_eq!(client.set_data("/node", b"").await.unwrap().version, 2);
     assert_eq!(error_code(client.set_data("/missing", b"").await), ErrorCode::NoNode);
@@ -36,6 +37,7 @@ pub async fn null_and_empty_data_are_different(context: TestContext) {
 
     assert_eq!(client.request(GetData::new("/null")).await.unwrap().data, None);
     assert_eq!(client.request(GetData::new("/empty")).await.unwrap().data.as_deref(), Some(&b""[..]));
+    // Unlike the low-level `request`, `get_data` returns null data as empty.
     assert!(client.get_data("/null").await.unwrap().0.is_empty());
 
     client.request(SetData { path: "/empty", data: null(), version: Version::Any }).await.unwrap();
@@ -58,7 +60,8 @@ pub async fn a_node_is_deleted_only_without_children_and_at_the_expected_version
     assert_eq!(error_code(client.get_data("/node").await), ErrorCode::NoNode);
 }
 
-/// On the wire, version -1 matches any version. So the client rejects it as an expected version.
+/// On the wire, version -1 matches any version, so it would silently disable the check that the
+/// caller asked for. The client therefore rejects it as an expected version.
 pub async fn version_minus_one_matches_any_version(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"0").await.unwrap();
@@ -189,6 +192,7 @@ pub async fn all_fields_of_a_new_node_name_one_transaction(context: TestContext)
         pzxid: zxid,
     };
     assert_eq!(persistent, expected);
+    // A plausible wall-clock time: after September 2020.
     assert!(persistent.ctime > 1_600_000_000_000, "{} ms since 1970", persistent.ctime);
     let zxid = client.last_zxid();
     let expected = Stat {

@@ -18,8 +18,8 @@ pub async fn an_ensured_path_stays_when_it_is_empty(context: TestContext) {
     ensure_path(&client, "/app/jobs", None).await.unwrap();
     client.delete("/app/jobs").await.unwrap();
 
-    // The server looks for empty containers in rounds. When it has deleted these two, one after the
-    // other, it would also have deleted `/app` if that were a container.
+    // Shows that `/app` is not a container. The server deletes empty containers in periodic sweeps.
+    // Once it has deleted these two in turn, a whole sweep has run since `/app` became empty.
     for container in ["/first", "/second"] {
         let child = format!("{container}/child");
         client.create(container, b"").container().await.unwrap();
@@ -76,6 +76,8 @@ pub async fn a_missing_chroot_is_named_in_the_error_and_can_be_created(context: 
     assert_eq!(missing, Error::NoChroot(app.root().clone()));
     assert_eq!(missing.code(), Some(ErrorCode::NoNode));
     assert!(sent == missing && missing.to_string().contains(&format!("the chroot {} does not exist", app.root())));
+    // For a deeper path, the missing parent need not be the chroot, so the error is a plain
+    // `NoNode`.
     assert_eq!(app.create("/jobs/a", b"").await.unwrap_err(), Error::Server(ErrorCode::NoNode));
 
     let deeper = app.chroot("/deeper").unwrap();
@@ -89,6 +91,7 @@ pub async fn a_node_is_deleted_with_its_descendants_and_no_other(context: TestCo
     for path in ["/tree/a/b/c", "/tree/a/d", "/tree/e", "/tree-top"] {
         ensure_path(&client, path, None).await.unwrap();
     }
+    // `delete_recursive` returns the number of deleted nodes.
     assert_eq!(in_time(delete_recursive(&client, "/tree/a")).await.unwrap(), 4);
     assert!(client.exists("/tree/e").await.unwrap().is_some());
 
@@ -132,19 +135,20 @@ pub async fn parents_admit_their_creator_and_no_stranger(context: TestContext) {
     let alice = context.connect_by(context.builder(&context.servers()).auth(AuthInfo::digest("alice", "secret"))).await;
     let anonymous = context.client().await;
     alice.create("/own", b"").acl(&Acl::creator_all()).await.unwrap();
-    let alices = alice.get_acl("/own").await.unwrap().0;
-    let bobs = vec![Acl::digest(Perms::ALL, "bob:AAAAAAAAAAAAAAAAAAAAAAAAAAA=")];
+    let alice_only = alice.get_acl("/own").await.unwrap().0;
+    let bob_only = vec![Acl::digest(Perms::ALL, "bob:AAAAAAAAAAAAAAAAAAAAAAAAAAA=")];
 
     struct Case {
         parent: &'static str,
         node_acl: Vec<Acl>,
         parent_acl: Vec<Acl>,
     }
+    // A parent gets the node's ACL, plus full access for Alice if that ACL does not grant it.
     let cases = [
-        Case { parent: "/a", node_acl: Acl::creator_all(), parent_acl: alices.clone() },
-        Case { parent: "/b", node_acl: alices.clone(), parent_acl: alices.clone() },
-        Case { parent: "/c", node_acl: Acl::read_only(), parent_acl: [Acl::read_only(), alices.clone()].concat() },
-        Case { parent: "/d", node_acl: bobs.clone(), parent_acl: [bobs.clone(), alices.clone()].concat() },
+        Case { parent: "/a", node_acl: Acl::creator_all(), parent_acl: alice_only.clone() },
+        Case { parent: "/b", node_acl: alice_only.clone(), parent_acl: alice_only.clone() },
+        Case { parent: "/c", node_acl: Acl::read_only(), parent_acl: [Acl::read_only(), alice_only.clone()].concat() },
+        Case { parent: "/d", node_acl: bob_only.clone(), parent_acl: [bob_only.clone(), alice_only.clone()].concat() },
     ];
     for Case { parent, node_acl, parent_acl } in cases {
         alice.create(&format!("{parent}/x/node"), b"").acl(&node_acl).parents().await.unwrap();
@@ -154,6 +158,6 @@ pub async fn parents_admit_their_creator_and_no_stranger(context: TestContext) {
         assert_eq!(error_code(anonymous.create(&format!("{parent}/y"), b"").await), ErrorCode::NoAuth);
     }
     // A client that has forgotten to authenticate must not leave parents with an open ACL behind.
-    assert_eq!(error_code(anonymous.create("/e/node", b"").acl(&alices).parents().await), ErrorCode::NoAuth);
+    assert_eq!(error_code(anonymous.create("/e/node", b"").acl(&alice_only).parents().await), ErrorCode::NoAuth);
     assert_eq!(anonymous.exists("/e").await.unwrap(), None);
 }

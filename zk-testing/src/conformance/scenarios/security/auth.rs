@@ -1,7 +1,8 @@
 //! Conformance scenarios for `addAuth` credentials: set in the builder, added later, resent after a
 //! reconnect, and refused.
 //!
-//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
+//! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `sever`
+//! disconnects them, and `mend` allows reconnects again.
 
 use zk_proto::{
     AuthInfo,
@@ -21,6 +22,7 @@ pub async fn credentials_added_later_apply_to_later_requests(context: TestContex
     let client = context.client().await;
     let acl = Acl::creator_all();
 
+    // The server accepts `creator_all` only from a client that has authenticated.
     let before = client.create("/before", b"").acl(&acl).send();
     let added = client.add_auth(alice());
     let after = client.create("/behind", b"").acl(&acl).send();
@@ -85,7 +87,7 @@ pub async fn the_super_user_ignores_access_control_lists(context: TestContext) {
     root.set_acl("/mine", &Acl::open()).await.unwrap();
 }
 
-/// Returns whether an error says which credentials were refused.
+/// Returns whether `error` reports that credentials of the scheme `no-such-scheme` were refused.
 fn is_refusal(error: &Error) -> bool {
     matches!(error, Error::AuthFailed(failure)
         if matches!(&**failure, AuthFailure::Credentials { scheme, .. } if scheme == "no-such-scheme"))
@@ -95,9 +97,11 @@ pub async fn refused_credentials_end_the_session(context: TestContext) {
     let servers = context.servers();
     let unknown = AuthInfo::new("no-such-scheme", b"secret");
 
+    // In the builder, the credentials make `connect` fail.
     let error = in_time(context.builder(&servers).auth(unknown.clone()).connect()).await.unwrap_err();
     assert!(is_refusal(&error), "{error:?}");
 
+    // Added later, they end the session, with its watches and all further requests.
     let client = context.connect(&servers).await;
     let mut states = client.states();
     let mut watcher = client.exists("/node").watch().await.unwrap().1;
@@ -119,6 +123,7 @@ pub async fn a_server_that_requires_credentials_ends_sessions_without_any(contex
     let error = in_time(context.builder(&servers).connect()).await.unwrap_err();
     assert_eq!(error, AuthFailure::Required.into());
 
+    // A lazy client's first request gets either the server's refusal or the end of the session.
     let unauthorized = context.builder(&servers).connect_lazy();
     let error = in_time(unauthorized.exists("/node")).await.unwrap_err();
 

@@ -25,7 +25,8 @@ fn bob(context: &TestContext, servers: &str) -> Builder<AdapterRuntime> {
     context.builder(servers).sasl(Arc::new(DigestMd5::new("bob", "secret")))
 }
 
-/// Servers before 3.5.9 close the connection without a reason.
+/// Returns whether `error` is a refused login. Servers before 3.5.9 just close the connection,
+/// which the client reports as `HungUp`.
 fn is_refused(error: &Error) -> bool {
     [AuthFailure::Refused(ErrorCode::AuthFailed), AuthFailure::HungUp].map(Error::from).contains(error)
 }
@@ -58,7 +59,8 @@ pub async fn a_client_with_the_right_password_is_authenticated(context: TestCont
 pub async fn a_client_with_a_wrong_password_is_refused_with_the_reason(context: TestContext) {
     let server = context.server_with(Settings::Sasl);
     let servers = server.connect_string();
-    // Not with bob's password: real servers take an unknown user for the last known one.
+    // The unknown user must not use bob's password: a real server would mistake that user for the
+    // last known one, and accept the login.
     for login in [DigestMd5::new("bob", "wrong"), DigestMd5::new("nobody", "nothing")] {
         let error = in_time(context.builder(&servers).sasl(Arc::new(login)).connect()).await.unwrap_err();
 
@@ -86,6 +88,7 @@ pub async fn requests_of_a_refused_client_are_not_sent(context: TestContext) {
 pub async fn a_client_with_sasl_refuses_a_server_without_it(context: TestContext) {
     let error = in_time(bob(&context, &context.servers()).connect()).await.unwrap_err();
 
+    // A server without SASL answers without a challenge token.
     assert_eq!(error, AuthFailure::NoToken.into());
 }
 
@@ -109,6 +112,8 @@ pub async fn every_connection_is_authenticated_before_credentials_watches_and_re
 
         assert_eq!(next_event(&mut watcher).await, (WatchedEventKind::NodeDataChanged, "/mine".to_owned()));
     }
+    // The server expands a creator ACL to all identities of the connection. Both must have
+    // survived.
     let acl = [Acl::creator(Perms::ALL)];
     client.create("/both", b"").acl(&acl).await.unwrap();
     let (stored, _) = client.get_acl("/both").await.unwrap();

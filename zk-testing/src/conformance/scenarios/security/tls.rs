@@ -1,5 +1,9 @@
 //! Conformance scenarios for TLS: which peers are trusted, and that a TLS connection behaves like
 //! any other.
+//!
+//! [`Clients`] is the server's policy on client certificates: `Anybody` asks for none, `Invited`
+//! makes them optional, and `Certified` requires one. `server.trusting()` configures a client that
+//! trusts the server, and `trusting_as(name)` also gives that client a certificate.
 
 use std::{net::TcpListener, time::Duration};
 
@@ -37,7 +41,8 @@ async fn connect_error(context: &TestContext, servers: &str, tls: Option<Tls>) -
         }
         match in_time(builder.connect()).await {
             Ok(_) => panic!("{servers} was trusted"),
-            // A server that has just started is slow at its first handshake.
+            // Retries after a timeout: a server that has just started is slow at its first
+            // handshake.
             Err(Error::Connect(failure)) if failure.to_string().contains("no answer yet") => {}
             Err(error @ Error::Connect(_)) => return error.to_string(),
             Err(error) => panic!("{error}"),
@@ -83,6 +88,7 @@ pub async fn a_client_without_a_certificate_is_anonymous_where_none_is_required(
 
     let stranger = Authority::new("another authority").issue(["alice"]);
     let stranger = server.trusting().identity(&stranger.certificates, &stranger.key).build().unwrap();
+    // A certificate is optional, but an untrusted one is refused.
     connect_error(&context, &servers, Some(stranger)).await;
 }
 
@@ -115,8 +121,8 @@ pub async fn a_client_without_a_certificate_is_refused_where_one_is_required(con
 
     for builder in [server.trusting(), untrusted] {
         let failure = connect_error(&context, &servers, Some(builder.build().unwrap())).await;
-        // With TLS 1.3 the refusal comes when the client takes the handshake for complete, and some
-        // servers close without a reason.
+        // In TLS 1.3, the refusal arrives after the client has finished its handshake. Some servers
+        // send an alert, and others just close the connection.
         assert!(failure.contains("TLS: ") || failure.contains("closed") || failure.contains("reset"), "{failure}");
     }
 }
@@ -150,7 +156,7 @@ pub async fn large_data_goes_through_tls_in_pieces_of_any_size(context: TestCont
     let proxy = context.proxy_to(server.address());
     proxy.set_pieces(Pieces::Random(7));
     let tls = server.trusting().build().unwrap();
-    // So many small pieces take long on a busy machine.
+    // The timeout is long, because forwarding so many small pieces is slow on a busy machine.
     let builder = context.builder(&proxy.connect_string()).session_timeout(Duration::from_secs(40));
     let client = in_time(builder.tls(tls).connect()).await.unwrap();
     let data: Vec<u8> = (0..200_000_u32).map(|byte| (byte % 251) as u8).collect();
@@ -174,14 +180,17 @@ pub async fn plain_text_and_tls_are_told_apart_by_clear_errors(context: TestCont
     let server = start_server(&context, Clients::Anybody);
     let trusting = server.trusting().build().unwrap();
 
+    // A TLS client at a plain-text port.
     let by_tls = connect_error(&context, &context.address().to_string(), Some(trusting)).await;
     assert!(by_tls.contains("TLS"), "{by_tls}");
-    // The server decides what to do with a handshake that is not TLS.
+    // A plain-text client at a TLS port. The error depends on the server, but the client must not
+    // mistake a closed connection for a missing leader.
     let plain = connect_error(&context, &server.address().to_string(), None).await;
     assert!(!plain.contains("no leader"), "{plain}");
+    // A `tls://` server for a client without TLS settings. Nothing listens on port 1.
     let unconfigured = connect_error(&context, &format!("tls://{},tcp://127.0.0.1:1", server.address()), None).await;
     assert!(unconfigured.contains("not configured for it"), "{unconfigured}");
-    // With no other server left, the client does not wait.
+    // If that is the only server, `connect` fails at once, in spite of its unlimited timeout.
     let waiting = context.builder(&format!("tls://{}", server.address())).connect_timeout(Duration::MAX).connect();
     let unconfigured = in_time(waiting).await.unwrap_err().to_string();
     assert!(unconfigured.contains("not configured for it"), "{unconfigured}");
@@ -195,8 +204,7 @@ pub async fn a_client_with_tls_uses_plain_text_for_servers_listed_without_it(con
     let client = in_time(context.builder(&plain).tls(tls.clone()).connect()).await.unwrap();
     client.create("/plain", b"").await.unwrap();
 
-    // An ensemble that moves to TLS: the client uses for each server the protocol that the list
-    // names.
+    // A mixed list, as during a migration to TLS. Only the `tls://` server is reachable.
     let both = format!("tls://{},tcp://127.0.0.1:1", server.address());
     let client = in_time(context.builder(&both).tls(tls).connect()).await.unwrap();
     client.create("/secure", b"").await.unwrap();

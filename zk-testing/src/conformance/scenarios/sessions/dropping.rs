@@ -67,6 +67,7 @@ pub async fn a_connected_client_leaves_nothing(context: TestContext) {
     let client = connect(&context, &server).await;
     let pending: Vec<_> = (0..100).map(|_| client.create("/n-", b"").ephemeral().sequential().send()).collect();
     let watched = client.exists("/node").watch().send();
+    // Polls a call once, and then cancels it.
     assert!(within(Duration::ZERO, client.get_data("/").into_future()).await.is_none());
     drop((client, watched, pending));
     baseline.wait_until_restored().await;
@@ -129,9 +130,10 @@ pub async fn a_client_that_is_dropped_while_it_connects_leaves_nothing(context: 
     let baseline = Baseline::new(&context, &server);
 
     drop(builder_with_long_timeout(&context, &servers).connect_lazy());
-    for delay_us in 0..100 {
+    // Cancels `connect` 20 µs later in each round, to hit different stages of the handshake.
+    for round in 0..100 {
         drop(
-            within(Duration::from_micros(20 * delay_us), builder_with_long_timeout(&context, &servers).connect()).await,
+            within(Duration::from_micros(20 * round), builder_with_long_timeout(&context, &servers).connect()).await,
         );
         let lazy = builder_with_long_timeout(&context, &servers).connect_lazy();
         let pending = lazy.create("/own", b"").ephemeral().send();
@@ -151,6 +153,7 @@ pub async fn a_client_dropped_while_disconnected_stops_connecting(context: TestC
     proxy.cut();
     wait_for_state(&mut states, is_suspended).await;
     let connecting = builder.connect_lazy();
+    // Waits until each client has a connection attempt stalled in the proxy.
     wait_until(|| proxy.connections() == 2).await;
 
     drop((suspended, connecting));
@@ -168,6 +171,6 @@ pub async fn no_thread_and_no_socket_remains_in_the_process(context: TestContext
     let mut process = Process::create_and_drop_clients(&server.connect_string());
 
     process.wait_for_line("nothing is left");
-    // A client that was disconnected when it was dropped could not close its session.
+    // Clients that were dropped while disconnected could not close their sessions. Those expire.
     wait_until(|| server.monitored("zk_global_sessions") == 0).await;
 }

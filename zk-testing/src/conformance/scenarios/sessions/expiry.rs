@@ -1,7 +1,12 @@
-//! Conformance scenarios for session expiry, and for client processes that are suspended, as by a
-//! debugger, an overloaded machine, or the migration of a virtual one.
+//! Conformance scenarios for session expiry, and for client processes that are paused, for example
+//! by a debugger, an overloaded machine, or a VM migration.
 //!
-//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
+//! `Process::hold_a_session` starts a child process whose client owns the ephemeral node `/own`. It
+//! prints its states, the event of `/watched`, and its session id once `/ask` is created.
+//!
+//! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `sever`
+//! disconnects them, `expire` disconnects a client and ends its session, and `mend` allows
+//! reconnects again.
 
 use std::time::Duration;
 
@@ -38,6 +43,7 @@ pub async fn a_session_that_is_cut_off_for_too_long_expires_and_a_new_one_begins
     assert!(is_connected(&in_time(states.next()).await.unwrap()));
 
     line.sever();
+    // While it is cut off, the client reports two states: `Suspended`, and then `PresumedLost`.
     let mut seen = vec![in_time(states.next()).await.unwrap(), in_time(states.next()).await.unwrap()];
     assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
     assert_eq!(client.session(), Some(session), "only the server can expire a session");
@@ -72,6 +78,7 @@ pub async fn a_new_session_works_like_the_first(context: TestContext) {
         assert!(!sessions.contains(&session));
         sessions.push(session);
 
+        // Ephemeral nodes, credentials, watches and reconnects all work in the new session.
         let (_, stat) = client.create("/own", b"").ephemeral().await.unwrap();
         assert_eq!(stat.ephemeral_owner, session);
         let mut watcher = client.add_watch("/own", Persistent).await.unwrap();
@@ -80,6 +87,7 @@ pub async fn a_new_session_works_like_the_first(context: TestContext) {
         assert_eq!(next_event(&mut watcher).await, (Resync, "/own".to_string()));
         client.delete("/own").await.unwrap();
         assert_eq!(received_events(&mut watcher), [(NodeDeleted, "/own".to_string())]);
+        // Consumes the states of that reconnect before the next round.
         while !is_connected(&in_time(states.next()).await.unwrap()) {}
     }
 }
@@ -107,7 +115,7 @@ pub async fn a_client_can_end_with_its_session(context: TestContext) {
 
 pub async fn a_process_halted_for_longer_than_a_ping_keeps_its_session(context: TestContext) {
     let observer = context.client().await;
-    // A quarter of it is the time between pings.
+    // The client pings after a quarter of the timeout, so a pause of half of it delays a ping.
     let timeout = Duration::from_secs(3);
     let mut process = Process::hold_a_session(&context.servers(), timeout);
     let session = process.wait_for_line("connected ");

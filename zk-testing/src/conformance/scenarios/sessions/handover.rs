@@ -38,11 +38,13 @@ pub async fn closing_a_session_deletes_its_ephemeral_nodes_at_once(context: Test
     let ended = Error::Ended { end: End::Closed, sent: Sent::No };
     assert_eq!(in_time(clone.exists("/")).await.unwrap_err(), ended);
     assert_eq!(owner.state(), State::Ended(End::Closed));
+    // The watcher's last item says why it ended. The deletion of `/own` may come before that.
     let mut reported = Vec::new();
     while let Some(item) = in_time(watcher.next()).await {
         reported.push(item);
     }
     assert_eq!(reported.pop(), Some(Err(WatchEnd::Session(End::Closed))));
+    // A second `close` is harmless.
     in_time(clone.close()).await;
 }
 
@@ -72,6 +74,7 @@ pub async fn a_session_is_handed_over_with_its_nodes(context: TestContext) {
     let mut watcher = first.add_watch("/own", Persistent).await.unwrap();
     let session = first.session();
 
+    // `detach` ends the client, but leaves its session open on the server.
     let credentials = first.detach().unwrap();
     assert_eq!(Some(credentials.session), session);
     assert_eq!(in_time(watcher.next()).await, Some(Err(WatchEnd::Session(End::Closed))));

@@ -1,5 +1,8 @@
 //! Conformance scenarios for connecting: by name and by address, and to servers that refuse, are
 //! silent or start late.
+//!
+//! A `SilentListener` completes the TCP handshake and then sends nothing. A `BlackHole` does not
+//! even complete the handshake.
 
 use std::{
     future::Future,
@@ -44,12 +47,11 @@ pub async fn a_lazy_client_takes_requests_before_there_is_a_server(context: Test
     server.stop();
     let client = context.builder(&server.connect_string()).connect_lazy();
     let created = client.create("/node", b"").send();
-    let (_, mut watcher) = {
-        assert_eq!(client.state(), State::Connecting);
-        assert_eq!(client.session(), None);
-        server.start_again();
-        in_time(client.exists("/later").watch()).await.unwrap()
-    };
+    assert_eq!(client.state(), State::Connecting);
+    assert_eq!(client.session(), None);
+
+    server.start_again();
+    let (_, mut watcher) = in_time(client.exists("/later").watch()).await.unwrap();
 
     in_time(created).await.unwrap();
     in_time(client.connected()).await.unwrap();
@@ -94,7 +96,7 @@ fn block_on<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// Long enough for a working server to answer on a busy machine.
+/// The time limit of one connection attempt. A working server meets it even on a busy machine.
 const LINK_TIMEOUT: Duration = Duration::from_millis(400);
 
 pub async fn servers_that_refuse_or_stay_silent_are_left_for_the_next(context: TestContext) {
@@ -103,6 +105,7 @@ pub async fn servers_that_refuse_or_stay_silent_are_left_for_the_next(context: T
     let black_hole = BlackHole::new();
     let servers = format!("{},{},{},{}", closed.address(), silent.address(), black_hole.address(), context.servers());
 
+    // Repeats, because each client tries the servers in a random order.
     for _ in 0..8 {
         let client = in_time(context.builder(&servers).link_timeout(LINK_TIMEOUT).connect()).await.unwrap();
         assert_eq!(client.server().unwrap().port, context.address().port());

@@ -37,6 +37,7 @@ pub async fn many_writes_are_applied_in_order(context: TestContext) {
     ops.extend(["2", "3"].map(|data| Op::set_data("/many/0", data, None)));
     let written = write(&client, ops).await;
 
+    // The children, their parent, and the two `set_data`.
     assert_eq!(written.len(), NODES + 3);
     for ((path, result), expected) in written.iter().skip(1).zip(&paths) {
         let Ok(OpResult::Created { path: created, .. }) = result else { panic!("{path}: {result:?}") };
@@ -111,6 +112,7 @@ pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
 pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestContext) {
     const LIMIT: Duration = Duration::from_millis(500);
     let (server, client) = context.test_server_and_client().await;
+    // Delays the reply to the first transaction, of 1,000 operations, beyond the timeout.
     server.delay_replies(LIMIT * 5 / 4);
 
     let ops = (0..1_500).map(|number| Op::create(format!("/{number}"), b""));
@@ -129,6 +131,7 @@ pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestConte
 /// Transactions stay small enough for the server's log, also when ACLs or a chroot enlarge them.
 pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
+    // The server expands `creator_all` to one ACL entry for each of these 30 long identities.
     for id in 0..30 {
         client.add_auth(AuthInfo::digest(&format!("{id:0200}"), "password")).await.unwrap();
     }
@@ -152,6 +155,7 @@ pub async fn a_transaction_fits_the_log_with_many_ids_long_ids_or_a_long_chroot(
         let written = write(&client, (0..200).map(create).collect()).await;
 
         assert!(written.iter().all(|(_, result)| result.is_ok()), "{kind}");
+        // The largest transaction is still a real batch, but within the client's limit of 512 KiB.
         let bytes = server.peaks().transaction_bytes;
         assert!((100_000..=512 << 10).contains(&bytes), "{kind}: {bytes} bytes");
     }
@@ -176,7 +180,9 @@ pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext
     let written = write(&client, vec![Op::create("/a", b""), Op::create("/a/b", b"")]).await;
     assert!(written.iter().all(|(_, result)| result.is_ok()), "{written:?}");
 
-    // An invalid path makes the client send the others singly, without a transaction before.
+    // With an invalid path in the batch, the client sends each write in a multi of its own. The
+    // server throttles the first two. The write to `/c` is retried. The first write to `/a` is not,
+    // because it would overwrite "last".
     (0..2).for_each(|_| server.throttle_request(OpCode::Multi));
     let ops = [("/a", "first"), ("/c", "other"), ("/a", "last"), ("invalid", "")];
     client.create("/c", b"").await.unwrap();
@@ -187,6 +193,7 @@ pub async fn throttled_writes_are_sent_again_in_their_order(context: TestContext
     assert_eq!(client.get_data("/a").await.unwrap().0, "last");
 
     server.throttle_request(OpCode::Multi);
+    // The create of `/d` is throttled, so `/d/e` lacks its parent at first. Both must be retried.
     let written = write(&client, ["/d", "/d/e", "invalid"].map(|path| Op::create(path, b"")).into()).await;
     assert!(written[..2].iter().all(|(_, result)| result.is_ok()), "the child follows its parent: {written:?}");
 }
@@ -198,16 +205,19 @@ pub async fn the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_th
     root.create("/app", b"").await.unwrap();
     let client = root.chroot("/app").unwrap();
     let counted = || client.metrics().ephemeral_bytes;
+    // Each path is encoded with a four-byte length.
     let listed = || server.sessions()[0].ephemerals.iter().map(|path| 4 + path.len()).sum::<usize>();
     let create = |number: usize| {
         let mode = [CreateMode::Ephemeral, CreateMode::EphemeralSequential, CreateMode::Persistent][number % 3];
         Op::Create(Create2::new(&format!("/{number}-"), b"").mode(mode)).into_owned()
     };
 
+    // Repeats the first three creates. Two of them fail, and must not be counted.
     write(&client, (0..30).chain(0..3).map(create).collect()).await;
     let (single, _) = client.create("/single-", b"").ephemeral().sequential().await.unwrap();
     assert_eq!(counted(), listed());
 
+    // Every way of deleting counts, except a failed delete (`/3-`) or a persistent node (`/2-`).
     let before = counted();
     client.delete(&single).await.unwrap();
     root.delete("/app/0-").await.unwrap();

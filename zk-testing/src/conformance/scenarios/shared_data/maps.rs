@@ -1,5 +1,8 @@
 //! Conformance scenarios for [`SharedMap`], which stores each entry in a node and caches all of
 //! them.
+//!
+//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
+//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
 
 use zk_proto::{
     SessionId,
@@ -73,18 +76,20 @@ pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: 
     let empty = in_time(map.ready()).await.unwrap();
     assert!(in_time(map.compare_and_set(&empty, "a/b", &"1".into())).await.unwrap().applied().is_some());
     assert!(in_time(map.compare_and_set(&empty, "a/b", &"2".into())).await.unwrap().applied().is_none());
-    // The parent node has no value: it was only created for the entry below it.
+    // The node of "a" exists now, but only as the parent of "a/b". The entry still counts as
+    // missing.
     assert!(in_time(map.compare_and_set(&empty, "a", &"0".into())).await.unwrap().applied().is_some());
     let view = wait_for_entries(&map, &[("a", "0"), ("a/b", "1")]).await;
 
-    // The same value, written again.
+    // Two changes that keep the values must still outdate `view`. First, "a" is rewritten.
     client.set_data("/settings/a", b"0").await.unwrap();
-    // The same value and version, but a new node.
+    // Second, "a/b" is recreated, which also leaves its version unchanged.
     client.multi().delete("/settings/a/b", None).create("/settings/a/b", b"1").await.unwrap();
     for key in ["a", "a/b"] {
         let outcome = in_time(map.compare_and_set(&view, key, &"2".into())).await.unwrap();
         assert_eq!(outcome, Outcome::NotApplied(Reason::Declined), "{key}");
     }
+    // Waits for a view with both changes. `set_by` is the zxid of an entry's last write.
     let set_by = |view: &View, key: &str| view.entry(key).map(|entry| entry.set_by());
     let view = wait_for_view(&map, |now| ["a", "a/b"].iter().all(|key| set_by(now, key) > set_by(&view, key))).await;
     // Changes of other entries do not matter.
@@ -115,7 +120,7 @@ pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestCont
     // The entry can be set again.
     assert!(in_time(map.compare_and_set(&view, "a", &"y".into())).await.unwrap().applied().is_some());
     wait_for_entries(&map, &[("a", "y"), ("a/b", "x")]).await;
-    // It is no container, which the server would delete with the entries below it.
+    // The node must be persistent. The server would delete a container once "a/b" is removed.
     let stat = client.exists("/settings/a").await.unwrap().unwrap();
     assert_eq!(stat.ephemeral_owner, SessionId(0));
 }
@@ -156,6 +161,7 @@ pub async fn a_dropped_map_keeps_no_watch(context: TestContext) {
 
 pub async fn whichever_reply_is_lost_an_entry_is_set_once(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
+        // `unique_writes` lets the client recognize its own write by the data, after a lost reply.
         let map = map(&client, &format!("{path}/map")).unique_writes();
         let empty = in_time(map.ready()).await.unwrap();
         let outcome = in_time(map.compare_and_set(&empty, "a/b", &"one".into())).await.unwrap();

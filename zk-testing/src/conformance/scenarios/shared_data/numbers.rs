@@ -1,7 +1,11 @@
 //! Conformance scenarios for [`AtomicNumber`], [`IdAllocator`], and the read-modify-write of
 //! [`update()`].
 //!
-//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
+//! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `sever`
+//! disconnects them, and `mend` allows reconnects again.
+//!
+//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
+//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
 
 use std::{num::NonZeroU32, time::Duration};
 
@@ -95,7 +99,8 @@ pub async fn an_exactly_once_addition_always_knows_its_outcome(context: TestCont
         }
         assert_eq!(in_time(number.get()).await.unwrap(), 2);
         in_time(async {
-            // The client deletes the nodes that mark applied operations in the background.
+            // `ExactlyOnce` marks each applied addition with a node below `<path>-ops`. The client
+            // must delete these markers in the background.
             while !child_names(&client, &format!("{path}-ops")).await.is_empty() {}
         })
         .await;
@@ -133,19 +138,19 @@ pub async fn a_failing_update_function_writes_nothing_and_returns_its_error(cont
     type Failure = Box<dyn std::error::Error + Send + Sync>;
     let client = context.client().await;
     client.create("/number", b"seven").await.unwrap();
-    let next = |found: Option<&Found>| -> Result<Change, Failure> {
+    let increment = |found: Option<&Found>| -> Result<Change, Failure> {
         let number: u32 = std::str::from_utf8(&found.ok_or("there is none")?.data)?.parse()?;
         Ok(Change::set((number + 1).to_string()))
     };
 
     let failures = [
-        in_time(try_update(&client, "/number", next)).await.unwrap_err(),
-        in_time(try_update(&client, "/none", next)).await.unwrap_err(),
-        in_time(try_update(&client, "none", next)).await.unwrap_err(),
+        in_time(try_update(&client, "/number", increment)).await.unwrap_err(),
+        in_time(try_update(&client, "/none", increment)).await.unwrap_err(),
+        in_time(try_update(&client, "none", increment)).await.unwrap_err(),
     ];
     let (_, stat) = client.get_data("/number").await.unwrap();
     client.set_data("/number", b"7").await.unwrap();
-    let applied = in_time(try_update(&client, "/number", next)).await.unwrap();
+    let applied = in_time(try_update(&client, "/number", increment)).await.unwrap();
 
     assert!(failures[0].is::<std::num::ParseIntError>() && failures[2].is::<Error>(), "{failures:?}");
     assert_eq!(failures[1].to_string().as_str(), "there is none");
@@ -159,11 +164,11 @@ pub async fn an_update_sees_concurrent_writes_and_ends_with_its_retry_policy(con
     client.create("/contended", b"0").await.unwrap();
     let other = context.client().await;
     let contended = Update::new(&client, "/contended").unwrap();
-    let times = 3;
+    let max_attempts = 3;
 
-    // Each time, another client writes between the read and the write: its request is sent when the
-    // function is called.
-    for (policy, expected_calls) in [(RetryPolicy::never(), 1), (RetryPolicy::default().attempts(times), times)] {
+    // The update function itself causes a conflict on each attempt: it sends a write, which the
+    // server applies between the update's read and the update's own write.
+    for (policy, expected_calls) in [(RetryPolicy::never(), 1), (RetryPolicy::default().attempts(max_attempts), max_attempts)] {
         let mut calls = 0;
         let outcome = in_time(contended.clone().retry(policy).run(|_| {
             calls += 1;
@@ -214,8 +219,10 @@ pub async fn each_id_is_given_out_once(context: TestContext) {
         taken.push(in_time(first.take()).await.unwrap());
         taken.push(in_time(second.take()).await.unwrap());
     }
+    // The allocators reserve these blocks: `first` 0..3, `second` 3..5 and 5..7, `first` 7..10.
     assert_eq!(taken, [0, 3, 1, 4, 2, 5, 7, 6]);
 
+    // A new allocator starts at whatever is stored, even a negative number.
     let mut third = ids(&one, 1);
     let number = AtomicNumber::new(&one, "/ids").unwrap();
     _ = number.set(-2).await.unwrap();
@@ -224,9 +231,11 @@ pub async fn each_id_is_given_out_once(context: TestContext) {
     }
     // The number goes back, as after a restore from a backup.
     _ = number.set(-1).await.unwrap();
+    // The first failing call has already added its block of 1. Later ones only read the number.
     for found in [-1, 0, 0, 0] {
         assert_eq!(third.take().await, Err(NumberError::WentBack { expected: 1, found }));
     }
+    // The allocator recovers once the number is above all ids that it has given out.
     _ = number.set(20).await.unwrap();
     assert_eq!(third.take().await, Ok(20));
 }

@@ -3,7 +3,11 @@
 //!
 //! A *layout* sets the node names and data format, for compatibility with Curator or kazoo.
 //!
-//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
+//! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `expire`
+//! disconnects a client and ends its session, and `mend` allows reconnects again.
+//!
+//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
+//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
 
 use std::{
     pin::pin,
@@ -25,6 +29,7 @@ use crate::conformance::{TestContext, child_names, error_code, in_time, losing_r
 
 const LAYOUTS: [QueueLayout; 4] = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
 
+/// Returns an item's data, and asserts that no lost reply left in doubt which client took it.
 fn text(taken: Taken) -> String {
     assert!(taken.is_certain(), "{taken:?}");
     String::from_utf8(taken.into_item().data().to_vec()).unwrap()
@@ -63,6 +68,8 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
         }
     }
 
+    // Data that is not in Curator's format is returned unchanged. That format is a four-byte
+    // version, then `01`, a length and the bytes for each part, and `02` as the end marker.
     let curator = Queue::new(&client, "/queues/poison").unwrap().layout(QueueLayout::Curator);
     client.create("/queues/poison", b"").await.unwrap();
     let malformed = [
@@ -79,6 +86,7 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
         assert_eq!(item.parts().len(), 1);
     }
 
+    // An item with a child cannot be deleted, and so cannot be taken.
     let first = client.create("/queues/poison/queue-", b"").sequential().await.unwrap().0;
     client.create(&format!("{first}/child"), b"").await.unwrap();
     assert_eq!(
@@ -95,7 +103,8 @@ pub async fn an_item_read_in_one_session_is_not_taken_in_the_next(context: TestC
     let client = context.connect(&line.through).await;
     let other = context.client().await;
     for (number, layout) in LAYOUTS.into_iter().enumerate() {
-        // The session ends after the items were listed, or also after one was read.
+        // `try_take` lists the items, reads one, and deletes it. Polling it by hand stops it after
+        // the first or the second of these requests. Then its session expires.
         for replies in [1, 2] {
             let path = format!("/queues/next-{number}-{replies}");
             let [ours, theirs] = [&client, &other].map(|client| Queue::new(client, &path).unwrap().layout(layout));
@@ -103,14 +112,14 @@ pub async fn an_item_read_in_one_session_is_not_taken_in_the_next(context: TestC
             let mut taking = pin!(ours.try_take());
             for _ in 0..replies {
                 assert!(taking.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-                // This reply comes after those of the earlier requests.
+                // Replies arrive in order, so this waits for the reply to `taking`'s request.
                 in_time(client.exists(&path)).await.unwrap();
             }
 
             let session = client.session();
             line.expire(&client).await;
             assert_eq!(text(in_time(theirs.take()).await.unwrap()), "one");
-            // So that the same names are used again.
+            // Resets the sequence numbers, so that "two" can get the name that "one" had.
             in_time(delete_recursive(&other, &path)).await.unwrap();
             assert_eq!(in_time(theirs.put(b"two")).await.unwrap(), Put::Done);
             line.mend();
@@ -169,6 +178,7 @@ pub async fn delayed_items_are_taken_when_due_and_earlier_ones_shorten_the_wait(
     let clock = now.clone();
     let queue = DelayQueue::new(&client, "/queues/delay", move || at(clock.load(Ordering::Relaxed))).unwrap();
     assert_eq!(queue.put(at(3_600_000), b"in an hour").await.unwrap(), Put::Done);
+    // The name contains the due time in hexadecimal milliseconds.
     assert_eq!(child_names(&client, "/queues/delay").await, ["queue-|0036EE80|0000000000"]);
     assert_eq!(queue.try_take().await.unwrap(), None);
     assert_eq!(queue.peek().await.unwrap().expect("it is there").data(), "in an hour");
@@ -188,8 +198,8 @@ pub async fn delayed_items_are_taken_when_due_and_earlier_ones_shorten_the_wait(
 pub async fn numbers_of_existing_entries_are_skipped(context: TestContext) {
     let client = context.client().await;
     client.create("/numbered", b"").await.unwrap();
-    // Nodes that were put back into a queue which was deleted meanwhile: the server counts from
-    // zero, and reaches these numbers.
+    // Imitates two items, in Curator's format, that were restored into a recreated queue. The
+    // parent's counter is now 2, so the next sequential names collide with theirs.
     for path in ["/numbered/queue-0000000002", "/numbered/queue-0000000003"] {
         client.create(path, b"\0\x01\0\x01\x01\0\0\0\x03old\x02").await.unwrap();
     }
@@ -219,6 +229,8 @@ pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context:
             assert_eq!(text(in_time(queue.take()).await.unwrap()), data);
         }
         assert_eq!(in_time(queue.try_take()).await.unwrap(), None);
+        // An `exact` queue writes receipt nodes, to learn the outcome after a lost reply. It must
+        // delete them afterwards.
         let receipts = format!("{path}-receipts");
         while !child_names(&witness, &receipts).await.is_empty() {}
     })
@@ -227,14 +239,14 @@ pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context:
 
 pub async fn whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown(context: TestContext) {
     losing_replies(&context, async |client, path, lost_write| {
-        // The queue exists, so the first write is the put and the second one the take.
+        // The queue's node exists, so write 0 is the put, and write 1 is the take.
         let layout = if lost_write % 2 == 0 { QueueLayout::Simple } else { QueueLayout::Native };
         let queue = Queue::new(&client, &path).unwrap().layout(layout);
         let put = in_time(queue.put(b"data")).await.unwrap();
-        // The reply to the put is lost. One layout cannot tell whether it was applied, the other
-        // can.
+        // If the put's reply is lost, the simple layout cannot tell whether the item was stored.
         assert_eq!(put, if lost_write == 0 { Put::Unknown } else { Put::Done });
         let taken = in_time(queue.take()).await.unwrap();
+        // If the take's reply is lost, the client cannot tell which consumer deleted the item.
         assert_eq!(taken.is_certain(), lost_write != 1);
         assert_eq!(taken.into_item().data(), "data");
         assert_eq!(queue.len().await.unwrap(), 0);
@@ -251,6 +263,7 @@ pub async fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request(conte
         assert_eq!(native.len().await.unwrap(), 1, "found, not put again");
         let simple = native.layout(QueueLayout::Simple).put_again();
         assert_eq!(in_time(simple.put(b"simple")).await.unwrap(), Put::Done);
+        // Write 1 is the put of `simple`.
         assert_eq!(simple.len().await.unwrap(), if lost_write == 1 { 2 } else { 1 });
     })
     .await;

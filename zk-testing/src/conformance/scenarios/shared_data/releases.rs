@@ -1,8 +1,12 @@
 //! Conformance scenarios for [`ConfigReleases`], which publishes a set of settings atomically, as a
 //! *release*.
 //!
-//! Each release is a node below `releases`, and the node `current` names the one that subscribers
-//! see.
+//! Each release is a node below `releases`, with a child for each setting. The node `current`, the
+//! *pointer*, names the release that subscribers see. While a release is incomplete, its publisher
+//! keeps an ephemeral marker below `writing`.
+//!
+//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
+//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -25,7 +29,7 @@ fn raw_releases(client: &Client, path: &str) -> ConfigReleases<RawSettings> {
     ConfigReleases::new(client, path, RawSettings).unwrap()
 }
 
-/// Returns this many settings, which all contain this text.
+/// Returns `count` settings, named `db/0`, `db/1` and so on, which all have the value `data`.
 fn settings(count: usize, data: &str) -> Settings {
     (0..count).map(|index| (format!("db/{index}"), Bytes::copy_from_slice(data.as_bytes()))).collect()
 }
@@ -85,6 +89,7 @@ pub async fn switching_makes_an_earlier_release_current_again(context: TestConte
     let new = publish(&releases, &settings(2, "new")).await;
     let view = wait_for_release(&subscriber, |view| view.name() == Some(&new)).await;
 
+    // `switch_after` requires that the pointer is unchanged since `view`, so it succeeds only once.
     assert_eq!(in_time(releases.switch_after(&view, &old)).await.unwrap(), Outcome::Applied(()));
     let back = wait_for_release(&subscriber, |view| view.name() == Some(&old)).await;
     assert_eq!(back.value(), Some(&settings(2, "old")));
@@ -107,6 +112,7 @@ pub async fn old_releases_are_deleted_but_not_the_current_one(context: TestConte
     client.create("/config/releases/notes", b"somebody else's").await.unwrap();
     assert_eq!(in_time(releases.switch_to(&names[0])).await.unwrap(), Outcome::Applied(()));
 
+    // Keeps the two newest releases, the current one, and `notes`, which is not a release.
     assert_eq!(in_time(releases.clone().keep(2).prune()).await.unwrap(), 2);
     assert_eq!(in_time(releases.list()).await.unwrap(), [&*names[0], &*names[3], &*names[4]]);
     assert_eq!(child_count(&client, "/config/releases").await, 4);
@@ -126,6 +132,7 @@ pub async fn an_incomplete_release_is_not_deleted_while_its_writer_is_connected(
     let writer = context.client().await;
     let releases = raw_releases(&client, "/config");
     publish(&releases, &settings(1, "a")).await;
+    // Imitates a publisher that has written half of a release.
     let name = "0000000002-0123456789abcdef0123456789abcdef";
     let release = format!("/config/releases/{name}");
     let marker = format!("/config/writing/{name}");
@@ -150,6 +157,7 @@ pub async fn a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays(c
     let name = publish(&releases, &settings(3, "a")).await;
     let whole = wait_for_release(&subscriber, |view| view.value().is_some()).await;
 
+    // `set_by` is the zxid of the pointer's last write, so it tells each rejection from the last.
     let mut view = whole.clone();
     for bad in ["", "nonsense", "0000000099-0123456789abcdef0123456789abcdef"] {
         client.set_data("/config/current", bad).await.unwrap();
@@ -157,7 +165,7 @@ pub async fn a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays(c
         assert_eq!(view.name(), Some(&*name), "{bad}");
         assert_eq!(view.value(), Some(&settings(3, "a")), "{bad}");
     }
-    // An operator may delete a node by hand.
+    // An operator deletes the setting `db/1` by hand, and points `current` at the damaged release.
     client.delete(&format!("/config/releases/{name}/db%2F1")).await.unwrap();
     client.set_data("/config/current", format!("{name}\n")).await.unwrap();
     let damaged = wait_for_release(&subscriber, |now| now.rejected().is_some() && now.set_by() != view.set_by()).await;
@@ -185,6 +193,7 @@ pub async fn a_dropped_follower_keeps_no_watch(context: TestContext) {
 
 pub async fn whichever_reply_is_lost_a_release_is_published_once(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
+        // With two settings in each transaction, the large release takes several writes.
         let releases = raw_releases(&client, &path).batch(2);
         let subscriber = releases.follow().unwrap();
         let small = publish(&releases, &settings(1, "small")).await;

@@ -60,7 +60,7 @@ pub async fn nodes_that_were_only_read_must_not_change_either(context: TestConte
         calls += 1;
         let rule = nodes.read("/rule").await?.unwrap();
         if calls == 1 {
-            // Another client writes between the read and the commit.
+            // Causes a conflict: this write is applied between the read and the commit.
             client.set_data("/rule", b"off").send().detach();
         }
         nodes.write("/act", rule)
@@ -80,8 +80,8 @@ pub async fn nodes_that_were_missing_must_still_be_missing(context: TestContext)
     }
     let client = context.client().await;
     client.create("/act", b"0").await.unwrap();
-    // Another client creates the first node meanwhile. For the second one it creates only a distant
-    // ancestor, so the node is still missing.
+    // In both cases, `/missing` is created between the read and the commit. That is a conflict only
+    // in the first case: `/missing/far/below` still does not exist.
     let cases = [
         Case { missing: "/missing", attempts: 2, written: "there" },
         Case { missing: "/missing/far/below", attempts: 1, written: "missing" },
@@ -111,6 +111,7 @@ pub async fn a_transaction_ends_with_its_retry_policy(context: TestContext) {
     client.create("/contended", b"").await.unwrap();
     let outcome = in_time(transact(&client, POLICY, async |nodes: &mut Transaction| {
         nodes.read("/contended").await?;
+        // Causes a conflict on every attempt.
         client.set_data("/contended", b"theirs").send().detach();
         nodes.write("/contended", "ours")
     }))

@@ -1,5 +1,8 @@
 //! Conformance scenarios for [`SharedValue`], a typed value in one node that clients cache and
 //! update.
+//!
+//! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
+//! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
 
 use zk_proto::{
     client::{Client, Error},
@@ -48,6 +51,7 @@ pub async fn a_value_is_computed_from_the_current_one(context: TestContext) {
         assert!(in_time(shared.update(add)).await.unwrap().applied().is_some());
     }
     assert_eq!(in_time(one.update(|_| None)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+    // The count is 3, so the function fails. `Error::Full` stands for any error of the caller.
     let refused = in_time(two.try_update(|count| if count < Some(3) { Ok(count) } else { Err(Error::Full) })).await;
 
     assert_eq!(refused, Err(Error::Full));
@@ -65,7 +69,7 @@ pub async fn a_value_is_set_only_if_it_is_unchanged_since_it_was_read(context: T
     assert!(in_time(shared.compare_and_set(&empty, &1)).await.unwrap().applied().is_some());
     let view = wait_for_value(&shared, has_value(1)).await;
 
-    // The same value, written again.
+    // Any write outdates `view`, even one of the same value.
     client.set_data("/shared", b"\0\0\0\x01").await.unwrap();
     assert_eq!(in_time(shared.compare_and_set(&view, &2)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
     let view = in_time(shared.changed(&view)).await.unwrap();
@@ -88,7 +92,7 @@ pub async fn a_recreated_value_is_another_one_at_any_version(context: TestContex
         Outcome::NotApplied(Reason::Declined)
     );
 
-    // The new node is followed too.
+    // The cached value tracks the new node too, and any later one.
     client.set_data("/anew", b"newer").await.unwrap();
     wait_for_value(&shared, has_value("newer".into())).await;
     client.delete("/anew").await.unwrap();
@@ -113,6 +117,7 @@ pub async fn a_dropped_value_keeps_no_session_and_no_watch(context: TestContext)
 
 pub async fn whichever_reply_is_lost_a_value_is_set_once(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
+        // `unique_writes` lets the client recognize its own write by the data, after a lost reply.
         let shared = SharedValue::new(&client, &format!("{path}/value"), Utf8).unwrap().unique_writes();
         let empty = in_time(shared.ready()).await.unwrap();
         assert!(in_time(shared.compare_and_set(&empty, &"one".into())).await.unwrap().applied().is_some());

@@ -1,9 +1,13 @@
 //! Conformance scenarios for [`WorkQueue`] and [`IdQueue`], which keep an item until a worker
 //! acknowledges it.
 //!
-//! A worker *claims* an item with an ephemeral node, so that no other worker gets it.
+//! A worker *claims* an item with an ephemeral node, by default below `taken`, so that no other
+//! worker gets it. `divert_after(n)` makes a queue count each item's claims, and move the item to
+//! the dead letters after `n` of them. A *layout* sets the node names and the data format, for
+//! compatibility with Curator or kazoo.
 //!
-//! A [`Line`](crate::conformance::Line) is a proxy: `sever` disconnects its clients until `mend`.
+//! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `expire`
+//! disconnects a client and ends its session, and `mend` allows reconnects again.
 
 use std::time::Duration;
 
@@ -72,10 +76,12 @@ pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestC
     }
 
     let curator = WorkQueue::new(&client, "/curator").unwrap().layout(WorkLayout::Curator);
+    // Setting the layout again must not reset the path of the claims.
     let curator = curator.claims_below("/curator-locks").unwrap().layout(WorkLayout::Curator);
     assert_eq!(curator.put_all(&[]).await.unwrap(), Put::Done);
     assert_eq!(curator.put_all(&[b"a", b"b"]).await.unwrap(), Put::Done);
     let data = client.get_data("/curator/queue-0000000000").await.unwrap().0;
+    // Curator's format: a four-byte version; `01`, length and bytes for each part; `02` at the end.
     assert_eq!(&data[..], b"\x00\x01\x00\x01\x01\x00\x00\x00\x01a\x01\x00\x00\x00\x01b\x02");
     let delivery = in_time(curator.take()).await.unwrap();
     assert_eq!(child_names(&client, "/curator-locks").await, ["queue-0000000000"]);
@@ -112,6 +118,7 @@ pub async fn items_of_a_crashed_worker_are_delivered_to_another(context: TestCon
 pub async fn a_claim_is_lost_when_another_client_deletes_it(context: TestContext) {
     let client = context.client().await;
     let other = context.client().await;
+    // The limit of 9 is never reached. It only turns on the counting of claims.
     let queue = queue_with_items(&client, "/work/claim", &["one"]).await.divert_after(9);
     let lost = in_time(queue.take()).await.unwrap();
     other.delete(lost.claim()).await.unwrap();
@@ -133,6 +140,7 @@ pub async fn an_item_is_gone_when_another_client_deletes_it(context: TestContext
     let delivery = in_time(queue.take()).await.unwrap();
     client.delete(delivery.item().path()).await.unwrap();
     assert_eq!(in_time(delivery.ack()).await.unwrap(), Settled::Gone);
+    // The claim is deleted even so.
     while !child_names(&client, "/work/gone/taken").await.is_empty() {}
 }
 
@@ -146,7 +154,7 @@ pub async fn an_acknowledgement_does_not_delete_another_item_of_the_same_name(co
         }
         assert_eq!(queue.put(b"one").await.unwrap(), Put::Done);
         let delivery = in_time(queue.take()).await.unwrap();
-        // The node above the entries is deleted too, so their numbers begin anew.
+        // Deleting the queue's node resets the sequence numbers, so "two" gets the name of "one".
         client.delete(delivery.item().path()).await.unwrap();
         client.delete(&path).await.unwrap();
         assert_eq!(queue.put(b"two").await.unwrap(), Put::Done);
@@ -259,21 +267,22 @@ pub async fn removing_by_id_does_not_list_a_long_queue_each_time(context: TestCo
     for id in ["1", "2"] {
         assert_eq!(in_time(queue.remove(id)).await.unwrap(), 1);
     }
-    let lists = || {
+    let list_requests = || {
         let requests = server.requests();
         [OpCode::GetChildren, OpCode::GetChildren2].iter().filter_map(|op| requests.get(op)).sum::<u64>()
     };
-    let before = lists();
+    let before = list_requests();
 
     for number in 3..40 {
         assert_eq!(in_time(queue.remove(&number.to_string())).await.unwrap(), 1);
     }
 
     assert_eq!(in_time(queue.remove("3")).await.unwrap(), 0, "it was removed");
-    assert_eq!(lists(), before);
-    // Another client's entries are in the list, too.
+    assert_eq!(list_requests(), before);
+    // The cached list also picks up the items of other clients.
     let other = context.connect(&server.address().to_string()).await;
     assert_eq!(IdQueue::new(&other, "/long").unwrap().put("late", b"").await.unwrap(), Put::Done);
     assert_eq!(in_time(queue.remove("late")).await.unwrap(), 1);
+    // Of the original items, ids 1 to 39 were removed.
     assert_eq!(queue.len().await.unwrap(), ENTRIES - 39);
 }

@@ -1,5 +1,7 @@
-//! Conformance scenarios for persistent watches, alone and together with one-shot ones on the same
-//! path, which servers before 3.9 do not keep apart.
+//! Conformance scenarios for persistent watches, alone and together with one-shot watches.
+//!
+//! Servers before 3.9 do not keep different kinds of watches on one path apart. The client must
+//! still give each watcher its own events.
 
 use std::time::{Duration, Instant};
 
@@ -24,9 +26,10 @@ pub async fn a_recursive_watch_reports_every_descendant_and_no_list(context: Tes
     let mut tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
 
     client.create("/node", b"").await.unwrap();
+    // This sibling only shares a prefix with `/node`, and must cause no event.
     client.create("/nodes", b"").await.unwrap();
     client.create("/node/a", b"").await.unwrap();
-    // An event of the other watch must not be taken for one of the recursive watch.
+    // This child watch makes the server send `NodeChildrenChanged`, which must not reach `tree`.
     let (_, _, mut children) = client.get_children("/node/a").watch().await.unwrap();
     client.create("/node/a/b", b"").await.unwrap();
     client.set_data("/node/a/b", b"").await.unwrap();
@@ -178,8 +181,8 @@ pub async fn both_kinds_of_persistent_watches_work_on_one_path_in_either_order(c
 /// A recursive watch misses no event while one-shot watches on its path are set and dropped.
 pub async fn one_shot_watches_take_no_event_from_a_persistent_watch(context: TestContext) {
     const CHILDREN: usize = 250;
-    // In single bytes, that many take minutes on a busy machine.
-    const LIMIT: Duration = Duration::from_secs(20);
+    // Stops the writer early if the proxy forwards single bytes, which can take minutes.
+    const WRITER_TIME_LIMIT: Duration = Duration::from_secs(20);
     let servers = context.servers();
     let client = context.connect(&servers).await;
     let other = context.connect(&servers).await;
@@ -188,7 +191,7 @@ pub async fn one_shot_watches_take_no_event_from_a_persistent_watch(context: Tes
     let writer = context.spawn(async move {
         let begin = Instant::now();
         let mut created = 0;
-        while created < CHILDREN && begin.elapsed() < LIMIT {
+        while created < CHILDREN && begin.elapsed() < WRITER_TIME_LIMIT {
             let path = format!("/node/{created}");
             other.create(&path, b"").await.unwrap();
             // Keeps the list of children short, because it is read again and again.

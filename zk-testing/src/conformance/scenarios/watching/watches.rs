@@ -13,6 +13,7 @@ use zk_proto::{
 
 use crate::conformance::{TestContext, error_code, in_time, received_events};
 
+/// Asserts that a one-shot watcher has ended, because it has already delivered its event.
 async fn assert_fired(mut watcher: Watcher) {
     assert_eq!(in_time(watcher.changed()).await, Err(WatchEnd::Fired));
     assert_eq!(in_time(watcher.next()).await, None);
@@ -77,14 +78,15 @@ pub async fn the_event_of_another_clients_write_comes_before_a_reply_that_shows_
         let (_, stat, mut watcher) = reader.get_data("/node").watch().await.unwrap();
         version = stat.version;
         let (_, later) = reader.get_data("/node").await.unwrap();
+        // If the second read shows a newer version, the watch of the first must already have fired.
         let is_reported = !received_events(&mut watcher).is_empty();
         assert!(is_reported || later.version == version, "version {} is shown, {version} was watched", later.version);
     }
     in_time(write).await.unwrap();
 }
 
-/// Asks the server whether this connection has a watch. The server handles requests in order, so it
-/// has removed the watches of watchers that were dropped before.
+/// Asks the server whether this connection has a watch. Dropping a watcher queues a removal
+/// request, and the server handles requests in order, so the answer reflects all earlier drops.
 async fn has_watch(client: &Client, path: &str, watcher_type: WatcherType) -> bool {
     match client.request(CheckWatches { path, watcher_type }).await {
         Ok(()) => true,
@@ -147,11 +149,12 @@ pub async fn watchers_that_come_and_go_leave_the_right_watches(context: TestCont
         let (_, _, children) = client.get_children("/node").watch().await.unwrap();
         let persistent = client.add_watch("/node", Persistent).await.unwrap();
         let tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
-        // Each round keeps another watch, and drops the others in another order.
+        // The rotation varies which watcher is kept, and the order in which the others are dropped.
         let mut all = [data, children, persistent, tree];
         all.rotate_left(round % 4);
         let [stays, rest @ ..] = all;
         drop(rest);
+        // This also drops the watcher that the previous round kept.
         kept = vec![stays];
         client.set_data("/node", b"").await.unwrap();
         client.delete("/node").await.unwrap();
