@@ -35,7 +35,7 @@
 
 #[cfg(feature = "tls")]
 mod authority;
-// Without the scenarios, which no unit test runs, unit tests compile in a tenth of the time.
+// Unit tests do not use `conformance`, and compile ten times faster without it.
 #[cfg(all(feature = "conformance", not(test)))]
 pub mod conformance;
 pub mod ensemble;

@@ -130,6 +130,8 @@ impl ZooKeeper {
     /// Reads, writes and runs due timers. The loop may block only after [`Next::Wait`].
     pub(crate) fn turn<D>(&mut self, events: &LoopHandle<'_, D>) -> Next {
         let now = Instant::ORIGIN + self.start.elapsed();
+        // The closure registers each new socket. Its events only need to end the wait of the loop,
+        // so their callback does nothing.
         let next = self.dialer.turn_with(&mut self.pump, &mut self.driver, now, |link, _, stream| {
             let source = Generic::new(stream.try_clone()?, Interest::BOTH, Mode::Edge);
             let token = events.insert_source(source, |_, _, _| Ok(PostAction::Continue)).map_err(io::Error::other)?;

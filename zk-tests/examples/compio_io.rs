@@ -126,6 +126,8 @@ impl Io for CompioIo {
     fn poll_write(&self, stream: &mut Stream, cx: &mut Context<'_>, chunks: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let mut socket = stream.socket.clone();
         let write = |bytes| Box::pin(async move { socket.write(bytes).await }) as _;
+        // The kernel needs an owned buffer, so copy the first chunk. The driver offers the rest
+        // again.
         let writing = stream.writing.get_or_insert_with(|| write(chunks[0].to_vec()));
         let BufResult(outcome, _) = ready!(writing.as_mut().poll(cx));
         stream.writing = None;

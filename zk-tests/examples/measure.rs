@@ -32,7 +32,7 @@ const NODES: usize = 1_000_000;
 /// The number of children of each parent.
 const SIBLINGS: usize = 1000;
 const DATA: [u8; 10] = *b"0123456789";
-/// The number of requests in flight.
+/// The number of requests in one write.
 const PIPELINE: usize = 1000;
 const READS: usize = 5_000_000;
 const FRAME_LIMIT: usize = 1 << 20;
@@ -122,6 +122,7 @@ async fn measure_own_thread(server: &str) -> Outcome<()> {
     }
     drop(idle);
 
+    // For each of the two clients: the latency of every read, and the total CPU time.
     let mut figures = [(Vec::new(), Duration::ZERO), (Vec::new(), Duration::ZERO)];
     for _ in 0..ROUNDS {
         for (client, (latencies, cpu)) in clients.iter().zip(&mut figures) {
@@ -183,7 +184,7 @@ fn memory_bytes(process: u32) -> Outcome<u64> {
 
 /// Returns the processor time of all threads of a process, those that have ended included.
 fn processor_time(process: u32) -> Outcome<Duration> {
-    /// Linux counts in hundredths of a second for programs, independently of the kernel's own tick.
+    /// The unit of CPU times in `/proc` (`USER_HZ`).
     const TICK: Duration = Duration::from_millis(10);
     let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
     let (_, fields) = stat.rsplit_once(')').ok_or("no name in parentheses")?;
@@ -245,14 +246,16 @@ impl RawClient {
     }
 
     fn read(&mut self, count: usize) -> Outcome<()> {
-        // Encoded beforehand, so that only the server is measured. The prime spreads the reads.
+        // The paths are built beforehand, so that only the server is measured. The prime stride of
+        // 997 spreads the reads over the tree.
         let paths: Vec<_> = (0..PIPELINE).map(|number| Text::from(path(number * 997 % NODES))).collect();
         let requests = paths.iter().cycle().take(count);
         let request = |path: &Text| GetDataRequest { path: Some(path.clone()), watch: false };
         self.pipeline(OpCode::GetData, requests.map(request))
     }
 
-    /// Sends requests. Writes a whole pipeline before it reads the replies to the one before.
+    /// Sends requests in batches of `PIPELINE`. Writes each batch before it reads the replies to
+    /// the previous one.
     fn pipeline(&mut self, op: OpCode, requests: impl Iterator<Item = impl Jute>) -> Outcome<()> {
         let mut requests = requests.peekable();
         let mut unanswered = 0;

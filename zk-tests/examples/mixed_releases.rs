@@ -1,7 +1,10 @@
-//! The process that `.ci/mixed-releases` builds twice: with a released client and with today's.
+//! A worker that `.ci/mixed-releases` builds with a released client and with the current one, to
+//! check that both can share a lock or a queue.
 //!
-//! `worker SERVER RECIPE NAME FOLDER` prints `ready`, waits for a line, and then uses the recipe in
-//! several sessions. It prints a line for each lock that it held and each item that it got.
+//! `worker SERVER RECIPE NAME FOLDER` prints `ready`, waits for a line, and then uses the recipe
+//! (`lock`, `queue` or `work`) in several sessions. It prints a line for each lock that it held and
+//! each item that it got. NAME is the prefix of its queue items. All workers share FOLDER, whose
+//! files detect two holders at once.
 
 use std::{env, fs, io, path::Path, thread, time::Duration};
 

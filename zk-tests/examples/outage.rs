@@ -22,11 +22,12 @@ use zk_testing::{
 fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = env::args().collect();
     let [_, frames, kind] = &args[..] else { return Err("usage: outage FRAMES silent|down|absent".into()) };
+    // The frames that remain, shared by all connections.
     let frames = Mutex::new(0..frames.parse::<u32>()?);
     let is_silent = kind == "silent";
-    // Clients connect to `FRONT`, which relays to `counting`, which relays to the server. Only a
-    // plain proxy reserves its port while it refuses, so that a client never finds another server
-    // there.
+    // Clients connect to `FRONT`, which relays to `counting`, which relays to the server. `FRONT`
+    // does the refusing, because `Proxy::start` keeps a closed port reserved and
+    // `Proxy::start_with` does not. So a client never finds another server on that port.
     static FRONT: OnceLock<Proxy> = OnceLock::new();
     let server = TestServer::start()?;
     let counting = Proxy::start_with(server.address(), move |mut client, server| {

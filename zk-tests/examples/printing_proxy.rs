@@ -110,7 +110,8 @@ fn relay(
             let text = if handshake.is_some() { record(handshake.take(), &mut frame) } else { describe(&mut frame) };
             _ = printer.send(text.unwrap_or_else(|error| error.to_string()));
         }
-        // Bytes that are not frames, such as a four-letter word, are forwarded without decoding.
+        // Bytes that are not frames, such as a four-letter word, are forwarded but never leave
+        // `input`. Cap it at the largest frame plus its length field.
         input.truncate(MAX_FRAME_BYTES + 4);
         // If this fails, the other direction ends, and this one with it.
         _ = to.write_all(&buffer[..count]);

@@ -1,4 +1,5 @@
-//! Switches for deliberate mistakes, which `.ci/with-mistakes` builds into a copy of the client.
+//! Switches for *mistakes*: bugs that `.ci/with-mistakes` injects into a copy of the client, to
+//! check that tests detect them.
 
 extern crate std;
 
@@ -47,7 +48,7 @@ pub fn was_reached() -> bool {
     REACHED.get()
 }
 
-/// Returns whether the client must make this mistake now.
+/// Returns whether the client must make this mistake now. If so, records that for `was_reached`.
 pub(crate) fn is_set(name: &'static str) -> bool {
     let is_set = SELECTED.get() == Some(name) || SELECTED_EVERYWHERE.get() == Some(&name);
     REACHED.set(REACHED.get() || is_set);

@@ -80,7 +80,8 @@ pub(super) fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
 
 /// Returns all events that a watcher has ready.
 ///
-/// Events of earlier changes come before every reply, so after any request these are all of them.
+/// The server sends the events of earlier changes before any later reply. So after awaiting a
+/// request, the result covers all changes before that request.
 pub(super) fn received_events(watcher: &mut Watcher) -> Vec<EventAndPath> {
     let mut all = Vec::new();
     while let Poll::Ready(Some(event)) = poll_once(watcher.next()) {
@@ -111,7 +112,8 @@ pub(super) fn wait_until(is_met: impl Fn() -> bool) -> impl Future<Output = ()> 
     })
 }
 
-/// Follows the views of a recipe from `view` on, and returns the first that meets a condition.
+/// Returns the first snapshot of a recipe's state that meets a condition. `view` is the current
+/// snapshot, and `changed` waits for the one after it.
 #[track_caller]
 pub(super) fn follow_until<V>(
     mut view: V,

@@ -112,9 +112,9 @@ impl Builder {
 
     /// Lets members of an ensemble without quorum serve read-only clients.
     ///
-    /// This needs local sessions, so it enables them, and lets the server upgrade them when they
-    /// create an ephemeral node. If the property `localSessionsEnabled` is set to `false`
-    /// afterwards, such a server answers clients and refuses them.
+    /// Read-only mode needs local sessions, so this enables them, and their upgrade when they
+    /// create an ephemeral node. If you set `localSessionsEnabled` to `false` afterwards, a
+    /// read-only server refuses every connect request.
     pub fn read_only(self) -> Self {
         self.system_property("readonlymode.enabled", "true")
             .property("localSessionsEnabled", "true")
@@ -174,9 +174,9 @@ impl Builder {
     /// Sends the traffic between members of an ensemble through proxies, which [`Ensemble::peers`]
     /// controls.
     ///
-    /// Linux only, where all of 127.0.0.0/8 belongs to this machine: each member knows the others
-    /// by addresses of its own, from a hosts file that Java 9 and later read in place of the
-    /// system's. Dynamic reconfiguration must stay disabled, as it is by default.
+    /// Linux only, because the proxies listen on various addresses in 127.0.0.0/8. Each member gets
+    /// a hosts file that resolves the other members' names to its proxies, which needs Java 9 or
+    /// later. Dynamic reconfiguration must stay disabled, as it is by default.
     ///
     /// An election can take a minute: a proxy accepts a follower before the new leader listens.
     pub fn proxied_peers(mut self) -> Self {
@@ -213,6 +213,7 @@ impl Builder {
         let java = Java::find()?;
         on_free_ports(|| {
             let server = Server::new(&java, Plan::new(self, Role::Standalone { client_port: free_port()? })?)?;
+            // `Server::new` only writes the files, so this is the first start.
             server.start_again()?;
             Ok(server)
         })

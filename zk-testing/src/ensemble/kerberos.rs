@@ -117,6 +117,7 @@ impl Kdc {
         self.files.directory()
     }
 
+    /// Runs an `addprinc` or `ktadd` command in `kadmin.local`.
     fn query(&self, query: &str) -> io::Result<()> {
         self.run("kadmin.local", &["-r", Self::REALM, "-q", query]).and_then(|output| {
             // The program reports errors only in its output.

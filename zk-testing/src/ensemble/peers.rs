@@ -1,10 +1,10 @@
 //! The network between the members of an ensemble, with faults on demand.
 //!
-//! A member connects to another at two ports, one for elections and one for transactions of the
-//! leader, and announces in elections the name at which it can be reached. So all members have
-//! names, and each member resolves them differently: its own name to the loopback address on which
-//! it listens, and another's to an address on which proxies for this direction listen. No traffic
-//! between members can avoid the proxies.
+//! A member connects to another at two ports: the election port and the quorum port. During
+//! elections it also announces its own address, so the configuration uses host names, and each
+//! member has its own hosts file. That file maps the member's own name to the loopback address, and
+//! each other name to the proxies for that pair of members. So no traffic between members can
+//! bypass the proxies.
 
 use std::{
     collections::BTreeMap,
@@ -49,6 +49,7 @@ impl Peers {
     ///
     /// Panics if these are not two members.
     pub fn silence(&self, from: usize, to: usize) {
+        // Either member may have opened a connection. To a proxy, that member is the client.
         self.proxies_between(from, to).iter().for_each(|proxy| proxy.black_hole(Direction::ToServer));
         self.proxies_between(to, from).iter().for_each(|proxy| proxy.black_hole(Direction::ToClient));
     }

@@ -47,7 +47,8 @@ impl Ensemble {
         }
         match ensemble.wait_quorum(START_TIMEOUT) {
             Ok(_) => Ok(ensemble),
-            // Whichever member failed first, a port that another process took explains it.
+            // If any member's log shows that its port was taken, make the error `AddrInUse`, so
+            // that the builder retries on other ports.
             Err(error) => Err(ensemble.servers.iter().fold(error, |error, server| server.start_error(error))),
         }
     }
@@ -112,10 +113,12 @@ impl Ensemble {
     /// Restarts members that were stopped or killed, so that they form a quorum with the running
     /// ones.
     ///
-    /// They listen when this returns; see [`wait_quorum`](Self::wait_quorum). With ZooKeeper 3.4
-    /// there is a quorum already: a member that has missed a vote there asks for it again after the
-    /// time that it has waited so far, up to a minute. This restarts `members` until an election
-    /// finishes quickly.
+    /// When this returns, the members listen, but may have no leader yet; see
+    /// [`wait_quorum`](Self::wait_quorum).
+    ///
+    /// On ZooKeeper 3.4, this also waits for the quorum. A member of that release that misses a
+    /// vote backs off for up to a minute, so this restarts `members` until an election finishes
+    /// quickly.
     ///
     /// # Errors
     ///
@@ -155,6 +158,7 @@ impl Ensemble {
     }
 
     fn no_quorum(&self, modes: &[Option<Mode>], time_limit: Duration) -> io::Error {
+        // `Server::error` puts "ZooKeeper server <address>" in front of this.
         let what = format!("and the others had no quorum in {time_limit:?}, their modes being {modes:?}");
         // The error quotes one log. The most useful is that of a member that does not serve.
         let silent = modes.iter().zip(&self.servers).find(|(mode, server)| mode.is_none() && server.is_running());
@@ -166,11 +170,12 @@ impl Ensemble {
 /// Returns the leader, if exactly one member leads, `running` members take part, and those are a
 /// majority.
 ///
-/// A leader that has just lost its majority reports that it leads until it notices.
+/// The majority is checked because a leader that has just lost its quorum still reports `Leader`
+/// for a while.
 fn agreed_leader(modes: &[Option<Mode>], running: usize) -> Option<usize> {
     let leaders = modes.iter().filter(|mode| **mode == Some(Mode::Leader)).count();
-    let others = modes.iter().filter(|mode| matches!(mode, Some(Mode::Follower | Mode::Observer))).count();
-    if leaders == 1 && leaders + others == running && running * 2 > modes.len() {
+    let learners = modes.iter().filter(|mode| matches!(mode, Some(Mode::Follower | Mode::Observer))).count();
+    if leaders == 1 && leaders + learners == running && running * 2 > modes.len() {
         modes.iter().position(|mode| *mode == Some(Mode::Leader))
     } else {
         None

@@ -145,6 +145,7 @@ impl Server {
         self.launch()?;
         let is_up = |answer: &Answer| match answer {
             Answer::Nothing(_) => false,
+            // A member cannot serve before there is a quorum, so any answer is enough.
             Answer::NotServing => !self.plan.is_standalone(),
             Answer::Serving(_) => true,
         };
@@ -249,7 +250,7 @@ impl Server {
         self.current_run().as_ref().is_some_and(|run| !run.process.is_paused())
     }
 
-    /// Fails when the server is not running, even if it has ended by itself.
+    /// Fails if the server was stopped, or if its process has exited by itself.
     pub(super) fn check_running(&self) -> io::Result<()> {
         let status = match self.current_run().as_mut() {
             Some(run) => run.process.exit_status()?,
@@ -269,13 +270,15 @@ impl Server {
         if log.contains("Address already in use") { io::Error::new(io::ErrorKind::AddrInUse, error) } else { error }
     }
 
-    /// Asks for the mode. Takes at most a small multiple of `time_limit`.
+    /// Asks for the mode with `srvr`. `time_limit` applies separately to connecting, writing and
+    /// reading.
     pub(super) fn query_mode(&self, time_limit: Duration) -> Answer {
         let answer = match wire::four_letter(self.address(), "srvr", time_limit) {
             Ok(text) => Answer::parse(&text),
             Err(error) => Answer::Nothing(error),
         };
-        // The port for TLS opens after the server has begun to serve the other one.
+        // The TLS port opens later than the plain one. Until then, the server counts as not
+        // serving.
         match (answer, self.secure_address()) {
             (Answer::Serving(_), Some(secure)) if TcpStream::connect(secure).is_err() => Answer::NotServing,
             (answer, _) => answer,
@@ -290,6 +293,7 @@ impl Server {
         )
     }
 
+    /// Polls the mode until `is_met` accepts it. `what` completes the error message "did not …".
     fn wait_until(&self, time_limit: Duration, what: &str, is_met: impl Fn(&Answer) -> bool) -> io::Result<()> {
         let deadline = Instant::now() + time_limit;
         let mut probe_timeout = INITIAL_PROBE_TIMEOUT;

@@ -44,8 +44,8 @@ impl Session {
             request.boolean(false); // not on a read-only server
         })?;
         match response.get(4..8) {
-            // A read-only server refuses with 16 bytes, and other servers refuse with a timeout of
-            // zero.
+            // Bytes 4 to 8 are the negotiated timeout, which is zero in a refusal. A read-only
+            // server refuses with a bare reply header of 16 bytes instead.
             Some(timeout) if response.len() > 16 && timeout != [0; 4] => Ok(Self { stream, last_xid: 0 }),
             _ => Err(io::Error::new(io::ErrorKind::ConnectionRefused, format!("{address} refused a session"))),
         }

@@ -128,8 +128,8 @@ impl Builder {
         self
     }
 
-    /// Returns children, and other lists without an order, in an order that the seed decides and
-    /// that differs each time.
+    /// Makes the server shuffle child lists and other unordered results. The order differs in each
+    /// reply, and depends only on `seed`.
     pub fn shuffled(mut self, seed: u64) -> Self {
         self.options.order = Order::Shuffled;
         self.seed = seed;
@@ -157,9 +157,9 @@ impl Builder {
         self
     }
 
-    /// Serves only TLS, and requires a certificate of its clients, as with `ssl.clientAuth=need`.
-    /// One of the authorities in this PEM text must have issued it. Its subject is an id of the
-    /// client in the scheme `x509`.
+    /// Serves only TLS, and requires client certificates, as with `ssl.clientAuth=need`. `clients`
+    /// is the PEM text of the authorities that may issue them. A certificate's subject becomes the
+    /// client's id in the ACL scheme `x509`.
     #[cfg(feature = "tls")]
     pub fn mutual_tls(self, identity: &crate::Identity, clients: &str) -> Self {
         self.verified_tls(identity, Authorities { pem: clients.to_owned(), is_required: true })
@@ -180,8 +180,8 @@ impl Builder {
         self
     }
 
-    /// Changes any of the [`Options`]. The start sets the wall clock, and the port that `conf`
-    /// shows.
+    /// Changes any of the [`Options`]. `start` overwrites two of them: the wall clock, and the port
+    /// that the four-letter word `conf` shows.
     pub fn options(mut self, change: impl FnOnce(&mut Options)) -> Self {
         change(&mut self.options);
         self
@@ -202,7 +202,8 @@ impl Builder {
         if let Some((identity, clients)) = self.tls {
             let secure = super::secure::TlsAcceptor::new(&identity, clients.as_ref())?;
             let server = TestServer::serve(server, started, self.address)?;
-            // No client can know of the server yet.
+            // Enabling TLS after the start is safe: the caller does not have the server yet, so no
+            // client knows of it.
             server.with_state(|state| state.secure = Some(secure));
             return Ok(server);
         }

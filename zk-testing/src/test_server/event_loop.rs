@@ -19,7 +19,7 @@ const LISTENER: Token = Token(usize::MAX - 1);
 const SCRATCH_BYTES: usize = 64 * 1024;
 
 /// The most reads for one connection in one iteration, so that it cannot starve the others.
-const MAX_STEPS_PER_POLL: usize = 8;
+const MAX_READS_PER_POLL: usize = 8;
 
 /// How long to wait after a failed `accept`, for instance without free descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -41,7 +41,7 @@ pub(super) struct EventLoop {
     address: SocketAddr,
     /// The sockets, by the index of the connection.
     sockets: Vec<Option<Socket>>,
-    /// Connections with bytes that are due later.
+    /// When output held back by `delay` is due, with the index of its connection.
     delayed: BTreeSet<(Instant, usize)>,
     /// Connections that had more to read or write than one iteration allows.
     unfinished: Vec<usize>,
@@ -97,19 +97,22 @@ impl EventLoop {
         self.sockets.clear();
     }
 
-    /// Returns the timeout for the next poll: `Some(None)` to wait indefinitely, or `None` if the
-    /// server has stopped.
-    pub(super) fn timeout(&self) -> Option<Option<Duration>> {
-        self.listener.as_ref()?;
+    pub(super) fn is_stopped(&self) -> bool {
+        self.listener.is_none()
+    }
+
+    /// Returns the timeout for the next poll, or `None` to wait indefinitely.
+    pub(super) fn timeout(&self) -> Option<Duration> {
         if self.is_paused {
-            return Some(None);
+            return None;
         }
         let now = self.now();
         let delayed = self.delayed.first().map(|(due, _)| *due);
+        // The listener stays ready if `accept` has failed.
         let accept = self.is_listener_ready.then(|| now + ACCEPT_RETRY_DELAY);
         let due = [self.server.poll_timeout(), delayed, accept].into_iter().flatten().min();
         let due = if self.unfinished.is_empty() { due } else { Some(now) };
-        Some(due.map(|due| due.saturating_since(now)))
+        due.map(|due| due.saturating_since(now))
     }
 
     /// Runs one iteration of the loop.
@@ -173,6 +176,7 @@ impl EventLoop {
             let Some(listener) = &self.listener else { return };
             match listener.accept() {
                 Ok((stream, peer)) if !self.is_refusing => self.add(stream, peer),
+                // Refuses the connection by dropping it.
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.is_listener_ready = false,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -206,8 +210,8 @@ impl EventLoop {
     fn serve_connection(&mut self, index: usize) {
         let Some(Some(socket)) = self.sockets.get(index) else { return };
         let id = socket.id;
-        for _ in 0..MAX_STEPS_PER_POLL {
-            match self.step(index, id) {
+        for _ in 0..MAX_READS_PER_POLL {
+            match self.read_and_write(index, id) {
                 Ok(true) => {}
                 Ok(false) => return self.close_if_wanted(id),
                 Err(Disconnected) => return self.close(index, id),
@@ -218,7 +222,7 @@ impl EventLoop {
     }
 
     /// Reads once, and writes the replies. Returns whether any bytes moved.
-    fn step(&mut self, index: usize, id: ConnectionId) -> Result<bool, Disconnected> {
+    fn read_and_write(&mut self, index: usize, id: ConnectionId) -> Result<bool, Disconnected> {
         let now = Instant::ORIGIN + self.started.elapsed();
         let Some(Some(socket)) = self.sockets.get_mut(index) else { return Ok(false) };
         let mut made_progress = false;
@@ -245,10 +249,13 @@ impl EventLoop {
         Ok(made_progress)
     }
 
+    /// Closes a connection at the request of the server: after its output is flushed
+    /// (`wants_close`), or at once (`wants_drop`).
     fn close_if_wanted(&mut self, id: ConnectionId) {
         let Some(Some(socket)) = self.sockets.get(id.index()) else { return };
-        let is_due = (socket.is_flushed() && self.server.wants_close(id)) || self.server.wants_drop(id);
-        if socket.id == id && is_due {
+        let must_close = (socket.is_flushed() && self.server.wants_close(id)) || self.server.wants_drop(id);
+        // A newer connection may have reused the index.
+        if socket.id == id && must_close {
             self.close(id.index(), id);
         }
     }

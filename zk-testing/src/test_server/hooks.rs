@@ -4,6 +4,7 @@
 /// The type must have a method `with_state`, which runs a closure on its locked state.
 macro_rules! hooks {
     ($server:ty) => {
+        // The anonymous constant keeps these imports out of the caller's module.
         const _: () = {
             use std::{collections::BTreeMap, time::Duration};
 
@@ -107,8 +108,8 @@ macro_rules! hooks {
                 /// connection instead of answering, as a broken network does. Earlier replies still
                 /// arrive. Several calls add up.
                 ///
-                /// All operations that create a node count as one, here and below, because clients
-                /// choose between `create` and `create2` themselves.
+                /// In all methods that take an `OpCode`, any create operation matches every other
+                /// one, because clients choose between `create` and `create2` themselves.
                 pub fn cut_after(&self, op: OpCode) {
                     self.with_state(|state| state.server.cut_after(op));
                 }

@@ -33,8 +33,7 @@
 //! | 1,000,000 nodes of 10 bytes, 1,000 to a parent | 2.6 s | 300 MiB, 310 bytes each |
 //! | 5,000,000 pipelined `getData` of those nodes, with those sessions | 2.6 s | |
 //!
-//! The reads are 1,900,000 a second, and 2,700,000 for each second that the server's thread really
-//! ran.
+//! That is 1,900,000 reads a second, or 2,700,000 per second of the server's CPU time.
 
 mod builder;
 mod event_loop;
@@ -141,6 +140,7 @@ impl TestServer {
     }
 }
 
+// Adds the fault injection and inspection methods, such as `cut_connections`.
 hooks::hooks!(TestServer);
 
 impl Shared {
@@ -151,10 +151,16 @@ impl Shared {
     fn run(&self, mut poll: Poll) {
         let mut events = Events::with_capacity(MAX_EVENTS);
         loop {
-            let Some(timeout) = self.lock().timeout() else { return };
+            let event_loop = self.lock();
+            if event_loop.is_stopped() {
+                return;
+            }
+            let timeout = event_loop.timeout();
+            drop(event_loop);
             if let Err(error) = poll.poll(&mut events, timeout) {
                 assert!(error.kind() == io::ErrorKind::Interrupted, "the operating system has no events: {error}");
             }
+            // Lets callers of `with_state` take the mutex first.
             while self.waiting.load(Ordering::Relaxed) > 0 {
                 thread::yield_now();
             }

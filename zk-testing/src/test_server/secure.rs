@@ -88,7 +88,8 @@ impl TlsConnection {
         Ok(())
     }
 
-    /// Returns the subject of the client's certificate, once, when it was verified.
+    /// Returns the subject of the client's certificate at the first call after the handshake, and
+    /// `None` at all other calls.
     pub(super) fn take_subject(&mut self) -> Option<String> {
         let certificates = self.connection.peer_certificates().filter(|_| !self.connection.is_handshaking())?;
         if mem::replace(&mut self.is_certificate_reported, true) {

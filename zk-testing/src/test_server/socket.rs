@@ -12,8 +12,8 @@ use zk_proto::{Instant, wire::reserve_frame};
 
 use crate::server::ConnectionId;
 
-/// The most bytes that are taken from the in-memory server before they are due. The rest stays in
-/// its own queue, which has a limit.
+/// The size of `Socket::outgoing` at which it takes no more output. The rest stays in the in-memory
+/// server's own queue, which has a limit.
 const MAX_OUTGOING_BYTES: usize = 1 << 20;
 
 pub(super) struct Socket {
@@ -26,8 +26,8 @@ pub(super) struct Socket {
     /// the future.
     outgoing: VecDeque<(Instant, Bytes)>,
     outgoing_bytes: usize,
-    /// Whether the socket may have bytes to read, or room to write. The operating system only
-    /// reports changes.
+    /// Whether the socket may have bytes to read. mio is edge-triggered, so this flag and
+    /// `is_writable` stay set until a call returns `WouldBlock`.
     pub(super) is_readable: bool,
     pub(super) is_writable: bool,
 }
@@ -97,14 +97,14 @@ impl Socket {
     /// whether any bytes were sent.
     #[cfg(feature = "tls")]
     fn write_tls(&mut self, now: Instant) -> Result<bool, Disconnected> {
-        let mut is_written = false;
+        let mut made_progress = false;
         while self.flush_tls()? && self.next_due().is_some_and(|due| due <= now) {
             let (Some(tls), Some((_, bytes))) = (&mut self.secure, self.outgoing.pop_front()) else { break };
             tls.encrypt(&bytes)?;
             self.outgoing_bytes -= bytes.len();
-            is_written = true;
+            made_progress = true;
         }
-        Ok(is_written)
+        Ok(made_progress)
     }
 
     /// Reads up to the size of `scratch`. Returns whether any bytes came.
@@ -114,7 +114,8 @@ impl Socket {
                 Ok(0) => return Err(Disconnected),
                 Ok(count) => {
                     self.handle_received(&scratch[..count])?;
-                    // The in-memory server checks the length of the frame.
+                    // Reserves room for the rest of the frame. An invalid length is ignored here,
+                    // because the in-memory server rejects it.
                     _ = reserve_frame(&mut self.input, frame_limit);
                     return Ok(true);
                 }
@@ -155,7 +156,7 @@ impl Socket {
         if self.secure.is_some() {
             return self.write_tls(now);
         }
-        let mut is_written = false;
+        let mut made_progress = false;
         while self.is_writable && self.next_due().is_some_and(|due| due <= now) {
             let Some((_, bytes)) = self.outgoing.front_mut() else { break };
             match self.stream.write(bytes) {
@@ -166,14 +167,14 @@ impl Socket {
                         self.outgoing.pop_front();
                     }
                     self.outgoing_bytes -= count;
-                    is_written = true;
+                    made_progress = true;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.is_writable = false,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(_) => return Err(Disconnected),
             }
         }
-        Ok(is_written)
+        Ok(made_progress)
     }
 
     /// Closes the connection so that written bytes still arrive. With received bytes unread, the

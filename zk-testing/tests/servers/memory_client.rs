@@ -168,7 +168,7 @@ impl Client {
         self.call(OpCode::Create, &create(path, data, mode)).header.err
     }
 
-    /// Sends a ping, and returns the frames before its reply.
+    /// Returns the pending watch events: sends a ping, and collects the frames before its reply.
     pub(crate) fn events(&mut self) -> Vec<Frame> {
         self.send(OpCode::Ping, &EMPTY_BODY);
         std::iter::repeat_with(|| self.receive()).take_while(|frame| frame.header.xid != PING_XID).collect()
@@ -180,7 +180,7 @@ impl Client {
     }
 }
 
-/// The body of a request that has none.
+/// The body of a request that has none: an absent optional `bool` encodes to no bytes.
 pub(crate) const EMPTY_BODY: Option<bool> = None;
 
 pub(crate) fn encoded(record: &impl Jute) -> BytesMut {

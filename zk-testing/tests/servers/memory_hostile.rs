@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 use zk_proto::{
     Instant,
-    code::{CreateMode, OpCode},
+    code::{AddWatchMode, CreateMode, OpCode, WatcherType},
     record::{MultiEntry, MultiHeader, MultiOp, MultiRequest},
 };
 use zk_testing::size::sized;
@@ -67,7 +67,7 @@ impl ClockedServer {
     /// Returns whether a well-behaved client is served.
     fn still_serves(&mut self) -> bool {
         let connection = self.connect();
-        // Only a successful reply, with its `Stat`, is this long.
+        // A successful reply has a header of 16 bytes and a `Stat` of 68. An error has no `Stat`.
         let is_served = self.input(connection, &request(1, OpCode::GetData, &read_request("/", false))) > 80;
         self.input(connection, &request(1, OpCode::CloseSession, &EMPTY_BODY));
         is_served
@@ -79,6 +79,7 @@ fn random_bytes_close_at_most_their_own_connection() {
     for seed in 0..sized(100, 2000) {
         let mut rng = Rng::new(seed);
         let mut fixture = ClockedServer::new(VERSIONS[usize::try_from(seed % 5).unwrap()]);
+        // A third of the seeds send their bytes in place of the handshake.
         let connection = if seed % 3 == 0 { fixture.dial() } else { fixture.connect() };
         for _ in 0..20 {
             let mut bytes: Vec<u8> = (0..rng.below(200)).map(|_| random_byte(&mut rng)).collect();
@@ -110,6 +111,7 @@ fn corrupted_requests_close_at_most_their_own_connection() {
                 let position = 4 + rng.below(bytes.len() - 4);
                 bytes[position] = random_byte(&mut rng);
             }
+            // Sometimes truncates the request, with a length field that matches.
             if rng.below(4) == 0 {
                 bytes = framed(&bytes[4..4 + rng.below(bytes.len() - 4)]);
             }
@@ -128,6 +130,7 @@ fn a_request_for_a_gigabyte_reply_closes_the_connection() {
     let data = "x".repeat(100_000);
     fixture.input(connection, &request(1, OpCode::Create, &create("/large", &data, CreateMode::Persistent)));
     let header = MultiHeader { op: OpCode::GetData, done: false, ..MultiHeader::END };
+    // 10,000 reads of 100 kB each.
     let entries = vec![MultiEntry { header, body: MultiOp::GetData(read_request("/large", false)) }; 10_000];
 
     fixture.input(connection, &request(1, OpCode::MultiRead, &MultiRequest { entries, end: MultiHeader::END }));
@@ -136,7 +139,8 @@ fn a_request_for_a_gigabyte_reply_closes_the_connection() {
     assert!(fixture.still_serves());
 }
 
-/// Returns a byte that is often a meaningful one.
+/// Returns a random byte, biased toward those that decoders act on: small lengths and opcodes, path
+/// characters, and the bytes of huge or negative integers.
 fn random_byte(rng: &mut Rng) -> u8 {
     const LIKELY: [u8; 12] = [0, 0, 0, 1, 2, 4, 14, b'/', b'a', 0x7F, 0xFE, 0xFF];
     match rng.below(3) {
@@ -183,9 +187,9 @@ fn samples() -> Vec<Vec<u8>> {
         request(1, OpCode::Multi, &multi(OpCode::Create, MultiOp::Create(node))),
         request(1, OpCode::MultiRead, &multi(OpCode::GetData, MultiOp::GetData(read))),
         request(1, OpCode::Reconfig, &ReconfigRequest::default()),
-        request(1, OpCode::AddWatch, &AddWatchRequest { path: text("/a"), mode: 1.into() }),
-        request(1, OpCode::CheckWatches, &CheckWatchesRequest { path: text("/a"), watcher_type: 3.into() }),
-        request(1, OpCode::RemoveWatches, &RemoveWatchesRequest { path: text("/a"), watcher_type: 3.into() }),
+        request(1, OpCode::AddWatch, &AddWatchRequest { path: text("/a"), mode: AddWatchMode::PersistentRecursive }),
+        request(1, OpCode::CheckWatches, &CheckWatchesRequest { path: text("/a"), watcher_type: WatcherType::Any }),
+        request(1, OpCode::RemoveWatches, &RemoveWatchesRequest { path: text("/a"), watcher_type: WatcherType::Any }),
         request(1, OpCode::SetWatches2, &watches),
         request(1, OpCode::GetEphemerals, &GetEphemeralsRequest { prefix_path: text("/") }),
         request(1, OpCode::GetAllChildrenNumber, &GetAllChildrenNumberRequest { path: text("/") }),

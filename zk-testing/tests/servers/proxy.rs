@@ -17,6 +17,7 @@ fn read_frame_does_not_allocate_by_the_claimed_length() {
         }
     }
 
+    // As a length field, `srvr` claims nearly 2 GB.
     assert_eq!(read_frame(b"srvr".chain(Eof)).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
 }
 
@@ -40,6 +41,7 @@ fn refusing_is_for_new_connections_only() -> io::Result<()> {
     let mut client = connect(&proxy)?;
     assert!(is_echoed(&mut client)?);
 
+    // `refuse` and `allow` are called twice, to check that they are idempotent.
     proxy.refuse();
     proxy.refuse();
     let error = connect(&proxy).expect_err("the port is closed");
@@ -117,6 +119,7 @@ fn a_dropped_proxy_leaves_nothing_open() -> io::Result<()> {
 
 #[test]
 fn a_client_is_closed_when_the_server_is_down() -> io::Result<()> {
+    // The listener is dropped at once, so nothing listens at this address.
     let target = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
     let proxy = Proxy::start(target)?;
     assert!(is_closed(&mut connect(&proxy)?));

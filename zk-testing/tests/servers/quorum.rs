@@ -66,6 +66,7 @@ fn a_follower_serves_again_after_a_partition_heals() -> io::Result<()> {
     let follower = (leader + 1) % 3;
     let other = (leader + 2) % 3;
 
+    // The name of each fault is also the path of the node that is written during it.
     for fault in ["/silenced", "/severed"] {
         if fault == "/silenced" {
             peers.silence(leader, follower);
@@ -74,7 +75,8 @@ fn a_follower_serves_again_after_a_partition_heals() -> io::Result<()> {
             peers.sever(follower, other);
         }
         let deadline = Instant::now() + TIME_LIMIT;
-        // While the server changes its state, it may not answer.
+        // Wait until the follower reports that it does not serve (`Ok(None)`). Errors are retried,
+        // because it may not answer while it changes its state.
         while !matches!(ensemble.server(follower).mode(), Ok(None)) {
             assert!(Instant::now() < deadline, "{fault}: it still serves");
             thread::sleep(Duration::from_millis(50));

@@ -8,7 +8,11 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use zk_testing::conformance::{self, Setting};
 
-/// Collects the scenarios of a group for which `conformance!` makes tests in a setting.
+/// A callback for `conformance_groups!`, which calls it once for each group of scenarios. `$all` is
+/// what the whole group requires, and `$needs` what one scenario requires.
+///
+/// Inserts `group::name` into the set `$tests` for each scenario that `conformance!` runs in
+/// `$setting`.
 macro_rules! collect_for_setting {
     ([$tests:ident $setting:ident] $group:ident $all:tt { $($name:ident $needs:tt)+ }) => {
         $(zk_testing::conformance_if_for! { $setting $all $needs {
@@ -43,6 +47,7 @@ fn macros_and_suites_run_the_same_scenarios() {
 fn every_scenario_that_is_written_is_in_the_table() {
     let mut listed = BTreeSet::new();
     zk_testing::conformance_groups!([collect_all][listed]);
+    // Each `pub async fn` in these files is a scenario, and the file name is its group.
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/conformance/scenarios");
     let mut written = BTreeSet::new();
     let mut paths = vec![directory];
@@ -57,6 +62,7 @@ fn every_scenario_that_is_written_is_in_the_table() {
         written.extend(names.map(|(name, _)| format!("{group}::{name}")));
     }
 
+    // Guards against a scan that silently misses the scenarios.
     assert!(written.len() > 200, "only {} scenarios were found", written.len());
     assert_eq!(written.difference(&listed).collect::<Vec<_>>(), [""; 0]);
 }

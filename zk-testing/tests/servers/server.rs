@@ -172,6 +172,8 @@ struct ServerOwner {
 }
 
 impl ServerOwner {
+    /// Runs `a_process_with_a_shared_server` in a child process. If `then` is "wait", the child
+    /// sleeps after starting its server; otherwise it exits.
     fn new(then: &str) -> io::Result<Self> {
         let temp_dir = std::env::temp_dir().join(format!("zk-testing-{}-{then}", std::process::id()));
         std::fs::create_dir(&temp_dir)?;
@@ -198,12 +200,12 @@ impl ServerOwner {
         TcpStream::connect(self.address).is_ok()
     }
 
-    /// Returns whether the server runs, according to the system. A process that has ended but was
-    /// not waited for does not count.
+    /// Returns whether the server's process exists, and is not a zombie (state `Z`).
     fn is_running(&self) -> bool {
         std::fs::read_to_string(self.server.join("stat")).is_ok_and(|stat| !stat.contains(") Z "))
     }
 
+    /// Returns whether the server's files have been removed.
     fn is_clean(&self) -> bool {
         std::fs::read_dir(&self.temp_dir).is_ok_and(|mut entries| entries.next().is_none())
     }

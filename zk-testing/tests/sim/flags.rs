@@ -6,6 +6,7 @@ use zk_testing::sim::Fault;
 
 use crate::args::{Args, HELP, flags};
 
+/// Parses a command line. Returns `Ok(None)` for `--help`.
 fn parse(line: &str) -> Result<Option<Args>, String> {
     Args::parse(line.split_whitespace().map(str::to_owned))
 }

@@ -2,7 +2,7 @@
 //! and that its checks detect misbehaving clients.
 //!
 //! A *workload* is what the simulated clients do. A run's [`Coverage`] counts what occurred, by
-//! class and name.
+//! class and name. `sized(quick, full)` selects `full` if `ZK_TEST_FULL` is set, as in CI.
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
@@ -25,6 +25,7 @@ fn run_all(seeds: Range<u64>, config: &Config, workload: &dyn Workload) -> Cover
 fn a_fixed_seed_range_passes_and_covers_every_fault() {
     let coverage = run_all(0..sized(20, 300), &Config::default(), &Mixed);
 
+    // The simulator must have a name for every operation, error and event that occurred.
     assert!(!coverage.has_undecided(), "{coverage}");
     let names = Fault::ALL.map(Fault::name).into_iter().chain(Refusal::ALL.iter().map(|refusal| refusal.name()));
     let unseen = coverage.missing(names.map(|name| ("fault", name)));
@@ -37,6 +38,7 @@ fn the_rotating_seed_range_passes() {
         return println!("skipped: ZK_TEST_ROTATION is not set");
     };
     println!("ZK_TEST_ROTATION={rotation}");
+    // Each rotation has its own block of seeds, far above the fixed range.
     let base = 1_000_000 + rotation.parse::<u64>().expect("a number") * 1_000;
 
     run_all(base..base + 600, &Config::default(), &Mixed);
@@ -119,6 +121,7 @@ fn no_fault_is_injected_when_all_are_disabled() {
     let report = sim::run(5, &config, &Mixed).expect("the run passes");
 
     assert_eq!(report.coverage.iter().find(|(class, ..)| *class == "fault"), None);
+    // No connection attempt has failed.
     assert_eq!(report.coverage.get("link", "Dialing to Offline"), 0);
 }
 
@@ -150,6 +153,8 @@ fn clients_work_with_a_small_jute_max_buffer() {
 #[test]
 fn recipes_allow_for_a_write_that_lands_after_a_sync() {
     let mut config = Config::default();
+    // `StallUp` can delay a write together with a handshake, so that the write commits after the
+    // session's later requests. The coverage counts that as "late-handshake".
     config.faults = Faults::NONE.with(Fault::StallUp);
     config.servers = 3..=3;
     let runs: [(&dyn Workload, u64); 5] =
@@ -157,7 +162,7 @@ fn recipes_allow_for_a_write_that_lands_after_a_sync() {
 
     for (workload, seeds) in runs {
         let coverage = run_all(0..sized(1, seeds), &config, workload);
-        // The fault is too rare for a few seeds.
+        // Only a full run has enough seeds to require this rare fault.
         assert!(coverage.get("fault", "late-handshake") >= sized(0, 1), "{}", workload.name());
     }
 }
@@ -192,6 +197,7 @@ impl Application for Reconfigured<Box<dyn Application>> {
     }
 }
 
+/// Returns the names of the simulator's checks that fail for any of these seeds.
 fn failed_checks(seeds: Range<u64>, workload: &dyn Workload) -> BTreeSet<&'static str> {
     let failures = seeds.filter_map(|seed| sim::run(seed, &Config::default(), workload).err());
     failures.map(|failure| failure.violation.check).collect()
@@ -208,14 +214,19 @@ fn the_load_workload_fails_without_an_in_flight_limit() {
         },
     };
 
+    // Too many replies pile up ("held replies"), and clients lose their connections or locks
+    // without a fault ("progress").
     assert_eq!(failed_checks(0..16, &unlimited), ["held replies", "progress"].into());
+    // With the limit, the same workload passes.
     run_all(0..sized(2, 8), &Config::default(), &sim::Load);
 }
 
 #[test]
 fn a_holder_whose_writes_fill_the_socket_keeps_its_lock() {
-    let coverage = run_all(886..887, &Config::default(), sim::workload("load").unwrap());
+    let seed = 886;
+    let coverage = run_all(seed..seed + 1, &Config::default(), sim::workload("load").unwrap());
 
+    // "held throughout" counts the clients that kept their lock until the end of the run.
     assert!(coverage.missing([("workload", "held throughout")]).is_empty(), "{coverage}");
 }
 
@@ -232,10 +243,12 @@ fn the_default_limits_hold_in_the_hardest_known_runs_of_load() {
 #[test]
 fn most_runs_of_load_use_only_the_default_limits() {
     let mut config = Config::default();
-    // Long enough for all clients to start, and too short for bursts.
+    // Shortens the main phase of a run: long enough for all clients to start, and too short for
+    // their bursts of requests.
     config.trouble = Duration::from_secs(3);
     let seeds = sized(6, 20);
 
+    // The workload lowers the limits of its clients when the simulated server is slow.
     let uses_defaults = |seed: &u64| run_all(*seed..seed + 1, &config, &sim::Load).get("workload", "lower limits") == 0;
 
     assert!((0..seeds).filter(uses_defaults).count() as u64 >= seeds / 2);
@@ -246,5 +259,6 @@ fn a_client_that_never_reconnects_fails_the_run() {
     let short_timeout =
         Reconfigured { inner: sim::Holders, configure: |builder| builder.link_timeout(Duration::from_millis(1)) };
 
+    // "back" is the check that each client reconnects after the last fault.
     assert!(failed_checks(0..8, &short_timeout).contains("back"));
 }

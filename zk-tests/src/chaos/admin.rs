@@ -23,7 +23,8 @@ impl Admin {
         Ok(Self { client: connected.map_err(io::Error::other)? })
     }
 
-    /// Creates the nodes that always exist.
+    /// Creates the nodes that exist throughout a run: the parents, the registers (nodes that all
+    /// clients overwrite), a node of its own for each client, and the node that each lock guards.
     pub(crate) fn create_initial_nodes(&self, processes: usize, clients: u32) -> io::Result<()> {
         let mut paths: Vec<String> =
             ["/chaos", "/chaos/reg", TREE, EPHEMERALS, SEQUENTIALS, "/chaos/own", "/chaos/locks", "/chaos/guarded"]
@@ -35,6 +36,7 @@ impl Admin {
         );
         paths.extend(LOCKS.map(|(_, guarded)| guarded.to_owned()));
         for path in paths {
+            // The data of a node is the id of the operation that wrote it, or 0 for none.
             match self.client.create(&path, b"0").wait() {
                 Ok(_) => {}
                 Err(error) if error.code() == Some(ErrorCode::NodeExists) => {}
@@ -44,8 +46,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Reads the final state when all clients are idle. Waits for nodes of locks and claims that
-    /// are still being deleted.
+    /// Reads the final state when all clients are idle, and empties the queues to list their items.
+    /// First waits up to `timeout` for lock nodes that are still being deleted.
     pub(crate) fn read_final_state(&self, timeout: Duration) -> io::Result<FinalState> {
         let mut final_state = FinalState::default();
         let deadline = Instant::now() + timeout;

@@ -18,10 +18,12 @@ const DEBIAN_JARS: [&str; 5] = [
     "/usr/share/java/netty-transport-native-unix-common.jar",
 ];
 
-/// These flags make a server small and quick to start: it answers after 0.3 s, with 0.37 s of
-/// processor time instead of 0.43. A class data sharing archive would save another 0.1 s, but it
-/// would have to be created, stored and deleted in time. With performance data enabled, every
-/// killed server would leave a file in the temporary directory.
+/// JVM flags that make a server small and quick to start: it answers after 0.3 s, and uses 0.37 s
+/// of CPU time instead of 0.43 s.
+///
+/// A custom class data sharing archive would save another 0.1 s, but the harness would have to
+/// create, store and delete it. `-XX:-UsePerfData` keeps killed servers from leaving a file in the
+/// temporary directory.
 const FLAGS: [&str; 8] = [
     "-Xmx128m",
     "-XX:+UseSerialGC",

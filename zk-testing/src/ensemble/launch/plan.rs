@@ -69,7 +69,8 @@ impl Plan {
         }
     }
 
-    /// Returns the host names as this server must resolve them, in the format of `/etc/hosts`.
+    /// Returns this server's hosts file, if the traffic between members is proxied. It maps the
+    /// server's own name to the loopback address, and each other member's name to a proxy.
     pub(crate) fn hosts(&self) -> Option<String> {
         match &self.role {
             Role::Member { own, members, .. } if self.settings.are_peers_proxied => {
@@ -147,7 +148,7 @@ pub(crate) enum Role {
         /// This server's index in `members`.
         own: usize,
         members: Vec<Member>,
-        /// Whether the server reads the addresses of clients and members in separate settings.
+        /// Whether this is ZooKeeper 3.4 or older, whose `server.N` lines have no client address.
         is_before_3_5: bool,
     },
 }
@@ -166,7 +167,7 @@ impl Member {
         Ok(Self { id, client_port: free_port()?, quorum_port: free_port()?, election_port: free_port()? })
     }
 
-    /// Returns its host name. Each member resolves it to another address.
+    /// Returns the member's host name, which `Plan::hosts` maps to an address.
     fn name(&self) -> String {
         format!("member-{}", self.id)
     }

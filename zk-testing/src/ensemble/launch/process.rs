@@ -1,10 +1,9 @@
 //! A child process that does not outlive this one.
 //!
-//! The child starts as a shell, which starts a watchdog in the background and then becomes the
-//! program. The watchdog reads from a pipe that only this process can write to. A line dismisses
-//! it. The end of the pipe means that this process has ended, for any reason, and then the
-//! watchdog kills the program and removes its directory. The watchdog starts before the program, so
-//! there is no moment at which a kill of this process leaves the program running.
+//! The child starts as a shell, which forks a watchdog and then `exec`s the program. The watchdog
+//! reads from a pipe that only the test process can write to. If it reads a line, it just exits: it
+//! is *dismissed*. EOF means that the test process has died, so the watchdog kills the program and
+//! removes its directory. The watchdog starts first, so the program never runs unwatched.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -17,8 +16,10 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-/// `$$` is the process that becomes the program. The directory is removed twice, because the
-/// program may still write while it is being killed.
+/// The shell script. Its arguments are the directory and the program's command line. It moves the
+/// pipe from stdin to descriptor 3, and passes it to the watchdog alone. `$$` is the shell's
+/// process id, which the program inherits. The directory is removed twice, because the program may
+/// still write while it is being killed.
 const SCRIPT: &str = r#"
 directory=$1
 shift
@@ -82,8 +83,8 @@ impl Process {
     /// Suspends the program with `SIGSTOP`, and waits until it has stopped.
     pub(crate) fn pause(&mut self) -> io::Result<()> {
         self.signal(Signal::STOP)?;
-        // A program that ends counts too, or this would wait for ever. `exit_status` still reports
-        // the end.
+        // `EXITED` keeps this from hanging if the program exits instead. `NOWAIT` leaves that
+        // status for `exit_status` to collect.
         let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         waitid(WaitId::Pid(self.pid()), stopped)?;
         self.is_paused = true;
@@ -116,8 +117,8 @@ impl Process {
     }
 
     fn end(&mut self) -> io::Result<()> {
-        // The watchdog must be dismissed before the wait below frees the process id that it would
-        // kill.
+        // Dismiss the watchdog first. After `wait`, the system may reuse the process id, and the
+        // watchdog could kill an unrelated process.
         if let Some(mut watchdog) = self.child.stdin.take() {
             // The write fails if the watchdog was killed, and then it need not be dismissed.
             let _ = watchdog.write_all(b"dismissed\n");

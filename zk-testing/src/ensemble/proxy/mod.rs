@@ -57,6 +57,7 @@ impl Proxy {
         Self::listen_reserved(Relay::new(target, None))
     }
 
+    /// Listens on a port from `free_port`, which other tests do not take even while it is closed.
     fn listen_reserved(relay: Relay) -> io::Result<Self> {
         let relay = Arc::new(relay);
         let mut tries = 1;
@@ -77,7 +78,8 @@ impl Proxy {
     /// client and of the server, in a thread for each connection. The connection ends when it
     /// returns.
     ///
-    /// Black holes and pieces have no effect on such a proxy, and its port is not reserved.
+    /// `black_hole` and `set_pieces` have no effect on such a proxy. It listens on an ephemeral
+    /// port, which another process may take after `refuse`.
     #[doc(hidden)]
     pub fn start_with(
         target: SocketAddr,
@@ -178,7 +180,7 @@ pub fn read_frame(mut from: impl Read) -> io::Result<Vec<u8>> {
     from.read_exact(&mut length)?;
     let mut frame = length.to_vec();
     let length = u64::try_from(i32::from_be_bytes(length)).map_err(io::Error::other)?;
-    // The frame grows as its bytes arrive: a four-letter word reads as a length of nearly 2 GB.
+    // Does not allocate by `length`: a four-letter word would parse as a length of nearly 2 GB.
     if from.take(length).read_to_end(&mut frame)? as u64 != length {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
@@ -218,7 +220,7 @@ impl Listener {
 impl Drop for Listener {
     fn drop(&mut self) {
         self.is_stopped.store(true, Ordering::Relaxed);
-        // The thread waits in `accept`, and checks after each connection whether it must end.
+        // The thread blocks in `accept`. Connecting wakes it, so that it sees `is_stopped`.
         if TcpStream::connect(self.address).is_ok() {
             if let Some(thread) = self.thread.take() {
                 // The thread does not panic. If it did, the port would be closed all the same.

@@ -29,6 +29,7 @@ pub enum Pieces {
 }
 
 impl Pieces {
+    /// Returns a splitter whose seed is distinct for each connection and direction.
     pub(crate) fn splitter(self, connection: u64, direction: Direction) -> Splitter {
         let direction_bits = match direction {
             Direction::ToServer => 1,

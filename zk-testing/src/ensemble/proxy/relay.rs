@@ -6,7 +6,7 @@
 //! When it opens, all of them are forwarded. The end of a connection, orderly or not, waits at the
 //! gate like any byte.
 //!
-//! A piece that was read at once is written at once, unless [`Pieces`] are set.
+//! Each read is forwarded in one write, unless [`Pieces`] splits it.
 
 use std::{
     collections::BTreeMap,
@@ -34,8 +34,8 @@ pub(crate) struct Relay {
 
 type Forward = dyn Fn(&TcpStream, &TcpStream) -> io::Result<()> + Send + Sync;
 
-/// Forwards between a client and the server in place of the relay's own threads. The wrapper keeps
-/// `Proxy` unwind safe.
+/// A caller's function that replaces the two copying threads. It gets the client's and the server's
+/// socket. `AssertUnwindSafe` keeps `Proxy` unwind safe.
 pub(crate) struct Forwarder(pub(crate) AssertUnwindSafe<Box<Forward>>);
 
 impl fmt::Debug for Forwarder {
@@ -155,8 +155,8 @@ impl Relay {
         }
     }
 
-    /// Copies until EOF, and forwards the EOF. A failure closes the connection in both
-    /// directions, when both gates are open.
+    /// Copies until EOF, and forwards the EOF. An IO error closes both sockets. Both peers would
+    /// notice that, so it waits until both gates are open.
     fn copy(&self, mut task: CopyTask) {
         let is_over = match self.copy_all(&mut task).and_then(|()| task.to.shutdown(Shutdown::Write)) {
             Ok(()) => self.count_end(task.id),
@@ -215,6 +215,7 @@ impl Relay {
 }
 
 impl State {
+    /// Returns the gate of a direction. `Both` is open only if both gates are.
     fn gate(&self, direction: Direction) -> Gate {
         match direction {
             Direction::ToServer => self.to_server,

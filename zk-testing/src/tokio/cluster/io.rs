@@ -24,12 +24,17 @@ use zk_proto::{
 use super::{link::Peer, state::Shared};
 use crate::server::ConnectionId;
 
-/// After a pause, a process's clients resume this much later than its other tasks. So the tasks
-/// first act on what they knew before the pause.
+/// When `Fault::Paused` ends, a simulated process's drivers resume this much later than its other
+/// tasks. So those tasks first act on what they knew before the pause.
 const WAKE_DELAY: Duration = Duration::from_millis(1);
 
-/// Drives a client, except while a fault has paused it.
+/// Drives a client, except while a fault has paused it. `peer` is the cluster's record of the
+/// client.
+///
+/// An idle client skips its heartbeats while its driver sleeps, so that virtual time passes
+/// quickly. `poll_timer` starts the skipping, and every poll of the driver stops it.
 pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Peer>) {
+    // The driver stores one origin per type: here tokio's `Instant` and that of `std`.
     driver.set_origin(shared.clock.origin());
     driver.set_origin(shared.clock.origin().into_std());
     let clock = shared.clock;
@@ -50,6 +55,7 @@ pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Pee
         shared.lock().resume_heartbeats(peer.number);
         running.as_mut().poll(cx)
     });
+    // `None` means that the client's simulated process has crashed or exited.
     if ended.await.is_none() {
         shared.lock().kill(peer.number);
         // Dropping the driver would fail the calls of tasks that have outlived their process.
@@ -84,6 +90,7 @@ impl Io for ClusterIo {
         self.shared.clock.now()
     }
 
+    /// Every host name leads to the cluster, because `connect` ignores the address.
     async fn resolve(&self, _: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         Ok(vec![(Ipv4Addr::LOCALHOST, port).into()])
     }
@@ -105,7 +112,8 @@ impl Io for ClusterIo {
     }
 
     fn poll_read(&self, stream: &mut Stream, cx: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
-        // A pause or a crash begins with a write, in the middle of a poll.
+        // A write earlier in this poll may have triggered a pause or a crash. Yield, so that
+        // `Lifecycle::run` stops the driver before it reads the reply.
         if self.peer.lifecycle.is_halted() {
             cx.waker().wake_by_ref();
             return Poll::Pending;
@@ -124,9 +132,11 @@ impl Io for ClusterIo {
     fn poll_timer(&self, timer: &mut Self::Timer, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
         let skipped = self.shared.lock().skip_heartbeats(&self.peer, &self.caller_clock);
         let deadline = match skipped {
+            // The client must send its heartbeats.
             None => deadline,
             // The client skips its heartbeats, so only its other deadlines count.
             Some(Some(other_deadline)) => other_deadline,
+            // The client skips its heartbeats, and has no other deadline.
             Some(None) => return Poll::Pending,
         };
         ready!(self.shared.clock.poll_until(timer.as_mut(), cx, deadline));

@@ -1,5 +1,9 @@
 //! An in-memory connection to a [`Cluster`](super::Cluster) ([`Link`]), and the client that it
 //! belongs to ([`Peer`]).
+//!
+//! Replies normally arrive at once. But tokio's paused clock only advances while all tasks wait, so
+//! a client that sends requests in a loop would stop virtual time. A `Link` detects such a loop,
+//! and delays its replies.
 
 use std::{
     collections::VecDeque,
@@ -14,29 +18,29 @@ use zk_proto::{Instant, SessionId, Zxid, client::Idling};
 
 use super::process::Lifecycle;
 
-/// How many writes in a row are answered at once. A paused clock only advances while all tasks
-/// wait, so without a limit a loop that polls the server would stop time.
+/// How many back-to-back writes of a client are answered without a delay.
 const INSTANT_WRITES: u32 = 100;
 
 /// The delay of replies after more than [`INSTANT_WRITES`] writes in a row.
 const BUSY_DELAY: Duration = Duration::from_millis(1);
 
-/// The delay of replies under `explore`, after more than [`INSTANT_WRITES`] [repeated
-/// requests](Link::repeated_requests). A loop that polls during another client's outage then sends
-/// few requests.
+/// The longer delay of replies to a polling client: one that has repeated the same few requests
+/// more than [`INSTANT_WRITES`] times. It keeps the number of requests low while the client waits
+/// out a fault. Only the fault-injecting test runner, `explore`, detects repeats.
 const POLLING_DELAY: Duration = Duration::from_millis(50);
 
 /// Writes count as "in a row" if each follows the previous reply within this time.
 const BUSY_GAP: Duration = Duration::from_millis(2);
 
-/// The first byte of a TLS handshake. No connect request is long enough to begin with it.
+/// The first byte of a TLS handshake. A plain connect request begins with its length, whose high
+/// byte is never this large.
 const TLS_HANDSHAKE: u8 = 0x16;
 
 /// A client of a cluster.
 pub(super) struct Peer {
-    /// From 1, in the order in which clients were made.
+    /// The client's number, counted from 1 in the order of creation.
     pub(super) number: usize,
-    /// Whether `explore` gives it no faults.
+    /// Whether the client is exempt from injected faults.
     pub(super) is_reliable: bool,
     /// Controls the client's periodic work, such as heartbeats.
     pub(super) idling: Idling,
@@ -65,7 +69,7 @@ pub(super) struct FaultState {
 #[derive(Clone, Copy)]
 pub(super) struct Outage {
     pub(super) until: Instant,
-    /// Whether its attempts get no answer, instead of a refusal.
+    /// Whether connection attempts hang, instead of being refused.
     pub(super) is_silent: bool,
 }
 
@@ -78,7 +82,7 @@ pub(super) struct Link {
     pub(super) is_closed_by_server: bool,
     /// Whether the client has closed its side.
     pub(super) is_closed_by_client: bool,
-    /// Whether the client does not learn that it is closed.
+    /// Whether a close by the server is hidden from the client, as in a network partition.
     pub(super) is_silent: bool,
     /// How many requests in a row have repeated a recent one and changed nothing.
     pub(super) repeated_requests: u32,
@@ -94,7 +98,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Takes bytes of the client.
+    /// Appends a write of the client to `input`, and counts back-to-back writes. Returns the number
+    /// of bytes.
     pub(super) fn write(&mut self, chunks: &[IoSlice<'_>], now: Instant) -> io::Result<usize> {
         let before = self.input.len();
         for chunk in chunks {
@@ -133,10 +138,12 @@ impl Link {
     }
 
     fn polling_delay(&self) -> Duration {
-        if self.repeated_requests.min(self.writes_in_a_row) > INSTANT_WRITES { POLLING_DELAY } else { Duration::ZERO }
+        let is_polling = self.repeated_requests > INSTANT_WRITES && self.writes_in_a_row > INSTANT_WRITES;
+        if is_polling { POLLING_DELAY } else { Duration::ZERO }
     }
 
-    /// Appends the next bytes that have arrived to `input`. Returns their number, or 0 at the end.
+    /// Appends the server's next bytes that have arrived to the client's buffer. Returns their
+    /// number, or 0 at EOF.
     pub(super) fn read(
         &mut self,
         cx: &mut Context<'_>,
@@ -171,6 +178,7 @@ impl Link {
         self.outgoing.truncate(arrived);
     }
 
+    /// Wakes the client's driver, if it waits in `read`.
     pub(super) fn wake(&mut self) {
         if let Some(reader) = self.reader.take() {
             reader.wake();

@@ -32,18 +32,21 @@ use crate::{
 ///
 /// It has the methods of [`TestServer`](crate::TestServer) to inspect nodes and to cause faults.
 /// Clones are handles of the same server, which runs as long as a handle or a client exists. A
-/// read is never behind a write of another client, except by a fault of `explore`.
+/// read shows all earlier writes of all clients, unless `explore` injects a fault.
 ///
-/// Requests take no time. Only when a client has sent 100 in a row, each reply takes a millisecond,
-/// so that time passes for a loop that polls; under `explore`, 50 ms if they were all the same few.
-/// Heartbeats of idle clients are counted instead of sent, and recipes check for withheld events
-/// only once an ACL denies a read. So the real time that a test takes depends on its requests, not
-/// on the virtual time that passes.
+/// Requests normally take no virtual time. After a client has sent 100 in a row, each reply takes a
+/// millisecond, so that time passes for a loop that polls. Under `explore`, each reply takes 50 ms
+/// if those 100 only repeated the same few requests.
+///
+/// Idle clients cost nothing. Their heartbeats are counted instead of sent. Recipes normally poll
+/// for watch events that the server withheld because of an ACL; here they begin only once an ACL
+/// denies a read. So the real time that a test takes depends on its requests, not on the virtual
+/// time that passes.
 #[derive(Clone)]
 pub struct Cluster {
     shared: Arc<Shared>,
     runtime: Handle,
-    /// Whether `explore` leaves the clients of this handle alone.
+    /// Whether the clients of this handle are exempt from the faults of `explore`.
     is_reliable: bool,
     /// The process to which the clients and tasks of this handle belong.
     process: Option<Arc<process::Lifecycle>>,
@@ -52,10 +55,10 @@ pub struct Cluster {
 impl Cluster {
     /// Starts a server with the [default settings](Options).
     ///
-    /// A cluster that a test starts under [`explore`](super::explore()) is explored too, together
-    /// with the one that the test was given. Both then follow the rules of an unconfigured real
-    /// server instead: a tick of 2 s, session timeouts of 4 to 40 s, and no nodes with a TTL.
-    /// Empty containers still vanish within seconds, not after a minute.
+    /// If a test calls this under [`explore`](super::explore()), the new cluster gets injected
+    /// faults too. Like the cluster that `explore` passes to the test, it then has the stricter
+    /// defaults of a real server: a tick of 2 s, session timeouts of 4 to 40 s, and no TTL nodes.
+    /// Empty containers are still deleted within seconds, not after a minute.
     ///
     /// # Panics
     ///
@@ -63,6 +66,7 @@ impl Cluster {
     #[track_caller]
     pub fn new() -> Self {
         let mut options = Options::default();
+        // A recording exists only under `explore`.
         if Recording::current().is_some() {
             options.tick_time = Duration::from_secs(2);
             options.max_session_timeout = None;
@@ -74,7 +78,7 @@ impl Cluster {
 
     /// Starts a server with the settings of [`TestServer::builder`](crate::TestServer::builder),
     /// such as a release to imitate or a snapshot to begin with. Address and TLS do not apply.
-    /// The builder's lenient defaults hold under `explore` too.
+    /// Unlike `new`, this does not switch to a real server's defaults under `explore`.
     ///
     /// # Errors
     ///
@@ -95,6 +99,7 @@ impl Cluster {
         };
         let recording = Recording::current();
         if recording.is_some() {
+            // Faults that imitate a lagging follower need the recent transactions.
             server.keep_history();
         }
         Self { shared: Shared::start(server, recording), runtime, is_reliable: false, process: None }
@@ -154,9 +159,11 @@ impl Cluster {
     }
 }
 
+// Adds the fault injection and inspection methods that `TestServer` has too.
 hooks!(Cluster);
 
-/// Real servers list children in the order of a hash table.
+/// Under `explore`, makes the server return children unsorted, as real servers do: they use the
+/// order of a hash table.
 fn unsort_if_explored(options: &mut Options) {
     if Recording::current().is_some() && options.order == Order::Sorted {
         options.order = Order::Unsorted;

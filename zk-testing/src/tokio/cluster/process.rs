@@ -29,11 +29,12 @@ impl Cluster {
     /// [crashes](crate::tokio::Fault::Crashed) it and calls `program` again, and
     /// [pauses](crate::tokio::Fault::Paused) it as a whole. Reports show its name.
     ///
-    /// `program` gets a handle of this cluster. The clients and [tasks](Self::spawn) that it starts
-    /// by this handle or any other belong to the process. Tasks of `tokio::spawn` do not: they run
-    /// on in a pause and after a crash, until they wait for one of the process's clients. Faults
-    /// reach a process through these clients, so `explore` fails when no process of this name
-    /// starts one.
+    /// `program` gets a handle of this cluster. All clients and [tasks](Self::spawn) that `program`
+    /// starts belong to the process, whichever handle it uses. Tasks of `tokio::spawn` do not: they
+    /// keep running in a pause and after a crash, until they await a client of the process.
+    ///
+    /// `explore` injects faults at the requests of clients. So it fails if no process with this
+    /// `name` starts a client.
     ///
     /// A crash drops the process's futures, but its clients send nothing more, so its sessions stay
     /// until their timeouts. The same happens when `program` returns or its task is aborted: await
@@ -56,6 +57,7 @@ impl Cluster {
                 if let Some(output) = PROCESS.scope(lifecycle.clone(), lifecycle.run(running, Duration::ZERO)).await {
                     return output;
                 }
+                // The process has crashed.
                 sleep(RESTART_DELAY).await;
             }
         }))
@@ -70,6 +72,7 @@ impl Cluster {
         let task = reporting_panics(task);
         let Some(lifecycle) = self.lifecycle() else { return self.runtime.spawn(task) };
         self.runtime.spawn(PROCESS.scope(lifecycle.clone(), async move {
+            // If the process ends first, there is no output, so the `JoinHandle` never resolves.
             let Some(output) = lifecycle.run(task, Duration::ZERO).await else { return pending().await };
             output
         }))
@@ -81,10 +84,11 @@ impl Cluster {
     }
 }
 
-/// Whether a process is running, paused or has ended. Each restart gets a new one, and so does each
-/// client outside a process.
+/// Tracks whether a process is running, paused or has ended. Each restart gets a new `Lifecycle`,
+/// and so does each client outside a process.
 #[derive(Default)]
 pub(super) struct Lifecycle {
+    /// The process's name, or `None` for a client outside a process.
     pub(super) name: Option<String>,
     state: Mutex<State>,
 }
@@ -100,7 +104,8 @@ impl Lifecycle {
     pub(super) fn pause(&self, time: Duration) {
         let mut state = self.state();
         state.paused_until = Some(Instant::now() + time);
-        // Idle clients must stop skipping heartbeats, which keeps their sessions alive.
+        // The cluster keeps the session of an idle client alive while its driver sleeps. Waking the
+        // driver ends that, so that the session can expire during the pause.
         state.tasks.iter().for_each(Waker::wake_by_ref);
     }
 
@@ -110,6 +115,7 @@ impl Lifecycle {
         state.tasks.drain(..).for_each(Waker::wake);
     }
 
+    /// Returns whether the process is paused or has ended.
     pub(super) fn is_halted(&self) -> bool {
         let state = self.state();
         state.has_ended || state.paused_until.is_some_and(|end| Instant::now() < end)

@@ -4,8 +4,12 @@
 //! The server has no task of its own for requests. A client's write runs it, and leaves the replies
 //! and events in the connections' [`Link`]s.
 //!
-//! So that long virtual times pass quickly, idle clients *skip* their heartbeats. Client and server
-//! account for the skipped ones when heartbeats resume.
+//! Idle clients *skip* their heartbeats, so that virtual time passes quickly: the client sleeps,
+//! and the server keeps its session alive. When heartbeats *resume*, both sides update their
+//! counters and timers as if the skipped ones had been sent.
+//!
+//! Under `explore`, which reruns a test with injected faults, each connection also has a [`Tap`]
+//! that injects them. *Reliable* clients are exempt from those faults.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -106,8 +110,9 @@ pub(super) struct ClusterState {
     /// When the timer task wakes by itself.
     timer_deadline: Option<Instant>,
     recording: Option<Arc<Recording>>,
-    /// Clients whose recipes do not yet check periodically for watch events that the server
-    /// withheld because of an ACL. No ACL has made that possible so far.
+    /// Clients whose *rechecks* are suspended. A recheck is a recipe's periodic read that detects
+    /// watch events which the server withheld because of an ACL. `flush` enables them once the
+    /// server may withhold events.
     without_rechecks: Vec<Idling>,
     client_count: usize,
     last_seed: u64,
@@ -115,7 +120,7 @@ pub(super) struct ClusterState {
 
 struct Client {
     peer: Arc<Peer>,
-    /// Its newest connection.
+    /// The client's newest connection.
     connection: ConnectionId,
     is_skipping_heartbeats: bool,
 }
@@ -123,10 +128,10 @@ struct Client {
 impl Client {
     fn resume_heartbeats(&mut self, server: &mut Server, link: Option<&mut Link>, now: Instant) {
         self.is_skipping_heartbeats = false;
-        let (count, last) = self.peer.idling.resume_heartbeats(now).unwrap_or((0, now));
-        server.resume_heartbeats(self.connection, count, last);
+        let (skipped_count, last_sent) = self.peer.idling.resume_heartbeats(now).unwrap_or((0, now));
+        server.resume_heartbeats(self.connection, skipped_count, last_sent);
         if let Some(link) = link {
-            link.last_received = link.last_received.max(last);
+            link.last_received = link.last_received.max(last_sent);
         }
     }
 }
@@ -167,7 +172,8 @@ impl ClusterState {
         self.last_seed
     }
 
-    /// Returns the number of a new client. A run of `explore` counts those of all its clusters.
+    /// Registers a client, and returns its number. Under `explore`, the recording assigns the
+    /// number, so that it is unique among all clusters of the test.
     pub(super) fn add_client(&mut self, idling: Idling, process: Option<String>) -> usize {
         idling.hold_rechecks(true);
         self.without_rechecks.push(idling);
@@ -209,8 +215,8 @@ impl ClusterState {
         Ok(count)
     }
 
-    /// Notes that the client has closed a connection. A paused server notices that when it resumes,
-    /// behind the requests that have arrived before.
+    /// Handles a close by the client. A paused server handles it on resuming, after the requests
+    /// that arrived before the close.
     pub(super) fn handle_client_close(&mut self, client: usize, id: ConnectionId) {
         self.resume_heartbeats(client);
         if self.clients.get(&client).is_some_and(|client| client.connection == id) {
@@ -224,8 +230,10 @@ impl ClusterState {
         }
     }
 
-    /// Lets an idle client sleep through its heartbeats, if the server would answer them at once.
-    /// Returns `None` if it must send them, and otherwise its next other deadline, if it has one.
+    /// Lets an idle client skip its heartbeats, if the server would answer them at once.
+    ///
+    /// Returns `None` if the client must send them. Otherwise returns `Some` of the deadline until
+    /// which the client may sleep; `Some(None)` means indefinitely.
     pub(super) fn skip_heartbeats(
         &mut self,
         peer: &Peer,
@@ -233,6 +241,8 @@ impl ClusterState {
     ) -> Option<Option<Instant>> {
         let client = self.clients.get_mut(&peer.number)?;
         let is_healthy = !self.is_paused && !peer.lifecycle.is_halted() && self.delay.is_zero();
+        // `explore` injects faults at the first heartbeat after a request, so that one must be
+        // sent.
         let must_record_heartbeat =
             self.recording.as_ref().is_some_and(|recording| recording.awaits_heartbeat(peer.number));
         if !is_healthy || must_record_heartbeat || !self.connections.get(&client.connection)?.link.is_idle() {
@@ -259,7 +269,9 @@ impl ClusterState {
     pub(super) fn resume_all_heartbeats(&mut self, now: Instant) {
         for client in self.clients.values_mut().filter(|client| client.is_skipping_heartbeats) {
             let mut link = self.connections.get_mut(&client.connection).map(|connection| &mut connection.link);
-            link.iter_mut().for_each(|link| link.wake());
+            if let Some(link) = &mut link {
+                link.wake();
+            }
             client.resume_heartbeats(&mut self.server, link, now);
         }
     }
@@ -279,14 +291,16 @@ impl ClusterState {
         }
     }
 
-    /// Handles the server's timeouts, including those for which the timer task does not wake.
+    /// Handles the server's due timeouts. Call it before any input: the timer task sleeps through
+    /// container checks that would find nothing, so one may be overdue.
     pub(super) fn handle_server_timeouts(&mut self, now: Instant) {
         if !self.is_paused {
             self.server.handle_timeout(now);
         }
     }
 
-    /// Sends the server's output, and wakes the timer task if its deadline is too late now.
+    /// Sends the server's output. Then enables rechecks if they have become necessary, and wakes
+    /// the timer task if it would sleep past the next deadline.
     pub(super) fn flush(&mut self, now: Instant) {
         while let Some(id) = self.server.poll_ready() {
             self.transmit(id, now);
@@ -318,12 +332,11 @@ impl ClusterState {
         self.timer_deadline
     }
 
+    /// Returns when the timer task must run next.
     fn deadline(&self) -> Option<Instant> {
-        let change = if self.is_paused { None } else { self.server.poll_next_change() };
-        match self.delayed.first() {
-            None => change,
-            Some((due, _)) => Some(change.map_or(*due, |change| change.min(*due))),
-        }
+        let server_timeout = if self.is_paused { None } else { self.server.poll_next_change() };
+        let next_arrival = self.delayed.first().map(|(due, _)| *due);
+        [server_timeout, next_arrival].into_iter().flatten().min()
     }
 
     fn wake_timer_task(&mut self) {
@@ -349,10 +362,11 @@ impl ClusterState {
                 }
             };
             let is_done = link.input.is_empty() || !may_have_more;
-            // A slow request is lost with its connection.
-            let slow_request_due = tap.as_ref().filter(|_| !link.is_closed_by_server).and_then(Tap::due);
+            // Schedule a request that `Fault::Slow` holds back, unless the connection has closed.
+            let slow_request_due = tap.as_ref().filter(|_| !link.is_closed_by_server).and_then(Tap::slow_request_due);
             self.delayed.extend(slow_request_due.map(|due| (due, id)));
-            // A request that a fault has kept from the server does not make the connection ready.
+            // If a fault dropped the request, the server has no output, and `flush` would skip this
+            // connection. `transmit` must still close it.
             if tap.as_ref().is_some_and(|tap| tap.is_severed) {
                 self.transmit(id, now);
             }
@@ -363,10 +377,11 @@ impl ClusterState {
         }
     }
 
-    /// Moves the server's output for a connection to its link, and closes it if that is due.
+    /// Moves the server's output for a connection to its link. Closes the connection if the server
+    /// wants that, or a fault has severed it.
     fn transmit(&mut self, id: ConnectionId, now: Instant) {
-        // A fault at a watch event must be able to expire an idle client's session, which skipped
-        // heartbeats would keep alive.
+        // The tap may inject a fault at a watch event for an idle client. Resume its heartbeats
+        // first, because a session cannot expire while they are skipped.
         if let Some(Connection { link, tap: Some(tap) }) = self.connections.get_mut(&id) {
             if let Some(client) = self.clients.get_mut(&tap.peer.number).filter(|client| client.is_skipping_heartbeats)
             {
@@ -386,7 +401,8 @@ impl ClusterState {
             };
             self.delayed.extend(due.map(|due| (due, id)));
         }
-        if !tap.as_ref().is_some_and(|tap| tap.is_severed) {
+        let is_severed_by_fault = tap.as_ref().is_some_and(|tap| tap.is_severed);
+        if !is_severed_by_fault {
             if !self.server.wants_close(id) {
                 return;
             }
@@ -394,6 +410,7 @@ impl ClusterState {
                 link.discard_delayed(now);
             }
         }
+        // `Fault::Outage` begins on this connection, and then disconnects the other clients.
         let outage_until = tap.as_mut().and_then(|tap| tap.outage_until.take());
         self.close(id);
         if let Some(until) = outage_until {

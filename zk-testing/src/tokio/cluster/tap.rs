@@ -1,7 +1,9 @@
 //! Records the frames of a connection in a run of `explore`, and injects the run's faults.
 //!
 //! A [`Tap`] sits between a [`Link`] and the server. It reports each frame to the run's
-//! [`Recording`], which returns the fault that is planned for that frame, if any.
+//! [`Recording`], which returns the fault that is planned for that frame, if any. `Fault` documents
+//! what each fault imitates. Most faults *sever* the connection: the tap then drops the server's
+//! frames, and the cluster closes the link.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -22,7 +24,8 @@ use crate::{
 /// The length field of a frame.
 const LENGTH_BYTES: usize = 4;
 
-/// Where the password begins in the frame of a connect request.
+/// Where the password begins in the frame of a connect request: after the protocol version (4
+/// bytes), zxid (8), timeout (4), session id (8) and the password's length (4).
 const PASSWORD_OFFSET: usize = LENGTH_BYTES + 28;
 
 const EVENT_XID: i32 = -1;
@@ -33,8 +36,8 @@ const RECENT_REQUESTS: usize = 8;
 /// How many session timeouts a client is isolated.
 const ISOLATED_TIMEOUTS: u32 = 4;
 
-/// How many session timeouts a pause or an outage takes. A session expires at most a tick after its
-/// timeout, and a timeout has at least two ticks.
+/// The length of a pause or an outage, in session timeouts. Two are enough to expire the session:
+/// expiry is at most a tick late, and a tick is at most half a timeout.
 const PAUSED_TIMEOUTS: u32 = 2;
 
 /// Within how many session timeouts a client has recovered from any fault.
@@ -63,7 +66,7 @@ pub(super) struct Tap {
     granted: Option<(SessionId, Duration)>,
     /// The request whose reply comes next. The server answers each before it gets another.
     pending: Option<PendingRequest>,
-    /// A slow request, and when it arrives.
+    /// A request that `Fault::Slow` holds back, and when the server gets it.
     slow_request: Option<(Instant, BytesMut)>,
     /// The last requests, without their xids.
     recent: VecDeque<Bytes>,
@@ -71,13 +74,14 @@ pub(super) struct Tap {
     output: BytesMut,
     /// Whether a fault has ended the connection, so that the server's frames are lost.
     pub(super) is_severed: bool,
-    /// The end of an outage that has just begun, until the cluster has disconnected the other
-    /// clients.
+    /// When a newly injected `Fault::Outage` ends. The cluster takes this value, and disconnects
+    /// the other clients.
     pub(super) outage_until: Option<Instant>,
 }
 
 impl Tap {
     pub(super) fn new(recording: Arc<Recording>, peer: Arc<Peer>, id: ConnectionId) -> Self {
+        // Makes the client note its recipes' periodic `exists` requests, for `detect_periodic`.
         peer.idling.note_checks();
         Self {
             recording,
@@ -96,13 +100,14 @@ impl Tap {
     }
 
     /// Returns when a slow request arrives. Later ones wait behind it.
-    pub(super) fn due(&self) -> Option<Instant> {
+    pub(super) fn slow_request_due(&self) -> Option<Instant> {
         self.slow_request.as_ref().map(|(due, _)| *due)
     }
 
     /// Passes the next frame of the client to the server, unless a fault prevents that. Returns
     /// whether there was one.
     pub(super) fn handle_input(&mut self, server: &mut Server, link: &mut Link, now: Instant) -> bool {
+        // A request that was held back goes first, and blocks later ones until it is due.
         if let Some((_, mut frame)) = self.slow_request.take_if(|(due, _)| *due <= now) {
             self.pending = self.pending.and_then(|request| {
                 let step = self.recording.arrival(request.step)?;
@@ -129,10 +134,12 @@ impl Tap {
             Some(injection) if !injection.passes_request() => {}
             Some(_) | None => server.handle_input(self.id, &mut frame, now),
         }
+        // `Fault::LateCommit` hides the write that was just applied from its own session.
         if let (Some(Injection { fault: Fault::LateCommit, .. }), Some((session, _))) = (fault, self.granted) {
             server.fall_behind(session, zxid_before);
         }
-        let is_polling = is_repeated && server.news(zxid_before).next().is_none();
+        let has_changed_nodes = server.news(zxid_before).next().is_some();
+        let is_polling = is_repeated && !has_changed_nodes;
         link.repeated_requests = if is_polling { link.repeated_requests.saturating_add(1) } else { 0 };
         true
     }
@@ -148,23 +155,25 @@ impl Tap {
         now: Instant,
     ) -> Option<Instant> {
         self.output.extend_from_slice(bytes);
-        let mut passed = BytesMut::new();
+        let mut forwarded = BytesMut::new();
         let mut last_arrival = None;
         while let Some(frame) = take_frame(&mut self.output) {
             let frame = frame.freeze();
             if let Some(injection) = self.record_output(server, frame.slice(LENGTH_BYTES..), now) {
-                last_arrival = last_arrival.max(link.send(passed.split().freeze(), delay, now));
+                // The fault must not affect the frames before this one.
+                last_arrival = last_arrival.max(link.send(forwarded.split().freeze(), delay, now));
                 self.inject(injection, server, link, now);
             }
             if !self.is_severed {
-                passed.extend_from_slice(&frame);
+                forwarded.extend_from_slice(&frame);
             }
         }
-        last_arrival.max(link.send(passed.freeze(), delay, now))
+        last_arrival.max(link.send(forwarded.freeze(), delay, now))
     }
 
+    /// Applies a fault. The arms that return early leave the connection open; all others sever it.
     fn inject(&mut self, injection: Injection, server: &mut Server, link: &mut Link, now: Instant) {
-        // Only an outage can come before the session.
+        // `Fault::Outage` is the only fault that can be injected before a session is granted.
         let Some((session, timeout)) = self.granted.filter(|_| injection.fault != Fault::Outage) else {
             return self.begin_outage(server, now);
         };
@@ -187,8 +196,12 @@ impl Tap {
             }
             Fault::Slow => return link.slow_down(timeout.mul_f64(SLOW_FRACTION)),
             Fault::Lagging => {
-                let last_but_one = server.news(fault_state.last_seen_zxid).nth(1).filter(|_| injection.is_after);
-                return server.fall_behind(session, last_but_one.unwrap_or(fault_state.last_seen_zxid));
+                // `news` lists the changes that the client has not seen, newest first. The server
+                // hides all of them, or with `is_after` only the newest.
+                let last_seen = fault_state.last_seen_zxid;
+                let second_newest = server.news(last_seen).nth(1).unwrap_or(last_seen);
+                let visible_zxid = if injection.is_after { second_newest } else { last_seen };
+                return server.fall_behind(session, visible_zxid);
             }
             Fault::Cut | Fault::Lost | Fault::LateCommit | Fault::Outage => {}
             Fault::Expired => fault_state.outage = Some(Outage { until: expired, is_silent: false }),
@@ -199,7 +212,8 @@ impl Tap {
             Fault::Leftover => {
                 fault_state.outage = Some(Outage { until: expired, is_silent: false });
                 fault_state.leftover = Some(session);
-                // Leaves time for the back-off. The client's next session renews it again.
+                // Keeps the old session alive through the client's reconnect back-off.
+                // `record_handshake` renews it once more when the client gets a new session.
                 server.renew_session(session, expired + timeout);
             }
             Fault::Crashed => self.peer.lifecycle.end(),
@@ -207,6 +221,8 @@ impl Tap {
         self.is_severed = true;
     }
 
+    /// Begins `Fault::Outage`, which lasts long enough to expire the session with the longest
+    /// timeout.
     fn begin_outage(&mut self, server: &Server, now: Instant) {
         let requested = self.granted.is_none().then_some(self.requested_timeout_ms);
         let longest = server.sessions().iter().map(|session| session.timeout_ms).chain(requested).max();
@@ -217,7 +233,8 @@ impl Tap {
         self.is_severed = true;
     }
 
-    /// Records how long a fault lasts. `silence` is how long the client has received nothing.
+    /// Records how long a fault lasts, and how long the client then needs to recover, for the
+    /// advice in failure reports. `silence` is how long the client has received nothing.
     fn record_duration(&self, fault: Fault, timeout: Duration, tick: Duration, silence: Duration) {
         let (duration, recovery) = match fault {
             Fault::Slow => (timeout.mul_f64(SLOW_FRACTION).saturating_sub(silence), Duration::ZERO),
@@ -225,6 +242,7 @@ impl Tap {
             Fault::Crashed => (timeout + tick, Duration::ZERO),
             Fault::Expired => (timeout + tick, timeout),
             Fault::Paused | Fault::Outage => (timeout * PAUSED_TIMEOUTS, timeout),
+            // The client is cut off for one expiry period, and its old nodes stay for another.
             Fault::Leftover => ((timeout + tick) * 2, timeout),
             Fault::Isolated => (timeout * ISOLATED_TIMEOUTS, timeout),
             // These end at once, or as soon as the client syncs.
@@ -244,6 +262,7 @@ impl Tap {
             is_write,
             is_poll: is_repeated && !is_write,
             unseen_changes: if is_read {
+                // `Fault::Lagging` only distinguishes none, one and several.
                 server.news(self.peer.fault_state().last_seen_zxid).take(2).count()
             } else {
                 0
@@ -278,23 +297,26 @@ impl Tap {
             self.requested_session = Some(request.session_id);
             self.requested_timeout_ms = request.timeout_ms;
             if self.requested_session == self.peer.fault_state().leftover {
-                // A server answers a wrong password as it does an expired session, and keeps it.
+                // `Fault::Leftover`: corrupt the password. The server then tells the client that
+                // the session has expired, but keeps the session and its nodes.
                 *frame.get_mut(PASSWORD_OFFSET)? ^= 1;
             }
             return self.recording.start(self.peer.number, self.situation_without_request(server));
         }
         let RequestHeader { xid, op } = body.get().ok()?;
-        let op = if self.is_periodic(xid, op, body.clone()) { OpCode::Ping } else { op };
+        let op = if self.detect_periodic(xid, op, body.clone()) { OpCode::Ping } else { op };
         let situation = self.situation(server, Some(op), is_repeated);
         let recorded = self.recording.request(self.peer.number, situation, op, body);
         self.pending = recorded.filter(|_| op != OpCode::Ping).map(|(step, _)| PendingRequest { xid, op, step });
         recorded.and_then(|(_, fault)| fault)
     }
 
-    /// Returns whether the library sends this request only because time passes. Such requests
-    /// continue until the test ends, so no test could wait until a fault at the last one has
-    /// healed.
-    fn is_periodic(&self, xid: i32, op: OpCode, mut body: Decoder) -> bool {
+    /// Returns whether the library sends this request on a timer: a lock holder's `sync`, or a
+    /// recipe's periodic `exists`. For an `exists`, also removes the client's note of it.
+    ///
+    /// Such requests are recorded as heartbeats. They continue until the test ends, so a fault at
+    /// the last one would leave the test no time to recover.
+    fn detect_periodic(&self, xid: i32, op: OpCode, mut body: Decoder) -> bool {
         match op {
             OpCode::Sync => self.peer.idling.is_holders_sync(xid),
             OpCode::Exists => body.required_text().is_ok_and(|path| self.peer.idling.take_check(&path)),
@@ -329,7 +351,8 @@ impl Tap {
             session if Some(session) == self.requested_session => "the session continues",
             _ => {
                 let mut fault_state = self.peer.fault_state();
-                // A session begins with a transaction, which its server has applied.
+                // Creating a session is a transaction, so the client cannot see an older state
+                // afterwards.
                 fault_state.last_seen_zxid = server.zxid();
                 if let Some(former) = fault_state.leftover.take() {
                     server.renew_session(former, now);

@@ -33,12 +33,14 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// The time limit of the first run, which lets a test sleep for a day.
 const FIRST_TIME_LIMIT: Duration = Duration::from_secs(25 * 3600);
 
-/// The first run fails after this many injection points, because exploring so many would take days.
-/// Later runs may have this many plus twice the first run's steps.
+/// The maximum number of *moments* in the first run: points, such as requests, at which a fault can
+/// be injected. Exploring more would take days. For later runs, the limit grows by twice the number
+/// of steps that the first run has recorded.
 const MOMENT_LIMIT: usize = 8_000;
 
-/// After how much processor time without requests a run fails: by default, and with a time limit.
+/// How much CPU time a run may use without sending a request.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
+/// Replaces `STALL_LIMIT` if the user has set `Explorer::time_limit`.
 const LONG_STALL_LIMIT: Duration = Duration::from_secs(300);
 
 /// Runs a test once without faults, and then once for each request of its clients and each
@@ -57,19 +59,25 @@ const LONG_STALL_LIMIT: Duration = Duration::from_secs(300);
 ///
 /// A run fails when the test panics or returns an error, when any of its tasks panics, or when it
 /// does not [end in time](Explorer::time_limit). Errors of spawned tasks count only if the test
-/// awaits them. The run ends with the test, and its tasks are dropped then. To see the panics of
-/// tasks, `explore` installs a panic hook, which passes those of other tests on. If the test
-/// replaces that hook, panics in tasks of `tokio::spawn` are missed until its next request; if it
-/// keeps the hook without calling it, for good. [`Cluster::spawn`] needs no hook.
+/// awaits them. The run ends with the test, and its tasks are dropped then.
+///
+/// To see panics in tasks of `tokio::spawn`, `explore` installs a panic hook. Panics of other tests
+/// still reach the previous hook. If the test replaces the hook, `explore` misses such panics until
+/// it reinstalls the hook at the next request. If the test holds on to the result of `take_hook`
+/// and never calls it, `explore` misses them all. [`Cluster::spawn`] needs no hook.
 ///
 /// **Only the outer `Result` counts.** End a test with `timeout(..).await?` or
 /// `cluster.process(..).await?`, not without the `?`; `explore` prints a warning otherwise.
 ///
 /// With the variable `ZK_EXPLORE`, it makes only the run of this name, and prints all its steps.
-/// `c1r3-lost` means that the reply to request 3 of client 1 is lost; `e` counts watch events and
-/// `i` idle periods; `-after` moves a fault behind its request, and `lagging-after` misses only the
-/// newest change; `none` is the run without faults. Clients count in the order of their start.
-/// `c1s1-outage` is an outage before the first session of client 1.
+/// Clients are numbered in the order of their start:
+///
+/// * `c1r3-lost`: the reply to request 3 of client 1 is lost. In place of `r`, `e` counts watch
+///   events and `i` idle periods.
+/// * `c1r3-isolated-after`: the fault begins after the request was applied, instead of before.
+/// * `c1r3-lagging-after`: the server lacks only the newest change.
+/// * `c1s1-outage`: an outage before the first session of client 1.
+/// * `none`: the run without faults.
 ///
 /// # Repeatable tests
 ///
@@ -188,9 +196,9 @@ impl Explorer {
         self
     }
 
-    /// Makes at most this many runs. Single faults go before pairs. If not all fit, they are drawn
-    /// from the whole test, the same ones each time. The first run counts, so a budget of 1 leaves
-    /// out every fault.
+    /// Makes at most this many runs. Single faults go before pairs. If there are more candidates
+    /// than runs, they are sampled from the whole test, with a fixed seed. The run without faults
+    /// counts too, so a budget of 1 injects no fault.
     ///
     /// # Panics
     ///
@@ -217,14 +225,15 @@ impl Explorer {
     /// Sets the virtual time within which each run must end. By default the first run has 25 hours,
     /// and the others an hour more than twice what the first took.
     ///
-    /// The first run also fails after 8,000 requests and watch events that can meet faults, and the
-    /// others after 8,000 more than twice the first run's. Repeated reads do not count while
-    /// a fault lasts, but no run has more than 100,000 steps. With a time limit, only that holds.
+    /// The length of a run is limited too. The first run may have 8,000 requests and watch events
+    /// at which faults can be injected. Later runs may have 8,000 plus twice as many as the first.
+    /// Repeated reads do not count while a fault lasts. Calling this method lifts these limits, but
+    /// no run ever has more than 100,000 steps (lines of its report).
     ///
-    /// A run without a request for 3 s of real time is reported on stderr, and continues. It fails
-    /// after 30 s of processor time without one (measured on Linux only), or 10 minutes of real
-    /// time. If it never yields, **the process exits** after as much again. With a time limit, the
-    /// run has ten times as long.
+    /// A run that sends no request for 3 s of real time is reported on stderr, and continues. It
+    /// fails after 30 s of processor time without a request (measured on Linux only), or 10 minutes
+    /// of real time. If it never yields, **the process exits** after twice that time. Calling this
+    /// method makes the 30 s and the 10 minutes ten times as long.
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.time_limit = Some(limit);
         self
@@ -300,8 +309,8 @@ impl Explorer {
                 let running = test(cluster);
                 Box::pin(async move { running.await.failure().map_or(Ok(()), Err) })
             },
-            watchdog: Watchdog::start(self.time_limit.map_or(STALL_LIMIT, |_| LONG_STALL_LIMIT)),
-            moment_limit: self.time_limit.map_or(MOMENT_LIMIT, |_| STEP_LIMIT),
+            watchdog: Watchdog::start(if self.time_limit.is_some() { LONG_STALL_LIMIT } else { STALL_LIMIT }),
+            moment_limit: if self.time_limit.is_some() { STEP_LIMIT } else { MOMENT_LIMIT },
             time_limit: self.time_limit.unwrap_or(FIRST_TIME_LIMIT),
             total: 1,
             summary: Summary::default(),
@@ -342,7 +351,7 @@ struct Exploration<'a, 'f> {
     watchdog: Watchdog,
     moment_limit: usize,
     time_limit: Duration,
-    /// The runs that are known to be due. Pairs are known when all single faults have run.
+    /// The number of runs planned so far. Pairs are added when all single faults have run.
     total: usize,
     summary: Summary,
 }
@@ -371,36 +380,39 @@ impl Exploration<'_, '_> {
         if let Some(name) = &first.clientless_process {
             return Err(Failure::without_client(name));
         }
-        let first = [self.baseline(first)];
-        if first[0].next.is_empty() {
+        let first = self.baseline(first);
+        if first.next_faults.is_empty() {
             return Err(Failure::all_left_out());
         }
-        // With a budget of two runs, a fault is worth more than the repetition.
+        // The run without faults is repeated at the end, to check that the test is repeatable. With
+        // a budget of two runs, the second is better spent on a fault.
         let repeats = self.options.budget.is_none_or(|budget| budget > 2);
         self.total += usize::from(repeats);
-        let singles = self.run_with_one_more_fault(&first, self.options.has_pairs)?;
+        let singles = self.run_with_one_more_fault(std::slice::from_ref(&first), self.options.has_pairs)?;
+        // Runs the pairs. `singles` is empty unless pairs are enabled.
         self.run_with_one_more_fault(&singles, false)?;
         if repeats {
-            self.check(Plan::default(), Some(&first[0]))?;
+            self.check(Plan::default(), Some(&first))?;
         }
         Ok(())
     }
 
-    /// Repeats each baseline with each fault that can follow its own, as far as the budget allows.
-    /// With `keep_baselines`, returns these runs as baselines for a further fault.
+    /// A baseline is a run that has passed. This reruns each baseline with one additional, later
+    /// fault at a time, as far as the budget allows. With `keep_baselines`, returns the new runs as
+    /// baselines.
     fn run_with_one_more_fault(
         &mut self,
         baselines: &[Baseline],
         keep_baselines: bool,
     ) -> Result<Vec<Baseline>, Failure> {
-        let mut candidates: usize = baselines.iter().map(|baseline| baseline.next.len()).sum();
+        let mut candidates: usize = baselines.iter().map(|baseline| baseline.next_faults.len()).sum();
         let mut wanted = self.options.budget.map_or(candidates, |budget| candidates.min(budget - self.total));
         self.total += wanted;
         self.summary.skipped += candidates - wanted;
         let mut rng = Rng::new(0);
         let mut next_baselines = Vec::new();
         for baseline in baselines {
-            for injection in &baseline.next {
+            for injection in &baseline.next_faults {
                 // Selection sampling: each candidate has the same chance, and the order stays.
                 let is_drawn = rng.below(candidates) < wanted;
                 candidates -= 1;

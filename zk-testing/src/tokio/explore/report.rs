@@ -1,5 +1,8 @@
 //! Formats the report of a failed run of `explore`: its faults, the steps around them, the cause,
 //! and how to repeat it.
+//!
+//! A *step* is one line of the report, such as a request or a watch event. A *moment* identifies a
+//! step at which a fault can be injected, such as "request 3 of client 1".
 
 use std::{error::Error, fmt, thread, time::Duration};
 
@@ -9,7 +12,7 @@ use crate::tokio::recording::{Cause, Fault, Injection, LastingFault, Moment, Mom
 /// The variable that names the only run to make.
 pub(super) const RUN_VARIABLE: &str = "ZK_EXPLORE";
 
-/// The likely causes of a run that takes real time.
+/// The likely causes of a run that is stuck without sending requests.
 const STALL_CAUSES: &str = "usual causes:
 - a loop that retries an error which returns at once, as that of an ended session or a lost lock does
 - a deadline by std::time::Instant or SystemTime, which do not follow virtual time (use tokio::time)
@@ -23,6 +26,9 @@ const HOW_TO_CONNECT: &str = "only clients of the cluster meet faults: pass the 
 
 /// How many steps a report shows before and after each fault, and at the end.
 const CONTEXT_STEPS: usize = 12;
+
+/// A run of at most this many steps is shown in full.
+const SHORT_RUN_STEPS: usize = 3 * CONTEXT_STEPS;
 
 /// Outcomes are aligned after descriptions of up to this many characters.
 const COLUMN_LIMIT: usize = 56;
@@ -91,8 +97,8 @@ pub(super) struct Report<'a> {
 }
 
 impl Report<'_> {
+    /// Reports a failed run. `difference` is where it deviated from an earlier run, if it did.
     pub(super) fn failed(&self, cause: &Cause, difference: Option<&Difference>) -> Failure {
-        let plan = &self.run.plan;
         let mut lines = vec![match self.run.missed() {
             None => format!("failed in run {} of {}: {}", self.number, self.total, self.faults()),
             Some(missed) => {
@@ -106,6 +112,17 @@ impl Report<'_> {
         }];
         lines.extend(self.steps());
         lines.extend(explain(cause).lines().map(|line| format!("  {line}")));
+        lines.extend(self.hints(cause, difference));
+        lines.push(self.command());
+        self.failure(&lines)
+    }
+
+    /// Returns hints about mistakes in the test itself that may explain the failure.
+    fn hints(&self, cause: &Cause, difference: Option<&Difference>) -> Vec<String> {
+        let plan = &self.run.plan;
+        let mut lines = Vec::new();
+        // The test may have checked its result before the client had recovered from a fault. That
+        // does not explain a run that loops or is stuck.
         let unhealed = self.run.unhealed.filter(|_| !matches!(cause, Cause::StepLimit(_) | Cause::Stalled(_)));
         if let Some(difference) = difference {
             lines.push("the run also differs from an earlier one before its fault, so it may not repeat:".to_owned());
@@ -120,15 +137,17 @@ impl Report<'_> {
                     .to_owned(),
             );
         }
-        let halts = |injection: &Injection| matches!(injection.fault, Fault::Paused | Fault::Crashed);
-        let may_be_a_task = unhealed.is_none() || matches!(cause, Cause::Panic { is_in_task: true, .. });
-        if may_be_a_task
-            && plan.0.iter().any(|injection| halts(injection) && !self.process(injection.moment.client).is_empty())
-        {
+        // A task of `tokio::spawn` keeps running while its simulated process is paused or has
+        // crashed. If waiting may fix the test, mention that only when such a task has panicked.
+        let halts_process = |injection: &Injection| {
+            matches!(injection.fault, Fault::Paused | Fault::Crashed)
+                && self.process_name(injection.moment.client).is_some()
+        };
+        let suspects_task = unhealed.is_none() || matches!(cause, Cause::Panic { is_in_task: true, .. });
+        if suspects_task && plan.0.iter().any(halts_process) {
             lines.push("tasks of tokio::spawn do not stop with a process; those of process.spawn do".to_owned());
         }
-        lines.push(self.command());
-        self.failure(&lines)
+        lines
     }
 
     /// Reports a run that has not ended.
@@ -183,13 +202,17 @@ impl Report<'_> {
     }
 
     fn moment(&self, moment: Moment) -> String {
-        format!("{moment}{}", self.process(moment.client))
+        format!("{moment}{}", self.process_suffix(moment.client))
     }
 
-    /// Returns what follows the number of a client: the name of its process, if it has one.
-    fn process(&self, client: usize) -> String {
-        let name = self.run.processes.get(client.wrapping_sub(1)).and_then(Option::as_deref);
-        name.map(|name| format!(" ({})", readable(name))).unwrap_or_default()
+    /// Returns the name of a client's simulated process. Clients are numbered from 1.
+    fn process_name(&self, client: usize) -> Option<&str> {
+        self.run.processes.get(client.checked_sub(1)?)?.as_deref()
+    }
+
+    /// Returns ` (name)` for a client in a simulated process, and otherwise an empty string.
+    fn process_suffix(&self, client: usize) -> String {
+        self.process_name(client).map(|name| format!(" ({})", readable(name))).unwrap_or_default()
     }
 
     fn failure(&self, lines: &[String]) -> Failure {
@@ -198,27 +221,29 @@ impl Report<'_> {
 
     /// Returns a line for each step that is near a fault or the end.
     pub(super) fn steps(&self) -> Vec<String> {
+        // Select the steps. Idle periods and first connects appear only if they have a fault.
         let is_routine = |step: &Step| matches!(step.kind(), Some(MomentKind::Idle | MomentKind::Start));
         let steps: Vec<_> = self.run.steps.iter().filter(|step| step.fault.is_some() || !is_routine(step)).collect();
         let faults = steps.iter().enumerate().filter(|(_, step)| step.fault.is_some()).map(|(index, _)| index);
         let centres: Vec<_> = faults.chain([steps.len()]).collect();
         let is_near = |index: usize| centres.iter().any(|centre| centre.abs_diff(index) <= CONTEXT_STEPS);
-        let is_short = steps.len() <= 3 * CONTEXT_STEPS;
+        let is_short = steps.len() <= SHORT_RUN_STEPS;
         let shown = steps.iter().enumerate().filter(|(index, _)| self.shows_all_steps || is_short || is_near(*index));
         let shown: Vec<_> = shown.collect();
 
+        // Measure the columns.
         let widths = shown.iter().map(|(_, step)| readable(&step.what.text).chars().count());
         let width = widths.filter(|width| *width <= COLUMN_LIMIT).max().unwrap_or(0);
         let time_width = steps.last().map_or(0, |step| seconds(step.at).len());
-        let client = |step: &Step| format!("client {}{}", step.client, self.process(step.client));
+        let client = |step: &Step| format!("client {}{}", step.client, self.process_suffix(step.client));
         let client_width = shown.iter().map(|(_, step)| client(step).chars().count()).max().unwrap_or(0);
         let mut lines = Vec::new();
-        let mut next = 0;
+        let mut first_unprinted = 0;
         for (index, step) in shown {
-            if index > next {
-                lines.push(format!("  … {} …", count(index - next, "step", "steps")));
+            if index > first_unprinted {
+                lines.push(format!("  … {} …", count(index - first_unprinted, "step", "steps")));
             }
-            next = index + 1;
+            first_unprinted = index + 1;
             let mark = if step.fault.is_some() { '>' } else { ' ' };
             let time = seconds(step.at);
             let client = client(step);
@@ -231,7 +256,8 @@ impl Report<'_> {
     }
 }
 
-/// Explains a failure before a fault has healed, which may be that of a correct program.
+/// Advises a test to wait longer, because it failed before its client had recovered from a fault.
+/// The program under test may be correct.
 fn advise_waiting(LastingFault { fault, ends, recovered }: LastingFault, now: Duration) -> String {
     let state = match ends.checked_sub(now).filter(|left| !left.is_zero()) {
         Some(left) => format!("while the fault still lasted, for up to {} s more", seconds(left)),
@@ -239,6 +265,7 @@ fn advise_waiting(LastingFault { fault, ends, recovered }: LastingFault, now: Du
             format!("only {} s after the fault had ended, so its client may not have recovered", seconds(now - ends))
         }
     };
+    // Rounded up to whole seconds.
     let wait = (recovered - now).as_secs() + 1;
     format!(
         "the test failed at {} s, {state}\n\
@@ -252,6 +279,7 @@ fn seconds(time: Duration) -> String {
     format!("{:.3}", time.as_secs_f64())
 }
 
+/// Returns the last column of a step's line: the server's reply, and the effect of its fault.
 fn outcome(step: &Step) -> String {
     let Some(injection) = step.fault else { return step.outcome.clone() };
     let effect = match injection.fault {

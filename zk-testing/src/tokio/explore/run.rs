@@ -1,7 +1,9 @@
-//! One run of a test, in a runtime of its own, and its comparison with an earlier run.
+//! One run of a test under `explore`, in a runtime of its own, and its comparison with an earlier
+//! run.
 //!
-//! A [`Moment`] is a point at which a fault can be injected, such as request 3 of client 1. Moments
-//! are found by counting, so a run must match its [`Baseline`] up to its fault.
+//! A [`Moment`] is a point at which a fault can be injected, such as request 3 of client 1.
+//! `explore` takes a run that has passed, the [`Baseline`], and repeats it with a fault at one of
+//! its moments. That works only if both runs send the same requests up to that moment.
 
 use std::{
     collections::BTreeMap,
@@ -28,9 +30,11 @@ pub(super) type Test<'a, 'f> = dyn FnMut(Cluster) -> Pin<Box<dyn Future<Output =
 pub(super) struct Run {
     pub(super) plan: Plan,
     pub(super) steps: Vec<Step>,
-    /// The name of each client's process.
+    /// The name of each client's simulated process, or `None` for a client outside one.
     pub(super) processes: Vec<Option<String>>,
+    /// A simulated process that started no client, so that no fault can reach it.
     pub(super) clientless_process: Option<String>,
+    /// Why the run failed, or `None` if it passed.
     pub(super) cause: Option<Cause>,
     /// A fault that had not healed when the run ended.
     pub(super) unhealed: Option<LastingFault>,
@@ -50,7 +54,8 @@ impl Run {
         Recording::set_current(Some(recording.clone()));
         let ended = catch_unwind(AssertUnwindSafe(|| runtime.block_on(supervise(test, recording, time_limit))));
         let elapsed = ended.unwrap_or_else(|payload| {
-            // `resume_unwind` does not call the hook.
+            // The panic hook has usually recorded this panic already, but `resume_unwind` bypasses
+            // it.
             recording.fail(Cause::Panic { message: panics::message(&*payload), location: None, is_in_task: false });
             let _clock = runtime.enter();
             recording.elapsed()
@@ -101,7 +106,8 @@ async fn supervise(test: &mut Test<'_, '_>, recording: &Recording, time_limit: D
         if failed.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());
         }
-        // Polled before the test, which may use up the task's budget.
+        // Polled first, because the test may exhaust tokio's cooperative budget, and then the timer
+        // would return `Pending`.
         let is_timed_out = limit.as_mut().poll(cx).is_ready();
         match test.as_mut().poll(cx) {
             Poll::Ready(Ok(())) => {}
@@ -118,17 +124,19 @@ async fn supervise(test: &mut Test<'_, '_>, recording: &Recording, time_limit: D
 /// A run that has passed. Runs with one more fault must repeat it up to that fault.
 pub(super) struct Baseline {
     pub(super) plan: Plan,
-    /// The faults that can follow its own, in the order of their moments.
-    pub(super) next: Vec<Injection>,
+    /// The faults that can be injected after the last fault of `plan`, in the order of their
+    /// moments.
+    pub(super) next_faults: Vec<Injection>,
     /// The operation and path at each moment, by which runs are compared.
     keys: BTreeMap<Moment, String>,
 }
 
-/// The first moment in which a run differs from its baseline. `None` means that the run did not
-/// reach this moment.
+/// The first moment at which a run differs from its baseline.
 pub(super) struct Difference {
     pub(super) moment: Moment,
+    /// The baseline's operation and path, or `None` if it did not reach the moment.
     pub(super) before: Option<String>,
+    /// The same for the new run.
     pub(super) now: Option<String>,
 }
 
@@ -136,15 +144,18 @@ impl Baseline {
     pub(super) fn new(run: Run, is_wanted: impl Fn(&Injection) -> bool) -> Self {
         let later =
             run.steps[run.steps_to_last_fault()..].iter().filter_map(|step| Some((step.moment?, step.situation)));
-        let next = later.flat_map(|(moment, situation)| Injection::all(moment, situation));
-        let next = next.filter(is_wanted).collect();
+        let candidates = later.flat_map(|(moment, situation)| Injection::all(moment, situation));
+        let next_faults = candidates.filter(is_wanted).collect();
         let keys = run.steps.into_iter().filter_map(|step| Some((step.moment?, step.what.key))).collect();
-        Self { plan: run.plan, next, keys }
+        Self { plan: run.plan, next_faults, keys }
     }
 
-    /// Compares each client's moments. The order among clients may differ.
+    /// Returns where `run` first deviates from this baseline. Each client is compared on its own,
+    /// so clients may interleave differently.
     pub(super) fn difference(&self, run: &Run) -> Option<Difference> {
         let missed = run.missed();
+        // A run may differ after its additional fault. If it injected none, it must match to the
+        // end.
         let compares_all = missed.is_some() || run.plan == self.plan;
         let compared = if compares_all { &run.steps[..] } else { &run.steps[..run.steps_to_last_fault()] };
         let moments = compared.iter().filter_map(|step| Some((step.moment?, &step.what.key)));
@@ -154,6 +165,7 @@ impl Baseline {
         if !compares_all {
             return None;
         }
+        // All steps of the run match. It still differs if it ended before a moment of the baseline.
         let reached: BTreeMap<_, _> = moments.collect();
         let absent = self.keys.keys().copied().find(|moment| !reached.contains_key(moment));
         let moment = absent.or(missed.map(|injection| injection.moment))?;

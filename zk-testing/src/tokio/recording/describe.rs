@@ -17,7 +17,8 @@ const OPERATIONS_SHOWN: usize = 3;
 pub(crate) struct Description {
     /// What a report shows.
     pub(crate) text: String,
-    /// Operations and paths alone. Runs are compared by it, so data may contain the time of day.
+    /// The same without node data and versions. `explore` compares keys to check that a test is
+    /// repeatable, so a test may write data that differs in each run, such as the time.
     pub(crate) key: String,
 }
 
@@ -26,6 +27,7 @@ impl Description {
         Self { text: text.to_owned(), key: text.to_owned() }
     }
 
+    /// Appends to both `text` and `key`.
     fn push(&mut self, text: &str) {
         self.text.push_str(text);
         self.key.push_str(text);
@@ -86,23 +88,25 @@ impl Description {
         Ok(())
     }
 
+    /// Appends all operations to `key`, but only the first `OPERATIONS_SHOWN` to `text`.
     fn push_multi(&mut self, op: OpCode, request: MultiRequest) {
         self.push_operation(op, None);
         let count = request.entries.len();
-        let mut shown = None;
+        let mut shown_len = None;
         for (index, entry) in request.entries.into_iter().enumerate() {
             if index == OPERATIONS_SHOWN {
-                shown = Some(self.text.len());
+                shown_len = Some(self.text.len());
             }
             self.push(if index == 0 { ": " } else { ", " });
             self.push_entry(entry.header.op, entry.body);
         }
-        if let Some(shown) = shown {
-            self.text.truncate(shown);
+        if let Some(shown_len) = shown_len {
+            self.text.truncate(shown_len);
             self.text.push_str(&format!(" and {} more", count - OPERATIONS_SHOWN));
         }
     }
 
+    /// Appends one operation. Single requests are wrapped in a `MultiOp` to share this code.
     fn push_entry(&mut self, op: OpCode, entry: MultiOp) {
         match entry {
             MultiOp::Create(create) => {
@@ -152,8 +156,8 @@ pub(super) fn event(mut frame: Decoder) -> Description {
     }
 }
 
-/// Describes a reply, from its frame. For one that the client does not get, it says what the server
-/// has done.
+/// Describes a reply, from its frame. With `is_lost`, the client never gets the reply, so the text
+/// says whether the server applied the request.
 pub(super) fn reply(op: OpCode, mut frame: Decoder, is_lost: bool) -> String {
     let result = result(op, &mut frame, is_lost).unwrap_or_else(|error| error.to_string());
     if is_lost { result + ", reply lost" } else { result }
@@ -200,6 +204,7 @@ fn name(op: OpCode) -> String {
     .to_string()
 }
 
+/// Returns the data as text if it is a decimal `i32`.
 fn number(data: &[u8]) -> Option<&str> {
     std::str::from_utf8(data).ok().filter(|text| text.parse::<i32>().is_ok())
 }

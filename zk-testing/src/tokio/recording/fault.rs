@@ -6,9 +6,10 @@ use std::fmt;
 /// A fault that [`explore`](crate::tokio::explore()) injects. Each fault happens once and heals. No
 /// session expires before its timeout has passed.
 ///
-/// Faults happen at requests. Those that need no request also happen before each watch event, and
-/// at the first heartbeat of a client that has become idle. The request that closes a session is
-/// only cut. The periodic checks of recipes and the `sync` of holders count as heartbeats.
+/// Faults are injected at requests. Faults that need no request are also injected before each watch
+/// event, and at the first heartbeat of a client that has become idle. The only fault at
+/// `closeSession` is `Cut`. Requests that the library sends on a timer count as heartbeats: the
+/// periodic reads of recipes, and the `sync` of a client that holds a lock or another guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Fault {
@@ -30,15 +31,16 @@ pub enum Fault {
     /// The network drops all packets of the client for four session timeouts, while other clients
     /// continue. It begins before a request, or after a write was applied.
     Isolated,
-    /// A request, its reply or an event is as late as it can be without a reconnect: by 27 to 60 %
-    /// of the session timeout. Nothing is lost, and the order stays.
+    /// A request, its reply or an event is delayed until just before the client would reconnect.
+    /// That is 27 to 60 % of the session timeout, depending on when the client last heard from the
+    /// server. Nothing is lost, and the order stays.
     Slow,
     /// The connection is cut before the reply to a write, and the client's next server applies the
     /// write only after the client is back: when it syncs or writes, or after 3 s.
     LateCommit,
-    /// A read goes to a server that lacks what other clients have written in the last 3 s, as far
-    /// as this client has not seen it. If that is several changes, the server lacks only the newest
-    /// in a second run. It catches up when the client syncs or writes, or after 3 s.
+    /// A read goes to a lagging server, which lacks the writes of the last 3 s that this client has
+    /// not seen yet. If there are several such writes, a second run hides only the newest. The
+    /// server catches up when the client syncs or writes, or after 3 s.
     Lagging,
     /// As [`Expired`](Self::Expired), but the session's ephemeral nodes stay for another session
     /// timeout, while the client has its next session. That happens when a leader expires a session
@@ -136,13 +138,16 @@ impl fmt::Display for Moment {
 /// The facts that decide which faults can be injected at a moment.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Situation {
+    /// Whether the client is exempt from faults (`Cluster::reliable`).
     pub(crate) is_reliable: bool,
+    /// Whether the client belongs to a simulated process (`Cluster::process`).
     pub(crate) is_in_process: bool,
+    /// Whether the request is `closeSession`.
     pub(crate) is_closing: bool,
     pub(crate) is_write: bool,
-    /// Whether it repeats a recent request, and is no write.
+    /// Whether the request repeats a recent one, and is not a write.
     pub(crate) is_poll: bool,
-    /// For a read, how many changes another server may lack, up to two.
+    /// For a read, how many recent changes the client has not seen: 0, 1, or 2 for several.
     pub(crate) unseen_changes: usize,
     pub(crate) has_ephemerals: bool,
 }
@@ -152,8 +157,9 @@ pub(crate) struct Situation {
 pub(crate) struct Injection {
     pub(crate) moment: Moment,
     pub(crate) fault: Fault,
-    /// Whether a fault that usually comes before a request comes after it was applied. For
-    /// [`Fault::Lagging`], whether it comes after all changes but the newest.
+    /// Selects the fault's second variant, which begins after the request was applied instead of
+    /// before. The second variant of [`Fault::Lagging`] hides only the newest change instead of all
+    /// unseen ones.
     pub(crate) is_after: bool,
 }
 
@@ -163,36 +169,45 @@ const AFTER: &str = "-after";
 impl Injection {
     /// Returns all faults that can be injected at a moment.
     pub(crate) fn all(moment: Moment, situation: Situation) -> impl Iterator<Item = Self> {
-        let both = move |fault| [false, true].map(|is_after| Self { moment, fault, is_after });
-        Fault::ALL.into_iter().flat_map(both).filter(move |injection| injection.fits(situation))
+        let variants = move |fault| [false, true].map(|is_after| Self { moment, fault, is_after });
+        Fault::ALL.into_iter().flat_map(variants).filter(move |injection| injection.is_applicable(situation))
     }
 
     /// Returns whether this fault can be injected in this situation.
-    pub(super) fn fits(self, situation: Situation) -> bool {
+    pub(super) fn is_applicable(self, situation: Situation) -> bool {
         let is_request = self.moment.kind == MomentKind::Request;
+        if situation.is_reliable {
+            return false;
+        }
+        if self.moment.kind == MomentKind::Start {
+            return self.fault == Fault::Outage && !self.is_after;
+        }
+        if situation.is_closing {
+            return self.fault == Fault::Cut && !self.is_after;
+        }
         match (self.fault, self.is_after) {
-            _ if situation.is_reliable => false,
-            (fault, is_after) if self.moment.kind == MomentKind::Start => fault == Fault::Outage && !is_after,
-            (Fault::Cut, false) => true,
-            _ if situation.is_closing => false,
-            (Fault::Expired | Fault::Isolated | Fault::Outage, false) => true,
+            (Fault::Cut | Fault::Expired | Fault::Isolated | Fault::Outage, false) => true,
             (Fault::Lost | Fault::Throttled, false) | (Fault::Slow, true) => is_request,
             (Fault::Paused, false) => is_request || situation.is_in_process,
             (Fault::Slow, false) => self.moment.kind != MomentKind::Idle,
             (Fault::LateCommit, false) | (Fault::Isolated, true) => situation.is_write,
-            (Fault::Lagging, is_after) => situation.unseen_changes > usize::from(is_after),
+            (Fault::Lagging, false) => situation.unseen_changes >= 1,
+            (Fault::Lagging, true) => situation.unseen_changes >= 2,
             (Fault::Leftover, false) => situation.has_ephemerals,
-            (Fault::Crashed, is_after) => situation.is_in_process && (situation.is_write || !is_after),
+            (Fault::Crashed, false) => situation.is_in_process,
+            (Fault::Crashed, true) => situation.is_in_process && situation.is_write,
+            // The other faults have no second variant.
             (_, true) => false,
         }
     }
 
-    /// Returns whether the server gets the request at once.
+    /// Returns whether the request still reaches the server, without a delay, despite this fault.
     pub(crate) fn passes_request(self) -> bool {
         use Fault::{Lagging, LateCommit, Lost, Paused, Throttled};
         self.is_after || matches!(self.fault, Lost | Paused | Throttled | LateCommit | Lagging)
     }
 
+    /// Returns a name such as `c1r3-lost`: client 1, request 3, `Fault::Lost`.
     fn name(self) -> String {
         let Moment { client, kind, number } = self.moment;
         format!("c{client}{}{number}-{}{}", kind.letter(), self.fault.name(), if self.is_after { AFTER } else { "" })

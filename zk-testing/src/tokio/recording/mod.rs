@@ -1,8 +1,10 @@
 //! The record of one run of `explore`: its steps, the injected faults, and why it failed.
 //!
-//! The run's clusters report each frame here, and get back the fault to inject, if any. A
-//! [`Moment`] is a step at which a fault can be injected, and the run's [`Plan`] says at which ones
-//! it is.
+//! `explore` runs a test many times, each time with different faults. The run's in-memory servers
+//! report each frame here, and get back the fault to inject, if any.
+//!
+//! Each recorded [`Step`] is either a [`Moment`], at which a fault can be injected, or a *note*,
+//! which only appears in reports. The run's [`Plan`] lists the moments that get a fault.
 
 mod describe;
 mod fault;
@@ -82,7 +84,8 @@ pub(super) struct StepId(usize);
 
 pub(super) struct Recording {
     plan: Plan,
-    /// Whether the start of a client is a moment, at which only an outage can be injected.
+    /// Whether each client's first connect request is recorded as a moment. Only `Fault::Outage`
+    /// can be injected there.
     records_starts: bool,
     /// The maximum number of moments. A loop that retries for ever reaches this long before the
     /// time limit.
@@ -92,7 +95,7 @@ pub(super) struct Recording {
     /// Outside the mutex, because the panic hook sets it.
     cause: OnceLock<Cause>,
     failed: Notify,
-    steps: AtomicU64,
+    step_count: AtomicU64,
     origin: OnceLock<Instant>,
     log: Mutex<Log>,
 }
@@ -101,14 +104,20 @@ pub(super) struct Recording {
 struct Log {
     clients: Vec<ClientLog>,
     steps: Vec<Step>,
-    /// How many of them are moments. Without faults, reliable clients may prepare many nodes, so
-    /// theirs do not count. Nor do polls while a fault lasts.
-    moments: usize,
-    /// When the faults so far have healed.
+    /// The number of moments that count toward `Recording::moment_limit`.
+    counted_moments: usize,
+    /// The time by which clients have certainly recovered from all faults so far.
     healed_at: Duration,
     lasting: Vec<LastingFault>,
-    /// The names of the processes.
+    /// The names of the simulated processes (`Cluster::process`).
     processes: Vec<String>,
+}
+
+impl Log {
+    /// Returns the log of a client. Clients are numbered from 1.
+    fn client_mut(&mut self, number: usize) -> &mut ClientLog {
+        &mut self.clients[number - 1]
+    }
 }
 
 #[derive(Default)]
@@ -117,7 +126,7 @@ struct ClientLog {
     /// The moments so far, by their kind.
     moments: [usize; MomentKind::ALL.len()],
     has_connected: bool,
-    /// The time of the last request, until an idle period has followed it.
+    /// The time of the last request. It is cleared when a later heartbeat begins an idle period.
     last_request: Option<Duration>,
 }
 
@@ -130,7 +139,7 @@ impl Recording {
             prints_panics,
             cause: OnceLock::new(),
             failed: Notify::new(),
-            steps: AtomicU64::new(0),
+            step_count: AtomicU64::new(0),
             origin: OnceLock::new(),
             log: Mutex::default(),
         })
@@ -171,7 +180,7 @@ impl Recording {
 
     /// Returns how many steps there were.
     pub(super) fn step_count(&self) -> u64 {
-        self.steps.load(Ordering::Relaxed)
+        self.step_count.load(Ordering::Relaxed)
     }
 
     pub(super) fn take_steps(&self) -> Vec<Step> {
@@ -182,7 +191,7 @@ impl Recording {
         self.log().steps.clone()
     }
 
-    /// Records how long a fault that begins now may last.
+    /// Extends `healed_at` by `time`, for a fault that begins now.
     pub(super) fn heals_within(&self, time: Duration) {
         let mut log = self.log();
         log.healed_at = log.healed_at.max(self.elapsed()) + time;
@@ -215,34 +224,36 @@ impl Recording {
         self.log().clients.iter().map(|client| client.process.clone()).collect()
     }
 
-    /// Returns the number of a new client.
+    /// Registers a client, and returns its number.
     pub(super) fn add_client(&self, process: Option<String>) -> usize {
         let mut log = self.log();
         log.clients.push(ClientLog { process, ..ClientLog::default() });
         log.clients.len()
     }
 
-    /// Records a connect request. Returns its fault, if it is the client's first.
+    /// Records a client's first connect request, and returns the fault to inject there. Ignores
+    /// later ones.
     pub(super) fn start(&self, client: usize, situation: Situation) -> Option<Injection> {
         let mut log = self.log();
-        if !self.records_starts || log.clients[client - 1].moments[MomentKind::Start as usize] > 0 {
+        if !self.records_starts || log.client_mut(client).moments[MomentKind::Start as usize] > 0 {
             return None;
         }
         self.add_moment(&mut log, client, MomentKind::Start, situation, Description::of("connect"))?.1
     }
 
-    /// Records the server's answer to a connect request, unless it is the first of a client outside
-    /// a process.
+    /// Adds a note for the server's answer to a reconnect. For a client in a simulated process,
+    /// also notes the first connect.
     pub(super) fn handshake(&self, client: usize, outcome: &str) {
         let mut log = self.log();
-        let client_log = &mut log.clients[client - 1];
+        let client_log = log.client_mut(client);
         let is_reconnect = mem::replace(&mut client_log.has_connected, true);
         if is_reconnect || client_log.process.is_some() {
             self.add_note(&mut log, client, if is_reconnect { "reconnect" } else { "connect" }, outcome);
         }
     }
 
-    /// Records that a slow request has reached the server. Returns the step for its reply.
+    /// Records that a request delayed by `Fault::Slow` has reached the server. Returns the step to
+    /// which its reply belongs.
     pub(super) fn arrival(&self, sent: StepId) -> Option<StepId> {
         let mut log = self.log();
         let (client, what) = log.steps.get(sent.0).map(|step| (step.client, step.what.text.clone()))?;
@@ -260,7 +271,7 @@ impl Recording {
         // The program under test may have replaced the hook, as the set-up of logging can.
         panics::install_hook();
         let mut log = self.log();
-        let last_request = &mut log.clients[client - 1].last_request;
+        let last_request = &mut log.client_mut(client).last_request;
         let (kind, what) = match op {
             OpCode::Auth | OpCode::Sasl => return None,
             OpCode::Ping => {
@@ -278,7 +289,7 @@ impl Recording {
 
     /// Returns whether the next heartbeat of a client is a moment.
     pub(super) fn awaits_heartbeat(&self, client: usize) -> bool {
-        self.log().clients[client - 1].last_request.is_some()
+        self.log().client_mut(client).last_request.is_some()
     }
 
     /// Records a watch event. Returns its fault.
@@ -299,6 +310,7 @@ impl Recording {
         self.push(log, Step { at: self.elapsed(), client, moment: None, situation, fault: None, what, outcome })
     }
 
+    /// Records a moment. Returns its step and its planned fault, or `None` if the run has failed.
     fn add_moment(
         &self,
         log: &mut Log,
@@ -307,25 +319,28 @@ impl Recording {
         situation: Situation,
         what: Description,
     ) -> Option<(StepId, Option<Injection>)> {
+        // Two cases do not count toward `moment_limit`: a client that polls while a fault lasts,
+        // and a fault-exempt client that sets up the test in the run without faults.
         let is_waiting = situation.is_poll && self.elapsed() < log.healed_at;
         let is_preparing = situation.is_reliable && self.plan.0.is_empty();
         if !is_waiting && !is_preparing {
-            log.moments += 1;
+            log.counted_moments += 1;
         }
-        let number = &mut log.clients[client - 1].moments[kind as usize];
+        let number = &mut log.client_mut(client).moments[kind as usize];
         *number += 1;
         let moment = Some(Moment { client, kind, number: *number });
         let fault =
-            self.plan.0.iter().copied().find(|planned| Some(planned.moment) == moment && planned.fits(situation));
+            self.plan.0.iter().copied().find(|planned| Some(planned.moment) == moment && planned.is_applicable(situation));
         let step = Step { at: self.elapsed(), client, moment, situation, fault, what, outcome: String::new() };
         Some((self.push(log, step)?, fault))
     }
 
+    /// Appends a step, unless the run has failed or now exceeds a limit.
     fn push(&self, log: &mut Log, step: Step) -> Option<StepId> {
-        self.steps.fetch_add(1, Ordering::Relaxed);
+        self.step_count.fetch_add(1, Ordering::Relaxed);
         if log.steps.len() == STEP_LIMIT {
             self.fail(Cause::StepLimit(STEP_LIMIT));
-        } else if log.moments > self.moment_limit {
+        } else if log.counted_moments > self.moment_limit {
             self.fail(Cause::StepLimit(self.moment_limit));
         }
         if self.cause().is_some() {

@@ -1,4 +1,5 @@
-//! Notices panics in a run. tokio catches those of spawned tasks, so only the panic hook sees them.
+//! Records panics during a run of `explore` as its failure. tokio catches the panics of spawned
+//! tasks, so only a panic hook sees them.
 
 use std::{
     any::Any,
@@ -9,10 +10,12 @@ use std::{
 
 use super::{Cause, Recording};
 
-/// Alive as long as the hook is: `set_hook` of other code drops it.
+/// Tells whether our hook is still installed. The hook's closure owns the only strong reference,
+/// which is dropped when other code replaces the hook.
 static INSTALLED: Mutex<Weak<()>> = Mutex::new(Weak::new());
 
-/// Installs the hook unless it is there. Panics of other threads go to the hook before it.
+/// Installs the hook unless it is installed. The hook passes panics outside `explore` to the
+/// previous hook.
 pub(in crate::tokio) fn install_hook() {
     let mut installed = INSTALLED.lock().unwrap_or_else(PoisonError::into_inner);
     // `take_hook` panics in a thread that unwinds.
@@ -25,14 +28,16 @@ pub(in crate::tokio) fn install_hook() {
     panic::set_hook(Box::new(move |info| {
         let _alive = &alive;
         let Some(recording) = Recording::current() else { return previous(info) };
-        // The report contains only the first failure, and a second panic may abort the process.
+        // Always print a second panic: the report contains only the first failure, and a second
+        // panic may abort the process.
         let prints = recording.prints_panics || recording.cause().is_some();
         recording.fail(Cause::Panic {
             message: message(info.payload()),
             location: info.location().map(ToString::to_string),
             is_in_task: tokio::task::try_id().is_some(),
         });
-        // Last, because the watchdog would take a slow backtrace for the cause.
+        // Print after recording the panic. A backtrace can take so long that the watchdog would
+        // otherwise report the run as stuck.
         if prints {
             previous(info);
         }

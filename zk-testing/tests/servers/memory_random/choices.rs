@@ -9,7 +9,7 @@ use zk_proto::{
 };
 use zk_testing::{Server, sim::Rng};
 
-/// The choices that these tests make beside those of [`Rng`].
+/// Extends [`Rng`] with more kinds of random choice.
 pub(crate) trait Choose {
     /// Returns true `percent` times out of a hundred.
     fn chance(&mut self, percent: usize) -> bool;
@@ -51,12 +51,14 @@ pub(crate) const CONFIG: &str = "/zookeeper/config";
 /// A node with a quota.
 pub(crate) const WITH_QUOTA: &str = "/q";
 
-const USUAL: [&str; 22] = [
+/// Valid paths. In this list and the others, a repeated item is drawn more often.
+const USUAL_PATHS: [&str; 22] = [
     "/a", "/a", "/b", "/b", "/c", "/d", "/a/a", "/a/b", "/a/c", "/b/a", "/b/b", "/c/a", "/a/a/a", "/a/a/b", "/a/b/a",
     "/b/a/a", "/a/a/a/a", "/q", "/q/a", "/q/b", "/q/a/a", "/ab",
 ];
 
-const QUOTAS: [&str; 6] = [
+/// The nodes in which a server stores the limits and the usage of `/q` and `/q/a`.
+const QUOTA_DEFINITIONS: [&str; 6] = [
     "/zookeeper/quota/q",
     "/zookeeper/quota/q/zookeeper_limits",
     "/zookeeper/quota/q/zookeeper_stats",
@@ -65,7 +67,7 @@ const QUOTAS: [&str; 6] = [
     "/zookeeper/quota/q/a/zookeeper_stats",
 ];
 
-const STRANGE: [&str; 24] = [
+const STRANGE_PATHS: [&str; 24] = [
     "/",
     "/",
     "/",
@@ -92,23 +94,23 @@ const STRANGE: [&str; 24] = [
     "/zookeeper/",
 ];
 
-const UNDER_QUOTA: [&str; 8] = ["/q", "/q/a", "/q/b", "/q/c", "/q/d", "/q/e", "/q/a/a", "/q/a/b"];
+const PATHS_WITH_QUOTA: [&str; 8] = ["/q", "/q/a", "/q/b", "/q/c", "/q/d", "/q/e", "/q/a/a", "/q/a/b"];
 
 /// Draws any path, or null.
 pub(crate) fn path(rng: &mut Rng, server: &Server) -> Option<Text> {
     if server.options().enforce_quota && rng.chance(65) {
-        let paths: &[&str] = if rng.chance(20) { &QUOTAS } else { &UNDER_QUOTA };
+        let paths: &[&str] = if rng.chance(20) { &QUOTA_DEFINITIONS } else { &PATHS_WITH_QUOTA };
         return Some(Text::from(rng.pick(paths)));
     }
     match rng.below(100) {
-        0..60 => Some(Text::from(rng.pick(&USUAL))),
+        0..60 => Some(Text::from(rng.pick(&USUAL_PATHS))),
         60..80 => existing(rng, server),
-        80..86 => Some(Text::from(rng.pick(&QUOTAS))),
+        80..86 => Some(Text::from(rng.pick(&QUOTA_DEFINITIONS))),
         86..88 => None,
         // Invalid UTF-8: a stray byte, and an encoded surrogate pair.
         88 => Some(Text::from_wire(Bytes::from_static(b"/a\xFF"))),
         89 => Some(Text::from_wire(Bytes::from_static(b"/\xED\xA0\xBD\xED\xB8\x80"))),
-        _ => Some(Text::from(rng.pick(&STRANGE))),
+        _ => Some(Text::from(rng.pick(&STRANGE_PATHS))),
     }
 }
 
@@ -122,7 +124,8 @@ pub(crate) fn leaf(rng: &mut Rng, server: &Server) -> Option<Text> {
     walk(rng, server, 0)
 }
 
-/// Walks down from the root, and stops at each node with this probability in percent.
+/// Walks down from the root through random children, avoiding `/zookeeper`. At each node below the
+/// root, it stops with a probability of `stop_percent`.
 fn walk(rng: &mut Rng, server: &Server, stop_percent: usize) -> Option<Text> {
     let mut path = String::new();
     loop {
@@ -148,12 +151,13 @@ pub(crate) fn random_acl(rng: &mut Rng) -> Option<Vec<Acl>> {
         84 => Some(vec![]),
         _ => {
             let len = 1 + rng.below(3);
-            Some((0..len).map(|_| entry(rng)).collect())
+            Some((0..len).map(|_| random_acl_entry(rng)).collect())
         }
     }
 }
 
-fn entry(rng: &mut Rng) -> Acl {
+fn random_acl_entry(rng: &mut Rng) -> Acl {
+    // No permission, each single one, combinations (31 is all), and values with undefined bits.
     let perms = rng.pick(&[0, 1, 2, 4, 8, 16, 15, 31, 31, 31, 30, 255, -1]);
     let (scheme, id) = rng.weighted(&[
         (30, ("world", "anyone")),

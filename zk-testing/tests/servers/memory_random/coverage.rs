@@ -16,7 +16,8 @@ use crate::{
     memory_random::step::{Body, Damage},
 };
 
-/// Counts by table, row and column.
+/// Counters, keyed by table, row and column. For example, the table `OPERATIONS` has a row
+/// `getData` with a column `NoNode`.
 #[derive(Debug, Default)]
 pub(crate) struct Coverage {
     tables: BTreeMap<&'static str, BTreeMap<String, BTreeMap<String, u64>>>,
@@ -60,6 +61,7 @@ impl Coverage {
     pub(crate) fn count_handshake(&mut self, answer: Option<&Bytes>) {
         let outcome = match answer {
             None => "hung up",
+            // A read-only server refuses with a bare reply header.
             Some(answer) if answer.len() == HEADER_BYTES => "not read-only",
             // The negotiated timeout is zero.
             Some(answer) if answer[4..8] == [0; 4] => "refused",
@@ -110,11 +112,13 @@ impl Coverage {
         }
     }
 
-    /// Counts an event, by the watches that the connection had before.
+    /// Counts an event once for each watch that it has fired. `op` is the request that caused the
+    /// event, and `watches` are those that the recipient had before it.
     pub(crate) fn count_event<'a>(&mut self, op: OpCode, watches: impl Iterator<Item = &'a WatchInfo>, frame: &Frame) {
         let event: WatcherEvent = frame.decode();
         let path = event.path.as_deref().unwrap_or_default();
         if matches!(op, OpCode::SetWatches | OpCode::SetWatches2) {
+            // When a client restores its watches, the server replays the events that it missed.
             self.count(EVENTS, "catching up", event.event_type);
             return;
         }
@@ -171,7 +175,8 @@ impl fmt::Display for Coverage {
     }
 }
 
-/// An outcome that occurs less often than this could be missing from another run.
+/// Outcomes with a lower count are reported as rare: with another seed, they might not occur at
+/// all.
 const RARE: u64 = 12;
 
 /// Every outcome of every operation that a single server can return.
@@ -227,7 +232,8 @@ const CREATE: [&str; 11] = [
     UNAUTHENTICATED,
 ];
 
-/// The outcomes within a multi and a multiRead.
+/// The outcomes of the operations inside a multi or a multiRead. "undone" means that the operation
+/// was rolled back because a later one failed.
 const PART_OUTCOMES: [(&str, &[&str]); 9] = [
     ("create", &CREATE_PART),
     ("create2", &CREATE_PART),
@@ -240,6 +246,7 @@ const PART_OUTCOMES: [(&str, &[&str]); 9] = [
     ("getChildren", &["Ok", "NoNode", "NoAuth"]),
 ];
 
+/// The outcome of the operations that follow the failed one in a multi.
 const SKIPPED: &str = "RuntimeInconsistency";
 
 const CREATE_PART: [&str; 9] = [
@@ -284,6 +291,7 @@ pub(crate) fn rare(coverage: &Coverage, version: Version) -> Vec<(String, u64)> 
     for kind in WATCHER_TYPES {
         let outcomes: &[&str] = match kind {
             "unknown" => &[MALFORMED],
+            // Releases before 3.9 do not know these watcher types.
             "persistent" | "persistent recursive" if version < Version::V3_9 => &[MALFORMED],
             _ => &["Ok", "NoWatcher"],
         };
@@ -291,12 +299,14 @@ pub(crate) fn rare(coverage: &Coverage, version: Version) -> Vec<(String, u64)> 
             require(WATCH_REQUESTS, &format!("{verb}: {kind}"), outcomes);
         }
     }
+    // From 3.9 on, a `check` outside a multi is refused, and `exists` checks the ACL.
     if version < Version::V3_9 {
         require(OPERATIONS, "check", &["BadVersion", "NoNode", "BadArguments", "NoAuth"]);
     } else {
         require(OPERATIONS, "check", &["Unimplemented"]);
         require(OPERATIONS, "exists", &["NoAuth"]);
     }
+    // Opcodes that are not requests.
     for op in ["notification", "error", "unknown (99)"] {
         require(OPERATIONS, op, &["Unimplemented"]);
     }

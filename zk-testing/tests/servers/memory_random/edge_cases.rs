@@ -29,6 +29,9 @@ const SUPER_USER: usize = 2;
 /// A client whose connection the server may close.
 const OFFENDER: usize = 3;
 
+/// The longest TTL that a server accepts.
+const MAX_TTL_MS: i64 = (1 << 40) - 1;
+
 #[test]
 fn edge_cases_have_the_same_outcome_as_on_a_real_server() {
     if zk_testing::ensemble::skip::without_server() {
@@ -90,12 +93,13 @@ fn paths(servers: &mut ServerPair) {
 /// Creates nodes with every mode by every operation, alone and in a multi.
 fn modes(servers: &mut ServerPair) {
     let mut creates = Vec::new();
+    // Modes 0 to 6 are valid.
     for mode in [-1, 0, 1, 2, 3, 4, 5, 6, 7, 100].map(CreateMode::from) {
         for op in [OpCode::Create, OpCode::Create2, OpCode::CreateContainer] {
             creates.push((op, create_body("/mode", mode)));
         }
-        // Real servers never recover from a negative TTL with a mode that has none.
-        for ttl in [-1, 0, 1_000_000, (1 << 40) - 1, 1 << 40].into_iter().filter(|ttl| *ttl >= 0 || mode.has_ttl()) {
+        // A negative TTL with a non-TTL mode breaks a real server for good, so it is left out.
+        for ttl in [-1, 0, 1_000_000, MAX_TTL_MS, MAX_TTL_MS + 1].into_iter().filter(|ttl| *ttl >= 0 || mode.has_ttl()) {
             let request = CreateTtlRequest { path: text("/mode"), data: None, acl: Some(Acl::open()), mode, ttl };
             creates.push((OpCode::CreateTtl, Body::CreateTtl(request)));
         }
@@ -161,14 +165,16 @@ fn acls(servers: &mut ServerPair) {
     for (scheme, ids) in ids {
         acls.extend(ids.iter().map(|id| vec![Acl::new(Perms::READ, scheme, id)]));
     }
-    // The in-memory server imitates 3.9.3, and later releases accept IPv6 (ZOOKEEPER-4240).
+    // Releases after 3.9.3 accept IPv6 (ZOOKEEPER-4240), unlike the in-memory server. So IPv6 is
+    // only compared before 3.9.
     if servers.memory.options().version < zk_testing::server::Version::V3_9 {
         acls.push(vec![Acl::ip(Perms::READ, "::1")]);
     }
     acls.push(vec![entry(Perms::ALL, None, Some("x"))]);
     for scheme in [None, Some("world"), Some("digest"), Some("ip"), Some("nosuch"), Some("auth")] {
         acls.push(vec![entry(Perms::ALL, scheme, None)]);
-        // A server looks for duplicates first, and fails if it compares an entry with a null.
+        // A server removes duplicates before it validates entries, and that comparison fails on a
+        // null id. So also send the null id after another entry.
         for perms in [Perms::READ, Perms::WRITE] {
             acls.push(vec![Acl::new(Perms::READ, "world", "nobody"), entry(perms, scheme, None)]);
         }
@@ -189,6 +195,7 @@ fn acls(servers: &mut ServerPair) {
 
 /// Asks for timeouts around the server's bounds, and for another version of the protocol.
 fn handshakes(servers: &mut ServerPair) {
+    // `Settings::EdgeCases` grants timeouts from 40,000 to 60,000,000 ms.
     let timeouts = [i32::MIN, -1, 0, 1, 39_999, 40_000, 40_001, 60_000_000, 60_000_001, i32::MAX];
     let timeouts = timeouts.map(|timeout_ms| Handshake { timeout_ms, ..Handshake::new_session() });
     let other_version = Handshake { protocol_version: 77, zxids_ahead: Some(-1_000_000), ..Handshake::new_session() };
@@ -196,7 +203,7 @@ fn handshakes(servers: &mut ServerPair) {
     servers.compare_request(OFFENDER, OpCode::CloseSession, Body::Nothing);
     for handshake in timeouts.into_iter().chain([other_version]) {
         servers.compare_action(OFFENDER, Action::Connect(handshake));
-        // The end of the session must not overtake the request before it.
+        // Pipelines a read and the close, to check that the close does not overtake the read.
         for (op, body) in
             [(OpCode::Exists, Body::Read(read_request("/", false))), (OpCode::CloseSession, Body::Nothing)]
         {
@@ -215,23 +222,29 @@ fn malformed_requests(servers: &mut ServerPair) {
             .compare_action(OFFENDER, Action::Call { op, body: Body::Nothing, damage: Damage::Append(bytes.to_vec()) });
     };
 
+    // Unassigned opcodes, and two that clients do not send as requests of their own.
     for op in [10, 23, 108, 1000, i32::MIN, i32::MAX].map(OpCode::from).into_iter().chain([CreateSession, Check]) {
         send(op, &[]);
     }
-    // The in-memory server refuses `deleteContainer` on purpose.
+    // Malformed bodies for the ordinary operations. `deleteContainer` is left out because the
+    // in-memory server deliberately refuses it.
     let special = [DeleteContainer, Auth, Sasl, CloseSession, Check, CreateSession];
     for op in OpCode::NAMED.iter().filter(|op| !special.contains(op)) {
+        // No body, half a length, a length without its path, only a path, and the lengths -2 and
+        // `i32::MAX`.
         for body in
             [&b""[..], b"\0\0", b"\0\0\0\x01", b"\0\0\0\x01/", b"\xFF\xFF\xFF\xFE\0\0\0\0", b"\x7F\xFF\xFF\xFF\0\0\0\0"]
         {
             send(*op, body);
         }
     }
-    // Lists of impossible lengths, a null secret, and multis with an unknown or incomplete part.
+    // Creates of `/v` whose ACL claims `i32::MAX` and -2 entries.
     send(Create, b"\0\0\0\x02/v\0\0\0\0\x7F\xFF\xFF\xFF");
     send(Create, b"\0\0\0\x02/v\0\0\0\0\xFF\xFF\xFF\xFE");
+    // A null secret, and a truncated packet.
     send(Auth, b"\0\0\0\0\0\0\0\x06digest\xFF\xFF\xFF\xFF");
     send(Auth, b"\0\0");
+    // A truncated operation header, the unknown opcode 99, and a `getData` without its body.
     for op in [Multi, MultiRead] {
         for body in [&b"\0\0\0\x01\0\0\0"[..], b"\0\0\0\x63\0\0\0\0\0", b"\0\0\0\x04\0\xFF\xFF\xFF\xFF"] {
             send(op, body);
@@ -241,13 +254,15 @@ fn malformed_requests(servers: &mut ServerPair) {
 
 /// Sends the longest frame, invalid frames, and four-letter words that are not allowed.
 fn frames(servers: &mut ServerPair) {
-    // The header and the body of the request take 14 bytes.
+    // Pads a request to exactly the limit. Its header (8), path (5) and watch flag (1) take 14
+    // bytes.
     let damage = Damage::Append(vec![0; servers.memory.options().jute_max_buffer - 14]);
     servers.compare_action(
         ALICE,
         Action::Call { op: OpCode::GetData, body: Body::Read(read_request("/", false)), damage },
     );
 
+    // A length of -1, a length just above the limit, half a request header, and four-letter words.
     for bytes in [&b"\xFF\xFF\xFF\xFF"[..], b"\0\x10\0\0", b"\0\0\0\x04\0\0\0\x01", b"ruok", b"stat", b"isro", b"nono"]
     {
         servers.compare_action(OFFENDER, Action::Connect(Handshake::new_session()));

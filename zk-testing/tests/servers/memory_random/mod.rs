@@ -6,10 +6,11 @@
 //! of servers with various settings. Its seed is fixed. `ZOOKEEPER_RANDOM_SEED` sets that of a
 //! second run, and `ZOOKEEPER_RANDOM_OPERATIONS` the length of both.
 //!
-//! At the end it prints what occurred, operation by outcome and watch by event, and fails if
-//! anything required did not occur. A shorter run uses a member of an ensemble that has lost its
-//! quorum. If the servers differ, the test looks for a short sequence that shows the difference,
-//! and prints it.
+//! At the end, the test prints how often each operation had each outcome, and each kind of watch
+//! got each event. A full run fails if a required combination never occurred. If the servers
+//! differ, the test shrinks the sequence to a short one that shows the difference, and prints it.
+//!
+//! [`read_only`] makes a shorter run against a server that has lost its quorum.
 //!
 //! [`edge_cases`] and [`timers_and_words`] use fixed sequences for what a random run does not
 //! reach.
@@ -42,7 +43,7 @@ use zk_testing::{ensemble::skip, server::Version};
 const SEED: u64 = 20_220_225;
 
 /// The length of a full run, in which everything required occurs.
-const OPERATIONS: usize = 20_000;
+const FULL_RUN_OPERATIONS: usize = 20_000;
 
 /// How long to wait for a reply of the real server. Longer than any reply takes.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,8 +56,9 @@ fn random_operations_have_the_same_outcome_as_on_a_real_server() {
     if skip::without_server() {
         return;
     }
+    // `sized` selects the full length only if `ZK_TEST_FULL` is set.
     let operations =
-        env_number("ZOOKEEPER_RANDOM_OPERATIONS").map_or(sized(2_000, OPERATIONS), |number| number.try_into().unwrap());
+        env_number("ZOOKEEPER_RANDOM_OPERATIONS").map_or(sized(2_000, FULL_RUN_OPERATIONS), |number| number.try_into().unwrap());
     for seed in [Some(SEED), env_number("ZOOKEEPER_RANDOM_SEED")].into_iter().flatten() {
         run(seed, operations);
     }
@@ -67,11 +69,12 @@ fn run(seed: u64, operations: usize) {
     let mut coverage = Coverage::default();
     let mut version = Version::default();
     let mut all_settings = Settings::all();
-    if operations < OPERATIONS {
+    if operations < FULL_RUN_OPERATIONS {
         // Starting more servers would take longer than the operations.
         all_settings.truncate(1);
     }
     for (number, settings) in all_settings.iter().enumerate() {
+        // Each pair of servers gets its own seed.
         let seed = seed.wrapping_add(u64::try_from(number).unwrap() << 32);
         let start = std::time::Instant::now();
         let (run_coverage, server_version) = compare_servers(settings, seed, operations / all_settings.len());
@@ -83,7 +86,7 @@ fn run(seed: u64, operations: usize) {
     let rare = coverage::rare(&coverage, version);
     println!("rare: {rare:#?}");
     let missing: Vec<_> = rare.iter().filter(|(_, count)| *count == 0).collect();
-    assert!(missing.is_empty() || operations < OPERATIONS, "seed {seed}: did not occur: {missing:#?}");
+    assert!(missing.is_empty() || operations < FULL_RUN_OPERATIONS, "seed {seed}: did not occur: {missing:#?}");
 }
 
 /// Sends this many operations to two servers with these settings. Returns what occurred, and the

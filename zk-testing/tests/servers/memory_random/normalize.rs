@@ -1,8 +1,9 @@
-//! Converts the frames of a server to lines that are equal exactly if two servers behave the same.
+//! Formats the frames of a server as text, so that the in-memory server and a real one can be
+//! compared line by line. Values that legitimately differ between servers are normalized.
 //!
-//! Sessions are numbered in the order of their creation. Times are compared through their
-//! transactions: everything that one transaction changed must have the same time, and both servers
-//! must agree on the transaction.
+//! Session ids become numbers in the order of creation, zxids lose a fixed offset, and unordered
+//! lists are sorted. `ctime` and `mtime` are left out; the only check is that one zxid always comes
+//! with the same time.
 
 use std::{collections::HashMap, fmt::Write};
 
@@ -19,7 +20,7 @@ pub(crate) const EVENT_XID: i32 = -1;
 
 #[derive(Default)]
 pub(crate) struct Normalizer {
-    /// The number of transactions of this server that the other one did not have.
+    /// How many transactions this server was ahead of the other one when the comparison began.
     zxid_offset: i64,
     /// The number of each session, by its id.
     sessions: HashMap<i64, usize>,
@@ -36,7 +37,7 @@ impl Normalizer {
         self.sessions.insert(id, number);
     }
 
-    /// Returns the session's number, if it is a session.
+    /// Returns the number of the session with this id, if it is known.
     pub(crate) fn session(&self, id: i64) -> Option<usize> {
         self.sessions.get(&id).copied()
     }
@@ -50,6 +51,8 @@ impl Normalizer {
         }
     }
 
+    /// Formats a frame. `op` is the request that it answers, if any. The line ends with the number
+    /// of trailing bytes, such as `+0`. A body that cannot be decoded is shown in hex.
     pub(crate) fn line(&mut self, frame: &Frame, op: Option<OpCode>) -> String {
         let ReplyHeader { xid, zxid, err } = frame.header;
         let zxid = self.normalized_zxid(zxid.0);
@@ -68,9 +71,9 @@ impl Normalizer {
             (value, body.remaining())
         });
         match value {
-            Some((Ok(value), left)) => {
+            Some((Ok(value), trailing_bytes)) => {
                 self.print(&value, "", &mut line);
-                _ = write!(line, " +{left}");
+                _ = write!(line, " +{trailing_bytes}");
             }
             Some((Err(_), _)) | None => _ = write!(line, "{:02x?}", &frame.body[..]),
         }
@@ -87,6 +90,7 @@ impl Normalizer {
         self.zxid_offset + zxid
     }
 
+    /// Appends `value` to `line`. `field` is its name in the enclosing record, or empty.
     fn print(&mut self, value: &Value, field: &str, line: &mut String) {
         match value {
             Value::Number(id) if field == "ephemeralOwner" && *id != 0 => match self.session(*id) {
@@ -127,20 +131,21 @@ impl Normalizer {
 
     /// Adds an error to the line if a time is not that of its transaction.
     fn check_times(&mut self, value: &Value, line: &mut String) {
-        for (zxid, time) in [("czxid", "ctime"), ("mzxid", "mtime")] {
-            if let (Some(Value::Number(zxid)), Some(Value::Number(found))) = (value.get(zxid), value.get(time)) {
+        for (zxid_field, time_field) in [("czxid", "ctime"), ("mzxid", "mtime")] {
+            if let (Some(Value::Number(zxid)), Some(Value::Number(found))) = (value.get(zxid_field), value.get(time_field)) {
                 let known = *self.times.entry(*zxid).or_insert(*found);
                 if known != *found {
-                    _ = write!(line, "{time} is {found}, but transaction {zxid} was at {known} ");
+                    _ = write!(line, "{time_field} is {found}, but transaction {zxid} was at {known} ");
                 }
             }
         }
     }
 }
 
-/// Sorts neighbouring identities that may come from one `auth` entry: servers store those of a
-/// connection in a hash set.
+/// Sorts adjacent `digest` entries of a formatted ACL that have the same permissions. A server
+/// expands an `auth` entry into one entry for each identity of the connection, in hash order.
 fn sort_digests(entries: &mut [String]) {
+    // A formatted entry looks like `{perms: 31 id: {…} }`.
     let perms = |entry: &String| entry.split(" id: ").next().map(str::to_owned);
     let is_same_group = |one: &String, next: &String| {
         [one, next].iter().all(|entry| entry.contains("digest")) && perms(one) == perms(next)

@@ -43,11 +43,11 @@ fn random_operations_have_the_same_outcome_as_on_a_real_server_without_quorum() 
     println!("{}", servers.coverage);
     let writes = ["create", "create2", "createContainer", "createTTL", "delete", "setData", "setACL", "multi", "sync"];
     let reads = ["exists", "getData", "getACL", "getChildren", "getChildren2", "getAllChildrenNumber", "getEphemerals"];
-    let others = ["multiRead", "ping", "whoAmI", "addWatch", "setWatches", "setWatches2", "auth", "closeSession"];
+    let other_allowed_ops = ["multiRead", "ping", "whoAmI", "addWatch", "setWatches", "setWatches2", "auth", "closeSession"];
     for op in writes.into_iter().chain(["reconfig"]) {
         assert_ne!(servers.coverage.count_of(OPERATIONS, op, "NotReadOnly"), 0, "{op}");
     }
-    for op in reads.into_iter().chain(others) {
+    for op in reads.into_iter().chain(other_allowed_ops) {
         assert_ne!(servers.coverage.count_of(OPERATIONS, op, "Ok"), 0, "{op}");
     }
     for outcome in ["accepted", "refused", "hung up"] {
@@ -73,13 +73,14 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
     let builder = builder.property("localSessionsEnabled", has_local_sessions.to_string());
     let ensemble = builder.start_ensemble(3).expect("an ensemble starts");
     let real = ensemble.server(0);
-    // A failed write changes nothing, but shows its zxid.
+    // Find out how far the real server's zxids are ahead. A failed write changes no node, but its
+    // reply has the current zxid.
     let mut probe =
         Client::handshake(real.address(), &connect_request(LONG_TIMEOUT_MS)).expect("a server takes new sessions");
     let request = DeleteRequest { path: text("/none"), version: -1 };
     let Zxid(last_zxid) = probe.call(OpCode::Delete, &request).header.zxid;
-    // The next session is a transaction on the in-memory server, and on a real one unless it is
-    // local.
+    // Opening the next session takes a zxid on the in-memory server. A local session on the real
+    // server takes none, which reduces its lead by one.
     let zxid_offset = if has_local_sessions { last_zxid - 1 } else { last_zxid };
     let memory = Server::new(Settings::Default.options(real), 0);
     let mut servers = ServerPair::new(memory, real.address(), zxid_offset, REPLY_TIMEOUT);

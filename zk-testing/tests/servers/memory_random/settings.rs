@@ -41,7 +41,8 @@ pub(crate) enum Settings {
 }
 
 impl Settings {
-    /// Returns the settings of a whole run, in their order.
+    /// Returns the settings of the random comparison, one for each pair of servers. `EdgeCases` and
+    /// `Timers` have tests of their own.
     pub(crate) fn all() -> Vec<Self> {
         vec![Self::Default, Self::Quotas, Self::SmallRequests, Self::RequiredAuth, Self::Default]
     }
@@ -54,6 +55,7 @@ impl Settings {
         (real, servers)
     }
 
+    /// Applies these settings to a real server.
     pub(crate) fn configure(self, builder: ensemble::Builder) -> ensemble::Builder {
         let builder = builder
             .super_digest(SUPER)
@@ -75,6 +77,7 @@ impl Settings {
         }
     }
 
+    /// Returns the same settings for an in-memory server that imitates the release of `real`.
     pub(crate) fn options(self, real: &ensemble::Server) -> Options {
         let release = release(real);
         let mut options = Options::default();
@@ -107,7 +110,8 @@ impl Settings {
     }
 }
 
-/// Returns the minor version and the patch of a real server.
+/// Returns `(minor, patch)` of a real server, such as `(8, 4)` for 3.8.4. Assumes 3.9.0 if the
+/// version cannot be parsed.
 fn release(real: &ensemble::Server) -> (u8, u8) {
     let status = real.four_letter("srvr").expect("a real server reports its version");
     let version = status.strip_prefix("Zookeeper version: 3.").unwrap_or_default();

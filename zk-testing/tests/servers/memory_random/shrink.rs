@@ -34,6 +34,7 @@ pub(crate) fn shorter(settings: &Settings, steps: &[Step], kind: &str) -> (Vec<S
                 None => start += chunk_len,
             }
         }
+        // Keep the chunk length while it still removes steps, and then halve it.
         chunk_len = if is_shorter { chunk_len.min(steps_left.len()) } else { chunk_len / 2 };
     }
     let last_difference =

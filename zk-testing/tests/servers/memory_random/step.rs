@@ -1,8 +1,8 @@
 //! A step of the comparison between the in-memory server and a real one: one action of one client,
 //! and its encoding.
 //!
-//! Versions are relative to the node, so that most of them stay right when a run is repeated
-//! without some of its steps.
+//! Expected versions are stored relative to the node's current version. So most of them stay valid
+//! when a failing sequence is shrunk by removing steps.
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::{
@@ -19,7 +19,7 @@ use crate::memory_random::settings::LONG_TIMEOUT_MS;
 pub(crate) struct Step {
     pub(crate) client: usize,
     pub(crate) action: Action,
-    /// Whether it must not be in flight together with others.
+    /// Whether this step must not be pipelined with other requests.
     pub(crate) runs_alone: bool,
 }
 
@@ -101,11 +101,11 @@ pub(crate) enum Body {
 #[derive(Clone, Debug)]
 pub(crate) enum Damage {
     None,
-    /// Only this part arrives, in thousandths.
+    /// Keeps only this many thousandths of the body.
     Truncate(usize),
-    /// These bits are flipped at this position, in thousandths.
+    /// XORs one byte with a mask. The first field is its position, in thousandths of the body.
     FlipBits(usize, u8),
-    /// These bytes follow.
+    /// Appends these bytes.
     Append(Vec<u8>),
 }
 
@@ -134,8 +134,8 @@ impl Body {
                 if let Some(byte) = bytes.get_mut(position) {
                     *byte ^= bits;
                 }
-                // The in-memory server refuses lists with a length below −1, and real servers take
-                // them for empty.
+                // Undo a flip that hits a known difference: the in-memory server refuses a list
+                // length below −1, while real servers read an empty list.
                 if has_negative_length(op, bytes.clone().freeze()) {
                     bytes = undamaged;
                 }
@@ -173,6 +173,7 @@ impl Body {
             Self::Sasl(request) => out.put(request),
             Self::Multi(parts) => {
                 for (op, part) in parts {
+                    // In a request, the error field is always -1, which is `SystemError`.
                     out.put(&MultiHeader { op: *op, done: false, err: ErrorCode::SystemError });
                     part.encode(out, server);
                 }
@@ -194,9 +195,9 @@ impl Body {
         }
     }
 
-    /// Returns whether it is a multi in which a real server may fail half-way. For a while, the
-    /// server then acts as if the operations before the failed one were applied, which later
-    /// requests can notice.
+    /// Returns whether this is a multi that a real server may abort without a rollback: one with a
+    /// null path, a null in an ACL, or a TTL mode without a TTL. For a while, later requests then
+    /// see the earlier operations of the multi as applied.
     pub(crate) fn may_fail_midway(&self) -> bool {
         let has_no_nulls =
             |acl: &Option<Vec<Acl>>| acl.as_ref().is_some_and(|acl| acl.iter().all(|acl| acl.id.id.is_some()));
@@ -208,8 +209,8 @@ impl Body {
         matches!(self, Self::Multi(parts) if parts.iter().any(|(_, part)| may_fail(part)))
     }
 
-    /// Returns whether it is a `createContainer` with the mode of an ephemeral node. Later requests
-    /// in flight see an ephemeral node.
+    /// Returns whether this is a `createContainer` with an ephemeral mode. A real server creates a
+    /// container, but requests pipelined behind this one see an ephemeral node.
     pub(crate) fn is_ephemeral_container(&self, op: OpCode) -> bool {
         matches!(self, Self::Create(request) if op == OpCode::CreateContainer && request.mode.is_ephemeral())
     }

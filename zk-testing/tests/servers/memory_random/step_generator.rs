@@ -1,7 +1,8 @@
 //! Generates random steps for the comparison of the in-memory server with a real one.
 //!
-//! There are few paths and few clients, so that they interfere. Versions are mostly right and nodes
-//! mostly exist, so that requests succeed about as often as they fail.
+//! There are few paths and few clients, so that requests conflict. Versions are mostly right and
+//! nodes mostly exist, so that requests succeed about as often as they fail. `chance` takes a
+//! percentage, and `weighted` takes `(weight, item)` pairs.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -61,8 +62,9 @@ const WITHOUT_AUTH: [OpCode; 25] = [
 /// Draws steps for a pair of servers.
 pub(crate) struct StepGenerator {
     rng: Rng,
-    /// Whether the real server is cut off from an ensemble. Then refusals overtake other replies,
-    /// and it has a configuration.
+    /// Whether the real server is an ensemble member without a quorum. Its refusals overtake other
+    /// replies, so no requests are pipelined. Its `/zookeeper/config` lists the ensemble, so `path`
+    /// avoids that node.
     pub(crate) has_lost_quorum: bool,
     client: usize,
 }
@@ -98,9 +100,9 @@ impl StepGenerator {
     }
 
     fn handshake(&mut self, servers: &ServerPair) -> Handshake {
-        let again = RequestedSession::Existing { number: self.rng.below(servers.sessions()), has_password: true };
+        let any_earlier = RequestedSession::Existing { number: self.rng.below(servers.sessions()), has_password: true };
         let session = match self.rng.below(100) {
-            0..30 => again,
+            0..30 => any_earlier,
             // The newest session may still exist.
             30..60 => RequestedSession::Existing { number: servers.sessions().saturating_sub(1), has_password: true },
             60..64 => RequestedSession::Existing { number: self.rng.below(servers.sessions()), has_password: false },
@@ -108,6 +110,7 @@ impl StepGenerator {
             67..70 => RequestedSession::New(self.rng.pick(&[None, Some(vec![]), Some(vec![7; 40])])),
             _ => RequestedSession::New(Some(vec![0; 16])),
         };
+        // All of these timeouts outlast the run.
         let timeout_ms =
             if self.rng.chance(70) { LONG_TIMEOUT_MS } else { self.rng.pick(&[40_000_000, 59_999_999, i32::MAX]) };
         let read_only = self.rng.pick(&[None, Some(false), Some(true)]);
@@ -115,23 +118,24 @@ impl StepGenerator {
         Handshake { protocol_version: 0, session, timeout_ms, read_only, zxids_ahead }
     }
 
-    /// Draws a frame that every server refuses.
+    /// Draws a frame that every server refuses: its length is negative, above the limit, or too
+    /// short for a header.
     fn invalid_frame(&mut self, server: &Server) -> Vec<u8> {
         let longest = i32::try_from(server.options().jute_max_buffer).unwrap_or(i32::MAX);
         let len: i32 = self.rng.pick(&[-1, i32::MIN, i32::MAX, longest + 1, 0, 1, 7]);
-        let body = vec![0; usize::try_from(len).unwrap_or(0).min(8)];
+        let body = vec![0; usize::try_from(len).unwrap_or(0).min(HEADER_BYTES)];
         [&len.to_be_bytes()[..], &body].concat()
     }
 
     fn call(&mut self, servers: &ServerPair) -> (OpCode, Body) {
         let server = &servers.memory;
-        let is_refused = !server.options().required_auth.is_empty() && !servers.has_auth(self.client);
-        if is_refused && self.rng.chance(40) {
+        let lacks_required_auth = !server.options().required_auth.is_empty() && !servers.has_auth(self.client);
+        if lacks_required_auth && self.rng.chance(40) {
             return (OpCode::Auth, Body::Auth(auth_packet("digest", b"alice:secret")));
         }
-        let op = if is_refused { self.rng.pick(&WITHOUT_AUTH) } else { self.operation(server) };
-        // One client must repair nodes that no other may access any more.
-        if self.client == 0 && !is_refused && self.rng.chance(15) {
+        let op = if lacks_required_auth { self.rng.pick(&WITHOUT_AUTH) } else { self.operation(server) };
+        // Random ACLs lock clients out of nodes, so client 0 sometimes opens them again.
+        if self.client == 0 && !lacks_required_auth && self.rng.chance(15) {
             return self.repair_node(server);
         }
         if matches!(op, OpCode::CheckWatches | OpCode::RemoveWatches) {
@@ -141,13 +145,14 @@ impl StepGenerator {
     }
 
     fn operation(&mut self, server: &Server) -> OpCode {
-        let deletes = if server.node_count() > 60 { 250 } else { 80 };
+        // Keeps the tree small.
+        let delete_weight = if server.node_count() > 60 { 250 } else { 80 };
         self.rng.weighted(&[
             (120, OpCode::Create),
             (60, OpCode::Create2),
             (45, OpCode::CreateContainer),
             (45, OpCode::CreateTtl),
-            (deletes, OpCode::Delete),
+            (delete_weight, OpCode::Delete),
             (100, OpCode::SetData),
             (40, OpCode::SetAcl),
             (60, OpCode::Exists),
@@ -185,7 +190,8 @@ impl StepGenerator {
             OpCode::Delete => {
                 let mut path =
                     if self.rng.chance(60) { choices::leaf(&mut self.rng, server) } else { self.path(server) };
-                // Quotas stay for a while.
+                // Mostly spare the quota definitions, so that quotas last long enough to be
+                // exceeded.
                 if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA)) && self.rng.chance(85) {
                     path = Some(Text::from(choices::WITH_QUOTA));
                 }
@@ -247,7 +253,7 @@ impl StepGenerator {
         ])
     }
 
-    /// Draws data. Below the node of quotas, that is limits and counts.
+    /// Draws node data. Below `/zookeeper/quota`, the data is a quota definition.
     fn data(&mut self, path: &Option<Text>) -> Option<Bytes> {
         if path.as_ref().is_some_and(|path| path.starts_with(choices::QUOTA)) {
             let limits = self.rng.weighted(&[
@@ -322,7 +328,7 @@ impl StepGenerator {
             (2, i64::MAX),
             (2, i64::MIN),
         ]);
-        // Real servers never recover from a negative TTL with a mode that has none.
+        // A negative TTL with a non-TTL mode breaks a real server for good.
         let ttl = if mode.has_ttl() { ttl } else { ttl.max(0) };
         CreateTtlRequest { path, data, acl: choices::random_acl(&mut self.rng), mode, ttl }
     }
@@ -399,14 +405,16 @@ impl StepGenerator {
         if self.rng.chance(20) {
             return (OpCode::Auth, Body::Auth(auth_packet("digest", b"super:test")));
         }
+        // Mostly a random existing node (`None`), sometimes the root.
         let path = self.rng.weighted(&[(30, None), (5, Some(Text::from("/")))]);
         let path = path.or_else(|| choices::existing(&mut self.rng, server));
         (OpCode::SetAcl, Body::SetAcl(path, Some(Acl::open()), Version::Any))
     }
 
     fn damage(&mut self, op: OpCode, body: &Body) -> Damage {
-        // Real servers never recover from some modes and TTLs, and limits must be numbers. Which of
-        // several errors in a multi they report is undefined.
+        // Bits are not flipped in three cases. In `createTTL`, some modes and TTLs break a real
+        // server for good. In a multi, it is undefined which of several errors is reported. And
+        // quota limits must stay numbers.
         let may_flip = !matches!(op, OpCode::CreateTtl | OpCode::Multi) && !body.touches(choices::QUOTA);
         match self.rng.below(100) {
             _ if body.may_fail_midway() => Damage::None,
@@ -418,8 +426,8 @@ impl StepGenerator {
     }
 }
 
-/// Returns a path in place of null: real servers with a persistent watch on null can never remove
-/// the connection.
+/// Returns the path that replaces null in persistent watches. With such a watch on null, a real
+/// server can never remove the connection.
 fn valid_path() -> Option<Text> {
     Some(Text::from("/a"))
 }
@@ -437,14 +445,14 @@ fn runs_alone(op: OpCode, body: &Body, damage: &Damage, servers: &ServerPair, cl
         matches!(op, Auth | Sasl | CloseSession | CreateSession | Notification | Error | Unknown(_) | Check);
     // Real servers check ACLs and quotas before earlier requests are applied.
     let is_checked_early = op == SetAcl || options.enforce_quota && may_affect_quota(body, damage);
-    let is_refused = !options.required_auth.is_empty() && !servers.has_auth(client);
+    let lacks_required_auth = !options.required_auth.is_empty() && !servers.has_auth(client);
     let is_too_long = body.encoded(op, damage, &servers.memory, 0).len() + HEADER_BYTES > options.jute_max_buffer;
     ends_or_reorders
         || is_too_long
         || is_checked_early
         || body.may_fail_midway()
         || body.is_ephemeral_container(op)
-        || is_refused
+        || lacks_required_auth
 }
 
 fn may_affect_quota(body: &Body, damage: &Damage) -> bool {
@@ -468,8 +476,8 @@ fn multi_writes(generator: &mut StepGenerator, server: &Server) -> Vec<(OpCode, 
     if server.options().version == server::Version::V3_8 {
         parts.retain(|(_, part)| !part.has_null_path());
     }
-    // Later operations of the multi see such a container as an ephemeral node. Afterwards it is a
-    // container.
+    // A real server is inconsistent about `createContainer` with an ephemeral mode: later
+    // operations of the multi see an ephemeral node, but the result is a container.
     parts.retain(|(op, part)| !part.is_ephemeral_container(*op));
     parts
 }

@@ -33,13 +33,16 @@ fn sessions_and_nodes_expire_as_on_a_real_server() {
     let watch = AddWatchRequest { path: text("/"), mode: AddWatchMode::PersistentRecursive };
     servers.compare_request(WATCHER, OpCode::AddWatch, Body::AddWatch(watch));
 
-    // The session gets its short timeout after its last request, so it cannot expire too early.
+    // Session expiry. The session gets its short timeout by a reconnect after its last request, so
+    // that it cannot expire too early.
     servers.compare_request(OWNER, OpCode::Create, create_body("/e", CreateMode::Ephemeral));
     servers.compare_action(OWNER, Action::Disconnect);
+    // Sessions are numbered in the order of creation, which here matches the client numbers.
     let session = RequestedSession::Existing { number: OWNER, has_password: true };
     servers.compare_action(OWNER, Action::Connect(Handshake { session, timeout_ms: 1000, ..Handshake::new_session() }));
     pass_time(&mut servers);
 
+    // Empty containers, including requests whose opcode and mode disagree.
     let mut create_and_empty = |op, mode, path: &str| {
         let child = format!("{path}/x");
         servers.compare_request(WATCHER, op, create_body(path, mode));
@@ -53,6 +56,7 @@ fn sessions_and_nodes_expire_as_on_a_real_server() {
     create_and_empty(OpCode::CreateContainer, CreateMode::Persistent, "/c3");
     create_and_empty(OpCode::CreateContainer, CreateMode::Ephemeral, "/c4");
 
+    // A TTL node.
     let mode = CreateMode::PersistentWithTtl;
     let request = CreateTtlRequest { path: text("/ttl"), data: None, acl: Some(Acl::open()), mode, ttl: 200 };
     servers.compare_request(WATCHER, OpCode::CreateTtl, Body::CreateTtl(request));
@@ -69,7 +73,8 @@ fn four_letter_words_are_answered_as_by_a_real_server() {
     }
     let (_real, mut servers) = Settings::Default.start(REPLY_TIMEOUT);
     for word in ["wchs", "wchc", "wchp", "dump"] {
-        // `dump` lists a time for each moment at which an earlier connection would have ended.
+        // Repeated lines are removed, because `dump` has one for each expiry time of an earlier
+        // connection.
         compare(&mut servers, word, |text| {
             let lines = masked_lines(text);
             let is_first = |index: &usize| !lines[..*index].contains(&lines[*index]);
@@ -94,6 +99,7 @@ fn four_letter_words_are_answered_as_by_a_real_server() {
     for word in ["ruok", "isro", "wchs", "srvr", "crst", "srst", "dirs", "gtmk"] {
         compare(&mut servers, word, masked_lines);
     }
+    // For these words, most values depend on the machine, so mainly the keys are compared.
     compare(&mut servers, "conf", |text| keys(text).collect());
     compare(&mut servers, "envi", |text| keys(text).take(3).collect());
     compare(&mut servers, "mntr", |text| {
@@ -119,6 +125,7 @@ fn masked_lines(text: &str) -> Vec<String> {
     text.split_inclusive('\n').filter(|line| !line.starts_with("Zookeeper version: ")).map(mask_numbers).collect()
 }
 
+/// Replaces each decimal or `0x` number with `#`, and cuts off the date after "expire at".
 fn mask_numbers(line: &str) -> String {
     let mut masked = String::new();
     let mut rest = line.split(" expire at ").next().unwrap_or_default();
@@ -127,9 +134,13 @@ fn mask_numbers(line: &str) -> String {
             Some(digits) => digits.trim_start_matches(|character: char| character.is_ascii_hexdigit()),
             None => rest.trim_start_matches(|character: char| character.is_ascii_digit()),
         };
-        let number = rest.len() - after_number.len();
-        masked.push(if number == 0 { character } else { '#' });
-        rest = &rest[number.max(character.len_utf8())..];
+        if after_number.len() < rest.len() {
+            masked.push('#');
+            rest = after_number;
+        } else {
+            masked.push(character);
+            rest = &rest[character.len_utf8()..];
+        }
     }
     masked
 }

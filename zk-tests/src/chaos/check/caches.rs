@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use super::Violation;
 use crate::chaos::history::{History, Observation};
 
-/// Compares the czxid and mzxid of each cached node with the final state. `cache` is the path of
-/// the cache's root.
+/// Compares the czxid and mzxid of each cached node with the final state. Returns the number of
+/// caches checked.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let Some(final_state) = &history.final_state else { return 0 };
     let mut compared = 0;
     for observation in &history.observations {
-        let Observation::CacheContents { cache, nodes, .. } = observation else { continue };
+        let Observation::CacheContents { cache: root, nodes, .. } = observation else { continue };
         compared += 1;
         let is_below =
-            |path: &str| path.strip_prefix(cache.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+            |path: &str| path.strip_prefix(root.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         let expected: BTreeMap<&str, (i64, i64)> = final_state
             .nodes
             .iter()
@@ -31,7 +31,7 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
                 format!("{path}: it is {:?}, and is shown as {:?} (created, set)", expected.get(path), shown.get(path))
             });
             let mut violation =
-                Violation::of_observation("caches", format!("the cache of {cache} is wrong"), observation);
+                Violation::of_observation("caches", format!("the cache of {root} is wrong"), observation);
             violation.evidence = lines.collect();
             violations.push(violation);
         }

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use crate::chaos::history::{History, Time};
 
-/// How long an old leader may continue after the first write of a new one, if no fault pauses it:
-/// until it misses its followers.
+/// How long a replaced leader may keep serving after the first write of its successor: 10 s, in
+/// nanoseconds. By then it has noticed the loss of its followers, unless a fault has paused it.
 const OLD_LEADER_OVERLAP: Time = 10_000_000_000;
 
-/// The time in which one leader certainly applied writes.
+/// A period in which one leader certainly served: from the first acknowledgement of a write in its
+/// epoch to the start of the last such write.
 struct Term {
     first_acked: Time,
     last_begun: Time,
@@ -40,11 +41,13 @@ impl<'a> Leaders<'a> {
         self.history.in_doubt.iter().any(|(from, to)| *from <= end && start <= *to) || self.was_replaced(start, end)
     }
 
-    /// Returns when a session was certainly over, given when its client reported the next one.
+    /// Returns when a session was certainly over on the servers, given when its client `reported`
+    /// the end. Returns `None` if no leader served for long enough afterwards.
     ///
     /// A replaced leader expires sessions that its successor still has, and each new leader gives
     /// all sessions a whole timeout again. So near a change of leader, the end is certain only when
-    /// one leader has served for long enough. Twice the timeout leaves room for its ticks.
+    /// one leader has served for long enough. That is twice the timeout, because servers round
+    /// expiry up to their next tick.
     pub(super) fn certain_expiry(&self, reported: Time) -> Option<Time> {
         let to_expire = 2 * self.history.session_timeout;
         if !self.was_replaced(reported.saturating_sub(to_expire), reported + to_expire) {
@@ -56,6 +59,8 @@ impl<'a> Leaders<'a> {
         })
     }
 
+    /// Returns whether this period overlaps the `OLD_LEADER_OVERLAP` after a change of leader. The
+    /// first term follows no change.
     fn was_replaced(&self, start: Time, end: Time) -> bool {
         self.terms.iter().skip(1).any(|term| term.first_acked <= end && start <= term.first_acked + OLD_LEADER_OVERLAP)
     }

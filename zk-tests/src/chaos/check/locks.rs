@@ -1,5 +1,6 @@
-//! Checks that each lock has one holder at a time. The evidence is the fencing tokens of guarded
-//! writes, and the time until which each guard claimed to be valid.
+//! Checks that each lock had one holder at a time in a recorded history. The evidence is the time
+//! until which each guard claimed to be valid, and the *guarded* writes: those that a holder made
+//! under its lock, recorded with its fencing token.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +10,7 @@ use crate::chaos::history::{Call, History, Observation, Op, Returned, Time, seco
 /// A successful acquisition. Its number is the fencing token.
 type Acquisition<'a> = Completed<'a, u64>;
 
+/// Runs all checks of locks. Returns the number of acquisitions and writes checked.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let mut locks: BTreeMap<&str, Vec<Acquisition<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
@@ -82,8 +84,9 @@ fn check_exclusion(
     let mut last: Option<Holder<'_>> = None;
     for Completed { op, end: acquired, number: token } in acquisitions {
         let valid_until = times.valid_until.get(&token).copied().unwrap_or(acquired);
-        // A process that is paused while it gets the lock may return from the call after its
-        // successor. Its guard must not be valid then.
+        // An overlap is allowed in one case. A process that is paused inside `acquire` may return
+        // after its successor has the lock. It then has the smaller token, and its guard is already
+        // invalid.
         let is_valid = valid_until > acquired;
         if let Some(other) = last.filter(|other| other.until > acquired && (is_valid || token > other.token)) {
             let what = format!(

@@ -1,8 +1,8 @@
 //! Checks a recorded [`History`] against the guarantees of ZooKeeper and the recipes.
 //!
-//! Each checker tests one guarantee, and has tests with histories that break it. Every checker also
-//! accepts the beginning of a history, so a run that fails can be checked too. Only checks of
-//! the final state need the end.
+//! Each checker tests one guarantee, and has tests with histories that break it. Checkers also
+//! accept an incomplete history, so that an aborted run can be checked. They then skip the checks
+//! of the final state.
 
 mod caches;
 mod ephemerals;

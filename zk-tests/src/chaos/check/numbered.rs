@@ -6,17 +6,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Violation;
 use crate::chaos::history::{Call, History, Kind, Op, OpId, Returned};
 
-/// Checks the numbers of acknowledged nodes, and at the end which nodes exist. The name of each
-/// contains its operation.
+/// Checks the sequence numbers of acknowledged creates, and which nodes exist at the end. Nodes are
+/// named `<operation id>-<sequence number>`. Returns the number of creates.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let creates = history.ops.values().filter_map(|op| match &op.call {
         Call::Create { path, kind: Kind::Numbered } => Some((op, path.rsplit_once('/')?.0)),
         _ => None,
     });
     let creates: Vec<(&Op, &str)> = creates.collect();
+    check_sequence_numbers(&creates, violations);
+    check_final_nodes(history, &creates, violations);
+    creates.len()
+}
+
+/// Checks that the numbers of siblings grow in the order of their creation. Each create comes with
+/// the path of its parent.
+fn check_sequence_numbers(creates: &[(&Op, &str)], violations: &mut Vec<Violation>) {
     // For each parent, the sequence numbers in the order of their czxids.
     let mut numbers: BTreeMap<&str, BTreeMap<i64, (u64, &Op)>> = BTreeMap::new();
-    for (op, parent) in &creates {
+    for (op, parent) in creates {
         let Some(Returned::Created { path, czxid }) = op.returned() else { continue };
         let Some((id, number)) = parse(path) else {
             violations.push(Violation::new("numbers", format!("{path} has no number"), [*op]));
@@ -34,7 +42,12 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
             violations.push(Violation::new("numbers", what, [*op, *next_op]));
         }
     }
-    let Some(final_state) = &history.final_state else { return creates.len() };
+}
+
+/// Checks that an acknowledged create has left exactly its node, a refused one none, and one with
+/// an unknown outcome at most one.
+fn check_final_nodes(history: &History, creates: &[(&Op, &str)], violations: &mut Vec<Violation>) {
+    let Some(final_state) = &history.final_state else { return };
     for (parent, names) in &final_state.names {
         let creates_below: Vec<&Op> =
             creates.iter().filter(|(_, other_parent)| other_parent == parent).map(|(op, _)| *op).collect();
@@ -63,7 +76,6 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
             violations.push(Violation::new("numbered nodes", format!("{what}: {existing:?}"), [op]));
         }
     }
-    creates.len()
 }
 
 /// Returns the operation and the sequence number in a name.

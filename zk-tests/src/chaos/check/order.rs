@@ -21,6 +21,7 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
         }
     }
 
+    // `earlier` has the highest zxid of the writes that were acknowledged before `write` began.
     for (write, earlier) in with_latest_before(&writes) {
         if earlier.number >= write.number {
             let what = format!("{:#x} began when {:#x} had been acknowledged", write.number, earlier.number);
@@ -30,8 +31,8 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
     writes.len()
 }
 
-/// Checks that no two writes of a node have the same version, that versions and transactions have
-/// the same order, and that a write with an expected version is the next one.
+/// Checks that no two writes of a node have the same version, that versions grow with zxids, and
+/// that a write that expects version `n` produces `n + 1`. Returns the number of writes.
 pub(super) fn check_versions(history: &History, violations: &mut Vec<Violation>) -> usize {
     struct Write<'a> {
         version: i32,

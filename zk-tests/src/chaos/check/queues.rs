@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Violation;
 use crate::chaos::history::{Call, History, Op, OpId, Returned};
 
-/// The operations on one queue.
+/// The operations on one queue. An item is identified by the id of the operation that put it.
 #[derive(Default)]
 struct QueueHistory<'a> {
     puts: BTreeMap<OpId, &'a Op>,
@@ -21,13 +21,30 @@ struct QueueHistory<'a> {
     acked: BTreeMap<OpId, Vec<&'a Op>>,
     /// The items that an operation may have acknowledged.
     acked_in_doubt: BTreeSet<OpId>,
-    /// The number of takes that may have taken an item.
+    /// The number of takes that may have taken an item, without learning which.
     takes_in_doubt: usize,
     is_work_queue: bool,
 }
 
-/// Checks that no item is taken twice, and at the end that none is lost.
+impl<'a> QueueHistory<'a> {
+    /// Returns the operations that certainly removed each item from the queue.
+    fn consumed(&self) -> &BTreeMap<OpId, Vec<&'a Op>> {
+        if self.is_work_queue { &self.acked } else { &self.taken }
+    }
+}
+
+/// Checks all queues, and returns the number of puts.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
+    let mut compared = 0;
+    for (queue, queue_ops) in group_by_queue(history) {
+        compared += queue_ops.puts.len();
+        check_deliveries(history, queue, &queue_ops, violations);
+        check_final_items(history, queue, &queue_ops, violations);
+    }
+    compared
+}
+
+fn group_by_queue(history: &History) -> BTreeMap<&str, QueueHistory<'_>> {
     let mut queues: BTreeMap<&str, QueueHistory<'_>> = BTreeMap::new();
     for op in history.ops.values() {
         match (&op.call, op.returned()) {
@@ -51,50 +68,56 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
             _ => {}
         }
     }
-    let mut compared = 0;
-    for (queue, queue_ops) in &queues {
-        compared += queue_ops.puts.len();
-        let consumed = if queue_ops.is_work_queue { &queue_ops.acked } else { &queue_ops.taken };
-        for (item, ops) in consumed.iter().filter(|(_, ops)| ops.len() > 1) {
-            let what = format!("item {item} of {queue} was consumed {} times", ops.len());
-            violations.push(Violation::new("queues", what, queue_ops.puts.get(item).into_iter().chain(ops).copied()));
-        }
-        for (item, ops) in &queue_ops.taken {
-            let put = queue_ops.puts.get(item);
-            if put.is_some_and(|put| put.is_refused()) || put.is_none() && history.final_state.is_some() {
-                let what = format!("item {item} of {queue} was taken, and was never put");
-                violations.push(Violation::new("queues", what, put.into_iter().chain(ops).copied()));
-            }
-        }
-        let Some(final_state) = &history.final_state else { continue };
-        let mut remaining = BTreeMap::<OpId, usize>::new();
-        for item in final_state.items.get(*queue).into_iter().flatten() {
-            *remaining.entry(*item).or_default() += 1;
-        }
-        let lost = queue_ops.puts.iter().filter(|(item, put)| {
-            let is_known = consumed.contains_key(item) || remaining.contains_key(item);
-            let is_in_doubt = if queue_ops.is_work_queue {
-                queue_ops.acked_in_doubt.contains(item)
-            } else {
-                queue_ops.taken_in_doubt.contains(item)
-            };
-            put.acked().is_some() && !is_known && !is_in_doubt
-        });
-        let lost: Vec<&Op> = lost.map(|(_, put)| *put).collect();
-        let max_lost = if queue_ops.is_work_queue { 0 } else { queue_ops.takes_in_doubt };
-        if lost.len() > max_lost {
-            let what = format!("{} items of {queue} are lost, and {max_lost} takes are in doubt", lost.len());
-            violations.push(Violation::new("queues", what, lost));
-        }
-        for (item, count) in remaining {
-            if count > 1 || consumed.contains_key(&item) {
-                let what = format!(
-                    "item {item} of {queue} is in the queue {count} times, and was consumed: {:?}",
-                    consumed.get(&item)
-                );
-                violations.push(Violation::new("queues", what, queue_ops.puts.get(&item).copied()));
-            }
+    queues
+}
+
+/// Checks that no item was consumed twice, or taken without having been put.
+fn check_deliveries(history: &History, queue: &str, queue_ops: &QueueHistory<'_>, violations: &mut Vec<Violation>) {
+    let consumed = queue_ops.consumed();
+    for (item, ops) in consumed.iter().filter(|(_, ops)| ops.len() > 1) {
+        let what = format!("item {item} of {queue} was consumed {} times", ops.len());
+        violations.push(Violation::new("queues", what, queue_ops.puts.get(item).into_iter().chain(ops).copied()));
+    }
+    for (item, ops) in &queue_ops.taken {
+        let put = queue_ops.puts.get(item);
+        // In an unfinished history, the put's record may not have arrived yet.
+        if put.is_some_and(|put| put.is_refused()) || put.is_none() && history.final_state.is_some() {
+            let what = format!("item {item} of {queue} was taken, and was never put");
+            violations.push(Violation::new("queues", what, put.into_iter().chain(ops).copied()));
         }
     }
-    compared
+}
+
+/// Checks that at the end each item was either consumed or is still in the queue, once.
+fn check_final_items(history: &History, queue: &str, queue_ops: &QueueHistory<'_>, violations: &mut Vec<Violation>) {
+    let consumed = queue_ops.consumed();
+    let Some(final_state) = &history.final_state else { return };
+    let mut remaining = BTreeMap::<OpId, usize>::new();
+    for item in final_state.items.get(queue).into_iter().flatten() {
+        *remaining.entry(*item).or_default() += 1;
+    }
+    let lost = queue_ops.puts.iter().filter(|(item, put)| {
+        let is_known = consumed.contains_key(item) || remaining.contains_key(item);
+        let is_in_doubt = if queue_ops.is_work_queue {
+            queue_ops.acked_in_doubt.contains(item)
+        } else {
+            queue_ops.taken_in_doubt.contains(item)
+        };
+        put.acked().is_some() && !is_known && !is_in_doubt
+    });
+    let lost: Vec<&Op> = lost.map(|(_, put)| *put).collect();
+    let max_lost = if queue_ops.is_work_queue { 0 } else { queue_ops.takes_in_doubt };
+    if lost.len() > max_lost {
+        let what = format!("{} items of {queue} are lost, and {max_lost} takes are in doubt", lost.len());
+        violations.push(Violation::new("queues", what, lost));
+    }
+    for (item, count) in remaining {
+        if count > 1 || consumed.contains_key(&item) {
+            let what = format!(
+                "item {item} of {queue} is in the queue {count} times, and was consumed: {:?}",
+                consumed.get(&item)
+            );
+            violations.push(Violation::new("queues", what, queue_ops.puts.get(&item).copied()));
+        }
+    }
 }

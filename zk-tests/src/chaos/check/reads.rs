@@ -4,10 +4,9 @@
 //! shows at least that state of the whole tree, on whichever server. Other sessions may have seen
 //! more, unless a sync asks the leader first.
 //!
-//! ZooKeeper answers a sync without a vote (ZOOKEEPER-1675), so a leader that was replaced and has
-//! not noticed may answer too early. The check leaves such times out: those of faults that replace
-//! a leader, and some seconds after the first write under a new leader, which the number of its
-//! transaction shows.
+//! ZooKeeper answers a sync without a quorum (ZOOKEEPER-1675), so a replaced leader that has not
+//! noticed yet may answer with stale state. The check therefore skips reads during faults that
+//! replace a leader, and for some seconds after the first write of a new epoch.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +17,7 @@ use crate::chaos::history::{Call, History, Op, Returned, Time};
 pub(super) fn check_sessions(history: &History, violations: &mut Vec<Violation>) -> usize {
     let known_changes = known_changes(history);
     let mut sessions: BTreeMap<i64, Vec<Completed<'_, i64>>> = BTreeMap::new();
+    // Session 0 marks an operation that was recorded without a session.
     for op in history.ops.values().filter(|op| op.session != 0) {
         if let Some(end) = op.acked() {
             sessions.entry(op.session).or_default().push(Completed { op, end, number: highest_zxid(op) });
@@ -25,10 +25,13 @@ pub(super) fn check_sessions(history: &History, violations: &mut Vec<Violation>)
     }
     let mut compared = 0;
     for ops in sessions.into_values() {
+        // `earlier` has the highest zxid of the session's operations that ended before `op` began.
         for (Completed { op, .. }, earlier) in with_latest_before(&ops) {
             let zxid = earlier.number;
             let Some((path, Some(revision))) = op.read() else { continue };
             compared += 1;
+            // The read must show the last change of this node up to `zxid`. `witness` is the
+            // operation that proves that change.
             let changes = known_changes.get(path).map_or(&[][..], Vec::as_slice);
             let index = changes.partition_point(|(change, _)| *change <= zxid);
             let Some((change, witness)) = index.checked_sub(1).map(|last| changes[last]) else { continue };
@@ -74,6 +77,7 @@ pub(super) fn check_syncs(history: &History, violations: &mut Vec<Violation>) ->
             continue;
         }
         compared += 1;
+        // The read must show the newest write that was acknowledged before it began.
         let writes = acked.get(path).map_or(&[][..], Vec::as_slice);
         let index = writes.partition_point(|write| write.end < op.start_time);
         let Some(Completed { op: witness, number: zxid, .. }) = index.checked_sub(1).map(|last| writes[last]) else {
@@ -111,6 +115,7 @@ fn highest_zxid(op: &Op) -> i64 {
             revisions.iter().flatten().map(|revision| revision.mzxid.max(revision.czxid)).max().unwrap_or(0)
         }
         Some(Returned::Created { czxid, .. }) => *czxid,
+        // A fencing token is a zxid.
         Some(Returned::Token(token)) => i64::try_from(*token).unwrap_or(0),
         Some(Returned::Nothing | Returned::Names(_) | Returned::Item { .. }) | None => 0,
     }

@@ -1,4 +1,8 @@
-//! Each checker, with histories that keep its guarantee and histories that break it.
+//! Tests each checker of chaos runs with small histories that keep or break its guarantee.
+//!
+//! Times are `(start, end)` in seconds. For example, `write(1, (2, 3), "/a", 10, 4)` is operation
+//! 1, which runs from second 2 to 3, and sets `/a` with zxid 10 and version 4. Each table row
+//! begins with the number of violations that the checker must find.
 
 use super::*;
 use crate::chaos::history::*;
@@ -99,6 +103,7 @@ fn all_checkers_accept_a_good_history_and_pass_on_what_clients_report() {
 
 #[test]
 fn a_cache_that_lacks_or_confuses_or_keeps_a_node_is_noticed() {
+    // The cached children with their mzxids: correct, missing, stale, and one too many.
     for (violations, below) in
         [(0, &[("/t/a", 5)][..]), (1, &[]), (1, &[("/t/a", 4)]), (1, &[("/t/a", 5), ("/t/b", 6)])]
     {
@@ -117,13 +122,18 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
     let expired = || observed(Observation::SessionEnded { client_id: 1, at: 13 * SECOND, session: 1 });
     let deleted = || op(3, 1, (4, 5), Call::Delete { path: "/e/1".into() }, done());
     for (violations, mut steps) in [
+        // The node is missing while its session lives.
         (1, vec![absent((3, 4)), present((3, 4))]),
+        // Either result is allowed during the create, and once the session may have ended.
         (0, vec![absent((1, 3)), present((1, 3))]),
         (0, vec![absent((8, 12)), present((8, 12))]),
+        // A list that begins after the expiry must not show the node.
         (0, vec![expired(), present((12, 14))]),
         (1, vec![expired(), present((14, 15))]),
+        // Either result is allowed during the delete, but not after it.
         (0, vec![deleted(), absent((4, 6)), present((4, 6))]),
         (1, vec![deleted(), present((6, 7))]),
+        // The node is left at the end.
         (1, vec![op(3, 1, (4, 5), set("/a"), unknown()), end(|state| state.ephemerals.insert("1".into()))]),
     ] {
         // Session 1 creates a node, and lives until the tenth second.
@@ -137,10 +147,14 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
 fn nodes_outlive_an_expiry_by_a_replaced_leader_only_until_a_new_leader_has_had_time() {
     struct Case {
         violations: usize,
+        /// The second at which the client reports the expiry.
         reported: u64,
+        /// The second at which another client still sees the session's node.
         listed: u64,
     }
-    // The second leader serves from second 21 to 25, and the third from 41 to 100.
+    // The upper 32 bits of a zxid are the epoch. So the second leader serves from second 21 to 25,
+    // and the third from 41 to 100. An expiry near a change of leader is certain only when one
+    // leader has served for two session timeouts: at second 41 + 2 * 6 = 53.
     for Case { violations, reported, listed } in [
         Case { violations: 1, reported: 5, listed: 6 },
         Case { violations: 0, reported: 22, listed: 24 },
@@ -188,7 +202,7 @@ fn a_lock_has_one_holder_at_a_time() {
     assert_violations(0, check, [first(), holds(10, 30), release, acquire(3, (1, 5), 11), final_names("/l", &[])]);
     assert_violations(0, check, [first(), holds(10, 30), lost, acquire(3, (1, 20), 11)]);
     assert_violations(1, check, [first(), holds(10, 30), acquire(3, (1, 20), 11)]);
-    // A holder that returns after its successor must not be certain.
+    // If `acquire` returns after the successor has the lock, its guard must already be invalid.
     let overtaken = || [acquire(1, (1, 20), 10), holds(10, 6), acquire(2, (15, 16), 11), holds(11, 30)];
     assert_violations(0, check, overtaken());
     assert_violations(1, check, overtaken().into_iter().chain([holds(10, 21)]));
@@ -205,6 +219,9 @@ fn a_lock_has_one_holder_at_a_time() {
 #[test]
 fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed() {
     let make = |id: u64, outcome| op(id, 1, (2 * id - 1, 2 * id), create("/log/", Kind::Numbered), outcome);
+    // Names are `<operation id>-<sequence number>`. Creates 1 and 3 succeeded, 2 has an unknown
+    // outcome, and 4 was refused. The bad rows: 3 is lost, 2 exists twice, 4 exists, 3 is
+    // renumbered.
     for (violations, names) in [
         (0, &["1-00", "3-02"][..]),
         (0, &["1-00", "2-01", "3-02"]),
@@ -223,7 +240,7 @@ fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed(
 #[test]
 fn writes_have_the_order_of_real_time_and_of_their_versions() {
     for check in [order::check, order::check_versions] {
-        // Writes that overlap may come in any order, but two never get one reply.
+        // Overlapping writes may be applied in any order, but never share a zxid or a version.
         let overlapping = [write(1, (1, 5), "/a", 20, 2), write(2, (2, 4), "/a", 10, 1), write(3, (6, 7), "/a", 30, 3)];
         assert_violations(0, check, overlapping);
         assert_violations(1, check, [write(1, (1, 4), "/a", 20, 2), write(2, (2, 4), "/a", 20, 2)]);
@@ -266,8 +283,10 @@ fn a_session_that_goes_back_on_the_same_node_or_another_is_noticed() {
     let old = revision(10, 1, 1);
     let new = revision(30, 2, 3);
     for (violations, mut steps) in [
+        // After session 7 has read the new state, session 8 may read the old one, but 7 may not.
         (0, vec![read(4, 7, 7, "/a", new), read(5, 8, 9, "/a", old), read(6, 7, 9, "/a", new)]),
         (1, vec![read(4, 7, 7, "/a", new), read(5, 7, 9, "/a", old)]),
+        // Zxid 20 is before the second write of `/a`, but zxid 30 is after the write of `/b`.
         (0, vec![read(4, 7, 7, "/b", revision(20, 1, 2)), read(5, 7, 9, "/a", old)]),
         (1, vec![read(4, 7, 7, "/a", old), read(5, 7, 9, "/a", new), read(6, 7, 11, "/b", revision(5, 0, 0))]),
     ] {
@@ -282,12 +301,16 @@ fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
     let stale = |id, times, path: &str| {
         op(id, 7, times, Call::Get { path: path.into(), sync: true }, Outcome::nodes([revision(10, 1, 1)]))
     };
+    // Read 3 overlaps the newer write, so it may be stale. Read 4 may not, unless a replaced leader
+    // may have answered (`in_doubt`).
     let one_leader = || [write(2, (1, 4), "/a", 20, 2), write(1, (2, 3), "/a", 10, 1), stale(3, (3, 5), "/a")];
     let in_doubt: Step = Box::new(|history| history.in_doubt.push((6 * SECOND, 9 * SECOND)));
     assert_violations(0, check_syncs, one_leader());
     assert_violations(1, check_syncs, one_leader().into_iter().chain([stale(4, (5, 6), "/a")]));
     assert_violations(0, check_syncs, one_leader().into_iter().chain([stale(4, (5, 6), "/a"), in_doubt]));
 
+    // Zxid `1 << 32` begins a new epoch, which excuses stale reads for 10 s. `/b` has no newer
+    // write.
     let two_leaders = || [write(1, (1, 2), "/a", 10, 1), write(2, (3, 4), "/a", 1 << 32, 2), stale(3, (5, 6), "/a")];
     assert_violations(0, check_syncs, two_leaders().into_iter().chain([stale(4, (16, 17), "/b")]));
     assert_violations(1, check_syncs, two_leaders().into_iter().chain([stale(4, (16, 17), "/a")]));
@@ -318,12 +341,16 @@ fn data_is_written_once_and_is_not_lost() {
 fn a_watch_that_misses_a_change_or_repeats_one_is_noticed() {
     struct Persistent {
         violations: usize,
+        /// The node's version at the second read. It was 3 at the first.
         to: i32,
+        /// The events reported when the second read began.
         before: i32,
+        /// The events reported when it ended.
         events: i32,
     }
     struct OneShot {
         violations: usize,
+        /// The node's czxid and mzxid at a later read. Both were 1 when the watch was set.
         read: (i64, i64),
         fired: bool,
     }

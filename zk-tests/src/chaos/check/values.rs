@@ -1,5 +1,6 @@
 //! Checks that every acknowledged write was applied, no refused one, and none twice. The data of
-//! each write is the id of its operation, so a read identifies the writer.
+//! each write is the id of its operation, so a read identifies the writer: `NodeRevision::value`
+//! is that id, or 0 for the initial data. A write is *in doubt* if its outcome is unknown.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,8 @@ use crate::chaos::history::{Call, History, NodeRevision, Op, OpId};
 /// each of its versions.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let mut compared = 0;
-    // The version at which each node had each value. The key is path, czxid and writer.
+    // The version at which each write was first seen, and the operation that saw it. The key is
+    // path, czxid and writer. A second version means that the write was applied twice.
     let mut versions: BTreeMap<(&str, i64, OpId), (i32, &Op)> = BTreeMap::new();
     for op in history.ops.values() {
         let read = op.read().and_then(|(path, revision)| Some((path, revision?)));
@@ -33,21 +35,21 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
 fn check_final_versions(history: &History, violations: &mut Vec<Violation>) -> usize {
     let Some(final_state) = &history.final_state else { return 0 };
     let mut compared = 0;
-    let mut acked: BTreeMap<&str, BTreeMap<i32, &Op>> = BTreeMap::new();
-    let mut in_doubt: BTreeMap<&str, BTreeSet<OpId>> = BTreeMap::new();
+    let mut acked_by_path: BTreeMap<&str, BTreeMap<i32, &Op>> = BTreeMap::new();
+    let mut in_doubt_by_path: BTreeMap<&str, BTreeSet<OpId>> = BTreeMap::new();
     for op in history.ops.values() {
         for (path, revision) in op.writes() {
-            acked.entry(path).or_default().insert(revision.version, op);
+            acked_by_path.entry(path).or_default().insert(revision.version, op);
         }
         if op.is_in_doubt() {
             for path in paths(&op.call) {
-                in_doubt.entry(path).or_default().insert(op.id);
+                in_doubt_by_path.entry(path).or_default().insert(op.id);
             }
         }
     }
-    for (path, revision) in final_state.nodes.iter().filter(|(path, _)| acked.contains_key(path.as_str())) {
-        let acked = &acked[path.as_str()];
-        let in_doubt = in_doubt.get(path.as_str()).map_or(0, BTreeSet::len);
+    for (path, revision) in final_state.nodes.iter().filter(|(path, _)| acked_by_path.contains_key(path.as_str())) {
+        let acked = &acked_by_path[path.as_str()];
+        let in_doubt = in_doubt_by_path.get(path.as_str()).map_or(0, BTreeSet::len);
         if acked.values().any(|op| op.writes().any(|(other, write)| other == path && write.czxid != revision.czxid)) {
             // The node was recreated, so its versions begin anew.
             continue;
@@ -65,6 +67,8 @@ fn check_final_versions(history: &History, violations: &mut Vec<Violation>) -> u
                 [*op],
             ));
         }
+        // The version counts all applied writes. Each one that was not acknowledged must be in
+        // doubt.
         let unacknowledged = usize::try_from(revision.version).unwrap_or(0).saturating_sub(acked.len());
         if unacknowledged > in_doubt {
             let what = format!(
@@ -78,7 +82,7 @@ fn check_final_versions(history: &History, violations: &mut Vec<Violation>) -> u
     compared
 }
 
-/// Checks that a client wrote this data to this node, with the outcome that the client recorded.
+/// Checks a revision that `op` has seen against the record of the operation that wrote its data.
 fn check_value(history: &History, op: &Op, path: &str, revision: NodeRevision, violations: &mut Vec<Violation>) {
     let Some(writer) = history.ops.get(&revision.value) else {
         // Before the end of a run, reports of one process may arrive before those of another.
@@ -91,7 +95,7 @@ fn check_value(history: &History, op: &Op, path: &str, revision: NodeRevision, v
         }
         return;
     };
-    let mut acked = writer.writes().filter(|(other, _)| *other == path);
+    let mut acked_writes = writer.writes().filter(|(other, _)| *other == path);
     let end = op.end.as_ref().map_or(op.start_time, |(end, _)| *end);
     let what = if !paths(&writer.call).any(|written| written == path) {
         "another's reply: it was not written there"
@@ -99,7 +103,7 @@ fn check_value(history: &History, op: &Op, path: &str, revision: NodeRevision, v
         "it was reported as refused"
     } else if writer.start_time > end {
         "it was not written yet"
-    } else if acked.any(|(_, acked)| acked != revision) {
+    } else if acked_writes.any(|(_, acked)| acked != revision) {
         "it was reported in another state"
     } else {
         return;

@@ -11,6 +11,8 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
     let mut compared = 0;
     for observation in &history.observations {
         match observation {
+            // `from` and `to` are the node's versions at two reads. The watch had reported `before`
+            // changes when the second read began, and `events` when it ended.
             Observation::PersistentWatch { path, from, to, before, events, .. } => {
                 compared += 1;
                 let changes = to.wrapping_sub(*from);
@@ -24,10 +26,12 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
                     violations.push(Violation::of_observation("watches", what, observation));
                 }
             }
-            Observation::OneShotWatch { path, left: when_set, read: when_read, fired, what, .. } => {
+            // `when_set` and `when_read` are the node's zxids when the watch was set, and at a
+            // later read.
+            Observation::OneShotWatch { path, left: when_set, read: when_read, fired, what: watch_kind, .. } => {
                 compared += 1;
                 if !fired && when_set != when_read {
-                    let what = format!("{path} has changed since a watch was left on its {what}, which is silent");
+                    let what = format!("{path} has changed since a watch was left on its {watch_kind}, which is silent");
                     violations.push(Violation::of_observation("watches", what, observation));
                 }
             }

@@ -1,4 +1,5 @@
-//! A process with some clients, which work until the main process tells them to finish.
+//! A child process of a chaos run. Its clients send requests until the main process, which injects
+//! faults and checks the results, tells them to finish.
 //!
 //! Clients run in child processes, so that process faults are real: a paused process runs no
 //! timers, and a killed one closes no session. A client writes the record of an operation to a
@@ -41,19 +42,21 @@ pub(crate) struct ProcessConfig {
     pub(crate) session_timeout: Duration,
     pub(crate) seed: u64,
     pub(crate) clients: u32,
-    /// The number of operations on registers a second.
+    /// How many reads and writes a second the process sends to registers: nodes that clients
+    /// overwrite.
     pub(crate) rate: u32,
     /// The injected bug to enable, if the client was built with `--cfg zk_broken`.
     pub(crate) mistake: Option<String>,
 }
 
-/// Later commands to a client process, one per line.
+/// The main process sends these commands in this order, one per line. Each begins the `Phase` of
+/// the same name.
 pub(crate) const FINISH: &str = "finish";
 pub(crate) const COMPARE: &str = "compare";
 pub(crate) const EXIT: &str = "exit";
 
-/// Runs the clients that the environment configures, until they have finished. Returns whether
-/// there is a configuration.
+/// If `CONFIG_VARIABLE` is set, runs the clients until they have finished, and returns `true`.
+/// Returns `false` in the main process.
 pub(crate) fn run_if_client_process() -> io::Result<bool> {
     match std::env::var(CONFIG_VARIABLE) {
         Ok(config) => run(&serde_json::from_str(&config)?).map(|()| true),
@@ -94,6 +97,8 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
         }
         runtime.spawn(tasks::states(client));
     }
+    // The workers end after `FINISH`, and the cache tasks after `COMPARE`. Report each of these to
+    // the main process, and wait for its next command.
     for (count, next_phase) in [(workers, Phase::Compare), (cache_tasks, Phase::Exit)] {
         while Arc::strong_count(&count) > 1 {
             thread::sleep(Duration::from_millis(20));

@@ -1,4 +1,8 @@
-//! Wraps a client, and reports the start and the outcome of each operation to the main process.
+//! Wraps a client in a child process of a chaos run. [`RecordedClient`] reports the start and the
+//! outcome of each operation through a [`Recorder`] to the main process, which checks the history.
+//! [`Phases`] holds the main process's latest command.
+//!
+//! A *register* is a node that clients read and overwrite.
 
 use std::future::Future;
 use std::io::{self, Write};
@@ -20,7 +24,7 @@ use crate::chaos::history::{
     Call, Kind, NodeRevision, Observation, Op, OpId, Outcome, Record, Returned, Set, Time, client_id, now, writer_of,
 };
 
-/// The limit for operations that should not wait for other clients.
+/// The timeout of plain requests.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The phases of a client process.
@@ -69,9 +73,11 @@ impl Recorder {
         stream.set_nodelay(true)?;
         let recorder = Self {
             stream: Mutex::new(stream),
-            // The upper bits make the ids unique across processes and their restarts.
+            // An id consists of the process (16 bits, from 1), its restart count (16 bits) and a
+            // counter (32 bits, from 1), so ids are unique in the whole run.
             next_op_id: AtomicU64::new((u64::from(config.process) + 1) << 48 | u64::from(config.incarnation) << 32 | 1),
         };
+        // The first line tells the main process which child this is.
         recorder.write(format!("{}\n", config.process).as_bytes());
         Ok(recorder)
     }
@@ -101,7 +107,8 @@ pub(super) struct RecordedClient {
     pub(super) mean_pause: Duration,
     recorder: Arc<Recorder>,
     phases: Arc<Phases>,
-    /// The most that the client's clock is behind the machine's.
+    /// An upper bound on how far the driver's clock is behind the history's, in nanoseconds: the
+    /// smallest difference measured so far, or `u64::MAX` before the first measurement.
     clock_offset: AtomicU64,
 }
 
@@ -151,6 +158,7 @@ impl RecordedClient {
             match self.zk.timeout(Duration::from_millis(500), self.zk.connected()).await {
                 Ok(Ok(())) => return self.zk.session(),
                 Ok(Err(_)) => return None,
+                // Timed out: check the phase again.
                 Err(_) => {}
             }
         }
@@ -185,6 +193,7 @@ impl RecordedClient {
         let result = work.await;
         let outcome = match &result {
             Ok(answer) => to_outcome(answer),
+            // A read that finds no node has still succeeded.
             Err(error) if is_read && error.code() == Some(ErrorCode::NoNode) => {
                 Outcome::Done(Returned::Nodes(vec![None]))
             }
@@ -195,6 +204,7 @@ impl RecordedClient {
         if let Err(Error::Malformed(error)) = &result {
             self.report_violation(format!("op {id}: {error}"));
         }
+        // Refines the offset for `to_history_time`.
         let behind = now().saturating_sub(self.zk.driver_time().as_nanos());
         self.clock_offset.fetch_min(behind, Ordering::Relaxed);
         result
@@ -292,7 +302,8 @@ impl RecordedClient {
         self.record_observation(Observation::Violation { client_id: self.client_id, at: now(), what });
     }
 
-    /// Converts a time of the client's clock to one of the machine's, or somewhat later.
+    /// Converts a time of the driver's clock to the history's. The result may be slightly late, but
+    /// never early. Returns `None` until an operation has ended and measured the offset.
     pub(super) fn to_history_time(&self, instant: Instant) -> Option<Time> {
         let clock_offset = self.clock_offset.load(Ordering::Relaxed);
         (clock_offset != u64::MAX).then(|| instant.as_nanos() + clock_offset)

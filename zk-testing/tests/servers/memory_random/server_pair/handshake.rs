@@ -19,34 +19,9 @@ use crate::{
 };
 
 impl ServerPair {
+    /// Connects a client to both servers. Fails if their responses differ.
     pub(super) fn handshake(&mut self, client: usize, handshake: &Handshake) -> Result<(), Difference> {
-        let zero_password = || Secret::from(vec![0; 16]);
-        let session = match &handshake.session {
-            RequestedSession::Existing { number, .. } => self.sessions.get(number % self.sessions.len().max(1)),
-            RequestedSession::New(_) | RequestedSession::Unknown(_) => None,
-        };
-        let request = |credentials_of: fn(&Session) -> &Credentials, zxid: i64| {
-            let (session_id, passwd) = match (&handshake.session, session.map(credentials_of)) {
-                (RequestedSession::New(passwd), _) => (SessionId(0), passwd.clone().map_or(Secret(None), Secret::from)),
-                (RequestedSession::Unknown(id), _) => (SessionId(*id), zero_password()),
-                (RequestedSession::Existing { has_password: true, .. }, Some(known)) => {
-                    (known.id, known.passwd.clone())
-                }
-                (RequestedSession::Existing { has_password: false, .. }, Some(known)) => {
-                    (known.id, Secret::from(vec![1; 16]))
-                }
-                (RequestedSession::Existing { .. }, None) => (SessionId(0), zero_password()),
-            };
-            let last_zxid_seen = Zxid(handshake.zxids_ahead.map_or(0, |zxids_ahead| zxid + zxids_ahead));
-            let Handshake { protocol_version, timeout_ms, read_only, .. } = *handshake;
-            let request =
-                ConnectRequest { protocol_version, last_zxid_seen, timeout_ms, session_id, passwd, read_only };
-            framed(&encoded(&request))
-        };
-        let zxid = self.memory.zxid().0;
-        let for_memory = request(|session| &session.memory, zxid);
-        let for_real = request(|session| &session.real, self.real_normalizer.server_zxid(zxid));
-
+        let (for_memory, for_real) = self.connect_frames(handshake);
         let (memory_id, mut stream) = self.dial(&for_memory, &for_real);
         let memory =
             split_frame(&mut self.memory_output(memory_id), FRAME_LIMIT).expect("a server sends no huge frames");
@@ -54,7 +29,8 @@ impl ServerPair {
             Received::Frame(frame) => Some(frame),
             Received::Closed => None,
             Received::Timeout => {
-                return expect_same(client, "an answer to the connect request".into(), "nothing".into());
+                let memory = "an answer to the connect request".into();
+                return Err(Difference { client, op: None, memory, real: "nothing".into() });
             }
         };
         self.coverage.count_handshake(memory.as_ref());
@@ -67,15 +43,50 @@ impl ServerPair {
             self.clients[client].connection = Some(OpenConnection { memory_id, stream, session_id, has_auth: false });
         } else {
             self.memory.handle_disconnected(memory_id);
-            // When a real server closes a refused connection, it also forgets the present
-            // connection of the session.
+            // Wait until the real server has closed the refused connection. That close has a side
+            // effect: the server also forgets the session's current connection.
             if real.as_ref().and_then(decoded).is_some() {
                 expect_same(client, "hung up".into(), self.real_normalizer.next_line(&mut stream, None))?;
             }
         }
-        // The server closes the other connection of the session.
+        // If the session was resumed, both servers must close its previous connection.
         self.collect_expected(client, None);
         self.flush()
+    }
+
+    /// Encodes the connect request for the in-memory server and for the real one, each with that
+    /// server's credentials and zxid.
+    fn connect_frames(&self, handshake: &Handshake) -> (Vec<u8>, Vec<u8>) {
+        let zero_password = || Secret::from(vec![0; 16]);
+        let session = match &handshake.session {
+            // The number wraps around, because a shrunk sequence of steps may have fewer sessions.
+            RequestedSession::Existing { number, .. } => self.sessions.get(number % self.sessions.len().max(1)),
+            RequestedSession::New(_) | RequestedSession::Unknown(_) => None,
+        };
+        let request = |credentials_of: fn(&Session) -> &Credentials, zxid: i64| {
+            let (session_id, passwd) = match (&handshake.session, session.map(credentials_of)) {
+                (RequestedSession::New(passwd), _) => (SessionId(0), passwd.clone().map_or(Secret(None), Secret::from)),
+                (RequestedSession::Unknown(id), _) => (SessionId(*id), zero_password()),
+                (RequestedSession::Existing { has_password: true, .. }, Some(known)) => {
+                    (known.id, known.passwd.clone())
+                }
+                (RequestedSession::Existing { has_password: false, .. }, Some(known)) => {
+                    // A wrong password.
+                    (known.id, Secret::from(vec![1; 16]))
+                }
+                // There is no session to resume yet, so ask for a new one.
+                (RequestedSession::Existing { .. }, None) => (SessionId(0), zero_password()),
+            };
+            let last_zxid_seen = Zxid(handshake.zxids_ahead.map_or(0, |zxids_ahead| zxid + zxids_ahead));
+            let Handshake { protocol_version, timeout_ms, read_only, .. } = *handshake;
+            let request =
+                ConnectRequest { protocol_version, last_zxid_seen, timeout_ms, session_id, passwd, read_only };
+            framed(&encoded(&request))
+        };
+        let zxid = self.memory.zxid().0;
+        let for_memory = request(|session| &session.memory, zxid);
+        let for_real = request(|session| &session.real, self.real_normalizer.server_zxid(zxid));
+        (for_memory, for_real)
     }
 
     /// Sends bytes instead of a connect request. Returns what the in-memory server and the real one

@@ -1,10 +1,13 @@
-//! An in-memory server and a real one that get the same input.
+//! Sends the same input to an in-memory server and to a real one, and compares their output.
 //!
-//! The in-memory server handles each step first, and its frames are stored as the expected ones.
-//! Then the requests of one connection are sent to the real server together, and its frames are
-//! compared one by one, because their order within a connection is exact. Another connection sends
-//! only when all replies have arrived. So both servers handle the requests in the same order, and
-//! the test need not wait for events: they come before the next reply.
+//! A [`Step`] is one action of one client. The in-memory server handles it at once, and its frames
+//! become the expected output. Frames are compared as *lines* of text, from which [`Normalizer`]
+//! has removed what may differ, such as session ids.
+//!
+//! For the real server, consecutive requests of one client are collected in a [`Batch`]. `flush`
+//! sends the batch and compares the replies before another client may send. So both servers handle
+//! requests in the same order. Watch events need no waiting, because they precede the connection's
+//! next reply.
 
 mod handshake;
 
@@ -71,7 +74,7 @@ struct OpenConnection {
     memory_id: ConnectionId,
     /// The connection to the real server.
     stream: FrameStream,
-    /// Its id on the in-memory server.
+    /// The session's id on the in-memory server.
     session_id: SessionId,
     has_auth: bool,
 }
@@ -91,13 +94,13 @@ enum Expected {
     Frame {
         line: String,
         op: Option<OpCode>,
-        /// The step, if its frames have no order.
-        unordered: Option<usize>,
+        /// If set, frames with the same step number here may arrive in any order.
+        unordered_in_step: Option<usize>,
     },
     Closed,
 }
 
-/// Requests in flight to the real server.
+/// Requests of one client that the next `flush` sends to the real server.
 #[derive(Default)]
 struct Batch {
     client: usize,
@@ -116,9 +119,11 @@ pub(crate) struct Difference {
 }
 
 impl Difference {
-    /// Returns the properties of a difference that stay the same when another sequence shows it.
+    /// Summarizes the difference without xids, zxids and data, so that it can be recognized in a
+    /// shrunk sequence of steps.
     pub(crate) fn kind(&self) -> String {
-        // The kind of line, with the error if it is a reply.
+        // A reply is formatted as `reply <xid> <zxid> <error> …`. Keep the first word and the
+        // error.
         let outcome = |line: &str| {
             let words: Vec<_> = line.split(' ').collect();
             let error = words.get(3).filter(|_| words[0] == "reply");
@@ -186,7 +191,8 @@ impl ServerPair {
                     self.synchronize(step.client)?;
                 }
                 self.call(step.client, *op, body, damage);
-                // Without an answer, requests of other clients could overtake this one.
+                // A `check` outside a multi may get no reply. The ping ensures that the real server
+                // has handled it before another client sends.
                 if *op == OpCode::Check {
                     self.synchronize(step.client)?;
                 }
@@ -267,6 +273,7 @@ impl ServerPair {
             framed(&frame)
         };
         let for_memory = frame(0);
+        // `server_zxid(0)` is how far the zxids of the real server are ahead.
         let for_real = frame(self.real_normalizer.server_zxid(0));
         let watches = if may_fire_watches(op) { self.memory.watches() } else { Vec::new() };
         self.send(client, &for_memory, &for_real);
@@ -284,7 +291,9 @@ impl ServerPair {
         self.batch.bytes.extend_from_slice(for_real);
     }
 
-    /// Takes the output of the in-memory server. Returns the events, with their clients.
+    /// Queues the in-memory server's output as the expected frames of each recipient. `call` is the
+    /// request that `client` has just sent; without one, `client` is ignored. Returns the watch
+    /// events, each with its recipient.
     fn collect_expected(&mut self, client: usize, call: Option<(OpCode, &Body)>) -> Vec<(usize, Frame)> {
         let mut events = Vec::new();
         while let Some(connection) = self.memory.poll_ready() {
@@ -302,8 +311,8 @@ impl ServerPair {
                 let line = self.memory_normalizer.line(&frame, op);
                 // The events for the ephemeral nodes of a closed session come in no defined order.
                 let is_closing = matches!(call, Some((OpCode::CloseSession, _)));
-                let unordered = (is_closing && op.is_none()).then_some(self.steps);
-                self.clients[recipient].expected.push_back(Expected::Frame { line, op, unordered });
+                let unordered_in_step = (is_closing && op.is_none()).then_some(self.steps);
+                self.clients[recipient].expected.push_back(Expected::Frame { line, op, unordered_in_step });
                 match (op, call) {
                     (Some(_), Some((op, body))) => {
                         self.coverage.count_reply(op, body, &frame);
@@ -355,6 +364,7 @@ impl ServerPair {
             }
             self.compare_expected(client)?;
         }
+        // A connection that was closed gets no further reply, so compare its last frames now.
         for client in 0..CLIENTS {
             if matches!(self.clients[client].expected.back(), Some(Expected::Closed)) {
                 self.compare_expected(client)?;
@@ -371,13 +381,13 @@ impl ServerPair {
                     self.clients[client].connection = None;
                     expect_same(client, "hung up".into(), found)?;
                 }
-                Expected::Frame { line, op, unordered: None } => {
+                Expected::Frame { line, op, unordered_in_step: None } => {
                     let found = self.next_line(client, op);
                     expect_same_reply(client, op, line, found)?;
                 }
-                Expected::Frame { line, unordered: Some(step), .. } => {
+                Expected::Frame { line, unordered_in_step: Some(step), .. } => {
                     let mut lines = vec![line];
-                    while let Some(Expected::Frame { unordered: Some(other), .. }) =
+                    while let Some(Expected::Frame { unordered_in_step: Some(other), .. }) =
                         self.clients[client].expected.front()
                     {
                         if *other != step {
@@ -409,7 +419,8 @@ impl ServerPair {
         let Some(mut connection) = self.clients[client].connection.take() else { return Ok(()) };
         self.memory.handle_disconnected(connection.memory_id);
         connection.stream.finish();
-        // The watches are only removed when the client has closed the connection too.
+        // Wait until the real server has closed its side, because only then are the watches
+        // removed.
         expect_same(client, "hung up".into(), self.real_normalizer.next_line(&mut connection.stream, None))
     }
 }
