@@ -54,7 +54,8 @@ impl Mechanism for Exchange {
         let state = self.state.clone();
         let token = self.token.take();
         let outcome = self.helper.run(move || lock(&state).step(token.as_deref()));
-        let no_thread = || Step::Abort(SaslFailure("GSSAPI: cannot create a thread for the library's calls".to_owned()));
+        let no_thread =
+            || Step::Abort(SaslFailure("GSSAPI: cannot create a thread for the library's calls".to_owned()));
         Some(Box::pin(async move { outcome.await.unwrap_or_else(no_thread) }))
     }
 

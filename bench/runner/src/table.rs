@@ -42,8 +42,9 @@ fn append_table(results: &Results, plan: &Plan, text: &mut String) {
         let measured = spread(client, primary.key);
         let decimals = primary.decimals;
         // A cell that is `None` is shown as a dash.
-        let mut cells =
-            vec![measured.map(|measured| format!("{:.decimals$} ({:.decimals$}–{:.decimals$})", measured.median, measured.min, measured.max))];
+        let mut cells = vec![measured.map(|measured| {
+            format!("{:.decimals$} ({:.decimals$}–{:.decimals$})", measured.median, measured.min, measured.max)
+        })];
         if let Some(baseline) = baseline {
             cells.push(measured.filter(|_| client != BASELINE).map(|measured| ratio(measured.median / baseline)));
         }

@@ -100,8 +100,7 @@ async fn check_priority_queue(client: &Client, parts: &Parts, assert_read: Asser
     // The lower priority is taken first. A layout clamps priorities to the range that it can store.
     let expected = first.min(second).clamp(*range.start(), *range.end());
     let taken = queue.try_take().await?.map(|taken| taken.into_item());
-    let is_expected =
-        |item: &zk_proto::recipes::Item| item.data() == *data && item.priority() == Some(expected);
+    let is_expected = |item: &zk_proto::recipes::Item| item.data() == *data && item.priority() == Some(expected);
     assert_read(&taken, taken.as_ref().is_some_and(is_expected));
     Ok(())
 }

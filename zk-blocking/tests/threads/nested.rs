@@ -74,7 +74,8 @@ fn one_thread_can_wait_for_two_clients_at_once() {
 
     for round in 0..500 {
         let path = format!("/{round}");
-        let mut creates: Vec<_> = clients.iter().map(|client| Box::pin(client.create(&path, b"").into_future())).collect();
+        let mut creates: Vec<_> =
+            clients.iter().map(|client| Box::pin(client.create(&path, b"").into_future())).collect();
         in_time(poll_fn(|cx| {
             creates.retain_mut(|create| {
                 let Poll::Ready(created) = create.as_mut().poll(cx) else { return true };

@@ -229,7 +229,9 @@ fn check_lag(report: &ServerReport, session: &SessionReport, findings: &mut Vec<
     let read = session.read.as_ref().map_or(Duration::ZERO, |read| read.median);
     let text = match &session.sync {
         Ok(sync) => match sync.longest.saturating_sub(read) {
-            lag if lag >= NOTICEABLE_LAG => format!("lags behind the leader by {}: reads return old data", ShortDuration(lag)),
+            lag if lag >= NOTICEABLE_LAG => {
+                format!("lags behind the leader by {}: reads return old data", ShortDuration(lag))
+            }
             _ => return,
         },
         Err(failure) => format!("does not catch up with the leader: {failure}"),

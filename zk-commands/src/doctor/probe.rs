@@ -192,7 +192,13 @@ impl ServerReport {
 
     /// Sets `connections_from_here` and `clock` from this client's entry in the answer to `cons`.
     /// The client connected between the local times `before` and `after`.
-    fn record_own_connection(&mut self, connections: &[Connection], client: &Client, before: Duration, after: Duration) {
+    fn record_own_connection(
+        &mut self,
+        connections: &[Connection],
+        client: &Client,
+        before: Duration,
+        after: Duration,
+    ) {
         let is_own =
             |connection: &&Connection| connection.session().is_some() && connection.session() == client.session();
         let Some(own) = connections.iter().find(is_own) else { return };

@@ -94,7 +94,8 @@ fn expects_data(words: &[OsString]) -> bool {
     }
     // Data is the second positional argument, so exactly one must precede it. `pair[1]` is
     // positional unless it is an option, or the value of the option `pair[0]`.
-    let is_argument = |pair: &&[OsString]| !is_option(&pair[1]) && !OPTIONS_WITH_VALUE.iter().any(|option| pair[0] == *option);
+    let is_argument =
+        |pair: &&[OsString]| !is_option(&pair[1]) && !OPTIONS_WITH_VALUE.iter().any(|option| pair[0] == *option);
     words[command..].windows(2).filter(is_argument).count() == 1
 }
 

@@ -508,7 +508,8 @@ impl Client {
     /// connection for `waited`.
     fn connect_failure(&self, waited: Duration) -> ConnectFailure {
         let inner = self.session_ref.shared.lock();
-        let last_error = |server| inner.failures.iter().find(|(known, _)| known.same_place(server)).map(|(_, text)| text);
+        let last_error =
+            |server| inner.failures.iter().find(|(known, _)| known.same_place(server)).map(|(_, text)| text);
         let servers =
             inner.session.config().servers.iter().map(|server| (server.clone(), last_error(server).cloned())).collect();
         let (cause, is_certain) = inner.session.cause_of_no_connection(waited).unzip();

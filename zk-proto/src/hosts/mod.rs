@@ -294,7 +294,8 @@ mod tests {
     #[test]
     fn a_list_keeps_its_order_and_drops_duplicates() {
         let dialled_before = Server { attempt: 3, ..Server::new("A", 1) };
-        let servers = Servers::new([Server::new("b", 1), dialled_before, Server::new("a", 1), Server::new("b", 2)]).unwrap();
+        let servers =
+            Servers::new([Server::new("b", 1), dialled_before, Server::new("a", 1), Server::new("b", 2)]).unwrap();
 
         assert_eq!(servers.len(), 3);
         assert_eq!(servers.to_string(), "b:1,A:1,b:2");

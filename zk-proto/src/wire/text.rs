@@ -23,10 +23,7 @@ enum Repr {
     /// Was checked to be UTF-8.
     Utf8(Bytes),
     /// Not UTF-8. `text` is decoded from `raw`.
-    Other {
-        raw: Bytes,
-        text: Box<str>,
-    },
+    Other { raw: Bytes, text: Box<str> },
 }
 
 impl Text {

@@ -234,7 +234,10 @@ fn no_public_future_is_left_out() {
     assert!(public.len() > 150, "{public:?}");
 
     let is_covered = |(owner, name): &&(String, String)| {
-        METHODS.iter().chain(&OUTSIDE_METHODS_MACRO).any(|known| known.1 == name && (known.0 == owner || owner.starts_with('$')))
+        METHODS
+            .iter()
+            .chain(&OUTSIDE_METHODS_MACRO)
+            .any(|known| known.1 == name && (known.0 == owner || owner.starts_with('$')))
     };
     let missing: Vec<_> = public.iter().filter(|function| !is_covered(function)).collect();
     assert!(missing.is_empty(), "add these to `methods!`: {missing:?}");

@@ -112,7 +112,11 @@ fn cleanup_of_a_puts_first_attempt_spares_the_receipt_of_its_retry() {
 
     assert_ne!(receipt(&server.requests[0]), first);
     let deletes_another_receipt = |request: &ReceivedRequest| request.op == OpCode::Delete && request.path != first;
-    assert!(!server.requests.iter().any(deletes_another_receipt), "only the first one is deleted: {:?}", server.requests);
+    assert!(
+        !server.requests.iter().any(deletes_another_receipt),
+        "only the first one is deleted: {:?}",
+        server.requests
+    );
 }
 
 #[test]

@@ -140,8 +140,9 @@ fn swallows_another(property: &Property) -> bool {
     property.continuations.iter().any(|line| {
         let line = line.trim_start_matches(DECORATION);
         let (key, value) = properties::split(line);
-        let looks_like_key = key.chars().all(|character| character.is_ascii_alphanumeric() || "._-".contains(character))
-            && (key.contains('.') || key.to_ascii_lowercase().contains("password"));
+        let looks_like_key =
+            key.chars().all(|character| character.is_ascii_alphanumeric() || "._-".contains(character))
+                && (key.contains('.') || key.to_ascii_lowercase().contains("password"));
         // `zk2.example.com:2181` looks like `key:value`, but just continues a server list.
         let is_server = line[key.len()..].starts_with(':') && value.starts_with(|first: char| first.is_ascii_digit());
         let continues_server_list = is_server && !key.to_ascii_lowercase().contains("password");
@@ -167,8 +168,8 @@ fn contains_another(property: &Property) -> bool {
         first.contains('.') && is_security_setting(first) && !rest.is_empty() && !property.key.contains('.');
     let would_show_password = may_be_quoted && (has_password || lower_case.contains(".password "));
     // Several properties on one line, as in `a=1 -Dzookeeper.client.secure=true`.
-    let has_assignment =
-        assignments.any(|(key, _)| (may_be_quoted && key.starts_with("-D")) || (key.contains('.') && is_security_setting(key)));
+    let has_assignment = assignments
+        .any(|(key, _)| (may_be_quoted && key.starts_with("-D")) || (key.contains('.') && is_security_setting(key)));
     starts_with_setting || would_show_password || has_assignment
 }
 

@@ -39,11 +39,17 @@ impl Setting {
 }
 
 const AUTH: Setting = Setting { toml: "auth = 'digest:<value>:p'", env: "ZK_AUTH=digest:<value>:p", property: "" };
-const ACL: Setting = Setting { toml: "default_acl = 'sasl:<value>:r'", env: "ZK_DEFAULT_ACL=sasl:<value>:r", property: "" };
+const ACL: Setting =
+    Setting { toml: "default_acl = 'sasl:<value>:r'", env: "ZK_DEFAULT_ACL=sasl:<value>:r", property: "" };
 const CREATOR_ACL: Setting =
     Setting { toml: "default_acl = 'auth::cdrwa,world:anyone:r'", env: "", property: "zookeeper.set.acl=true" };
-const SASL: Setting = Setting { toml: "sasl = 'digest-md5:<value>:p'", env: "ZK_SASL=digest-md5:<value>:p", property: "" };
-const JAAS: Setting = Setting { toml: "jaas = '<jaas_file>'", env: "ZK_JAAS=<jaas_file>", property: "java.security.auth.login.config=<jaas_file>" };
+const SASL: Setting =
+    Setting { toml: "sasl = 'digest-md5:<value>:p'", env: "ZK_SASL=digest-md5:<value>:p", property: "" };
+const JAAS: Setting = Setting {
+    toml: "jaas = '<jaas_file>'",
+    env: "ZK_JAAS=<jaas_file>",
+    property: "java.security.auth.login.config=<jaas_file>",
+};
 const SASL_ON: Setting = Setting { toml: "jaas_enabled = true", env: "", property: "zookeeper.sasl.client=true" };
 const SASL_OFF: Setting = Setting { toml: "jaas_enabled = false", env: "", property: "zookeeper.sasl.client=false" };
 const TLS_ON: Setting =
@@ -58,10 +64,14 @@ const TRUST_STORE: Setting = Setting {
     property: "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=<value>",
 };
 /// A trust store without `accept_common_name`.
-const ONLY_TRUST_STORE: Setting = Setting { toml: "tls.trust_store = '<value>'", env: "ZK_TLS_TRUST_STORE=<value>", property: "" };
+const ONLY_TRUST_STORE: Setting =
+    Setting { toml: "tls.trust_store = '<value>'", env: "ZK_TLS_TRUST_STORE=<value>", property: "" };
 const JAVA_TRUST_STORE: Setting = Setting { toml: "", env: "", property: TRUST_STORE.property };
-const CERT: Setting =
-    Setting { toml: "tls = { cert = '<value>', key = '<value>' }", env: "ZK_TLS_CERT=<value>\nZK_TLS_KEY=<value>", property: "" };
+const CERT: Setting = Setting {
+    toml: "tls = { cert = '<value>', key = '<value>' }",
+    env: "ZK_TLS_CERT=<value>\nZK_TLS_KEY=<value>",
+    property: "",
+};
 const KEY_STORE: Setting = Setting {
     toml: "tls.key_store = '<value>'",
     env: "ZK_TLS_KEY_STORE=<value>",
@@ -84,8 +94,11 @@ const ANY_NAME: Setting = Setting {
 };
 const NAME_CHECK: Setting =
     Setting { toml: "tls = { enabled = true, dangerous_without_name_check = false }", env: "", property: "" };
-const VERSIONS: Setting =
-    Setting { toml: "tls.versions = '<value>'", env: "", property: "zookeeper.client.secure=true\nzookeeper.ssl.protocol=<value>" };
+const VERSIONS: Setting = Setting {
+    toml: "tls.versions = '<value>'",
+    env: "",
+    property: "zookeeper.client.secure=true\nzookeeper.ssl.protocol=<value>",
+};
 const SUITES: Setting = Setting {
     toml: "tls.cipher_suites = '<value>'",
     env: "",
@@ -139,7 +152,10 @@ fn from_env_lines(text: &str) -> Settings {
 
 /// Merges `(layer, setting, value)` entries, the highest layer first, and resolves the result.
 /// Returns `None` if a layer cannot express its setting.
-fn resolve_layers(directory: &Directory, entries: &[(Layer, Setting, &str)]) -> Option<Result<Settings, SettingsError>> {
+fn resolve_layers(
+    directory: &Directory,
+    entries: &[(Layer, Setting, &str)],
+) -> Option<Result<Settings, SettingsError>> {
     let mut merged = Settings::default();
     for (layer, setting, value) in entries {
         let text = fill_in(directory, setting.text_in(*layer), value);
@@ -163,7 +179,12 @@ fn normalized(settings: Settings) -> Settings {
 
 /// Puts `higher` above `lower` in every pair of layers that can express them, and asserts
 /// `check(merged, higher_only)`. These are the resolved settings with and without `lower`.
-fn assert_in_all_layer_pairs(directory: &Directory, higher: Setting, lower: Setting, check: impl Fn(Settings, Settings) -> bool) {
+fn assert_in_all_layer_pairs(
+    directory: &Directory,
+    higher: Setting,
+    lower: Setting,
+    check: impl Fn(Settings, Settings) -> bool,
+) {
     let mut pairs = 0;
     for (index, &high_layer) in LAYERS.iter().enumerate() {
         for &low_layer in &LAYERS[index + 1..] {
@@ -172,7 +193,10 @@ fn assert_in_all_layer_pairs(directory: &Directory, higher: Setting, lower: Sett
             let Some(merged) = resolve_layers(directory, &[high_entry, low_entry]) else { continue };
             let merged = merged.unwrap();
             let higher_only = resolve_layers(directory, &[high_entry]).unwrap().unwrap();
-            assert!(check(merged.clone(), higher_only), "{higher:?} in {high_layer:?} over {lower:?} in {low_layer:?}: {merged:?}");
+            assert!(
+                check(merged.clone(), higher_only),
+                "{higher:?} in {high_layer:?} over {lower:?} in {low_layer:?}: {merged:?}"
+            );
             pairs += 1;
         }
     }
@@ -208,7 +232,9 @@ fn a_higher_layer_replaces_a_setting_its_alternatives_and_its_opposite() {
     ];
 
     for (higher, lower) in same.chain(both_ways).chain(over_tls_off).chain(one_way) {
-        assert_in_all_layer_pairs(&directory, higher, lower, |merged, higher_only| merged == higher_only && merged != Settings::default());
+        assert_in_all_layer_pairs(&directory, higher, lower, |merged, higher_only| {
+            merged == higher_only && merged != Settings::default()
+        });
     }
 }
 
@@ -221,7 +247,9 @@ fn a_lower_setting_stays_in_effect_beside_any_other() {
         let lower_only = resolve_layers(&directory, &[(Layer::Code, lower, "low")]).unwrap().unwrap();
         for higher in independent.into_iter().filter(|higher| *higher != lower) {
             // If `merged` still contains `lower`, then applying `lower` again changes nothing.
-            assert_in_all_layer_pairs(&directory, higher, lower, |merged, _| lower_only.clone().or(merged.clone()) == merged);
+            assert_in_all_layer_pairs(&directory, higher, lower, |merged, _| {
+                lower_only.clone().or(merged.clone()) == merged
+            });
         }
     }
 }
@@ -258,7 +286,9 @@ fn a_sasl_setting_is_an_error_unless_some_layer_has_a_login() {
         // A login does, whether it is in a higher layer or in a lower one.
         assert_in_all_layer_pairs(&directory, JAAS, setting, |merged, higher_only| merged.sasl == higher_only.sasl);
         let with_lower_login =
-            resolve_layers(&directory, &[(Layer::File, setting, "a"), (Layer::Properties, JAAS, "a")]).unwrap().unwrap();
+            resolve_layers(&directory, &[(Layer::File, setting, "a"), (Layer::Properties, JAAS, "a")])
+                .unwrap()
+                .unwrap();
         assert_eq!(with_lower_login.sasl, "digest-md5:a:p".parse().ok());
     }
 }
@@ -296,10 +326,16 @@ fn nothing_of_a_replaced_setting_overrides_the_higher_one() {
 fn tls_fails_if_a_lower_layer_leaves_it_no_server() {
     let directory = Directory::new("plain");
     // A server marked `tcp://` never uses TLS. The unmarked server `b` does if TLS is on.
-    let all_plain =
-        Setting { toml: "servers = 'tcp://<value>'", env: "ZK_SERVERS=tcp://<value>", property: "zookeeper.connect=tcp://<value>" };
-    let mixed =
-        Setting { toml: "servers = 'tcp://<value>,b'", env: "ZK_SERVERS=tcp://<value>,b", property: "zookeeper.connect=tcp://<value>,b" };
+    let all_plain = Setting {
+        toml: "servers = 'tcp://<value>'",
+        env: "ZK_SERVERS=tcp://<value>",
+        property: "zookeeper.connect=tcp://<value>",
+    };
+    let mixed = Setting {
+        toml: "servers = 'tcp://<value>,b'",
+        env: "ZK_SERVERS=tcp://<value>,b",
+        property: "zookeeper.connect=tcp://<value>,b",
+    };
     let is_tls_unused =
         |settings: Settings| settings.builder().is_err_and(|error| error.reason().contains("to no server"));
 

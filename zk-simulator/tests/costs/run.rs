@@ -60,8 +60,7 @@ pub(crate) fn measure(program: Program, condition: Condition, scale: f64) -> Mea
         };
         run.finish((program.run)(&run).await)
     });
-    measured
-        .unwrap_or_else(|violation| Measured { costs: ONLY_HARM, harm: Some(violation.to_string()) })
+    measured.unwrap_or_else(|violation| Measured { costs: ONLY_HARM, harm: Some(violation.to_string()) })
 }
 
 /// Gives a program its clients and its clock, and records its costs.

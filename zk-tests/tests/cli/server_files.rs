@@ -170,7 +170,8 @@ fn snapshot_rebuilds_the_tree_at_any_transaction() {
         let folder = stored_files(release);
         let export = |options: &[&str]| {
             let outcome = offline(&[&["snapshot", &folder, "--export", "--counters"], options].concat());
-            let has_only_version_notes = outcome.stderr.lines().all(|line| line.contains("does not restore the data version"));
+            let has_only_version_notes =
+                outcome.stderr.lines().all(|line| line.contains("does not restore the data version"));
             assert!(outcome.code == Some(0) && has_only_version_notes, "{outcome}");
             let nodes: Vec<Value> = serde_json::from_str(outcome.text()).unwrap();
             nodes.iter().map(|node| node["path"].as_str().unwrap().to_string()).collect::<Vec<_>>()

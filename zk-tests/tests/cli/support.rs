@@ -197,7 +197,8 @@ impl Outcome {
     /// As [`ok`](Self::ok), but expects one note: that an import does not restore data versions.
     #[track_caller]
     pub(crate) fn ok_with_version_note(self) -> String {
-        let has_only_the_note = self.stderr.contains("does not restore the data version") && self.stderr.lines().count() == 1;
+        let has_only_the_note =
+            self.stderr.contains("does not restore the data version") && self.stderr.lines().count() == 1;
         assert!(self.code == Some(0) && has_only_the_note, "{self}");
         String::from_utf8(self.stdout).unwrap()
     }

@@ -44,7 +44,8 @@ struct Point {
 fn series(results: &Results, row: &Row) -> Vec<(Variant, Vec<Point>)> {
     let mut series = Vec::new();
     for &variant in row.variants {
-        let points: Vec<Point> = row.workers.iter().filter_map(|&workers| point(results, row, variant, workers)).collect();
+        let points: Vec<Point> =
+            row.workers.iter().filter_map(|&workers| point(results, row, variant, workers)).collect();
         if !points.is_empty() {
             series.push((variant, points));
         }

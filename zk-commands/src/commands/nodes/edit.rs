@@ -95,7 +95,8 @@ impl Edit {
         let Session { client, request_timeout, .. } = session;
         // A node that was deleted and created again may have the same version, so compare `czxid`.
         client.sync(&self.path).timeout(*request_timeout).wait()?;
-        if client.exists(&self.path).timeout(*request_timeout).wait()?.is_some_and(|now| now.czxid != before_edit.czxid) {
+        if client.exists(&self.path).timeout(*request_timeout).wait()?.is_some_and(|now| now.czxid != before_edit.czxid)
+        {
             return Err(Error::Server(ErrorCode::BadVersion));
         }
         client.set_data(&self.path, data).version(before_edit.version).timeout(*request_timeout).wait()

@@ -102,7 +102,8 @@ impl Multi {
             for ((_, operation), acl) in lines.iter().zip(&acls) {
                 multi = multi.op(operation.as_op(acl.as_deref()));
             }
-            let results = unfinished::transaction(|| multi.wait()).map_err(|error| describe_error(error, &lines, &source))?;
+            let results =
+                unfinished::transaction(|| multi.wait()).map_err(|error| describe_error(error, &lines, &source))?;
             for (result, (number, operation)) in results.iter().zip(&lines) {
                 let value = || result_json(*number, operation, result);
                 match result {

@@ -94,7 +94,8 @@ impl Log {
             return Err(Failure::new(Exit::Other, NO_LOGS));
         }
         let addresses = Addresses::read(&self.server_log)?;
-        let mut printer = Printer { output: Output::new(options), addresses: &addresses, zone: &self.zone, lines_printed: 0 };
+        let mut printer =
+            Printer { output: Output::new(options), addresses: &addresses, zone: &self.zone, lines_printed: 0 };
         let replay = Replay::new(options, &files, scope, until);
         let mut is_first = true;
         let outcome = replay.run(|record, changes| {

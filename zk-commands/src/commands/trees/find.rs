@@ -153,7 +153,8 @@ impl Find {
             to_fields: fn(N) -> NodeFields,
         ) -> Box<dyn Iterator<Item = Walked<NodeFields>>> {
             Box::new(
-                walked_nodes(walk, path).map(move |walked| walked.map(|(position, node)| (position, node.map(to_fields)))),
+                walked_nodes(walk, path)
+                    .map(move |walked| walked.map(|(position, node)| (position, node.map(to_fields)))),
             )
         }
         let of_data =

@@ -261,7 +261,8 @@ impl<'a> WritePlan<'a> {
         let mut needs_get_acl = Vec::new();
 
         // First find out which nodes exist. The client can batch `getData`, but not `exists`.
-        let get_data = |(_, node): &(_, &Node)| client.request(GetData::new(&node.path)).resend().timeout(*timeout).send();
+        let get_data =
+            |(_, node): &(_, &Node)| client.request(GetData::new(&node.path)).resend().timeout(*timeout).send();
         for ((index, node), read) in pipelined(nodes.iter().enumerate().filter(|(_, node)| may_exist(node)), get_data) {
             let is_read = read.is_ok();
             found[index] = match read {

@@ -200,7 +200,8 @@ impl Watchers {
     /// Lets a watcher have any number of unread events.
     #[cfg(feature = "recipes")]
     pub(crate) fn lift_limit(&mut self, key: Key) {
-        if let Some(BufferedEvents::Queue(queue)) = self.activate(key).and_then(|active| active.events.0.as_deref_mut()) {
+        if let Some(BufferedEvents::Queue(queue)) = self.activate(key).and_then(|active| active.events.0.as_deref_mut())
+        {
             queue.is_limited = false;
         }
     }

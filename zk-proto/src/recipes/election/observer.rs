@@ -299,7 +299,11 @@ async fn watch_first(
 }
 
 /// Returns the path of the first participant among these nodes.
-async fn first_participant(client: &Client, contenders: &ContenderQueue, names: &Children) -> Result<Option<String>, Error> {
+async fn first_participant(
+    client: &Client,
+    contenders: &ContenderQueue,
+    names: &Children,
+) -> Result<Option<String>, Error> {
     let lowest_numbered = head(names.iter().filter_map(contenders.names.contender));
     let mut paths: Vec<String> = lowest_numbered.into_iter().map(|name| child(&contenders.path, name)).collect();
     if paths.len() <= 1 {

@@ -117,8 +117,8 @@ impl Store {
         let remembered = || self.foreign_count.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.client.driver_time();
         // Reuse the cached count if no child has changed since (same `pzxid`), or if it is recent.
-        let known =
-            remembered().filter(|known| known.pzxid == pzxid || now.saturating_since(known.counted_at) < RECOUNT_INTERVAL);
+        let known = remembered()
+            .filter(|known| known.pzxid == pzxid || now.saturating_since(known.counted_at) < RECOUNT_INTERVAL);
         if let Some(known) = known {
             return Ok(children.saturating_sub(known.children) < limit);
         }

@@ -83,9 +83,13 @@ impl Store {
             let must_delete = match ReleaseState::read(&found.data) {
                 Some(ReleaseState::Published(_)) => {
                     published_seen += 1;
-                    name != current_name && published_seen > self.keep && self.mark_for_deletion(name, found, &current).await?
+                    name != current_name
+                        && published_seen > self.keep
+                        && self.mark_for_deletion(name, found, &current).await?
                 }
-                Some(ReleaseState::Writing) => name != current_name && self.mark_for_deletion(name, found, &current).await?,
+                Some(ReleaseState::Writing) => {
+                    name != current_name && self.mark_for_deletion(name, found, &current).await?
+                }
                 Some(ReleaseState::Leaving) => name != current_name,
                 // The node was not written by this recipe.
                 None => false,

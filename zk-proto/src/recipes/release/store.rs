@@ -120,7 +120,9 @@ impl Store {
                 found.filter(|found| matches!(ReleaseState::read(&found.data), Some(ReleaseState::Published(_))));
             let Some(Found { data, stat }) = found else { return Ok(Outcome::NotApplied(Reason::Declined)) };
             // Read all settings, so that a damaged release does not become current.
-            let Some(settings) = retries.retry_step(|| read(&self.client, &path)).await? else { return Ok(timed_out()) };
+            let Some(settings) = retries.retry_step(|| read(&self.client, &path)).await? else {
+                return Ok(timed_out());
+            };
             if settings.is_err() {
                 return Ok(Outcome::NotApplied(Reason::Declined));
             }

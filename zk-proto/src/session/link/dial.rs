@@ -60,7 +60,8 @@ impl<T, W: Clone> Session<T, W> {
         if has_run_out && silent == servers {
             // Servers take turns at being favoured, one cycle each. Go to the first server's next
             // cycle, and there to the first long round.
-            let rounds = (self.dials as usize / servers).next_multiple_of(ROUNDS_PER_CYCLE * servers) + timing::long_round(servers);
+            let rounds = (self.dials as usize / servers).next_multiple_of(ROUNDS_PER_CYCLE * servers)
+                + timing::long_round(servers);
             self.dials = u32::try_from(rounds.saturating_mul(servers)).unwrap_or(self.dials);
         }
     }

@@ -203,7 +203,8 @@ fn judge_attempts(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant)
     let is_queue_full = lost.is_server_silent && has(Obstacle::Slow(Stage::Handshake));
     // Without a route, attempts fail at once, so `unreachable` may be zero.
     if has(Obstacle::Unreachable) && (unreachable > slow || slow.is_zero()) && !is_queue_full {
-        let are_all_unreachable = all_prove(Obstacle::Unreachable) && has_tried_all && lost.servers > 1 && !lost.is_server_silent;
+        let are_all_unreachable =
+            all_prove(Obstacle::Unreachable) && has_tried_all && lost.servers > 1 && !lost.is_server_silent;
         // Tolerate slow attempts for up to a quarter of the unreachable time: servers may be slow
         // for a moment when the network works again.
         let is_cut_off = lost.delivery.is_some_and(|delivery| delivery.is_cut_off()) && unreachable >= slow * 4;

@@ -363,7 +363,9 @@ pub(super) mod tests {
     #[test]
     fn the_remaining_watches_fire_oldest_first_whatever_their_groups() {
         // Each mask has one bit per watch. Try every combination of carried and removed watches.
-        for (carried, removed_mask) in (0..8).flat_map(|carried| (0..8).map(move |removed_mask| (carried, removed_mask))) {
+        for (carried, removed_mask) in
+            (0..8).flat_map(|carried| (0..8).map(move |removed_mask| (carried, removed_mask)))
+        {
             let (mut slots, mut chain, ids) = three_watches_on_one_path();
             // Join the groups in another order than that of creation.
             for place in [1, 2, 0] {

@@ -13,9 +13,7 @@ enum Damage {
     /// Overwrites the data of the node with this index.
     Overwrite(usize),
     /// Deletes all ephemeral nodes in one transaction.
-    Evict {
-        oldest_first: bool,
-    },
+    Evict { oldest_first: bool },
 }
 
 impl Damage {

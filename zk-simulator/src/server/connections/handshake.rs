@@ -152,8 +152,11 @@ impl Server {
     }
 
     fn send_connect_response(&mut self, slot: Slot, read_only: Option<bool>, timeout_ms: i32, id: SessionId) {
-        let passwd =
-            if id == SessionId(0) || self.options.version.is_keeper() { [0; PASSWORD_BYTES] } else { java::password(id.0) };
+        let passwd = if id == SessionId(0) || self.options.version.is_keeper() {
+            [0; PASSWORD_BYTES]
+        } else {
+            java::password(id.0)
+        };
         let response = ConnectResponse {
             protocol_version: 0,
             timeout_ms,

@@ -39,9 +39,11 @@ impl Server {
         }
         self.checked_zxid = self.zxid;
         let now = self.wall_ms();
-        let never_used_limit = self.options.container_max_never_used.map(|limit| i64::try_from(millis(limit)).unwrap_or(i64::MAX));
+        let never_used_limit =
+            self.options.container_max_never_used.map(|limit| i64::try_from(millis(limit)).unwrap_or(i64::MAX));
         let candidates = self.tree.containers.iter().chain(&self.tree.with_ttl);
-        let should_delete = |path: &str| self.tree.get(path).is_some_and(|node| is_overdue(node, now, never_used_limit));
+        let should_delete =
+            |path: &str| self.tree.get(path).is_some_and(|node| is_overdue(node, now, never_used_limit));
         candidates.filter(|path| should_delete(path)).cloned().collect()
     }
 }

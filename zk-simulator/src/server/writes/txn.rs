@@ -78,8 +78,12 @@ impl Txn {
             Action::Begin { .. } | Action::Failure(_) => INT_BYTES,
             Action::Change(change) => change_bytes(change),
             // The rest are lists, which begin with their length.
-            Action::End { ephemerals } => INT_BYTES + ephemerals.iter().map(|path| INT_BYTES + path.len()).sum::<usize>(),
-            Action::Multi(changes) => INT_BYTES + changes.iter().map(|change| OPERATION_BYTES + change_bytes(change)).sum::<usize>(),
+            Action::End { ephemerals } => {
+                INT_BYTES + ephemerals.iter().map(|path| INT_BYTES + path.len()).sum::<usize>()
+            }
+            Action::Multi(changes) => {
+                INT_BYTES + changes.iter().map(|change| OPERATION_BYTES + change_bytes(change)).sum::<usize>()
+            }
             Action::FailedMulti { len, .. } => INT_BYTES + len * (OPERATION_BYTES + INT_BYTES),
         };
         FRAME_BYTES + body
@@ -106,10 +110,13 @@ fn change_bytes(change: &Change) -> usize {
     const CREATE_TRAILER_BYTES: usize = 1 + INT_BYTES;
     let data_bytes = |data: &Option<Bytes>| INT_BYTES + data.as_ref().map_or(0, Bytes::len);
     let text_bytes = |text: Option<&str>| INT_BYTES + text.map_or(0, str::len);
-    let entry_bytes = |entry: &Acl| INT_BYTES + text_bytes(entry.id.scheme.as_deref()) + text_bytes(entry.id.id.as_deref());
+    let entry_bytes =
+        |entry: &Acl| INT_BYTES + text_bytes(entry.id.scheme.as_deref()) + text_bytes(entry.id.id.as_deref());
     let acl_bytes = |acl: &[Acl]| INT_BYTES + acl.iter().map(entry_bytes).sum::<usize>();
     match change {
-        Change::Create { path, data, acl, .. } => INT_BYTES + path.len() + data_bytes(data) + acl_bytes(acl) + CREATE_TRAILER_BYTES,
+        Change::Create { path, data, acl, .. } => {
+            INT_BYTES + path.len() + data_bytes(data) + acl_bytes(acl) + CREATE_TRAILER_BYTES
+        }
         Change::Delete { path } => INT_BYTES + path.len(),
         Change::SetData { path, data, .. } => INT_BYTES + path.len() + data_bytes(data) + INT_BYTES,
         Change::SetAcl { path, acl, .. } => INT_BYTES + path.len() + acl_bytes(acl) + INT_BYTES,

@@ -83,7 +83,8 @@ impl Heartbeats {
     /// Returns whether the leader may not have learned of the last heartbeat of a session.
     pub(crate) fn may_be_unreported(&self, session: SessionId, now: Instant) -> bool {
         let heartbeat = self.by_session.get(&session);
-        heartbeat.is_none_or(|heartbeat| heartbeat.is_lost || now.saturating_since(heartbeat.resumed_at) <= REPORT_DELAY)
+        heartbeat
+            .is_none_or(|heartbeat| heartbeat.is_lost || now.saturating_since(heartbeat.resumed_at) <= REPORT_DELAY)
     }
 }
 

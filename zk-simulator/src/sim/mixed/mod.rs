@@ -62,7 +62,12 @@ impl Workload for Mixed {
     }
 
     fn begin(&self, rng: Rng) -> Box<dyn Application> {
-        Box::new(MixedApp { rng, shared: Rc::default(), watch_sets: BTreeMap::new(), answers_challenges: BTreeSet::new() })
+        Box::new(MixedApp {
+            rng,
+            shared: Rc::default(),
+            watch_sets: BTreeMap::new(),
+            answers_challenges: BTreeSet::new(),
+        })
     }
 }
 

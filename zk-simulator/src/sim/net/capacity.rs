@@ -138,7 +138,10 @@ impl Usage {
 
         self.written = 0;
         let header = Bytes::from(std::mem::take(&mut self.head)).slice(LENGTH_BYTES..);
-        Some(RequestEnd { offset: frame_len - written_before, is_write: Decoder::new(header).get().is_ok_and(is_write) })
+        Some(RequestEnd {
+            offset: frame_len - written_before,
+            is_write: Decoder::new(header).get().is_ok_and(is_write),
+        })
     }
 }
 

@@ -215,7 +215,8 @@ impl Net {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let up = connection.up.len();
         let down = connection.down.len();
-        let [kept_up, kept_down] = [up, down].map(|len| if close == Close::Reset { 0 } else { self.rng.between(0, len) });
+        let [kept_up, kept_down] =
+            [up, down].map(|len| if close == Close::Reset { 0 } else { self.rng.between(0, len) });
         let up_at = self.now + connection.latency + self.rng.millis(0, 20);
         let down_at = self.now + connection.latency + self.rng.millis(0, 20);
         connection.up.cut(kept_up, close, up_at);

@@ -161,8 +161,9 @@ impl Net {
     /// cancelled. Ignores the dials that were cancelled at or before `after`.
     pub(crate) fn longest_dial(&self, process: u32, after: Instant) -> Duration {
         let open = self.dials.values().map(|dial| (dial.process, dial.since..self.now));
-        let waits =
-            open.chain(self.cancelled_dials.iter().cloned()).filter(|(dialer, wait)| *dialer == process && wait.end > after);
+        let waits = open
+            .chain(self.cancelled_dials.iter().cloned())
+            .filter(|(dialer, wait)| *dialer == process && wait.end > after);
         waits.map(|(_, wait)| wait.end.saturating_since(wait.start)).max().unwrap_or_default()
     }
 }

@@ -211,8 +211,15 @@ impl Worker<Shares> {
                 }
                 self.count_if(is_blocked, "blocked");
                 let share = member.into_value().share;
-                self.give_up(&[PATH], share, self.choose(&EXITS), MAX_EXIT_POLLS, ["share dropped", "share left"], Share::leave)
-                    .await;
+                self.give_up(
+                    &[PATH],
+                    share,
+                    self.choose(&EXITS),
+                    MAX_EXIT_POLLS,
+                    ["share dropped", "share left"],
+                    Share::leave,
+                )
+                .await;
             }
             if !self.sleep_up_to(700).await {
                 break;
@@ -274,7 +281,15 @@ impl Worker<Shares> {
             self.sleep(pause).await;
         }
         drop((belief, assignment));
-        self.give_up(&[PATH], partition, self.choose(&EXITS), MAX_EXIT_POLLS, ["dropped", "released"], Partition::release).await;
+        self.give_up(
+            &[PATH],
+            partition,
+            self.choose(&EXITS),
+            MAX_EXIT_POLLS,
+            ["dropped", "released"],
+            Partition::release,
+        )
+        .await;
     }
 
     /// Writes under the partition's lock until the recipe ends the assignment, and returns the

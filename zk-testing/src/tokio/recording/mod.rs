@@ -329,8 +329,12 @@ impl Recording {
         let number = &mut log.client_mut(client).moments[kind as usize];
         *number += 1;
         let moment = Some(Moment { client, kind, number: *number });
-        let fault =
-            self.plan.0.iter().copied().find(|planned| Some(planned.moment) == moment && planned.is_applicable(situation));
+        let fault = self
+            .plan
+            .0
+            .iter()
+            .copied()
+            .find(|planned| Some(planned.moment) == moment && planned.is_applicable(situation));
         let step = Step { at: self.elapsed(), client, moment, situation, fault, what, outcome: String::new() };
         Some((self.push(log, step)?, fault))
     }

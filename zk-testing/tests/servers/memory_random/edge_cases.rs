@@ -99,7 +99,8 @@ fn modes(servers: &mut ServerPair) {
             creates.push((op, create_body("/mode", mode)));
         }
         // A negative TTL with a non-TTL mode breaks a real server for good, so it is left out.
-        for ttl in [-1, 0, 1_000_000, MAX_TTL_MS, MAX_TTL_MS + 1].into_iter().filter(|ttl| *ttl >= 0 || mode.has_ttl()) {
+        for ttl in [-1, 0, 1_000_000, MAX_TTL_MS, MAX_TTL_MS + 1].into_iter().filter(|ttl| *ttl >= 0 || mode.has_ttl())
+        {
             let request = CreateTtlRequest { path: text("/mode"), data: None, acl: Some(Acl::open()), mode, ttl };
             creates.push((OpCode::CreateTtl, Body::CreateTtl(request)));
         }

@@ -132,7 +132,9 @@ impl Normalizer {
     /// Adds an error to the line if a time is not that of its transaction.
     fn check_times(&mut self, value: &Value, line: &mut String) {
         for (zxid_field, time_field) in [("czxid", "ctime"), ("mzxid", "mtime")] {
-            if let (Some(Value::Number(zxid)), Some(Value::Number(found))) = (value.get(zxid_field), value.get(time_field)) {
+            if let (Some(Value::Number(zxid)), Some(Value::Number(found))) =
+                (value.get(zxid_field), value.get(time_field))
+            {
                 let known = *self.times.entry(*zxid).or_insert(*found);
                 if known != *found {
                     _ = write!(line, "{time_field} is {found}, but transaction {zxid} was at {known} ");

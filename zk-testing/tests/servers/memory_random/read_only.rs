@@ -43,7 +43,8 @@ fn random_operations_have_the_same_outcome_as_on_a_real_server_without_quorum() 
     println!("{}", servers.coverage);
     let writes = ["create", "create2", "createContainer", "createTTL", "delete", "setData", "setACL", "multi", "sync"];
     let reads = ["exists", "getData", "getACL", "getChildren", "getChildren2", "getAllChildrenNumber", "getEphemerals"];
-    let other_allowed_ops = ["multiRead", "ping", "whoAmI", "addWatch", "setWatches", "setWatches2", "auth", "closeSession"];
+    let other_allowed_ops =
+        ["multiRead", "ping", "whoAmI", "addWatch", "setWatches", "setWatches2", "auth", "closeSession"];
     for op in writes.into_iter().chain(["reconfig"]) {
         assert_ne!(servers.coverage.count_of(OPERATIONS, op, "NotReadOnly"), 0, "{op}");
     }

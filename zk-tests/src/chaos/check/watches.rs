@@ -31,7 +31,8 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
             Observation::OneShotWatch { path, left: when_set, read: when_read, fired, what: watch_kind, .. } => {
                 compared += 1;
                 if !fired && when_set != when_read {
-                    let what = format!("{path} has changed since a watch was left on its {watch_kind}, which is silent");
+                    let what =
+                        format!("{path} has changed since a watch was left on its {watch_kind}, which is silent");
                     violations.push(Violation::of_observation("watches", what, observation));
                 }
             }

@@ -39,7 +39,9 @@ fn options_replace_variables_and_these_replace_properties() {
     assert!(
         run_with_env(&zk, "whoami", &[("ZK_JAAS", &jaas), ("ZK_CLIENT_CONFIG", &config)]).ok().contains("sasl: bob\n")
     );
-    assert!(run_with_env(&zk, &format!("{config_and_jaas} whoami"), &[("ZK_SASL", "invalid")]).ok().contains("sasl: bob\n"));
+    assert!(
+        run_with_env(&zk, &format!("{config_and_jaas} whoami"), &[("ZK_SASL", "invalid")]).ok().contains("sasl: bob\n")
+    );
     assert!(zk.run_with_stdin(&format!("{config_and_jaas} shell"), "whoami\n").ok().contains("sasl: bob\n"));
     // `jute.maxbuffer` applies, unless `--max-size` overrides it.
     zk.run(&format!("{config_and_jaas} {create}")).fails(exit::ERROR, &["the limit is"]);

@@ -38,7 +38,14 @@ fn setting(option: &str, variable: &str, property: &str, value: &str) -> Setting
 /// other. Skips a pair if a setting has no form for its layer. `name` names the temporary files.
 fn in_each_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Setting) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
-    for (high, low) in [(LINE, OPTIONS), (LINE, VARIABLES), (LINE, PROPERTIES), (OPTIONS, VARIABLES), (OPTIONS, PROPERTIES), (VARIABLES, PROPERTIES)] {
+    for (high, low) in [
+        (LINE, OPTIONS),
+        (LINE, VARIABLES),
+        (LINE, PROPERTIES),
+        (OPTIONS, VARIABLES),
+        (OPTIONS, PROPERTIES),
+        (VARIABLES, PROPERTIES),
+    ] {
         let mut layers = [""; 4];
         layers[high] = higher.by_layer()[high];
         layers[low] = lower.by_layer()[low];
@@ -65,7 +72,8 @@ fn only_the_identity_of_the_higher_layer_reaches_the_server() {
     let server = TestServer::builder().sasl_user("high", "p").sasl_user("low", "p").start().unwrap();
     let zk = Zk::on(server.connect_string());
     let auth = |user: &str| setting("--auth digest:VALUE:p", "ZK_AUTH=digest:VALUE:p", "", user);
-    let auth_file = |user| setting("--auth-file VALUE", "", "", &temp_file(user, format!("digest:{user}:p").as_bytes()));
+    let auth_file =
+        |user| setting("--auth-file VALUE", "", "", &temp_file(user, format!("digest:{user}:p").as_bytes()));
     let sasl = |user| setting("--sasl digest-md5:VALUE:p", "ZK_SASL=digest-md5:VALUE:p", "", user);
     let jaas = |user| {
         let text = format!("Client {{ {DIGEST} username={user} password=p; }};");

@@ -42,7 +42,8 @@ fn every_file_has_a_size_limit_and_a_timeout() {
             Case { path: &silent, timeout: "50ms", message: "did not end within 50ms" },
             Case { path: "/dev/zero", timeout: "60s", message: "the limit of" },
         ] {
-            let line = format!("--timeout {timeout} {} ls", options.replace("TESTED", path).replace("OTHER", &other_file));
+            let line =
+                format!("--timeout {timeout} {} ls", options.replace("TESTED", path).replace("OTHER", &other_file));
             let variables = if variable.is_empty() { vec![] } else { vec![(variable, path)] };
             run_with_env(&zk, &line, &variables).fails(exit::USAGE, &[message]);
         }

@@ -114,7 +114,10 @@ fn change_during_moves(Change { apply, is_shown, may_be_reported }: Change) {
                     "{preceding_op:?}: {outcome}"
                 );
             } else {
-                assert!(is_shown(&server, if outcome.code == Some(0) { "/b/q" } else { "/a/q" }), "{change_after_request}: {outcome}");
+                assert!(
+                    is_shown(&server, if outcome.code == Some(0) { "/b/q" } else { "/a/q" }),
+                    "{change_after_request}: {outcome}"
+                );
             }
         }
     }

@@ -167,7 +167,13 @@ fn a_name_with_an_underscore_is_verified_but_not_sent() {
     let sent_name = |host: &str| {
         let mut hello = Vec::new();
         let mut acceptor = Acceptor::default();
-        trusting_second_root().build().unwrap().connection(&host.parse().unwrap()).unwrap().write_tls(&mut hello).unwrap();
+        trusting_second_root()
+            .build()
+            .unwrap()
+            .connection(&host.parse().unwrap())
+            .unwrap()
+            .write_tls(&mut hello)
+            .unwrap();
         let mut rest = &hello[..];
         while acceptor.read_tls(&mut rest).unwrap() > 0 {}
         acceptor.accept().ok().flatten().unwrap().client_hello().server_name().map(String::from)
@@ -180,7 +186,8 @@ fn a_name_with_an_underscore_is_verified_but_not_sent() {
 
 #[test]
 fn the_client_sends_a_certificate_of_version_1() {
-    let mut pair = Pair::new("zk1:2281", Some(with_version_1_identity().build().unwrap()), server(Some("second-root.pem")));
+    let mut pair =
+        Pair::new("zk1:2281", Some(with_version_1_identity().build().unwrap()), server(Some("second-root.pem")));
 
     pair.run_to_failure();
 

@@ -204,7 +204,9 @@ async fn more_tasks_of_one_client_get_more_done() {
 #[tokio::test(start_paused = true)]
 #[ignore = "for the nightly run"]
 async fn a_hundred_sessions_are_no_slower_than_twenty() {
-    for (new_consumer, items) in [(worker_in_order as fn(&Client) -> Consumer, 600), (plain_among_8, 600), (worker_among_64, 2_000)] {
+    for (new_consumer, items) in
+        [(worker_in_order as fn(&Client) -> Consumer, 600), (plain_among_8, 600), (worker_among_64, 2_000)]
+    {
         let twenty = measure(new_consumer, Load { sessions: 20, tasks: 1, items }).await;
         let hundred = measure(new_consumer, Load { sessions: 100, tasks: 1, items }).await;
 

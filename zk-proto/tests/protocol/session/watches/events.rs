@@ -153,7 +153,11 @@ fn unknown_events_are_ignored() {
         pair.deliver(&event(kind, "/a", 7));
     }
     pair.deliver(&event(EventType::NodeCreated, "/nobody/watches", 7));
-    pair.deliver(&event_frame(WatcherEvent { event_type: EventType::NodeCreated, path: None, ..WatcherEvent::default() }));
+    pair.deliver(&event_frame(WatcherEvent {
+        event_type: EventType::NodeCreated,
+        path: None,
+        ..WatcherEvent::default()
+    }));
     for path in ["", "a", "//", "/a/", "/a//b"] {
         pair.deliver(&event(EventType::NodeDeleted, path, 7));
     }

@@ -333,7 +333,9 @@ impl Ensemble {
     fn set_watches(&self, connection: &mut Connection, received: &ReceivedRequest) -> Bytes {
         let Zxid(relative) = received.relative_zxid();
         let lists = received.watch_paths();
-        for (kind, paths) in [(WatchKind::Data, lists.data), (WatchKind::Exist, lists.exist), (WatchKind::Child, lists.child)] {
+        for (kind, paths) in
+            [(WatchKind::Data, lists.data), (WatchKind::Exist, lists.exist), (WatchKind::Child, lists.child)]
+        {
             for path in &paths {
                 let missed = match (kind, self.nodes.get(path)) {
                     (WatchKind::Data | WatchKind::Child, None) => Some(EventType::NodeDeleted),
@@ -349,7 +351,9 @@ impl Ensemble {
                 }
             }
         }
-        for (mode, paths) in [(AddWatchMode::Persistent, lists.persistent), (AddWatchMode::PersistentRecursive, lists.recursive)] {
+        for (mode, paths) in
+            [(AddWatchMode::Persistent, lists.persistent), (AddWatchMode::PersistentRecursive, lists.recursive)]
+        {
             for path in &paths {
                 self.add_watch(connection, &AddWatchRequest { path: Some(path.as_str().into()), mode });
             }

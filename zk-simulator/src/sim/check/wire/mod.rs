@@ -194,7 +194,8 @@ impl Wire {
         if let Stage::Open(_) | Stage::OutOfOrder = link.stage {
             // The replay is certainly complete only if the connection was idle. A read at this very
             // instant counts as activity, because the client may react to it by setting a watch.
-            let is_busy = !link.in_flight.is_empty() || link.auths > 0 || !link.partial_request.is_empty() || link.read_at == now;
+            let is_busy =
+                !link.in_flight.is_empty() || link.auths > 0 || !link.partial_request.is_empty() || link.read_at == now;
             if is_busy || self.history.deferred.contains(&link.process) {
                 self.history.unfinished_replay.insert(link.process, link.earliest_replay);
             } else {
@@ -282,7 +283,9 @@ impl Wire {
         if matches!(link.stage, Stage::FourLetterWord) {
             return Ok(());
         }
-        while let Some(frame) = split_frame(&mut link.partial_request, MAX_FRAME_BYTES).map_err(|error| link.violation(error))? {
+        while let Some(frame) =
+            split_frame(&mut link.partial_request, MAX_FRAME_BYTES).map_err(|error| link.violation(error))?
+        {
             link.check_request(frame, history, &mut recorder)?;
             if link.has_sent_request && !link.due_credentials.is_subset(&link.credentials) {
                 return Err(link.violation("writes a request before all of its credentials"));
@@ -305,7 +308,9 @@ impl Wire {
         }
         link.partial_reply.extend_from_slice(bytes);
         link.read_at = recorder.now;
-        while let Some(frame) = split_frame(&mut link.partial_reply, MAX_FRAME_BYTES).map_err(|error| link.violation(error))? {
+        while let Some(frame) =
+            split_frame(&mut link.partial_reply, MAX_FRAME_BYTES).map_err(|error| link.violation(error))?
+        {
             let was_open = matches!(link.stage, Stage::Open(_));
             link.check_reply(frame, oracle, history, &mut recorder)?;
             if let (false, Stage::Open(session)) = (was_open, &link.stage) {

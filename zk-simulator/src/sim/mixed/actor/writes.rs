@@ -121,8 +121,10 @@ impl Actor {
         for (index, (payload, pending)) in sent.into_iter().enumerate().rev() {
             let result = if later_success.is_none() { Some(pending.await) } else { now_or_never(pending) };
             let Some(result) = result else {
-                self.process
-                    .fail("order", format!("request {later_success:?} of a pipeline was answered before request {index}"));
+                self.process.fail(
+                    "order",
+                    format!("request {later_success:?} of a pipeline was answered before request {index}"),
+                );
                 break;
             };
             self.record_outcome(&payload, WriteOutcome::of(&result));

@@ -143,7 +143,8 @@ impl Worker<Caches> {
     /// Starts a cache, makes some random calls on it, drops it, and starts over.
     async fn use_caches(self) {
         while !self.has_ended() {
-            let (cache, mut replay) = if self.shared.uses_tree_caches { self.start_tree() } else { self.start_children() };
+            let (cache, mut replay) =
+                if self.shared.uses_tree_caches { self.start_tree() } else { self.start_children() };
             let mut events = cache.events();
             for _ in 0..self.between(1, 60) {
                 if self.is_settling() || !self.make_random_call(&cache, &mut events, &mut replay).await {

@@ -178,8 +178,7 @@ impl Worker<Memberships> {
             while let Some(event) = events.next().await {
                 let mut reported = observer.reported.borrow_mut();
                 // Stores a member, and returns whether it was known before.
-                let mut upsert =
-                    |member: &Member| reported.insert(member.name.to_string(), member.clone()).is_some();
+                let mut upsert = |member: &Member| reported.insert(member.name.to_string(), member.clone()).is_some();
                 let (name, is_in_order) = match &event {
                     GroupEvent::Joined(member) => ("event: Joined", !upsert(member)),
                     GroupEvent::Updated(member) => ("event: Updated", upsert(member)),
@@ -213,7 +212,11 @@ impl Worker<Memberships> {
                     return;
                 }
                 let max_polls = 6;
-                self.give_up(&[group.path()], membership, self.choose(&EXITS), max_polls,
+                self.give_up(
+                    &[group.path()],
+                    membership,
+                    self.choose(&EXITS),
+                    max_polls,
                     ["dropped", "left"],
                     Membership::leave,
                 )

@@ -84,7 +84,8 @@ impl Ledger {
         let has_left = self.left.contains(&(change.path.to_string(), deleter));
         let is_deleted_by_owner = deleter == before.owner;
         // The keeper of a persistent node deletes it in its current session, whichever that is.
-        let has_left_persistent = before.owner == SessionId(0) && self.left.iter().any(|(path, _)| **path == *change.path);
+        let has_left_persistent =
+            before.owner == SessionId(0) && self.left.iter().any(|(path, _)| **path == *change.path);
         let has_left_sequential = || {
             let mut left = self.left.iter().filter(|(name, _)| self.sequential.contains(name));
             left.any(|(name, session)| *session == deleter && change.path.contains(name.as_str()))

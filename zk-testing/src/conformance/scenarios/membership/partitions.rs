@@ -78,7 +78,11 @@ pub async fn partitions_are_divided_among_all_and_reassigned_as_members_change(c
     wait_for_members(&bob, &["ann", "bob"]).await;
     let owned = release_surplus(&ann, owned).await;
     let owned_by_bob = take_all(&bob, Vec::new()).await;
-    assert!(owned.len().abs_diff(owned_by_bob.len()) == 1 && owned.len() + owned_by_bob.len() == 5, "{} of 5", owned.len());
+    assert!(
+        owned.len().abs_diff(owned_by_bob.len()) == 1 && owned.len() + owned_by_bob.len() == 5,
+        "{} of 5",
+        owned.len()
+    );
     assert!(owned.iter().all(|partition| owned_by_bob.iter().all(|other| other.name() != partition.name())));
 
     // Bob leaves, but still holds his locks. Ann queues for them, and gets them when he drops them.

@@ -90,7 +90,8 @@ pub async fn instances_that_cannot_be_decoded_are_reported_and_left_out(context:
     wait_until_registered(&registration).await;
     // Only `owner` may read these: one instance of "svc", and the whole service "secret".
     let restricted = Discovery::new(&owner, "/base").unwrap().acl(&Acl::creator_all());
-    let hidden = [restricted.register(&instance("hidden")), restricted.register(&ServiceInstance::new("secret", "id1"))];
+    let hidden =
+        [restricted.register(&instance("hidden")), restricted.register(&ServiceInstance::new("secret", "id1"))];
     for hidden in &hidden {
         wait_until_registered(hidden.as_ref().unwrap()).await;
     }

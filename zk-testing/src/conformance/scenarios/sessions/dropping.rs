@@ -132,9 +132,7 @@ pub async fn a_client_that_is_dropped_while_it_connects_leaves_nothing(context: 
     drop(builder_with_long_timeout(&context, &servers).connect_lazy());
     // Cancels `connect` 20 µs later in each round, to hit different stages of the handshake.
     for round in 0..100 {
-        drop(
-            within(Duration::from_micros(20 * round), builder_with_long_timeout(&context, &servers).connect()).await,
-        );
+        drop(within(Duration::from_micros(20 * round), builder_with_long_timeout(&context, &servers).connect()).await);
         let lazy = builder_with_long_timeout(&context, &servers).connect_lazy();
         let pending = lazy.create("/own", b"").ephemeral().send();
         pause(Duration::ZERO).await;

@@ -168,7 +168,9 @@ pub async fn an_update_sees_concurrent_writes_and_ends_with_its_retry_policy(con
 
     // The update function itself causes a conflict on each attempt: it sends a write, which the
     // server applies between the update's read and the update's own write.
-    for (policy, expected_calls) in [(RetryPolicy::never(), 1), (RetryPolicy::default().attempts(max_attempts), max_attempts)] {
+    for (policy, expected_calls) in
+        [(RetryPolicy::never(), 1), (RetryPolicy::default().attempts(max_attempts), max_attempts)]
+    {
         let mut calls = 0;
         let outcome = in_time(contended.clone().retry(policy).run(|_| {
             calls += 1;

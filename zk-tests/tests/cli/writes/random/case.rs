@@ -211,7 +211,9 @@ impl Case {
             Command::Mirror { chroots: Some([source_depth, target_depth]) } => {
                 let (source_chroot, source) = split(source, *source_depth);
                 let (target_chroot, target) = split(target, *target_depth);
-                return format!("{credentials} -s {first}{source_chroot} mirror {source} {target} --other {second}{target_chroot}");
+                return format!(
+                    "{credentials} -s {first}{source_chroot} mirror {source} {target} --other {second}{target_chroot}"
+                );
             }
             Command::Mirror { chroots: None } => format!("mirror {source} {target}"),
             Command::Copy { is_recursive, overwrites } => {

@@ -49,10 +49,18 @@ impl Case {
             };
             // A temporary ACL must leave the command the permission to replace it.
             let has_old_or_final_acl = node.acl == expected.acl || old.is_some_and(|old| old.acl == node.acl);
-            ensure(has_old_or_final_acl || self.is_granted(&node.acl, Perms::ADMIN), path, "has locked the command out")?;
+            ensure(
+                has_old_or_final_acl || self.is_granted(&node.acl, Perms::ADMIN),
+                path,
+                "has locked the command out",
+            )?;
             let is_within_old_acl = |perms| old.is_some_and(|old| grants_no_more(&node.acl, &old.acl, perms));
             let is_within_final_acl = |perms| grants_no_more(&node.acl, &expected.acl, perms);
-            ensure(is_within_final_acl(Perms::ALL) || is_within_old_acl(Perms::ALL), path, "is more open than either ACL")?;
+            ensure(
+                is_within_final_acl(Perms::ALL) || is_within_old_acl(Perms::ALL),
+                path,
+                "is more open than either ACL",
+            )?;
             // New data may be read only as the final ACL allows, and old data as the old ACL did.
             if old.is_none_or(|old| old.data != node.data) {
                 ensure(is_within_final_acl(Perms::READ), path, "shows the new data to others")?;
@@ -199,7 +207,8 @@ impl Case {
         }
         let is_copy = !matches!(self.command, Command::Remove | Command::SetAcls(_) | Command::Set);
         let is_spared_ephemeral = is_copy && node.stat.ephemeral_owner.0 != 0;
-        let replaces = !self.copies_without_overwrite() && !matches!(self.command, Command::Create(_) | Command::Download(_));
+        let replaces =
+            !self.copies_without_overwrite() && !matches!(self.command, Command::Create(_) | Command::Download(_));
         replaces && !is_spared_ephemeral && is_within(&node.path, &self.target) && !is_within(&node.path, "/zookeeper")
     }
 
@@ -229,8 +238,9 @@ impl Case {
                 source.map(|(path, old)| (in_target(path), node(&old.data, &old.acl, counter(old)))).collect()
             }
             Command::Upload { acl, .. } => {
-                let acl_for =
-                    |path: &str| if acl.is_empty() { self.inherited_acl(&self.target_before, path) } else { acl.clone() };
+                let acl_for = |path: &str| {
+                    if acl.is_empty() { self.inherited_acl(&self.target_before, path) } else { acl.clone() }
+                };
                 source.map(|(path, old)| (in_target(path), node(&old.data, &acl_for(&in_target(path)), 0))).collect()
             }
             Command::Import { given: (given_path, given), .. } => {

@@ -173,7 +173,10 @@ async fn dashboard_members_end() {
 
             outage.begin(&cluster);
 
-            assert!(time::timeout(MAX_FUNCTION_TIME, member).await.is_ok_and(|ended| ended.is_ok()), "{outage:?} after {begin} s");
+            assert!(
+                time::timeout(MAX_FUNCTION_TIME, member).await.is_ok_and(|ended| ended.is_ok()),
+                "{outage:?} after {begin} s"
+            );
         }
     }
 }
