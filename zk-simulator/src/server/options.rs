@@ -52,7 +52,7 @@ pub enum Version {
     V3_9,
     /// Current ClickHouse Keeper (26.6 and later) with all feature flags on, reached at a follower.
     /// It has the features of 3.9 except `getEphemerals`, `getAllChildrenNumber`, `whoAmI` and
-    /// SASL. The node `/keeper/feature_flags` lists them.
+    /// SASL. The node `/keeper/feature_flags` lists its features.
     ///
     /// * Sessions, the handshake, authentication, stats and invalid requests are as in
     ///   [`Keeper`](Self::Keeper). Reads do not keep a session alive; pings and writes do.

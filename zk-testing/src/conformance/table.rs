@@ -11,7 +11,7 @@
 //! * `SlowIfReal`: on real servers, runs only when it is selected explicitly.
 //! * `LaterReads`: read operations added in 3.6 and 3.7, such as `multiRead`.
 //! * `ListsAsGiven`: the server stores ACLs unchanged.
-//! * `KnownOperations`: the server does not disconnect over an unsupported operation.
+//! * `KnownOperations`: the server supports every operation that the client tries.
 //! * `LastingSessions`: sessions survive a reconnect.
 
 use super::{
