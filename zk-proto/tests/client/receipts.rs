@@ -152,7 +152,8 @@ fn a_burst_of_puts_fails_instead_of_piling_up_receipts_that_it_may_not_delete() 
         let puts = join_all((0..1_500).map(|_| queue.put(b""))).await;
 
         assert_eq!(puts[1_499].as_ref().unwrap_err().code(), Some(ErrorCode::NoAuth));
-        // The pile stops just past the client's limit of 1,024 receipts in flight.
+        // Once more than 1,024 requests are queued, each further put also tests whether it may
+        // delete its receipt, and fails. Only the puts before that leave a receipt.
         assert_eq!(scene.ephemerals().len(), 1_025);
     });
 }

@@ -130,8 +130,8 @@ async fn without_a_leader(scene: &Scene, recipe: &Exclusive, fault: Fault, after
     (recipe.prepare)(&scene.other).await.unwrap();
     let holder = (recipe.take)(&scene.client).await.unwrap();
     scene.sleep_ms(after_millis).await;
-    // The session timeout is 60 s. `valid_until` is 6/8 of it after the last counted reply, and
-    // replies count until the next `sync`, which is due within 1/8.
+    // The session timeout is 60 s. `valid_until` is 6/8 of it after the last answered request was
+    // sent. Replies to reads count until the next `sync`, which is due within 1/8.
     let latest_valid_until = scene.client.driver_time() + 60 * SECOND * 7 / 8;
     scene.set_fault_filter(move |_, request| (request.op == OpCode::Sync).then_some(fault));
 

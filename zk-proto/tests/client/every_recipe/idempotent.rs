@@ -247,8 +247,8 @@ fn losses_in_a_row_count_only_against_a_few_writes_of_a_burst() {
         }
 
         // Each write that is suspected of causing a disconnect sends a `sync`. Only the 32 oldest
-        // resent writes can be suspects, and only two of the three disconnects hit resent writes.
-        // The bound allows one more `sync` for each.
+        // resent writes and the largest one can be suspects, and only two of the three disconnects
+        // hit resent writes.
         assert!(scene.sent_count(OpCode::Sync) <= 2 * 33, "{}", scene.sent_count(OpCode::Sync));
     });
 }

@@ -48,4 +48,5 @@ fn run(seed: u64, behaviour: ServerBehaviour) {
     let [first, second] = &transcripts;
     let differs = first.lines().zip(second.lines()).find(|(first, second)| first != second);
     assert_eq!(differs, None, "seed {seed}, {behaviour:?}: the two runs differ");
+    assert_eq!(first.len(), second.len(), "seed {seed}, {behaviour:?}: the two runs differ in length");
 }

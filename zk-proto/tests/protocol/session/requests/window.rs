@@ -147,7 +147,7 @@ fn a_read_that_keeps_causing_disconnects_is_sent_alone_and_then_fails() {
     pair.answer_next(&data(b""));
 
     let mut replies = pair.take_events();
-    replies.retain(|line| ["b: ", "f: ", "a: "].iter().any(|tag| line.starts_with(tag)));
+    replies.retain(|line| line.contains(':'));
     assert_eq!(replies, ["b: Ok", "f: LostRepeatedly { connections: 7 }", "a: Ok"]);
 }
 
