@@ -140,7 +140,11 @@ impl<S: Read + Write> Connection<S> {
         let mut reply = vec![0; 4096];
         let mut end = 0;
         loop {
-            end += self.stream.read(&mut reply[end..])?;
+            let count = self.stream.read(&mut reply[end..])?;
+            if count == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            end += count;
             // Reads the length field at `offset`, or returns `None` if it has not arrived yet.
             let length = |offset: usize| {
                 reply[..end]
