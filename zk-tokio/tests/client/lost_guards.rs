@@ -119,6 +119,7 @@ enum Recipe {
 }
 
 /// How the holder notices its loss. Most variants name the guard's method that it polls or awaits.
+/// A holder of several guards checks only one.
 #[derive(Clone, Copy, Debug)]
 enum Notice {
     Never,

@@ -20,7 +20,7 @@ use zk_tokio::{AuthInfo, recipes::Lock};
 use crate::explore::{Outcome, child_count, ensure_node, prepare, retry, sleep_secs};
 
 /// Explores a test that must fail, and returns the report.
-fn report<F: Future<Output: TestOutcome>>(test: impl FnMut(Cluster) -> F) -> String {
+fn failure_report<F: Future<Output: TestOutcome>>(test: impl FnMut(Cluster) -> F) -> String {
     let report = Explorer::new().try_run(test).expect_err("a run fails").to_string();
     println!("{report}");
     report
