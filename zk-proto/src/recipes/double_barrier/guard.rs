@@ -158,8 +158,8 @@ impl DoubleBarrierGuard {
     }
 
     /// Deletes the member's own node and `ready` in one transaction. Fails unless the barrier's
-    /// node still has `version`, which changes when a member opens, clears or enters an open
-    /// barrier.
+    /// node still has `version`, which changes when a member opens, closes or clears the barrier,
+    /// or enters it late.
     async fn clear(&mut self, version: i32, has_own_node: bool) -> Result<(), Error> {
         let barrier = &self.barrier;
         let mut multi = barrier.client.multi().set_data(&barrier.path, b"", version);

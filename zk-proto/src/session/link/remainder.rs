@@ -169,7 +169,8 @@ impl Remainder {
 /// Returns how long an attempt may take if the server must have expired the session, unless the
 /// ensemble was restarted.
 ///
-/// In each round, another server is *favoured* with a long attempt, in case it is slow.
+/// One server in each round is *favoured* with a long attempt, in case it is slow. The servers take
+/// turns, four rounds each.
 pub(super) fn attempt_after_expiry(timeout: Duration, servers: usize, is_favoured: bool) -> Duration {
     let share = if is_favoured {
         FAVOURED_ATTEMPT.of(timeout)
@@ -219,8 +220,8 @@ mod tests {
     fn a_session_may_be_alive_until_the_last_tick_in_which_a_server_can_expire_it() {
         let left = |now| Remainder::new(TIMEOUT, Some(at(100)), at(104), at(now)).map(|remainder| remainder.left);
 
-        // The session is safe until 100 + 16 s, and may be alive until 104 + 16 s plus a tick of 8
-        // s.
+        // The session is safe until 100 + 16 s, and may be alive until 104 + 16 s plus a
+        // tick of 8 s.
         assert_eq!(left(104), Some(Duration::from_secs(12)));
         assert_eq!(left(115), Some(Duration::from_secs(1)));
         assert_eq!(left(120), Some(Duration::ZERO));

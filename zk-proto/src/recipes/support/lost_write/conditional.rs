@@ -53,6 +53,7 @@ impl ResendEffect {
 /// resend would not stop the late copy. Its result is then `Unknown`.
 ///
 /// # Errors
+///
 /// Those of `send` for the first copy. An error of a resend yields `Unknown`.
 pub(in crate::recipes) async fn write<T, S, C>(
     client: &Client,
