@@ -49,19 +49,23 @@ pub(crate) fn walk_tree(client: &Client, session: &Session, path: &str) -> Resul
 
 /// Returns all nodes of a walk that starts at `path`.
 pub(crate) fn walked_nodes<N>(mut walk: TreeWalk<N>, path: &str) -> impl Iterator<Item = Walked<N>> + use<N> {
-    let first = path.to_string();
+    let root = path.to_string();
     let mut count = 0;
     iter::from_fn(move || {
         small_nodes::hint_if_long_walk(count);
         count += 1;
         let walked = match interrupt::check().and_then(|()| interrupt::wait(walk.next())) {
-            Ok(walked) => walked?,
-            Err(interrupted) => return Some(Err(interrupted)),
-        };
-        Some(walked.map_err(ReadError).about(&first).map(|WalkedNode { path, depth, is_last, node, .. }| {
-            let node = node.map_err(ReadError).about(&path);
-            (Position { path, depth, is_last }, node)
-        }))
+Ok(Some(walked)) => walked,
+Ok(None) => return None,
+Err(interrupted) => return Some(Err(interrupted)),
+};
+match walked.map_err(ReadError).about(&root) {
+Ok(WalkedNode { path, depth, is_last, node, .. }) => {
+let node = node.map_err(ReadError).about(&path);
+Some(Ok((Position { path, depth, is_last }, node)))
+}
+Err(failure) => Some(Err(failure)),
+}
     })
 }
 
@@ -126,11 +130,11 @@ impl ContentRequest {
     /// `BadVersion` if the node was recreated or its ACL changed between the two.
     pub(crate) fn wait(self) -> Result<Content, Error> {
         let node = self.node.wait()?;
-        match self.acl.map(Wait::wait).transpose()? {
-            Some((_, stat)) if !has_same_acl(&stat, &node.stat) => Err(Error::Server(ErrorCode::BadVersion)),
-            // `effective` turns ClickHouse Keeper's empty ACL into the open ACL.
-            acl_reply => Ok(Content { node, acl: acl_reply.map(|(acl, _)| effective(acl)) }),
-        }
+let Some(acl_reply) = self.acl else { return Ok(Content { node, acl: None }) };
+let (acl, stat) = acl_reply.wait()?;
+if !has_same_acl(&stat, &node.stat) { return Err(Error::Server(ErrorCode::BadVersion)); }
+// `effective` turns ClickHouse Keeper's empty ACL into the open ACL.
+Ok(Content { node, acl: Some(effective(acl)) })
     }
 }
 

@@ -18,9 +18,9 @@ fn every_record_survives_any_value_in_any_field() {
     let mut tried = 0;
     for sample in samples() {
         for place in changeable_places(&sample) {
-            for value in replacements(at(&sample.value, &place)) {
+            for value in replacements(value_at(&sample.value, &place)) {
                 let mut changed = sample.value.clone();
-                *at_mut(&mut changed, &place) = value;
+                *value_at_mut(&mut changed, &place) = value;
                 if is_encodable(&sample, &changed, &place) {
                     assert_roundtrip(sample.record, &changed);
                     tried += 1;
@@ -313,7 +313,7 @@ fn is_encodable(sample: &Sample, changed: &Value, place: &Place) -> bool {
     match sample.record.encode(changed, &mut Encoder::new(&mut BytesMut::new())) {
         Ok(()) => true,
         Err(error) => {
-            let value = at(changed, place);
+            let value = value_at(changed, place);
             let is_long = matches!(value, Value::Number(number) if i32::try_from(*number).is_err());
             assert!(
                 is_long && error.expected == "a number of 32 bits",
@@ -341,7 +341,7 @@ fn child(value: &Value, index: usize) -> &Value {
     }
 }
 
-fn at<'a>(value: &'a Value, place: &[usize]) -> &'a Value {
+fn value_at<'a>(value: &'a Value, place: &[usize]) -> &'a Value {
     place.iter().fold(value, |value, &index| child(value, index))
 }
 
@@ -353,6 +353,6 @@ fn find_mut<'a>(value: &'a mut Value, place: &[usize]) -> Option<&'a mut Value> 
     })
 }
 
-fn at_mut<'a>(value: &'a mut Value, place: &[usize]) -> &'a mut Value {
+fn value_at_mut<'a>(value: &'a mut Value, place: &[usize]) -> &'a mut Value {
     find_mut(value, place).expect("a place in this value")
 }

@@ -1,6 +1,6 @@
 //! The syntax of `java.util.Properties`.
 
-use std::mem;
+use std::{mem, str::Chars};
 
 use crate::error::SettingsError;
 
@@ -33,23 +33,16 @@ pub(super) struct Property {
 
 /// Parses a text whose lines end with LF. `name` is the file's name in errors.
 pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsError> {
-    let property = |(line, mut parts): (usize, Vec<String>)| {
-        let joined = parts.concat();
-        let (key, raw_value) = split(&joined);
-        let intended_key = guess_intended_key(&joined, key);
-        match (unescape(key), unescape(raw_value)) {
-            (Some(key), Some(value)) => Ok(Property {
-                line,
-                key,
-                intended_key,
-                value,
-                raw_value: raw_value.into(),
-                continuations: parts.split_off(1),
-            }),
-            _ => Err(SettingsError::at_line(name, line, r"\u needs four hexadecimal digits; write a backslash as \\")),
-        }
-    };
-    logical_lines(text).into_iter().map(property).collect()
+let mut properties = Vec::new();
+for (line, mut parts) in logical_lines(text) {
+let joined = parts.concat();
+let (raw_key, raw_value) = split(&joined);
+let (Some(key), Some(value)) = (unescape(raw_key), unescape(raw_value)) else {
+return Err(SettingsError::at_line(name, line, r"\u needs four hexadecimal digits; write a backslash as \\"));
+};
+properties.push(Property { line, key, intended_key: guess_intended_key(&joined, raw_key), value, raw_value: raw_value.into(), continuations: parts.split_off(1) });
+}
+Ok(properties)
 }
 
 /// Returns `Property::intended_key` for a line whose key, by Java's rules, is `key`.
@@ -116,8 +109,7 @@ fn unescape(text: &str) -> Option<String> {
                 'f' => '\x0c',
                 'r' => '\r',
                 'u' => {
-                    let unit = (0..4).try_fold(0, |unit, _| Some(unit * 16 + characters.next()?.to_digit(16)?))?;
-                    units.push(u16::try_from(unit).ok()?);
+                    units.push(read_code_unit(&mut characters)?);
                     continue;
                 }
                 other => other,
@@ -126,4 +118,11 @@ fn unescape(text: &str) -> Option<String> {
         units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
     }
     Some(String::from_utf16_lossy(&units))
+}
+
+/// Reads the four hexadecimal digits of a `\u` escape.
+fn read_code_unit(characters: &mut Chars<'_>) -> Option<u16> {
+let mut unit: u32 = 0;
+for _ in 0..4 { let digit = characters.next()?.to_digit(16)?; unit = unit * 16 + digit; }
+u16::try_from(unit).ok()
 }

@@ -58,7 +58,7 @@ async fn holders_give_up_when_bytes_arrive_but_no_recent_request_is_answered() {
         replies.push(client.exists("/").send());
         sleep(SECOND / 2).await;
         let is_valid = client.valid_until().unwrap() > client.driver_time();
-        assert!(is_valid || (guard.status() == LockStatus::Lost(Loss::Presumed) && !candidate.is_leading()), "{step}");
+        if !is_valid { assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed), "{step}"); assert!(!candidate.is_leading(), "{step}"); }
     }
     assert!(matches!(client.state(), State::Connected { resumed: false, .. }));
     assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed));
@@ -375,7 +375,8 @@ async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
         let state = format!("/jobs/{job}/state");
         writes.push(operator.multi().create(&path, b"").create(&state, b"").set_data("/jobs/old", b"", None).send());
         if let Ok(view) = timeout(SECOND / 100, cache.synced()).await {
-            return assert!(view.unwrap().get("/jobs/old/state").is_some());
+            assert!(view.unwrap().get("/jobs/old/state").is_some());
+return;
         }
     }
     panic!("not synced after 40 round trips");

@@ -123,6 +123,19 @@ pub(crate) fn picture(results: &Results) -> Option<String> {
          <text class=\"title\" x=\"8\" y=\"22\">{title}</text>\
          <text class=\"note\" x=\"8\" y=\"42\">Both axes are logarithmic: more is better</text>"
     );
+draw_legend(&mut svg);
+    for (index, row) in rows.into_iter().enumerate() {
+        let x = PANEL_WIDTH * (index % COLUMNS) as f64;
+        let y = HEADER_HEIGHT + PANEL_HEIGHT * (index / COLUMNS) as f64;
+        _ = write!(svg, "<g transform=\"translate({x} {y})\">");
+        draw_panel(row, &series(results, row), &mut svg);
+        svg.push_str("</g>");
+    }
+    svg.push_str("</svg>\n");
+    Some(svg)
+}
+
+fn draw_legend(svg: &mut String) {
     let legend =
         [("ours", "this client"), ("baseline", "baseline"), ("peer", "Curator; for WriteBatcher, plain writes")];
     for (index, (class, label)) in legend.into_iter().enumerate() {
@@ -134,20 +147,11 @@ pub(crate) fn picture(results: &Results) -> Option<String> {
             x + 30
         );
     }
-    for (index, row) in rows.into_iter().enumerate() {
-        let x = PANEL_WIDTH * (index % COLUMNS) as f64;
-        let y = HEADER_HEIGHT + PANEL_HEIGHT * (index / COLUMNS) as f64;
-        _ = write!(svg, "<g transform=\"translate({x} {y})\">");
-        panel(row, &series(results, row), &mut svg);
-        svg.push_str("</g>");
-    }
-    svg.push_str("</svg>\n");
-    Some(svg)
 }
 
 /// Draws a line for each variant of a row. Both axes are logarithmic, and the vertical one starts
 /// and ends at a power of ten.
-fn panel(row: &Row, series: &[(Variant, Vec<Point>)], svg: &mut String) {
+fn draw_panel(row: &Row, series: &[(Variant, Vec<Point>)], svg: &mut String) {
     let left = 56.0;
     let right = PANEL_WIDTH - 20.0;
     let top = 32.0;

@@ -80,13 +80,7 @@ pub(crate) struct Log {
 
 impl Log {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        let scope = match &self.path {
-            None => Scope::All,
-            Some(path) => {
-                path::validate(path).map_err(|error| Failure::usage(error).about(path))?;
-                if self.recursive { Scope::Below(path.to_string()) } else { Scope::Node(path.to_string()) }
-            }
-        };
+        let scope = self.scope()?;
         let since = self.zone.moment("--since", self.since.as_ref())?;
         let until = self.zone.moment("--until", self.until.as_ref())?;
         let files = Files::find(&self.files)?;
@@ -99,16 +93,10 @@ impl Log {
         let replay = Replay::new(options, &files, scope, until);
         let mut is_first = true;
         let outcome = replay.run(|record, changes| {
-            if std::mem::take(&mut is_first) {
+            if is_first { is_first = false;
                 self.note_late_start(record, since);
             }
-            if !is_since(record, since) || self.session.is_some_and(|session| session != record.header.client_id) {
-                return Ok(());
-            }
-            if self.path.is_none() {
-                printer.print_non_node_txn(record, self.refused)?;
-            }
-            changes.iter().try_for_each(|change| printer.print_change(record, change))
+self.print_if_selected(&mut printer, record, &changes, since)
         });
         let printed = printer.output.flush();
         let outcome = outcome.and_then(|replayed| {
@@ -128,6 +116,25 @@ impl Log {
         }
         result_after_printing(printed, outcome.err())
     }
+
+/// Returns the nodes that `--path` and `--recursive` select.
+fn scope(&self) -> Result<Scope, Failure> {
+let Some(path) = &self.path else { return Ok(Scope::All) };
+path::validate(path).map_err(|error| Failure::usage(error).about(path))?;
+Ok(if self.recursive { Scope::Below(path.to_string()) } else { Scope::Node(path.to_string()) })
+}
+
+/// Prints a transaction, unless `--session` or `--since` excludes it.
+fn print_if_selected(&self, printer: &mut Printer<'_>, record: &LogRecord, changes: &[Change], since: Option<Moment>) -> Result<(), Failure> {
+            let is_other_session = self.session.is_some_and(|session| session != record.header.client_id);
+if is_other_session || !is_since(record, since) {
+                return Ok(());
+            }
+            if self.path.is_none() {
+                printer.print_non_node_txn(record, self.refused)?;
+            }
+            changes.iter().try_for_each(|change| printer.print_change(record, change))
+}
 
     /// Prints a note if the logs begin after `since`, as when the server has purged older ones.
     fn note_late_start(&self, first: &LogRecord, since: Option<Moment>) {
@@ -198,28 +205,16 @@ impl Printer<'_> {
             object.insert("by".into(), op.to_string().into());
             text = format!("{text} ({op})");
         }
-        // Describes the changed part of a node, as JSON and as text.
-        let content = |node: &Node| match change.kind {
-            ChangeKind::AclSet => {
-                let entries = node.acl.iter().flat_map(|list| list.iter().map(ToString::to_string));
-                (json!({ "acl": entries.clone().collect::<Vec<_>>() }), entries.collect::<Vec<_>>().join(","))
-            }
-            _ => {
-                let mut object = Map::new();
-                json::put_data(&mut object, node.data.as_deref());
-                object.insert("version".into(), node.stat.version.into());
-                (object.into(), preview(node.data.as_deref()))
-            }
-        };
-        if let Some((Value::Object(mut fields), after)) = change.after.as_ref().map(content) {
+if let Some(node) = &change.after {
+let (mut fields, after) = describe_changed_part(change, node);
             object.append(&mut fields);
             text = format!("{text} {after}");
         }
         match &change.before {
             Before::Nothing => {}
             Before::Node(node) => {
-                let (fields, before) = content(node);
-                object.insert("was".into(), fields);
+                let (fields, before) = describe_changed_part(change, node);
+                object.insert("was".into(), Value::Object(fields));
                 text = format!("{text}, was {before}");
             }
             _ => {
@@ -253,4 +248,17 @@ impl Printer<'_> {
             || format!("{} {} {}{addresses} {text}", self.zone.format(header.time), header.zxid, header.client_id);
         self.output.result(|| object.into(), line)
     }
+}
+
+/// Describes the part of `node` that `change` affects, as JSON fields and as text.
+fn describe_changed_part(change: &Change, node: &Node) -> (Map<String, Value>, String) {
+let mut fields = Map::new();
+if matches!(change.kind, ChangeKind::AclSet) {
+let entries: Vec<String> = node.acl.iter().flat_map(|acl| acl.iter().map(ToString::to_string)).collect();
+fields.insert("acl".into(), json!(entries));
+return (fields, entries.join(","));
+}
+json::put_data(&mut fields, node.data.as_deref());
+fields.insert("version".into(), node.stat.version.into());
+(fields, preview(node.data.as_deref()))
 }

@@ -63,13 +63,16 @@ impl<'a> Move<'a> {
     /// transactions that change nothing: first one per batch, then one per node of a refused batch.
     pub(crate) fn new(checked: &'a CheckedPlan<'a>) -> Result<Self, Failure> {
         let session = checked.plan.session;
-        let empty = |(path, _): &SourceNode| Op::set_data(path.as_str(), b"", None).into_owned();
+        let set_empty_data = |(path, _): &SourceNode| Op::set_data(path.as_str(), b"", None).into_owned();
         let batches = checked.plan.deletions.chunks(NODES_PER_TRIAL);
-        let tried = trial::run_each(session, batches, |nodes| nodes.iter().map(empty).collect())?;
-        let in_refused_batches =
-            tried.into_iter().filter(|(_, refused)| refused.is_some()).flat_map(|(nodes, _)| nodes);
-        let tried = trial::run_each(session, in_refused_batches, |node| vec![empty(node)])?;
-        let read_only = tried.into_iter().filter_map(|((path, _), refused)| refused.map(|_| path.as_str())).collect();
+let mut suspects: Vec<&SourceNode> = Vec::new();
+for (nodes, refused) in trial::run_each(session, batches, |nodes| nodes.iter().map(set_empty_data).collect())? {
+if refused.is_some() { suspects.extend(nodes); }
+}
+let mut read_only = HashSet::new();
+for ((path, _), refused) in trial::run_each(session, suspects, |node| vec![set_empty_data(node)])? {
+if refused.is_some() { read_only.insert(path.as_str()); }
+}
         Ok(Self { checked, read_only, is_keeper: is_keeper(session)?, emptied: HashMap::new() })
     }
 

@@ -36,29 +36,34 @@ impl Spool {
             self.memory.extend_from_slice(data);
             return Ok(Spooled { start: start as u64, len, is_in_file: false });
         }
-        let mut append = || {
-            let file = match &mut self.file {
-                Some(file) => file,
-                None => {
-                    let (path, file) = file::temporary("plan")?;
-                    fs::remove_file(path)?;
-                    self.file.insert(file)
-                }
-            };
-            let start = file.seek(SeekFrom::End(0))?;
-            file.write_all(data).map(|()| Spooled { start, len, is_in_file: true })
-        };
-        append().map_err(failure)
-    }
+let start = self.append_to_file(data).map_err(failure)?;
+Ok(Spooled { start, len, is_in_file: true })
+}
 
-    pub(super) fn get(&self, Spooled { start, len, is_in_file }: Spooled) -> Result<Bytes, Failure> {
-        let Some(mut file) = self.file.as_ref().filter(|_| is_in_file) else {
-            return Ok(Bytes::copy_from_slice(&self.memory[usize::try_from(start).unwrap_or(0)..][..len]));
-        };
-        let mut data = vec![0; len];
-        let read = file.seek(SeekFrom::Start(start)).and_then(|_| file.read_exact(&mut data));
-        read.map(|()| data.into()).map_err(failure)
-    }
+/// Returns the offset at which `data` was written.
+fn append_to_file(&mut self, data: &[u8]) -> io::Result<u64> {
+let file = match &mut self.file {
+Some(file) => file,
+None => { let (path, file) = file::temporary("plan")?; fs::remove_file(path)?; self.file.insert(file) }
+};
+let start = file.seek(SeekFrom::End(0))?;
+file.write_all(data)?;
+Ok(start)
+}
+
+pub(super) fn get(&self, Spooled { start, len, is_in_file }: Spooled) -> Result<Bytes, Failure> {
+match &self.file {
+Some(file) if is_in_file => read_at(file, start, len).map_err(failure),
+_ => { let start = usize::try_from(start).unwrap_or(0); Ok(Bytes::copy_from_slice(&self.memory[start..start + len])) }
+}
+}
+}
+
+fn read_at(mut file: &File, start: u64, len: usize) -> io::Result<Bytes> {
+let mut data = vec![0; len];
+file.seek(SeekFrom::Start(start))?;
+file.read_exact(&mut data)?;
+Ok(data.into())
 }
 
 fn failure(error: io::Error) -> Failure {

@@ -77,7 +77,8 @@ impl Net {
             return Poll::Pending;
         }
         let room = input.capacity() - input.len();
-        let count = available.min(room).min(self.rng.between(1, piece_limit(connection.chunk_size, available)));
+        let limit = piece_limit(connection.chunk_size, available);
+let count = available.min(room).min(self.rng.between(1, limit));
         let bytes = connection.down.arrived.split_to(count);
         input.put_slice(&bytes);
         let recorder = Recorder { now: self.now, coverage: &mut self.coverage, trace: &mut self.trace };
@@ -130,9 +131,7 @@ impl Net {
             self.event_queue.add(at, SimEvent::ArriveUp(id));
         }
         let process = connection.process;
-        if let Some(endpoint) = connection.endpoint.filter(|_| connection.down.closed.is_none()) {
-            self.abandoned.insert(process, endpoint);
-        }
+        if connection.down.closed.is_none() { if let Some(endpoint) = connection.endpoint { self.abandoned.insert(process, endpoint); } }
         // The fault is forgotten with the connection, so record that it has hindered the process.
         if was_impeded {
             self.obstruct(process, now);
@@ -144,23 +143,19 @@ impl Net {
 
     /// Removes a connection that is closed on both sides.
     pub(crate) fn remove_if_closed(&mut self, id: u32) {
-        let is_closed = self
-            .connections
-            .get(&id)
-            .is_some_and(|connection| !connection.is_open_at_client && connection.endpoint.is_none());
-        if is_closed {
+        let Some(connection) = self.connections.get(&id) else { return };
+if !connection.is_open_at_client && connection.endpoint.is_none() {
             self.connections.remove(&id);
         }
     }
 
     /// Sends bytes from the server to the client.
-    pub(crate) fn send_down(&mut self, id: u32, bytes: Bytes) {
+    pub(crate) fn send_down(&mut self, id: u32, mut bytes: Bytes) {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let without_reply = if connection.drops_next_reply { without_first_reply(&bytes) } else { None };
-        let has_dropped_reply = without_reply.is_some();
-        let bytes = without_reply.unwrap_or(bytes);
-        if has_dropped_reply {
+        if let Some(remaining) = without_reply {
+bytes = remaining;
             connection.drops_next_reply = false;
             self.wire.drop_reply(id);
             self.coverage.count("fault", Fault::Swallow.name());
@@ -204,7 +199,7 @@ impl Net {
             if let Some(endpoint) = connection.endpoint {
                 self.wire.record_heartbeat(id, endpoint.server, now);
             }
-            connection.writer.take().into_iter().for_each(Waker::wake);
+            if let Some(writer) = connection.writer.take() { writer.wake(); }
         }
         has_arrived
     }

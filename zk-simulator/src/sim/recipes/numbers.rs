@@ -66,6 +66,11 @@ const ABSENT: &str = "/accounts/nobody/at/all";
 /// The size in bytes at which the log starts over.
 const LOG_LIMIT: usize = 60;
 
+/// One in this many calls is cancelled, within the following numbers of polls.
+const CANCEL_ONCE_IN: usize = 8;
+const MAX_POLLS: usize = 8;
+const MAX_TRANSFER_POLLS: usize = 12;
+
 workload! {
     /// Atomic numbers that all clients change.
     pub struct Numbers;
@@ -138,12 +143,12 @@ impl Script for Ledger {
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
         for (NumberSpec { path, layout, is_at_least_once }, record) in NUMBERS.into_iter().zip(&self.numbers) {
             let NumberRecord { applied, in_doubt, .. } = *record.borrow();
-            let value = read(layout, oracle.data(path));
+            let value = decode_number(layout, oracle.data(path));
             let is_valid =
                 value.is_some_and(|value| value >= applied && (is_at_least_once || value <= applied + in_doubt));
             ensure(is_valid, "sum", || format!("{path} is {value:?}: {applied} and perhaps {in_doubt} were added"))?;
         }
-        let balances = ACCOUNTS.map(|path| read(NumberLayout::Decimal, oracle.data(path)));
+        let balances = ACCOUNTS.map(|path| decode_number(NumberLayout::Decimal, oracle.data(path)));
         ensure(matches!(balances, [Some(a), Some(b)] if a + b == 0), "sum", || {
             format!("the accounts have {balances:?}")
         })
@@ -157,7 +162,7 @@ impl Script for Ledger {
 }
 
 /// Decodes the data of a number's node.
-fn read(layout: NumberLayout, data: &[u8]) -> Option<i64> {
+fn decode_number(layout: NumberLayout, data: &[u8]) -> Option<i64> {
     match layout {
         _ if data.is_empty() => Some(0),
         NumberLayout::CuratorLong => Some(i64::from_be_bytes(data.try_into().ok()?)),
@@ -202,24 +207,10 @@ impl Audit {
     /// Compares the reported outcome of a change with the number of changes that the client's
     /// sessions have committed since the last call. Returns that number.
     fn check(&mut self, task: &Task, path: &'static str, reported: Reported, effect: Effect) -> usize {
-        let mut has_met_stall = false;
-        while let Some(Some(state)) = now_or_never(self.states.next()) {
-            if let State::Connected { session, .. } = state {
-                self.sessions.insert(session);
-                has_met_stall |= task.oracle(|oracle| oracle.stalled == Some(session));
-            }
-        }
-        if has_met_stall {
-            self.note_stall(path, reported, effect);
-        }
-        let node = self.nodes.entry(path).or_default();
-        let is_own =
-            |oracle: &Oracle, zxid| oracle.deed(zxid).is_some_and(|deed| self.sessions.contains(&deed.session));
-        let (kinds, last) = task.oracle(|oracle| {
-            let changes = oracle.changes_since(node.counted).iter().filter(|change| &*change.path == path);
-            let own = changes.filter(|change| is_own(oracle, change.zxid));
-            (Vec::from_iter(own.map(|change| change.kind)), oracle.last())
-        });
+let has_met_stall = self.record_new_sessions(task);
+if has_met_stall { self.note_stall(path, reported, effect); }
+let kinds = self.take_committed_changes(task, path);
+let node = self.nodes.entry(path).or_default();
         let changes = kinds.len();
         let stalled = match node.stalled {
             StalledWrite::Nothing => 0,
@@ -228,12 +219,11 @@ impl Audit {
         };
         task.note(|| format!("{reported:?} of {path}, changed {changes} times, {} may be late", node.late));
         // Some of the committed changes may be late writes of earlier calls.
-        let is_consistent =
-            (0..=(node.late + stalled).min(changes)).any(|late| reported.matches(changes - late, effect));
+let max_late = (node.late + stalled).min(changes);
+let is_consistent = (0..=max_late).any(|late| reported.matches(changes - late, effect));
         task.ensure(is_consistent, "outcome", || {
             format!("{reported:?} of {path}, which was carried out {changes} times")
         });
-        node.counted = last;
         node.late = match reported {
             // No earlier write is pending after a success: requests of one session keep their
             // order, and servers refuse those of an earlier session.
@@ -243,6 +233,31 @@ impl Audit {
         };
         changes
     }
+
+/// Records the sessions since the last call. Returns whether one was on a stalled server.
+fn record_new_sessions(&mut self, task: &Task) -> bool {
+let mut has_met_stall = false;
+while let Some(Some(state)) = now_or_never(self.states.next()) {
+if let State::Connected { session, .. } = state {
+self.sessions.insert(session);
+has_met_stall |= task.oracle(|oracle| oracle.stalled == Some(session));
+}
+}
+has_met_stall
+}
+
+/// Returns the changes to `path` that the client's sessions have committed since the last call.
+fn take_committed_changes(&mut self, task: &Task, path: &'static str) -> Vec<WatchedEventKind> {
+let node = self.nodes.entry(path).or_default();
+let is_own = |oracle: &Oracle, zxid| oracle.deed(zxid).is_some_and(|txn| self.sessions.contains(&txn.session));
+let (kinds, last_zxid) = task.oracle(|oracle| {
+let changes = oracle.changes_since(node.counted).iter().filter(|change| &*change.path == path);
+let own = changes.filter(|change| is_own(oracle, change.zxid));
+(Vec::from_iter(own.map(|change| change.kind)), oracle.last())
+});
+node.counted = last_zxid;
+kinds
+}
 
     /// Records that the client has left a stalled server during this change.
     ///
@@ -321,8 +336,8 @@ impl Worker<Ledger> {
             }
             match self.below(9) {
                 8 => self.transfer(&mut audit).await,
-                0 => self.take(&mut ids).await,
-                1..=3 => self.log(&mut audit).await,
+                0 => self.take_id(&mut ids).await,
+                1..=3 => self.change_log(&mut audit).await,
                 _ => self.add(&mut audit).await,
             }
             drop(call);
@@ -363,20 +378,12 @@ impl Worker<Ledger> {
         let scope = self.scope(&[path]);
         record.borrow_mut().in_doubt += delta;
         let adding = number.update(|before| if declines { None } else { before.checked_add(delta) });
-        let outcome = cancel_after_polls(adding, self.draw_poll_limit(8, 8)).await;
+        let outcome = cancel_after_polls(adding, self.draw_poll_limit(CANCEL_ONCE_IN, MAX_POLLS)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
         let changes = audit.check(self, path, reported, effect);
         record.borrow_mut().settle(delta, reported);
-        match reported {
-            Reported::Applied if effect == Effect::ExactlyOnce => self.count("added once"),
-            Reported::Applied => self.count(if changes > 1 { "added twice" } else { "added" }),
-            Reported::NotApplied(Reason::Declined) => self.count("not added: declined"),
-            Reported::NotApplied(_) => self.count("not added: gave up"),
-            Reported::Unknown => self.count(if changes > 0 { "unknown, and added" } else { "unknown, and not added" }),
-            Reported::Dropped => self.count("change dropped"),
-            Reported::Failed => {}
-        }
+self.count_addition(reported, effect, changes);
         if reported == Reported::Unknown && effect == Effect::ExactlyOnce {
             self.count("unknown, of what was to be once");
             // Only a policy that can give up refuses a retry after an endless time.
@@ -389,12 +396,25 @@ impl Worker<Ledger> {
             );
         }
         if let Some(Ok(Outcome::Applied(counted))) = outcome {
-            let is_valid = record.borrow_mut().results.insert(counted.after) && counted.after == counted.before + delta;
+            let is_new = record.borrow_mut().results.insert(counted.after);
+let is_valid = is_new && counted.after == counted.before + delta;
             self.require(is_valid, || {
                 format!("adding {delta} to {path} gives {counted:?}, which another client has got")
             });
         }
     }
+
+fn count_addition(&self, reported: Reported, effect: Effect, changes: usize) {
+        match reported {
+            Reported::Applied if effect == Effect::ExactlyOnce => self.count("added once"),
+            Reported::Applied => self.count(if changes > 1 { "added twice" } else { "added" }),
+            Reported::NotApplied(Reason::Declined) => self.count("not added: declined"),
+            Reported::NotApplied(_) => self.count("not added: gave up"),
+            Reported::Unknown => self.count(if changes > 0 { "unknown, and added" } else { "unknown, and not added" }),
+            Reported::Dropped => self.count("change dropped"),
+            Reported::Failed => {}
+        }
+}
 
     /// Starts tasks that add to one number at about the same time, and with the same settings.
     fn spawn_concurrent_adds(&self) {
@@ -416,9 +436,8 @@ impl Worker<Ledger> {
         record.borrow_mut().in_doubt += delta;
         let scope = self.scope(&[NUMBERS[SHARED].path]);
         let outcome = self.client.timeout(limit, number.add(delta)).await.ok();
-        record
-            .borrow_mut()
-            .settle(delta, Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error)));
+let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
+record.borrow_mut().settle(delta, reported);
         match outcome {
             Some(Ok(Outcome::Applied(counted))) => {
                 self.count("added beside others");
@@ -432,10 +451,9 @@ impl Worker<Ledger> {
         }
     }
 
-    /// Takes an id.
-    async fn take(&self, ids: &mut IdAllocator) {
+    async fn take_id(&self, ids: &mut IdAllocator) {
         let scope = self.scope(&[IDS]);
-        match cancel_after_polls(ids.take(), self.draw_poll_limit(8, 8)).await {
+        match cancel_after_polls(ids.take(), self.draw_poll_limit(CANCEL_ONCE_IN, MAX_POLLS)).await {
             Some(Ok(id)) => {
                 self.count("id taken");
                 self.ensure(self.shared.ids.borrow_mut().insert(id), "ids", || format!("{id} was taken twice"));
@@ -458,13 +476,13 @@ impl Worker<Ledger> {
             for (path, amount) in [(from, -amount), (to, amount)] {
                 let balance = nodes.read(path).await?.unwrap_or_default();
                 // An unreadable balance becomes a huge one, which fails the check of the sum.
-                let balance = read(NumberLayout::Decimal, &balance).unwrap_or(i64::MAX / 2);
+                let balance = decode_number(NumberLayout::Decimal, &balance).unwrap_or(i64::MAX / 2);
                 nodes.write(path, (balance + amount).to_string())?;
             }
             Ok(())
         });
         let scope = self.scope(&[from, to, ABSENT]);
-        let outcome = cancel_after_polls(transferring, self.draw_poll_limit(8, 12)).await;
+        let outcome = cancel_after_polls(transferring, self.draw_poll_limit(CANCEL_ONCE_IN, MAX_TRANSFER_POLLS)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| match error {
             // The parent of the accounts does not exist yet.
@@ -482,7 +500,7 @@ impl Worker<Ledger> {
     }
 
     /// Changes the log in a random way.
-    async fn log(&self, audit: &mut Audit) {
+    async fn change_log(&self, audit: &mut Audit) {
         let is_unique = self.once_in(2);
         let line = if is_unique { format!("{}.{}\n", self.number(), self.rng(Rng::number)) } else { "x\n".into() };
         let effect = self.choose(&[Effect::AtMostOnce, Effect::AtMostOnce, Effect::AtLeastOnce, Effect::ExactlyOnce]);
@@ -503,7 +521,7 @@ impl Worker<Ledger> {
             change
         });
         let scope = self.scope(&[LOG]);
-        let outcome = cancel_after_polls(changing, self.draw_poll_limit(8, 8)).await;
+        let outcome = cancel_after_polls(changing, self.draw_poll_limit(CANCEL_ONCE_IN, MAX_POLLS)).await;
 
         let reported = Reported::of(outcome.as_ref(), |error| self.check_error(&scope, error));
         let changes = audit.check(self, LOG, reported, effect);

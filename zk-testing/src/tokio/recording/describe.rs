@@ -34,7 +34,7 @@ impl Description {
     }
 
     fn push_operation(&mut self, op: OpCode, path: Option<Text>) {
-        self.push(&name(op));
+        self.push(&op_name(op));
         if let Some(path) = path {
             self.push(" ");
             self.push(&path);
@@ -42,7 +42,7 @@ impl Description {
     }
 
     fn push_data(&mut self, data: Option<Bytes>) {
-        if let Some(number) = data.as_deref().and_then(number) {
+        if let Some(number) = data.as_deref().and_then(as_decimal) {
             self.text.push_str(" = ");
             self.text.push_str(number);
         }
@@ -144,7 +144,7 @@ pub(super) fn request(op: OpCode, mut body: Decoder) -> Description {
     let mut description = Description::default();
     match description.push_request(op, &mut body) {
         Ok(()) => description,
-        Err(_) => Description::of(&name(op)),
+        Err(_) => Description::of(&op_name(op)),
     }
 }
 
@@ -159,11 +159,11 @@ pub(super) fn event(mut frame: Decoder) -> Description {
 /// Describes a reply, from its frame. With `is_lost`, the client never gets the reply, so the text
 /// says whether the server applied the request.
 pub(super) fn reply(op: OpCode, mut frame: Decoder, is_lost: bool) -> String {
-    let result = result(op, &mut frame, is_lost).unwrap_or_else(|error| error.to_string());
+    let result = describe_result(op, &mut frame, is_lost).unwrap_or_else(|error| error.to_string());
     if is_lost { result + ", reply lost" } else { result }
 }
 
-fn result(op: OpCode, frame: &mut Decoder, is_lost: bool) -> Result<String, DecodeError> {
+fn describe_result(op: OpCode, frame: &mut Decoder, is_lost: bool) -> Result<String, DecodeError> {
     let ReplyHeader { err, .. } = frame.get()?;
     if err != ErrorCode::Ok {
         return Ok(err.to_string());
@@ -177,7 +177,7 @@ fn result(op: OpCode, frame: &mut Decoder, is_lost: bool) -> Result<String, Deco
         OpCode::Multi => multi_failure(&frame.get()?).unwrap_or_else(applied),
         OpCode::GetData => {
             let data = frame.buffer()?.unwrap_or_default();
-            number(&data).map_or_else(|| count(data.len(), "byte", "bytes"), |number| format!("= {number}"))
+            match as_decimal(&data) { Some(number) => format!("= {number}"), None => count(data.len(), "byte", "bytes") }
         }
         OpCode::GetChildren | OpCode::GetChildren2 => count(frame.length()?.unwrap_or(0), "child", "children"),
         _ => "ok".to_owned(),
@@ -194,7 +194,7 @@ fn multi_failure(response: &MultiResponse) -> Option<String> {
 }
 
 /// Returns the name of an operation, the same for all its variants.
-fn name(op: OpCode) -> String {
+fn op_name(op: OpCode) -> String {
     match op {
         OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => OpCode::Create,
         OpCode::GetChildren2 => OpCode::GetChildren,
@@ -205,7 +205,7 @@ fn name(op: OpCode) -> String {
 }
 
 /// Returns the data as text if it is a decimal `i32`.
-fn number(data: &[u8]) -> Option<&str> {
+fn as_decimal(data: &[u8]) -> Option<&str> {
     std::str::from_utf8(data).ok().filter(|text| text.parse::<i32>().is_ok())
 }
 

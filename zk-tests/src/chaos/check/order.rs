@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 use super::{Completed, Violation, with_latest_before};
 use crate::chaos::history::{Call, History, Op, Returned};
 
-/// Checks that zxids agree with real time, and that no two operations have the same zxid.
+/// Checks that zxids agree with real time, and that no two operations have the same zxid. Returns
+/// the number of acknowledged writes.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let writes: Vec<_> =
         history.ops.values().filter_map(|op| Some(Completed { op, end: op.acked()?, number: zxid(op)? })).collect();
@@ -34,11 +35,6 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
 /// Checks that no two writes of a node have the same version, that versions grow with zxids, and
 /// that a write that expects version `n` produces `n + 1`. Returns the number of writes.
 pub(super) fn check_versions(history: &History, violations: &mut Vec<Violation>) -> usize {
-    struct Write<'a> {
-        version: i32,
-        zxid: i64,
-        op: &'a Op,
-    }
     // Keyed by path and czxid, because the versions of a recreated node begin anew.
     let mut nodes: BTreeMap<(&str, i64), Vec<Write<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
@@ -48,17 +44,34 @@ pub(super) fn check_versions(history: &History, violations: &mut Vec<Violation>)
                 zxid: revision.mzxid,
                 op,
             });
-            let Call::Set(sets) = &op.call else { continue };
-            let expected = sets.iter().find(|set| set.path == path).and_then(|set| set.expected);
-            if expected.is_some_and(|expected| expected.wrapping_add(1) != revision.version) {
-                let what = format!("{path} has version {} where {expected:?} was expected", revision.version);
-                violations.push(Violation::new("compare and set", what, [op]));
-            }
+check_expected_version(op, path, revision.version, violations);
         }
     }
     let mut compared = 0;
     for ((path, _), mut writes) in nodes {
         compared += writes.len();
+check_versions_follow_zxids(path, &mut writes, violations);
+    }
+    compared
+}
+
+/// A write to one node, with the version that it produced.
+    struct Write<'a> {
+        version: i32,
+        zxid: i64,
+        op: &'a Op,
+    }
+
+fn check_expected_version(op: &Op, path: &str, version: i32, violations: &mut Vec<Violation>) {
+            let Call::Set(sets) = &op.call else { return };
+            let expected = sets.iter().find(|set| set.path == path).and_then(|set| set.expected);
+            if expected.is_some_and(|expected| expected.wrapping_add(1) != version) {
+                let what = format!("{path} has version {version} where {expected:?} was expected");
+                violations.push(Violation::new("compare and set", what, [op]));
+            }
+}
+
+fn check_versions_follow_zxids(path: &str, writes: &mut [Write<'_>], violations: &mut Vec<Violation>) {
         writes.sort_by_key(|write| (write.version, write.zxid));
         for pair in writes.windows(2) {
             let [write, next] = pair else { continue };
@@ -70,8 +83,6 @@ pub(super) fn check_versions(history: &History, violations: &mut Vec<Violation>)
                 violations.push(Violation::new("versions", what, [write.op, next.op]));
             }
         }
-    }
-    compared
 }
 
 /// Returns the zxid of an acknowledged write.

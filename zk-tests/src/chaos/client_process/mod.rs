@@ -97,15 +97,17 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
         }
         runtime.spawn(tasks::states(client));
     }
-    // The workers end after `FINISH`, and the cache tasks after `COMPARE`. Report each of these to
-    // the main process, and wait for its next command.
-    for (count, next_phase) in [(workers, Phase::Compare), (cache_tasks, Phase::Exit)] {
-        while Arc::strong_count(&count) > 1 {
-            thread::sleep(Duration::from_millis(20));
-        }
-        recorder.send(&Record::PhaseDone);
-        phases.wait(next_phase);
-    }
+
+// The workers end after `FINISH`.
+wait_for_tasks(&workers);
+recorder.send(&Record::PhaseDone);
+phases.wait(Phase::Compare);
+
+// The cache tasks end after `COMPARE`.
+wait_for_tasks(&cache_tasks);
+recorder.send(&Record::PhaseDone);
+phases.wait(Phase::Exit);
+
     runtime.close(clients);
     Ok(())
 }
@@ -114,6 +116,9 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
 async fn counted(_reference: Arc<()>, task: tasks::Task) {
     task.await;
 }
+
+/// Waits until all `counted` tasks with a clone of `reference` have ended.
+fn wait_for_tasks(reference: &Arc<()>) { while Arc::strong_count(reference) > 1 { thread::sleep(Duration::from_millis(20)); } }
 
 /// Reads commands in the background.
 fn read_commands(stream: TcpStream, phases: Arc<Phases>) {

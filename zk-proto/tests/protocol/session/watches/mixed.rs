@@ -151,14 +151,14 @@ fn a_one_shot_watch_beside_a_recursive_one_reports_children_that_its_session_may
             // If the child watch came first, an old server has replaced it with the recursive one.
             // The session sets it again with its original zxid, so that a change in between still
             // fires.
-            match child_watch_zxid.filter(|_| zxid == NO_ZXID) {
-                Some(child_watch_zxid) => {
+            match child_watch_zxid {
+                Some(child_watch_zxid) if zxid == NO_ZXID => {
                     assert_eq!(ops(&sent), [OpCode::SetWatches]);
                     assert_eq!(sent[0].relative_zxid(), child_watch_zxid);
                     assert_eq!(sent[0].watch_paths(), WatchPaths { child: vec!["/a".into()], ..WatchPaths::default() });
                     pair.answer(&sent[0], &[]);
                 }
-                None => assert_eq!(ops(&sent), []),
+                _ => assert_eq!(ops(&sent), []),
             }
             pair.deliver(&event(EventType::NodeChildrenChanged, "/a", zxid));
             assert_eq!(pair.take_events(), ["once: NodeChildrenChanged /a"]);

@@ -26,6 +26,12 @@ const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b"];
 
 const LAYOUTS: [RwLockLayout; 2] = [RwLockLayout::Curator, RwLockLayout::Kazoo];
 
+const MAX_TASKS: usize = 4;
+
+/// One in this many acquires is a try, one has a timeout, and one is cancelled. The others wait.
+const ATTEMPT_CHOICES: usize = 8;
+const MAX_POLLS_BEFORE_CANCEL: usize = 12;
+
 workload! {
     /// Readers-writer locks that clients contend for.
     pub struct RwLocks;
@@ -61,12 +67,12 @@ struct Hold {
 }
 
 #[derive(Default)]
-struct Holders(Beliefs<Hold>);
+struct Holders { beliefs: Beliefs<Hold> }
 
 impl Holders {
     /// Returns how many clients hold a lock, and how many of them are writers.
     fn count_holders(&self, lock: usize, oracle: &Oracle) -> (usize, usize) {
-        let holds = self.0.with_existing_node(oracle);
+        let holds = self.beliefs.with_existing_node(oracle);
         let of_lock = || holds.iter().filter(|hold| hold.lock == lock);
         (of_lock().count(), of_lock().filter(|hold| hold.is_writer).count())
     }
@@ -76,7 +82,7 @@ impl Script for Holders {
     const CHECK: &'static str = "rw lock";
 
     fn start(worker: Worker<Self>) {
-        spawn_contenders(&worker, 4, &GUARDED, Worker::<Self>::lock_once);
+        spawn_contenders(&worker, MAX_TASKS, &GUARDED, Worker::<Self>::lock_once);
     }
 
     fn check(&self, oracle: &Oracle) -> Result<(), Violation> {
@@ -121,7 +127,7 @@ impl Worker<Holders> {
         let stays_in_session = self.once_in(5);
         let lock = if stays_in_session { lock.stay_in_session() } else { lock };
         let is_writer = self.once_in(3);
-        let attempt = self.draw_attempt(8, 12);
+        let attempt = self.draw_attempt(ATTEMPT_CHOICES, MAX_POLLS_BEFORE_CANCEL);
         let call = async move {
             Ok::<_, Error>(match (attempt, is_writer) {
                 (Attempt::Try, false) => lock.try_read().await?.map(AnyGuard::Read),
@@ -139,7 +145,7 @@ impl Worker<Holders> {
 
     /// Uses or downgrades the lock while operators interfere, and then releases it.
     async fn hold(&self, lock: usize, mut holding: AnyGuard) {
-        let beliefs = &self.shared.0;
+        let beliefs = &self.shared.beliefs;
         let was_writer = matches!(holding, AnyGuard::Write(_));
         self.note(|| format!("holds {} with token {}", holding.guard().path(), holding.guard().fencing_token()));
         let mut belief = beliefs.hold(holding.guard().path(), Hold { lock, is_writer: was_writer });
@@ -196,16 +202,8 @@ impl Worker<Holders> {
             Some(Ok(read)) => {
                 self.count("went on as reader");
                 self.note(|| format!("goes on as {}", read.path()));
-                // The transaction that created the reader's node must have deleted the writer's.
-                let is_atomic = self.oracle(|oracle| {
-                    let created = oracle.node(read.path()).map(|node| node.czxid);
-                    // The node may be gone by now, with its session.
-                    created.and_then(|created| oracle.deed(created)).is_none_or(|deed| deed.paths.contains(&*writer))
-                });
-                let is_valid = is_atomic && token == read.fencing_token();
-                self.ensure(is_valid, "downgrade", || {
-                    format!("{} takes the place of {writer} with token {}", read.path(), read.fencing_token())
-                });
+let has_same_token = token == read.fencing_token();
+self.check_downgrade(&writer, has_same_token, &read);
                 return Some(read);
             }
             Some(Err(Error::SessionChanged)) => self.count("could not go on as reader"),
@@ -214,4 +212,18 @@ impl Worker<Holders> {
         }
         None
     }
+
+/// Checks that one transaction replaced the writer's node with the reader's, and that the
+/// reader has kept the fencing token.
+fn check_downgrade(&self, writer: &str, has_same_token: bool, read: &LockGuard) {
+let is_atomic = self.oracle(|oracle| {
+// The node may be gone by now, with its session.
+let Some(node) = oracle.node(read.path()) else { return true };
+let Some(transaction) = oracle.deed(node.czxid) else { return true };
+transaction.paths.contains(writer)
+});
+self.ensure(is_atomic && has_same_token, "downgrade", || {
+format!("{} takes the place of {writer} with token {}", read.path(), read.fencing_token())
+});
+}
 }

@@ -100,8 +100,11 @@ impl Clients {
         if !self.rushes {
             return task.sleep_up_to(longest_ms).await;
         }
-        let since_ms = task.now().as_nanos() / 1_000_000 % RUSH_INTERVAL_MS;
-        task.sleep(Duration::from_millis(if since_ms < RUSH_MS { 1 } else { RUSH_INTERVAL_MS - since_ms })).await
+let now_ms = task.now().as_nanos() / 1_000_000;
+let since_rush_start_ms = now_ms % RUSH_INTERVAL_MS;
+let is_in_rush = since_rush_start_ms < RUSH_MS;
+let sleep_ms = if is_in_rush { 1 } else { RUSH_INTERVAL_MS - since_rush_start_ms };
+task.sleep(Duration::from_millis(sleep_ms)).await
     }
 
     /// Awaits `call`, which takes an item, and counts the outcome. Cancels it if `attempt` says so,
@@ -114,7 +117,7 @@ impl Clients {
         call: impl Future<Output = Result<Option<T>, Error>>,
         on_poll: impl FnMut(),
     ) -> Result<Option<T>, Error> {
-        let taken = match attempt {
+        let finished = match attempt {
             Attempt::Try | Attempt::Timeout(_) => Some(call.await),
             Attempt::Cancel(polls) => {
                 until_phase(task, Phase::Leaving, cancel_after_polls(call, polls)).await.flatten()
@@ -124,7 +127,11 @@ impl Clients {
                 until_phase(task, Phase::Leaving, inspect_polls(call, on_poll)).await
             }
         };
-        let taken = taken.transpose()?.flatten();
+        let taken = match finished {
+Some(result) => result?,
+// The call was cancelled.
+None => None,
+};
         match (attempt, &taken) {
             (Attempt::Try, Some(_)) => task.count("tried and taken"),
             (Attempt::Try, None) => task.count("tried in vain"),
@@ -185,10 +192,14 @@ impl Task {
         self.reached(Phase::Settling).await;
         let child = format!("{container}/{FOREIGN_CHILD}");
         while !self.has_ended() {
-            let is_made = ensure_path(&self.client, &container, None).await.is_ok();
-            let error = self.client.create(&child, b"").await.err();
-            let is_there = is_made && error.is_none_or(|error| error.code() == Some(ErrorCode::NodeExists));
-            if is_there || !self.sleep(Duration::from_millis(100)).await {
+let container_exists = ensure_path(&self.client, &container, None).await.is_ok();
+let child_exists = match self.client.create(&child, b"").await {
+Ok(_) => true,
+Err(error) => error.code() == Some(ErrorCode::NodeExists),
+};
+if container_exists && child_exists { break; }
+let is_running = self.sleep(Duration::from_millis(100)).await;
+if !is_running {
                 break;
             }
         }

@@ -30,6 +30,20 @@ impl Random {
         &from[self.below(from.len() as u64) as usize]
     }
 
+fn command_kind(&mut self) -> CommandKind { match self.below(25) {
+0..3 => CommandKind::MirrorBetweenServers,
+3..5 => CommandKind::MirrorWithChroots,
+5..7 => CommandKind::Mirror,
+7..10 => CommandKind::Copy,
+10..13 => CommandKind::Import,
+13 => CommandKind::Remove,
+14 => CommandKind::SetAcls,
+15 => CommandKind::CreateOrSet,
+16..19 => CommandKind::Move,
+19..23 => CommandKind::Upload,
+23.. => CommandKind::Download,
+} }
+
     fn acl(&mut self) -> Vec<Acl> {
         let user = |name, perms| Acl::digest(perms, &digest_id(name, "pw"));
         match self.below(12) {
@@ -60,6 +74,22 @@ impl Random {
             other => format!("data-{}", other % 6),
         }
     }
+}
+
+/// A `Command` whose arguments are yet to be drawn.
+#[derive(Clone, Copy, PartialEq)]
+enum CommandKind {
+MirrorBetweenServers,
+MirrorWithChroots,
+Mirror,
+Copy,
+Import,
+Remove,
+SetAcls,
+CreateOrSet,
+Move,
+Upload,
+Download,
 }
 
 pub(super) type Nodes = BTreeMap<String, NodeInfo>;
@@ -128,11 +158,9 @@ impl Case {
             clients.push(client);
             server
         };
-        // Selects the command in the `match` below, whose ranges are weights. The values 0 to 2 are
-        // mirrors between two servers.
-        let kind = random.below(25);
+let kind = random.command_kind();
         let source_server = start(random);
-        let target_server = if kind < 3 { start(random) } else { source_server.clone() };
+        let target_server = if kind == CommandKind::MirrorBetweenServers { start(random) } else { source_server.clone() };
         let source_before = nodes_of(&source_server);
         let target_before = nodes_of(&target_server);
         let mut source = near_the_root(random, &source_before);
@@ -142,15 +170,15 @@ impl Case {
         }
         let overwrites = random.below(4) > 0;
         let command = match kind {
-            0..5 => Command::Mirror { chroots: Some([0; 2].map(|_| random.below(3) as usize)) },
-            5..7 => Command::Mirror { chroots: None },
-            7..10 => Command::Copy { is_recursive: random.below(5) > 0, overwrites },
-            10..13 => {
+            CommandKind::MirrorBetweenServers | CommandKind::MirrorWithChroots => Command::Mirror { chroots: Some([0; 2].map(|_| random.below(3) as usize)) },
+            CommandKind::Mirror => Command::Mirror { chroots: None },
+            CommandKind::Copy => Command::Copy { is_recursive: random.below(5) > 0, overwrites },
+            CommandKind::Import => {
                 let paths: Vec<_> = source_before.keys().filter(|path| is_within(path, &source)).collect();
                 let given = ((*random.pick(&paths)).clone(), random.operator_acl());
-                Command::Import { file: export(&source_before, &source, &given), overwrites, given }
+                Command::Import { file: write_export_file(&source_before, &source, &given), overwrites, given }
             }
-            16..19 => {
+            CommandKind::Move => {
                 // `mv` refuses a tree with an ephemeral node, as most trees near the root are. So
                 // pick the source at any depth.
                 source = random.pick(&Vec::from_iter(copyable_nodes(&source_before, "/"))).1.path.clone();
@@ -160,20 +188,20 @@ impl Case {
                 }
                 Command::Move
             }
-            19..23 => {
+            CommandKind::Upload => {
                 let acl = if random.below(3) == 0 { Vec::new() } else { random.operator_acl() };
-                Command::Upload { directory: directory(&source_before, &source), overwrites, acl }
+                Command::Upload { directory: write_upload_directory(&source_before, &source), overwrites, acl }
             }
-            23.. => {
+            CommandKind::Download => {
                 let directory = empty_folder("random-download");
                 fs::write(directory.join("older"), "kept").unwrap();
                 Command::Download(directory)
             }
-            13 => Command::Remove,
-            14 => Command::SetAcls(random.acl()),
-            // Only 15 is left. The draw for `overwrites` chooses between two commands.
-            _ if overwrites => Command::Create(random.acl()),
-            _ => Command::Set,
+            CommandKind::Remove => Command::Remove,
+            CommandKind::SetAcls => Command::SetAcls(random.acl()),
+            // The draw for `overwrites` chooses between two commands.
+            CommandKind::CreateOrSet if overwrites => Command::Create(random.acl()),
+            CommandKind::CreateOrSet => Command::Set,
         };
         let credentials = *random.pick(&["", BOB, BOB, EVE, SUPER, SUPER]);
         Self {
@@ -209,8 +237,8 @@ impl Case {
         let credentials = format!("--max-size {MAX_SIZE} {credentials}");
         let command = match &self.command {
             Command::Mirror { chroots: Some([source_depth, target_depth]) } => {
-                let (source_chroot, source) = split(source, *source_depth);
-                let (target_chroot, target) = split(target, *target_depth);
+                let (source_chroot, source) = split_chroot(source, *source_depth);
+                let (target_chroot, target) = split_chroot(target, *target_depth);
                 return format!(
                     "{credentials} -s {first}{source_chroot} mirror {source} {target} --other {second}{target_chroot}"
                 );
@@ -308,7 +336,7 @@ fn is_directory(nodes: &Nodes, path: &str) -> bool {
 }
 
 /// Writes the tree at `root` to a directory for `zk upload`, and returns the directory.
-fn directory(nodes: &Nodes, root: &str) -> PathBuf {
+fn write_upload_directory(nodes: &Nodes, root: &str) -> PathBuf {
     let directory = empty_folder("random-upload");
     for (below, node) in copyable_nodes(nodes, root) {
         let mut file = directory.join(below.trim_start_matches('/'));
@@ -323,7 +351,7 @@ fn directory(nodes: &Nodes, root: &str) -> PathBuf {
 
 /// Writes the tree at `root` to a file for `zk import`, and returns the file's path. The node at
 /// `given_path` gets the ACL `given`.
-fn export(nodes: &Nodes, root: &str, (given_path, given): &(String, Vec<Acl>)) -> String {
+fn write_export_file(nodes: &Nodes, root: &str, (given_path, given): &(String, Vec<Acl>)) -> String {
     let entry = |(below, node): (&str, &NodeInfo)| {
         let data = node.data.as_deref().map(String::from_utf8_lossy);
         let acl: Vec<_> = if node.path == *given_path { given } else { &node.acl }.iter().map(entry_text).collect();
@@ -333,8 +361,8 @@ fn export(nodes: &Nodes, root: &str, (given_path, given): &(String, Vec<Acl>)) -
 }
 
 /// Splits a path into a chroot of at most `names` components and the rest. For example,
-/// `split("/a/b", 1)` is `("/a", "/b")`.
-fn split(path: &str, names: usize) -> (&str, &str) {
+/// `split_chroot("/a/b", 1)` is `("/a", "/b")`.
+fn split_chroot(path: &str, names: usize) -> (&str, &str) {
     let end = path.match_indices('/').nth(names).map_or(path.trim_end_matches('/').len(), |(at, _)| at);
     (&path[..end], if end == path.len() { "/" } else { &path[end..] })
 }

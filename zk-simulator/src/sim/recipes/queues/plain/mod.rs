@@ -32,6 +32,12 @@ const LAYOUTS: [QueueLayout; 4] = [QueueLayout::Native, QueueLayout::Simple, Que
 
 const PRIORITY_LAYOUTS: [PriorityLayout; 3] = [PriorityLayout::Native, PriorityLayout::Curator, PriorityLayout::Kazoo];
 
+/// One in this many puts is cancelled, within `MAX_PUT_POLLS` polls.
+const CANCEL_PUT_ONCE_IN: usize = 8;
+const MAX_PUT_POLLS: usize = 12;
+
+const MAX_TAKE_PAUSE_MS: u64 = 600;
+
 /// Queues that clients put into and take from.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Queues;
@@ -141,6 +147,9 @@ impl AnyQueue {
     }
 }
 
+/// A queue configured for one take, and the options that the checks depend on.
+struct TakeOptions { queue: AnyQueue, is_exact: bool, is_ordered: bool }
+
 impl Worker<Plain> {
     fn queue(&self, name: &str, wall_clock: WallClock) -> AnyQueue {
         let Plain { layout, priority_layout, keep_list_threshold, .. } = &*self.shared;
@@ -179,40 +188,42 @@ impl Worker<Plain> {
             }
             let item = ItemRecord { queue: name, process: self.number(), may_duplicate, rank, ..ItemRecord::default() };
             let data = self.shared.history.borrow_mut().add(item);
-            let outcome = self.put(&[name], queue.put(rank, data.as_bytes()), self.draw_poll_limit(8, 12)).await;
+            let outcome = self.put(&[name], queue.put(rank, data.as_bytes()), self.draw_poll_limit(CANCEL_PUT_ONCE_IN, MAX_PUT_POLLS)).await;
             if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
                 self.count_if(item.puts > 1, "put twice on demand");
                 item.outcome = outcome;
                 item.sessions = self.session_count();
             }
         };
-        self.repeat(if self.shared.clients.rushes { 300 } else { 800 }, put).await;
+        let max_pause_ms = if self.shared.clients.rushes { 300 } else { 800 };
+self.repeat(max_pause_ms, put).await;
         self.wait_for_shutdown().await;
     }
 
     /// Takes items until all processes must leave, or the client has ended.
     async fn consume(self, name: &'static str, base_queue: AnyQueue, wall_clock: WallClock) {
-        let update_clock = || wall_clock.store(self.now().as_nanos(), Ordering::Relaxed);
         let mut last = LastTaken::default();
         while self.is_taking() {
-            update_clock();
-            // Draw the options of this take.
-            let mut queue = base_queue.clone();
-            let is_exact = self.once_in(2);
-            let is_ordered = !self.once_in(6);
-            if is_exact {
-                queue = map!(queue, Fifo | Priority | Delay, queue => queue.exact());
+self.take_once(name, &base_queue, &wall_clock, &mut last).await;
+            // Once faults have ended, processes only take.
+            if !self.is_settling() {
+                self.interfere(name, &base_queue).await;
+                if !self.shared.clients.sleep_between_takes(&self, MAX_TAKE_PAUSE_MS).await {
+                    break;
+                }
             }
-            if !is_ordered {
-                queue = map!(queue, Fifo | Priority | Delay, queue => queue.among(3));
-            }
-            if self.once_in(6) {
-                queue = map!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
-            }
-            // The checks need to know the state before the take.
-            let began = self.last_committed();
-            let seen = self.client.last_zxid();
-            let sessions = self.session_count();
+        }
+        self.wait_for_shutdown().await;
+    }
+
+/// Takes an item in a random way, and checks the result.
+async fn take_once(&self, name: &'static str, base_queue: &AnyQueue, wall_clock: &WallClock, last: &mut LastTaken) {
+        let update_clock = || wall_clock.store(self.now().as_nanos(), Ordering::Relaxed);
+update_clock();
+let TakeOptions { queue, is_exact, is_ordered } = self.draw_take_options(base_queue);
+            let committed_before = self.last_committed();
+            let seen_before = self.client.last_zxid();
+            let sessions_before = self.session_count();
             let attempt = self.draw_take();
             let mut polls = 0;
             let call = async {
@@ -226,15 +237,15 @@ impl Worker<Plain> {
                 polls += 1;
                 update_clock();
             };
-            let taken = self.call(&[name], self.shared.clients.take(&self, name, attempt, call, on_poll)).await;
+            let taken = self.call(&[name], self.shared.clients.take(self, name, attempt, call, on_poll)).await;
             // More than a few polls indicate that the call had to wait for an item.
             self.count_if(matches!(taken, Some(Some(_))) && polls > 6, "taken after waiting");
             match taken {
                 Some(Some(Taken::Item(item))) => {
                     self.check_taken(name, &item);
                     match name {
-                        FIFO if is_ordered => last.check(&self, &item),
-                        PRIORITY if is_ordered => self.check_priority_order(&item, began, seen, sessions),
+                        FIFO if is_ordered => last.check(self, &item),
+                        PRIORITY if is_ordered => self.check_priority_order(&item, committed_before, seen_before, sessions_before),
                         _ => {}
                     }
                 }
@@ -246,22 +257,29 @@ impl Worker<Plain> {
                 Some(None) => match attempt {
                     Attempt::Try => {}
                     // A take that times out puts its item back, like a cancelled `exact` take.
-                    Attempt::Timeout(_) => self.note_cancelled(sessions, true),
-                    Attempt::Cancel(_) | Attempt::Wait(_) => self.note_cancelled(sessions, is_exact),
+                    Attempt::Timeout(_) => self.note_cancelled(sessions_before, true),
+                    Attempt::Cancel(_) | Attempt::Wait(_) => self.note_cancelled(sessions_before, is_exact),
                 },
                 // The take has failed, and `call` has checked its error.
                 None => {}
             }
-            // Once faults have ended, processes only take.
-            if !self.is_settling() {
-                self.interfere(name, &base_queue).await;
-                if !self.shared.clients.sleep_between_takes(&self, 600).await {
-                    break;
-                }
+}
+
+fn draw_take_options(&self, base_queue: &AnyQueue) -> TakeOptions {
+            let mut queue = base_queue.clone();
+            let is_exact = self.once_in(2);
+            let is_ordered = !self.once_in(6);
+            if is_exact {
+                queue = map!(queue, Fifo | Priority | Delay, queue => queue.exact());
             }
-        }
-        self.wait_for_shutdown().await;
-    }
+            if !is_ordered {
+                queue = map!(queue, Fifo | Priority | Delay, queue => queue.among(3));
+            }
+            if self.once_in(6) {
+                queue = map!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
+            }
+TakeOptions { queue, is_exact, is_ordered }
+}
 
     /// Interferes as other programs and operators do.
     async fn interfere(&self, name: &str, queue: &AnyQueue) {
