@@ -1,4 +1,4 @@
-//! Prints what is not a result: notes on standard error, help, and errors of the command line.
+//! Prints what is not a result: notes on standard error, help, and usage errors.
 
 use std::{
     cell::RefCell,
@@ -76,8 +76,8 @@ pub(crate) fn note_json(value: &Value) {
 /// Turns a help request into an error unless one of `words` is exactly `-h`, `--help` or `help`.
 /// clap reads data such as `-host` as `-h`, so `zk set /a -host` would exit with 0 without writing.
 pub(crate) fn refuse_stray_help(error: clap::Error, words: &[OsString]) -> clap::Error {
-    let asks = |word: &OsString| matches!(word.to_str(), Some("-h" | "--help" | "help"));
-    if error.kind() != ErrorKind::DisplayHelp || words.iter().any(asks) {
+    let asks_for_help = |word: &OsString| matches!(word.to_str(), Some("-h" | "--help" | "help"));
+    if error.kind() != ErrorKind::DisplayHelp || words.iter().any(asks_for_help) {
         return error;
     }
     clap::Error::raw(ErrorKind::UnknownArgument, "-h must stand alone; write data that begins with a dash after --\n")
@@ -96,7 +96,7 @@ pub(crate) fn hide_secrets(mut error: clap::Error) -> clap::Error {
     error
 }
 
-/// Prints help or an error of the command line, and returns the exit code.
+/// Prints help or a usage error, and returns the exit code.
 pub(crate) fn print_parse_error(error: &clap::Error) -> ExitCode {
     let text = error.render().to_string();
     // A closed standard error or output is not a failure.

@@ -96,8 +96,11 @@ impl Variables<'_> {
     /// that is not UTF-8 is returned unchanged.
     fn raw(&self, name: &str) -> Option<OsString> {
         let raw = self.0(name)?;
-        let trimmed = raw.to_str().map(|text| value::secret(text).into());
-        Some(trimmed.unwrap_or(raw)).filter(|value| !value.is_empty())
+        let trimmed = match raw.to_str() {
+            Some(text) => OsString::from(value::secret(text)),
+            None => raw,
+        };
+        if trimmed.is_empty() { None } else { Some(trimmed) }
     }
 
     fn path(&self, name: &str) -> Option<PathBuf> {
@@ -119,7 +122,9 @@ impl Variables<'_> {
             (Some(_), Some(_)) => {
                 Err(SettingsError::new(name, format_args!("set either this or {name}_FILE, not both")))
             }
-            (text, file) => Ok(text.map(Password::Text).or(file.map(Password::File))),
+            (Some(text), None) => Ok(Some(Password::Text(text))),
+            (None, Some(file)) => Ok(Some(Password::File(file))),
+            (None, None) => Ok(None),
         }
     }
 }

@@ -40,7 +40,10 @@ pub(crate) fn size(text: &str) -> Result<usize, &'static str> {
 }
 
 pub(crate) fn count(text: &str) -> Result<usize, &'static str> {
-    text.trim().parse().ok().filter(|count| *count > 0).ok_or("expected a whole number above zero")
+    match text.trim().parse::<usize>() {
+        Ok(count) if count > 0 => Ok(count),
+        _ => Err("expected a whole number above zero"),
+    }
 }
 
 /// Parses `true` or `false`, in any case. Java reads every other word as false, so that `yes`

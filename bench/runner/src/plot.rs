@@ -7,7 +7,7 @@ use crate::{
     clients::BASELINE,
     contention,
     plan::find,
-    results::{Results, is_ours},
+    results::{Results, Spread, is_ours},
 };
 
 const WIDTH: f64 = 760.0;
@@ -57,13 +57,7 @@ fn bars(results: &Results, name: &str) -> Option<String> {
     bars.sort_by(|(_, a), (_, b)| a.median.total_cmp(&b.median));
     let min = bars.iter().map(|(_, spread)| spread.min).reduce(f64::min)?.max(f64::MIN_POSITIVE);
     let max = bars.iter().map(|(_, spread)| spread.max).fold(min, f64::max);
-    // The axis starts and ends at a power of ten. Dividing by 1.5 keeps its start below `min`, so
-    // that the shortest bar is visible.
-    let first_decade = (min / 1.5).log10().floor();
-    let last_decade = max.log10().ceil();
-    let axis_width = WIDTH - LABEL_WIDTH - VALUE_WIDTH;
-    let x_of =
-        |value: f64| LABEL_WIDTH + axis_width * (value.log10() - first_decade) / (last_decade - first_decade).max(1.0);
+    let axis = LogAxis::covering(min, max);
     let height = HEADER_HEIGHT + ROW_HEIGHT * bars.len() as f64 + 30.0;
 
     let mut svg = format!(
@@ -73,11 +67,40 @@ fn bars(results: &Results, name: &str) -> Option<String> {
     );
     _ = write!(svg, "<text class=\"title\" x=\"8\" y=\"22\">{}</text>", plan.title);
     _ = write!(svg, "<text class=\"note\" x=\"8\" y=\"44\">{}, logarithmic: less is better</text>", metric.title);
+    draw_grid(&mut svg, &axis, height);
+    for (index, (client, spread)) in bars.iter().enumerate() {
+        let y = HEADER_HEIGHT + ROW_HEIGHT * index as f64;
+        draw_row(&mut svg, &axis, y, client, spread, metric.decimals);
+    }
+    svg.push_str("</svg>\n");
+    Some(svg)
+}
+
+/// A logarithmic axis that starts and ends at a power of ten.
+struct LogAxis {
+    first_decade: f64,
+    last_decade: f64,
+}
+
+impl LogAxis {
+    fn covering(min: f64, max: f64) -> Self {
+        // Dividing by 1.5 keeps the start below `min`, so that the shortest bar is visible.
+        Self { first_decade: (min / 1.5).log10().floor(), last_decade: max.log10().ceil() }
+    }
+
+    fn x_of(&self, value: f64) -> f64 {
+        let width = WIDTH - LABEL_WIDTH - VALUE_WIDTH;
+        let decades = (self.last_decade - self.first_decade).max(1.0);
+        LABEL_WIDTH + width * (value.log10() - self.first_decade) / decades
+    }
+}
+
+/// Draws a labelled grid line at each power of ten.
+fn draw_grid(svg: &mut String, axis: &LogAxis, height: f64) {
     let bottom = height - 26.0;
-    // A labelled grid line at each power of ten.
-    for decade in first_decade as i32..=last_decade as i32 {
+    for decade in axis.first_decade as i32..=axis.last_decade as i32 {
         let value = 10_f64.powi(decade);
-        let x = x_of(value);
+        let x = axis.x_of(value);
         _ = write!(
             svg,
             "<line class=\"grid\" x1=\"{x:.1}\" y1=\"{:.1}\" x2=\"{x:.1}\" y2=\"{bottom:.1}\"/>",
@@ -89,43 +112,39 @@ fn bars(results: &Results, name: &str) -> Option<String> {
             bottom + 16.0
         );
     }
+}
 
-    // A row per client: its name, the bar, the range line, and the median as text.
-    for (index, (client, spread)) in bars.iter().enumerate() {
-        let y = HEADER_HEIGHT + ROW_HEIGHT * index as f64;
-        let class = match *client {
-            BASELINE => "baseline",
-            client if is_ours(client) => "ours",
-            _ => "peer",
-        };
-        let end = x_of(spread.median);
-        let middle = y + BAR_HEIGHT / 2.0;
-        _ = write!(
-            svg,
-            "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{client}</text>",
-            LABEL_WIDTH - 8.0,
-            y + 13.0
-        );
-        _ = write!(
-            svg,
-            "<rect class=\"{class}\" x=\"{LABEL_WIDTH}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"{BAR_HEIGHT}\" rx=\"2\"/>",
-            (end - LABEL_WIDTH).max(2.0)
-        );
-        let from = x_of(spread.min);
-        let to = x_of(spread.max);
-        _ = write!(
-            svg,
-            "<line class=\"range\" x1=\"{from:.1}\" y1=\"{middle:.1}\" x2=\"{to:.1}\" y2=\"{middle:.1}\"/>"
-        );
-        let decimals = metric.decimals;
-        _ = write!(
-            svg,
-            "<text x=\"{:.1}\" y=\"{:.1}\">{:.decimals$}</text>",
-            to.max(end) + 6.0,
-            y + 13.0,
-            spread.median
-        );
-    }
-    svg.push_str("</svg>\n");
-    Some(svg)
+/// Draws a client's name, its bar, its range line, and its median as text.
+fn draw_row(svg: &mut String, axis: &LogAxis, y: f64, client: &str, spread: &Spread, decimals: usize) {
+    let class = match client {
+        BASELINE => "baseline",
+        client if is_ours(client) => "ours",
+        _ => "peer",
+    };
+    let end = axis.x_of(spread.median);
+    let middle = y + BAR_HEIGHT / 2.0;
+    _ = write!(
+        svg,
+        "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{client}</text>",
+        LABEL_WIDTH - 8.0,
+        y + 13.0
+    );
+    _ = write!(
+        svg,
+        "<rect class=\"{class}\" x=\"{LABEL_WIDTH}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"{BAR_HEIGHT}\" rx=\"2\"/>",
+        (end - LABEL_WIDTH).max(2.0)
+    );
+    let from = axis.x_of(spread.min);
+    let to = axis.x_of(spread.max);
+    _ = write!(
+        svg,
+        "<line class=\"range\" x1=\"{from:.1}\" y1=\"{middle:.1}\" x2=\"{to:.1}\" y2=\"{middle:.1}\"/>"
+    );
+    _ = write!(
+        svg,
+        "<text x=\"{:.1}\" y=\"{:.1}\">{:.decimals$}</text>",
+        to.max(end) + 6.0,
+        y + 13.0,
+        spread.median
+    );
 }

@@ -33,8 +33,12 @@ fn append_table(results: &Results, plan: &Plan, text: &mut String) {
     let best = results.best_peer(plan.name, primary.key);
 
     let mut titles = vec![primary.title];
-    titles.extend(baseline.map(|_| "× baseline"));
-    titles.extend(best.map(|_| "× best peer"));
+    if baseline.is_some() {
+        titles.push("× baseline");
+    }
+    if best.is_some() {
+        titles.push("× best peer");
+    }
     titles.extend(secondary.iter().map(|metric| metric.title));
     _ = writeln!(text, "\n### {}\n\n| client | {} |", plan.title, titles.join(" | "));
     _ = writeln!(text, "|---|{}", "---:|".repeat(titles.len()));
@@ -46,7 +50,8 @@ fn append_table(results: &Results, plan: &Plan, text: &mut String) {
             format!("{:.decimals$} ({:.decimals$}–{:.decimals$})", measured.median, measured.min, measured.max)
         })];
         if let Some(baseline) = baseline {
-            cells.push(measured.filter(|_| client != BASELINE).map(|measured| ratio(measured.median / baseline)));
+            let cell = measured.map(|measured| ratio(measured.median / baseline));
+            cells.push(if client == BASELINE { None } else { cell });
         }
         if let Some(best) = best {
             cells.push(measured.map(|measured| ratio(measured.median / best)));

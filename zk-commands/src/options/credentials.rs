@@ -34,21 +34,17 @@ pub(super) fn sasl(given: &OsStr) -> Result<Sasl, Failure> {
 /// line, because it may or may not belong to the password.
 fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
     let file = Source::new(Some(path.to_path_buf()));
-    let name = path.as_os_str().as_encoded_bytes();
     let may_be_pipe = !path.is_file() && !file.is_terminal();
     let text = match read(&file, may_be_pipe.then_some(timeout)) {
-        // If the file name parses as credentials, the user has passed the secret itself by mistake.
-        // The usual error would print it.
-        Err(_) if name.split(|byte| b"\r\n".contains(byte)).any(|line| parse_auth(line).is_ok()) => {
+        // The user has passed the secret itself by mistake. The usual error would print it.
+        Err(_) if looks_like_credentials(path) => {
             let advice = "expected the name of a file; use the variable ZK_AUTH to pass credentials directly";
             return Err(Failure::usage(advice).about("--auth-file"));
         }
         text => text?,
     };
-    let lines = text.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
-    let lines = lines.flat_map(|line| line.split(|byte| *byte == b'\r'));
     let mut all = Vec::new();
-    for (number, line) in (1..).zip(lines) {
+    for (number, line) in (1..).zip(split_lines(&text)) {
         let position = file.line(number);
         let invalid =
             |message: &str| Failure::new(Exit::Usage, format_args!("{message} ({position})")).about("--auth-file");
@@ -66,6 +62,17 @@ fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
         return Err(Failure::usage(format_args!("there are no credentials in {file}")).about("--auth-file"));
     }
     Ok(all)
+}
+
+fn looks_like_credentials(path: &Path) -> bool {
+    let name = path.as_os_str().as_encoded_bytes();
+    name.split(|byte| b"\r\n".contains(byte)).any(|line| parse_auth(line).is_ok())
+}
+
+/// Splits text at each LF, CRLF or CR.
+fn split_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let lines = text.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+    lines.flat_map(|line| line.split(|byte| *byte == b'\r'))
 }
 
 /// Reads a file of at most `MAX_FILE_BYTES` after decompression. Pass a `timeout` for a pipe, which

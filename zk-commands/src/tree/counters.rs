@@ -113,9 +113,9 @@ impl Counter {
     fn subtract_data_changes(&mut self, child: &Stat) {
         // A child that has changed since `keeper_zxid` may have changes that `cversion` lacks.
         let are_changes_counted = self.keeper_zxid.is_some_and(|zxid| child.mzxid <= zxid);
-        // `child.version` is the number of its data changes. Never subtract below zero.
-        if are_changes_counted && (0..=self.doubled).contains(&child.version) {
-            self.doubled -= child.version;
+        let data_changes = child.version;
+        if are_changes_counted && data_changes >= 0 && data_changes <= self.doubled {
+            self.doubled -= data_changes;
         }
     }
 

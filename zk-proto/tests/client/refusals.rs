@@ -26,9 +26,13 @@ impl Scene {
         other.create("/zookeeper/quota/a/zookeeper_stats", b"").await.unwrap();
     }
 
-    /// Grants all clients every permission on a node except `perms`. `Perms(0)` allows everything.
+    /// Grants all clients every permission on a node except `perms`.
     async fn forbid(&self, path: &str, perms: Perms) {
         self.other.set_acl(path, &[Acl::new(Perms(Perms::ALL.0 & !perms.0), "world", "anyone")]).await.unwrap();
+    }
+
+    async fn allow_everything(&self, path: &str) {
+        self.forbid(path, Perms(0)).await;
     }
 
     /// Returns how many requests the first client makes in this time.
@@ -134,7 +138,7 @@ fn nodes_that_may_not_be_deleted_show_in_the_metrics_until_they_are_gone() {
         scene.sleep_ms(10 * MINUTE_MS).await;
         assert_eq!(scene.client.metrics().undeleted_nodes, 3);
         assert_eq!(scene.ephemerals().len(), 3);
-        scene.forbid("/a", Perms(0)).await;
+        scene.allow_everything("/a").await;
         scene.sleep_ms(10_001).await;
         assert_eq!(scene.client.metrics().undeleted_nodes, 0);
         assert_eq!(scene.ephemerals().len(), 0);
@@ -217,7 +221,7 @@ fn a_kept_node_that_may_not_be_read_says_so_and_backs_off() {
         assert!(scene.requests_in(MINUTE_MS).await < 25);
         assert_eq!(kept.state(), KeptState::Failed(Error::Server(ErrorCode::NoAuth)));
 
-        scene.forbid("/node", Perms(0)).await;
+        scene.allow_everything("/node").await;
         scene.settle().await;
 
         assert!(kept.presence().is_some());
@@ -235,7 +239,7 @@ fn a_node_with_a_ttl_stays_while_its_new_data_is_refused() {
         scene.sleep_ms(MINUTE_MS).await;
 
         assert_eq!(kept.state(), KeptState::Failed(Error::Server(ErrorCode::NoAuth)));
-        scene.forbid("/node", Perms(0)).await;
+        scene.allow_everything("/node").await;
         scene.settle().await;
         assert_eq!(kept.established().await.unwrap().created, created);
         assert_eq!(scene.data("/node").unwrap(), "news");

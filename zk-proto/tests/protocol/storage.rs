@@ -104,7 +104,11 @@ fn digests_match_although_the_server_hashes_names_in_ascii() {
         let mut digest = record.digest.unwrap();
         assert_eq!(tree.matches_digest(digest, &[]), Some(true), "after {}", record.header.zxid);
         // The plain `digest` differs from the logged one while a non-ASCII name exists.
-        assert_eq!(tree.digest(digest.version) == Some(digest.tree_digest), tree.get("/zürich").is_none());
+        if tree.get("/zürich").is_some() {
+            assert_ne!(tree.digest(digest.version), Some(digest.tree_digest));
+        } else {
+            assert_eq!(tree.digest(digest.version), Some(digest.tree_digest));
+        }
         digest.tree_digest += 1;
         assert_eq!(tree.matches_digest(digest, &[]), Some(false));
     }
@@ -119,28 +123,8 @@ fn a_follower_that_caught_up_has_the_error_of_a_failed_multi() {
 
 #[test]
 fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
-    /// Copies a node and its descendants into `snapshot` while the tree keeps changing, as a server
-    /// does. `states[n]` is the tree after `n` transactions. `now` is the current index, and
-    /// advances by `step` after each node.
-    fn write(states: &[Tree], now: &mut usize, step: usize, path: &str, snapshot: &mut Tree) {
-        let state = &states[(*now).min(states.len() - 1)];
-        let Some(node) = state.get(path) else { return };
-        let data = node.data.clone();
-        let acl = node.acl.clone();
-        let stat = node.stat;
-        snapshot.add(SnapshotItem::Node { path: path.to_string().into(), data, acl, stat }).unwrap();
-        *now += step;
-        for (child, _) in state.nodes().filter(|(child, _)| zk_proto::path::parent(child) == Some(path)) {
-            write(states, now, step, child, snapshot);
-        }
-    }
     let records = records(FOLLOWER);
-    let mut states = vec![Tree::fresh(Scope::All)];
-    for record in &records {
-        let mut next = states.last().unwrap().clone();
-        next.apply(record);
-        states.push(next);
-    }
+    let states = tree_states(&records);
     let expected: Vec<_> = states.last().unwrap().nodes().collect();
 
     // A snapshot is named after one transaction, but the server may start to write it later.
@@ -150,7 +134,7 @@ fn the_logs_repair_a_snapshot_whatever_happened_while_it_was_written() {
         {
             let mut tree = Tree::of_snapshot(Scope::All);
             let mut now = start_index;
-            write(&states, &mut now, step, "/", &mut tree);
+            write_fuzzy_snapshot(&states, &mut now, step, "/", &mut tree);
             records[name_index..].iter().for_each(|record| _ = tree.apply(record));
 
             assert_eq!(
@@ -231,7 +215,7 @@ fn a_file_that_is_cut_off_says_so_or_lacks_whole_records() {
     let boundaries = boundaries(&whole);
     // A cut is undetectable if only zeros follow the last whole record: a record begins with zeros,
     // and so does the padding at the end of a log.
-    let is_between = |len: usize| {
+    let is_undetectable = |len: usize| {
         let last = boundaries.iter().rfind(|boundary| **boundary <= len);
         last.is_some_and(|last| whole[*last..len].iter().all(|byte| *byte == 0))
     };
@@ -239,11 +223,14 @@ fn a_file_that_is_cut_off_says_so_or_lacks_whole_records() {
         let (items, end) = decode_log(&whole[..len]);
         assert!(items.iter().zip(&expected).all(|(found, expected)| found == expected));
         match end {
-            Ok(()) => assert!(is_between(len), "{len} bytes"),
+            Ok(()) => assert!(is_undetectable(len), "{len} bytes"),
             Err(error) => assert!(matches!(error.kind, StorageErrorKind::Truncated { .. }), "{len} bytes: {error}"),
         }
     }
+}
 
+#[test]
+fn a_truncated_snapshot_is_refused_unless_it_looks_like_an_older_format() {
     // After the tree come the digest and the last zxid, each with its own checksum. A cut just
     // before either leaves a valid snapshot of an older release, so two lengths are accepted.
     let whole = read_file(V3_9, "snapshot.20");
@@ -279,6 +266,33 @@ fn other_files_are_refused_with_a_reason() {
         (b"ZKLG", "the file ends in the middle of a header, at byte 0"),
     ] {
         assert_eq!(decode_log(bytes).1.unwrap_err().to_string(), expected);
+    }
+}
+
+/// Returns the initial tree, and the tree after each record.
+fn tree_states(records: &[LogRecord]) -> Vec<Tree> {
+    let mut states = vec![Tree::fresh(Scope::All)];
+    for record in records {
+        let mut next = states.last().unwrap().clone();
+        next.apply(record);
+        states.push(next);
+    }
+    states
+}
+
+/// Copies a node and its descendants into `snapshot` while the tree keeps changing, as a server
+/// does. `states[n]` is the tree after `n` transactions. `now` is the current index, and
+/// advances by `step` after each node.
+fn write_fuzzy_snapshot(states: &[Tree], now: &mut usize, step: usize, path: &str, snapshot: &mut Tree) {
+    let state = &states[(*now).min(states.len() - 1)];
+    let Some(node) = state.get(path) else { return };
+    let data = node.data.clone();
+    let acl = node.acl.clone();
+    let stat = node.stat;
+    snapshot.add(SnapshotItem::Node { path: path.to_string().into(), data, acl, stat }).unwrap();
+    *now += step;
+    for (child, _) in state.nodes().filter(|(child, _)| zk_proto::path::parent(child) == Some(path)) {
+        write_fuzzy_snapshot(states, now, step, child, snapshot);
     }
 }
 

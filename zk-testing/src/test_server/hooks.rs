@@ -45,7 +45,9 @@ macro_rules! hooks {
                     self.with_state(|state| {
                         let mut sessions = state.server.sessions().into_iter();
                         let connection = sessions.find(|info| info.id == session).and_then(|info| info.connection);
-                        connection.map(|connection| state.server.cut(connection)).is_some()
+                        let Some(connection) = connection else { return false };
+                        state.server.cut(connection);
+                        true
                     })
                 }
 

@@ -93,23 +93,25 @@ impl Collector {
         let control = stream.try_clone()?;
         let mut lines = BufReader::with_capacity(1 << 16, stream).lines().map_while(Result::ok);
         let process: usize = lines.next().unwrap_or_default().parse().map_err(io::Error::other)?;
-        self.change(process, |state| state.control = Some(control));
+        self.update_process(process, |state| state.control = Some(control));
         // The last line is incomplete if the process was killed while it wrote it.
         for record in lines.map_while(|line| serde_json::from_str(&line).ok()) {
             match record {
-                Record::Began(op) => drop(self.history().ops.insert(op.id, op)),
+                Record::Began(op) => {
+                    self.history().ops.insert(op.id, op);
+                }
                 Record::Ended(id, at, outcome) => {
                     self.history().ops.entry(id).and_modify(|op| op.end = Some((at, outcome)));
                 }
                 Record::Observation(observation) => self.history().observations.push(observation),
-                Record::PhaseDone => self.change(process, |state| state.phases_done += 1),
+                Record::PhaseDone => self.update_process(process, |state| state.phases_done += 1),
             }
         }
-        self.change(process, |state| state.control = None);
+        self.update_process(process, |state| state.control = None);
         Ok(())
     }
 
-    fn change(&self, process: usize, change: impl FnOnce(&mut ProcessState)) {
+    fn update_process(&self, process: usize, change: impl FnOnce(&mut ProcessState)) {
         change(&mut self.processes()[process]);
         self.changed.notify_all();
     }

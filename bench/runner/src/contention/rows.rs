@@ -115,27 +115,33 @@ impl Row {
                 write_in_bulk(client, (0..workers).map(|number| Op::create(format!("{path}/{number}"), &SMALL_DATA)))?;
                 return Ok(u64::MAX);
             }
-            Nodes::Queue => {
-                // Names the items as each queue does: `qn-` for Curator, `e-<UUID>-` for ours.
-                let prefix = |item: usize| match variant {
-                    Curator => format!("{path}/qn-"),
-                    Recipe | Baseline | Plain => format!("{path}/e-00000000-0000-4000-8000-{item:012x}-"),
-                };
-                let prefixes: Vec<_> = (0..items).map(prefix).collect();
-                let creates = prefixes.iter().map(|prefix| Create2::new(prefix, &SMALL_DATA));
-                write_in_bulk(client, creates.map(|create| Op::Create(create.mode(CreateMode::PersistentSequential))))?;
-            }
-            Nodes::WorkQueue => {
-                // The baselines claim items by creating nodes below `taken`, so it must exist.
-                client.create(&format!("{path}/taken"), b"").wait()?;
-                let queue = WorkQueue::new(client, path)?;
-                for chunk in vec![&SMALL_DATA[..]; items].chunks(500) {
-                    if queue.put_all(chunk).wait()? != Put::Done {
-                        return Err(format!("{path} could not be filled").into());
-                    }
-                }
-            }
+            Nodes::Queue => fill_queue(client, path, variant, items)?,
+            Nodes::WorkQueue => fill_work_queue(client, path, items)?,
         }
         Ok(items as u64)
     }
+}
+
+fn fill_queue(client: &Client, path: &str, variant: Variant, items: usize) -> Result<()> {
+    // Names the items as each queue does: `qn-` for Curator, `e-<UUID>-` for ours.
+    let prefix = |item: usize| match variant {
+        Curator => format!("{path}/qn-"),
+        Recipe | Baseline | Plain => format!("{path}/e-00000000-0000-4000-8000-{item:012x}-"),
+    };
+    let prefixes: Vec<_> = (0..items).map(prefix).collect();
+    let creates = prefixes.iter().map(|prefix| Create2::new(prefix, &SMALL_DATA));
+    write_in_bulk(client, creates.map(|create| Op::Create(create.mode(CreateMode::PersistentSequential))))?;
+    Ok(())
+}
+
+fn fill_work_queue(client: &Client, path: &str, items: usize) -> Result<()> {
+    // The baselines claim items by creating nodes below `taken`, so it must exist.
+    client.create(&format!("{path}/taken"), b"").wait()?;
+    let queue = WorkQueue::new(client, path)?;
+    for chunk in vec![&SMALL_DATA[..]; items].chunks(500) {
+        if queue.put_all(chunk).wait()? != Put::Done {
+            return Err(format!("{path} could not be filled").into());
+        }
+    }
+    Ok(())
 }

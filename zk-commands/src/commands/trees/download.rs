@@ -128,15 +128,7 @@ impl Download {
             }
         }
         drop(progress);
-        if ephemeral > 0 {
-            note(format_args!("zk: {ephemeral} ephemeral nodes were left out"));
-        }
-        if protected > 0 {
-            note(format_args!(
-                "zk: {protected} nodes are protected: their new files are only for this user, replaced files keep \
-                     their permissions, and \"zk upload\" needs --acl to protect them again"
-            ));
-        }
+        print_notes(ephemeral, protected);
         session.output.result_in_json(|| json!({ "path": &*self.path, "written": written.count() }))
     }
 
@@ -174,25 +166,42 @@ impl Download {
 
     /// Writes a file without following a link. An existing file is replaced as a whole, and keeps
     /// its owner and permissions.
-    fn write_file(&self, file: &Path, Contents { data, is_private }: Contents<'_>) -> Result<(), Failure> {
-        let existing = fs::symlink_metadata(file).ok().filter(|existing| self.overwrite && existing.is_file());
-        let write = || {
-            let Some(existing) = existing else {
-                let mut new = if is_private { platform::private_file(file)? } else { File::create_new(file)? };
-                return new.write_all(data);
-            };
-            // Write a temporary file with the old file's metadata, and rename it over the old file.
-            let temporary = file.with_file_name(format!(".zk-download-{}", process::id()));
-            let mut new = platform::private_file(&temporary)?;
-            let written = new.write_all(data).and_then(|()| platform::copy_owner(&existing, &new));
-            #[cfg(target_os = "linux")]
-            let written = written.and_then(|()| platform::copy_acl(file, &new));
-            let written = written.and_then(|()| new.set_permissions(existing.permissions()));
-            drop(new);
-            written.and_then(|()| fs::rename(&temporary, file)).inspect_err(|_| _ = fs::remove_file(&temporary))
+    fn write_file(&self, file: &Path, contents: Contents<'_>) -> Result<(), Failure> {
+        let written = match fs::symlink_metadata(file) {
+            Ok(existing) if self.overwrite && existing.is_file() => replace_file(file, &existing, contents.data),
+            _ => create_file(file, contents),
         };
-        write().map_err(|error| file_failure(error, file))
+        written.map_err(|error| file_failure(error, file))
     }
+}
+
+fn print_notes(ephemeral: u64, protected: u64) {
+    if ephemeral > 0 {
+        note(format_args!("zk: {ephemeral} ephemeral nodes were left out"));
+    }
+    if protected > 0 {
+        note(format_args!(
+            "zk: {protected} nodes are protected: their new files are only for this user, replaced files keep \
+                 their permissions, and \"zk upload\" needs --acl to protect them again"
+        ));
+    }
+}
+
+fn create_file(file: &Path, contents: Contents<'_>) -> io::Result<()> {
+    let mut new = if contents.is_private { platform::private_file(file)? } else { File::create_new(file)? };
+    new.write_all(contents.data)
+}
+
+/// Writes a temporary file with the old file's metadata, and renames it over the old file.
+fn replace_file(file: &Path, existing: &fs::Metadata, data: &[u8]) -> io::Result<()> {
+    let temporary = file.with_file_name(format!(".zk-download-{}", process::id()));
+    let mut new = platform::private_file(&temporary)?;
+    let written = new.write_all(data).and_then(|()| platform::copy_owner(existing, &new));
+    #[cfg(target_os = "linux")]
+    let written = written.and_then(|()| platform::copy_acl(file, &new));
+    let written = written.and_then(|()| new.set_permissions(existing.permissions()));
+    drop(new);
+    written.and_then(|()| fs::rename(&temporary, file)).inspect_err(|_| _ = fs::remove_file(&temporary))
 }
 
 fn create_directory(directory: &Path, contents: Contents<'_>) -> io::Result<()> {

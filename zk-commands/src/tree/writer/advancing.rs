@@ -47,11 +47,11 @@ impl WritePlan<'_> {
         let parents = self.resolve_pending().and_then(|()| self.parents()).map_err(with_nothing_changed_note)?;
         let on_server =
             |path: &&str| (!self.is_reserved(path)).then(|| self.session.client.root().to_server(path).into());
-        let paths: Vec<Option<String>> = paths.iter().map(on_server).collect();
+        let server_paths: Vec<Option<String>> = paths.iter().map(on_server).collect();
         let predicted = self
-            .predict_counters(paths.iter().filter_map(Option::as_deref), &parents)
+            .predict_counters(server_paths.iter().filter_map(Option::as_deref), &parents)
             .map_err(with_nothing_changed_note)?;
-        Ok(paths.iter().map(|path| predicted.get(path.as_deref()?).copied()).collect())
+        Ok(server_paths.iter().map(|path| predicted.get(path.as_deref()?).copied()).collect())
     }
 
     /// Like [`next_numbers`](Self::next_numbers), but takes server paths, which include the chroot.
@@ -61,9 +61,9 @@ impl WritePlan<'_> {
         paths: impl Iterator<Item = &'p str>,
         parents: &Parents,
     ) -> Result<HashMap<&'p str, u32>, Failure> {
-        let created = |path: &str| parents.get(path).map_or(0, |changes| changes.created);
+        let planned_creates = |path: &str| parents.get(path).map_or(0, |changes| changes.created);
         let (new, existing): (Vec<_>, Vec<_>) = paths.partition(|path| self.is_new(path));
-        let mut predicted: HashMap<_, _> = new.into_iter().map(|path| (path, created(path))).collect();
+        let mut predicted: HashMap<_, _> = new.into_iter().map(|path| (path, planned_creates(path))).collect();
         // The last zxid if the server is ClickHouse Keeper, else `None`. `Counter::read` needs it
         // to be taken before the `Stat`.
         let keeper_zxid = if existing.is_empty() { None } else { keeper_zxid(self.session)? };
@@ -71,14 +71,14 @@ impl WritePlan<'_> {
         // Only the `Stat` is needed. Unlike `exists`, `getACL` also works with only the `ADMIN`
         // permission.
         for (path, read) in pipelined(existing, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
-            let now = match read {
+            let current = match read {
                 Ok((_, stat)) => Counter::read(self.session, path, &stat, keeper_zxid)?.next_number(),
                 // Assume the lowest value: skipping numbers is safer than repeating them.
                 Err(Error::Server(ErrorCode::NoAuth)) => 0,
                 Err(Error::Server(ErrorCode::NoNode)) => continue,
                 Err(error) => return Err(failure_at(self.session, path, ReadError(error))),
             };
-            predicted.insert(path, now.saturating_add(created(path)));
+            predicted.insert(path, current.saturating_add(planned_creates(path)));
         }
         Ok(predicted)
     }
@@ -88,24 +88,31 @@ impl WritePlan<'_> {
     /// `max_steps`; the message names the largest gap.
     pub(super) fn counter_gaps(&self, parents: &mut Parents, max_steps: u64) -> Result<Vec<CounterGap>, Failure> {
         let predicted = self.predict_counters(self.counters.iter().map(|(path, _)| path.as_str()), parents)?;
-        let gap = |(path, wanted): &(String, u32)| Some((path.clone(), *predicted.get(path.as_str())?..*wanted));
-        let mut counter_gaps: Vec<CounterGap> = self.counters.iter().filter_map(gap).collect();
-        counter_gaps.retain(|(_, numbers)| !numbers.is_empty());
-        for (path, _) in &counter_gaps {
-            parents.entry(path.clone()).or_default().advances_counter = true;
-        }
-        let steps = total_steps(&counter_gaps);
-        match counter_gaps.iter().max_by_key(|(_, numbers)| numbers.len()) {
-            Some((path, Range { start, end })) if steps > max_steps => {
-                let message = format!(
-                    "the next sequential child would get the number {start} instead of {end}, and advancing all \
-                     counters takes {steps} steps: raise --max-counter-steps from {max_steps} ({STEP_COST}), or \
-                     add --no-counters if no program creates sequential nodes in the copy"
-                );
-                Err(self.refusal(path, Exit::Other, message))
+        let mut counter_gaps: Vec<CounterGap> = Vec::new();
+        for (path, wanted) in &self.counters {
+            let Some(&next_number) = predicted.get(path.as_str()) else { continue };
+            if next_number < *wanted {
+                counter_gaps.push((path.clone(), next_number..*wanted));
+                parents.entry(path.clone()).or_default().advances_counter = true;
             }
-            _ => Ok(counter_gaps),
         }
+        self.check_step_limit(&counter_gaps, max_steps)?;
+        Ok(counter_gaps)
+    }
+
+    fn check_step_limit(&self, counter_gaps: &[CounterGap], max_steps: u64) -> Result<(), Failure> {
+        let steps = total_steps(counter_gaps);
+        if steps <= max_steps {
+            return Ok(());
+        }
+        let largest_gap = counter_gaps.iter().max_by_key(|(_, numbers)| numbers.len());
+        let Some((path, Range { start, end })) = largest_gap else { return Ok(()) };
+        let message = format!(
+            "the next sequential child would get the number {start} instead of {end}, and advancing all \
+             counters takes {steps} steps: raise --max-counter-steps from {max_steps} ({STEP_COST}), or \
+             add --no-counters if no program creates sequential nodes in the copy"
+        );
+        Err(self.refusal(path, Exit::Other, message))
     }
 }
 
@@ -125,18 +132,22 @@ pub(super) fn steps(parent: &str, numbers: Range<u32>) -> impl Iterator<Item = O
     children.flat_map(|child| [trial::create(&child), Op::delete(child, None)])
 }
 
+/// Splits a gap into ranges whose steps fit into one transaction.
+fn split_into_transactions((parent, numbers): &CounterGap) -> impl Iterator<Item = (&String, Range<u32>)> {
+    let steps_per_transaction = (TRANSACTION_BYTES / step_bytes(parent)).max(1);
+    numbers.clone().step_by(steps_per_transaction).map(move |start| {
+        let end = numbers.end.min(start + steps_per_transaction as u32);
+        (parent, start..end)
+    })
+}
+
 /// Takes the steps for all gaps, in pipelined transactions.
 pub(super) fn advance_counters(session: &Session, counter_gaps: &[CounterGap]) -> Result<(), Failure> {
-    let transactions = counter_gaps.iter().flat_map(|(path, numbers)| {
-        let steps_per_transaction = (TRANSACTION_BYTES / step_bytes(path)).max(1);
-        numbers
-            .clone()
-            .step_by(steps_per_transaction)
-            .map(move |first| (path, first..numbers.end.min(first + steps_per_transaction as u32)))
-    });
+    let transactions = counter_gaps.iter().flat_map(split_into_transactions);
     let send = |(parent, numbers): &(&String, Range<u32>)| {
         let multi = session.without_chroot.multi().ops(steps(parent, numbers.clone()));
-        (numbers.len() * step_bytes(parent) * WINDOW_WEIGHT, multi.timeout(session.request_timeout).send())
+        let weighted_bytes = numbers.len() * step_bytes(parent) * WINDOW_WEIGHT;
+        (weighted_bytes, multi.timeout(session.request_timeout).send())
     };
     let step_count = total_steps(counter_gaps);
     if step_count >= MANY_STEPS {

@@ -165,19 +165,23 @@ impl Holder for MultiLockGuard {
 
 impl Holder for (Candidate, Term) {
     fn node(&self) -> String {
-        self.1.path().into()
+        let (_, term) = self;
+        term.path().into()
     }
 
     fn reports_held(&self) -> bool {
-        self.0.leadership().term() == Some(&self.1)
+        let (candidate, term) = self;
+        candidate.leadership().term() == Some(term)
     }
 
     fn write(&self) -> LocalFuture<'_, Result<Vec<OpResult>, Error>> {
-        Box::pin(self.0.transaction(&self.1).into_future())
+        let (candidate, term) = self;
+        Box::pin(candidate.transaction(term).into_future())
     }
 
     fn wait_for_loss(&self) -> LocalFuture<'_> {
-        Box::pin(async { _ = zip(self.0.lost(&self.1), self.0.changed(&Leadership::Leading(self.1.clone()))).await })
+        let (candidate, term) = self;
+        Box::pin(async move { _ = zip(candidate.lost(term), candidate.changed(&Leadership::Leading(term.clone()))).await })
     }
 }
 
@@ -221,8 +225,8 @@ impl ViewState {
         Self::Fresh(Some(text.into()))
     }
 
-    pub(super) fn new(is_doubtful: bool, text: Option<impl AsRef<[u8]>>) -> Self {
-        if is_doubtful {
+    pub(super) fn new(is_unreliable: bool, text: Option<impl AsRef<[u8]>>) -> Self {
+        if is_unreliable {
             Self::Unreliable
         } else {
             Self::Fresh(text.map(|text| String::from_utf8_lossy(text.as_ref()).into()))

@@ -50,12 +50,7 @@ impl Server {
             // ZooKeeper's default trace mask.
             "gtmk" => text.push_str("306"),
             "crst" => {
-                for slot in self.connections.slots() {
-                    if let Some(connection) = self.connections.get_mut(slot) {
-                        let established_ms = connection.record.established_ms;
-                        connection.record = super::Record { established_ms, ..Default::default() };
-                    }
-                }
+                self.reset_connection_statistics();
                 text.push_str("Connection stats reset.\n");
             }
             "srst" => {
@@ -66,6 +61,15 @@ impl Server {
             _ => return None,
         }
         Some(text)
+    }
+
+    fn reset_connection_statistics(&mut self) {
+                for slot in self.connections.slots() {
+                    if let Some(connection) = self.connections.get_mut(slot) {
+                        let established_ms = connection.record.established_ms;
+                        connection.record = super::Record { established_ms, ..Default::default() };
+                    }
+                }
     }
 
     fn version_text(&self) -> &'static str {
@@ -94,7 +98,7 @@ impl Server {
         if let Some(requester) = requester {
             writeln!(text, "Clients:")?;
             for (slot, connection) in self.connections.iter() {
-                writeln!(text, "{})", brief(connection, slot == requester))?;
+                writeln!(text, "{})", connection_line_start(connection, slot == requester))?;
             }
             writeln!(text)?;
         }
@@ -116,7 +120,7 @@ impl Server {
 
     fn connections_text(&self, text: &mut String, requester: Slot) -> std::fmt::Result {
         for (slot, connection) in self.connections.iter() {
-            text.push_str(&brief(connection, slot == requester));
+            text.push_str(&connection_line_start(connection, slot == requester));
             if let Some((id, session)) = connection.session().and_then(|id| Some((id, self.sessions.get(id)?))) {
                 let record = connection.record;
                 let name = record.last.map_or("NA", |last| short_name(last.op));
@@ -144,7 +148,7 @@ impl Server {
         writeln!(text, "maxClientCnxns={}", self.options.max_connections_per_address)?;
         writeln!(text, "minSessionTimeout={}", self.options.min_timeout_ms())?;
         writeln!(text, "maxSessionTimeout={}", self.options.max_timeout_ms())?;
-        writeln!(text, "clientPortListenBacklog=-1\nserverId={}", 0)
+        writeln!(text, "clientPortListenBacklog=-1\nserverId=0")
     }
 
     fn environment(&self, text: &mut String) -> std::fmt::Result {
@@ -176,6 +180,12 @@ impl Server {
     }
 
     fn dump_text(&self, text: &mut String) -> std::fmt::Result {
+        self.write_session_sets(text)?;
+        self.write_ephemeral_owners(text)?;
+        self.write_connection_sets(text)
+    }
+
+    fn write_session_sets(&self, text: &mut String) -> std::fmt::Result {
         let ticks = self.sessions.ticks();
         writeln!(text, "SessionTracker dump:\nSession Sets ({})/({}):", ticks.len(), self.sessions.len())?;
         for (expires_ms, ids) in ticks {
@@ -183,6 +193,10 @@ impl Server {
             writeln!(text, "{} expire at {}:", ids.len(), java::date(wall_ms))?;
             ids.iter().try_for_each(|id| writeln!(text, "\t{id}"))?;
         }
+        Ok(())
+    }
+
+    fn write_ephemeral_owners(&self, text: &mut String) -> std::fmt::Result {
         let sessions = self.sessions.ids().into_iter().filter_map(|id| Some((id, self.sessions.get(id)?)));
         let owners: Vec<_> = sessions.filter(|(_, session)| !session.ephemerals.is_empty()).collect();
         writeln!(text, "ephemeral nodes dump:\nSessions with Ephemerals ({}):", owners.len())?;
@@ -190,6 +204,10 @@ impl Server {
             writeln!(text, "{id}:")?;
             session.ephemerals.iter().try_for_each(|path| writeln!(text, "\t{path}"))?;
         }
+        Ok(())
+    }
+
+    fn write_connection_sets(&self, text: &mut String) -> std::fmt::Result {
         // Real servers group connections into sets by expiry time. This server reports one set.
         let count = self.connections.len();
         writeln!(text, "Connections dump:\nConnections Sets ({})/({count}):", usize::from(count > 0))?;
@@ -236,7 +254,7 @@ fn signed(ms: u64) -> i64 {
 
 /// Returns the start of a connection's line in `stat` and `cons`. The caller closes the
 /// parenthesis.
-fn brief(connection: &Connection, is_requester: bool) -> String {
+fn connection_line_start(connection: &Connection, is_requester: bool) -> String {
     let record = connection.record;
     // Java NIO's interest set: 1 is `OP_READ`. The server reads no more from the requester.
     let interest = if is_requester { 0 } else { 1 };

@@ -14,8 +14,9 @@ use crate::server::{
 impl Server {
     /// Returns when the next check for overdue nodes is due, if there are containers or TTL nodes.
     pub(crate) fn reaping_due(&self) -> Option<Instant> {
-        let is_empty = self.tree.containers.is_empty() && self.tree.with_ttl.is_empty();
-        (!is_empty && self.replica.is_none()).then_some(self.next_reaping)
+        let has_no_candidates = self.tree.containers.is_empty() && self.tree.with_ttl.is_empty();
+        let is_in_ensemble = self.replica.is_some();
+        if has_no_candidates || is_in_ensemble { None } else { Some(self.next_reaping) }
     }
 
     /// Returns whether a node may have become overdue since the last check: by a transaction, or

@@ -83,24 +83,7 @@ impl Ensemble {
     pub(super) fn update_leadership(&mut self, now: Instant) {
         let has_majority = self.is_majority(|member| member.is_connected());
         match self.leadership {
-            Leadership::Led { by, gives_up_at } => {
-                // Crashes end the term at once. Isolation ends it only after the sync limit.
-                let has_failed = self.members[by].is_crashed() || !self.is_majority(|member| !member.is_crashed());
-                let has_quorum = has_majority && self.members[by].is_connected();
-                if has_failed {
-                    return self.step_down(now);
-                }
-                // The leader had no quorum until now, so its unbroken period with one restarts.
-                if gives_up_at.is_some() {
-                    self.decides_since = now;
-                }
-                let gives_up_at =
-                    if has_quorum { None } else { Some(gives_up_at.unwrap_or(now + self.options.sync_limit)) };
-                self.leadership = Leadership::Led { by, gives_up_at };
-                if has_quorum {
-                    self.admit_followers(now);
-                }
-            }
+            Leadership::Led { by, gives_up_at } => self.update_term(by, gives_up_at, now),
             Leadership::Electing { last, .. } if !has_majority => {
                 self.leadership = Leadership::Vacant { last };
                 self.update_looking_roles(now);
@@ -110,6 +93,28 @@ impl Ensemble {
                 self.update_looking_roles(now);
             }
             Leadership::Electing { .. } | Leadership::Vacant { .. } => self.update_looking_roles(now),
+        }
+    }
+
+    /// Decides whether the leader's term continues. Crashes end it at once. Isolation ends it only
+    /// after the sync limit.
+    fn update_term(&mut self, leader: usize, gives_up_at: Option<Instant>, now: Instant) {
+        let is_majority_running = self.is_majority(|member| !member.is_crashed());
+        if self.members[leader].is_crashed() || !is_majority_running {
+            self.step_down(now);
+            return;
+        }
+        let was_without_quorum = gives_up_at.is_some();
+        if was_without_quorum {
+            // Restart the leader's unbroken period with a quorum.
+            self.decides_since = now;
+        }
+        let has_quorum = self.members[leader].is_connected() && self.is_majority(|member| member.is_connected());
+        if has_quorum {
+            self.leadership = Leadership::Led { by: leader, gives_up_at: None };
+            self.admit_followers(now);
+        } else if !was_without_quorum {
+            self.leadership = Leadership::Led { by: leader, gives_up_at: Some(now + self.options.sync_limit) };
         }
     }
 

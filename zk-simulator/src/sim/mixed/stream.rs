@@ -18,6 +18,9 @@ struct ExpectedEvent {
     path: String,
 }
 
+/// The kind, path and zxid of an event that the watch has reported.
+type ReportedEvent = (WatchedEventKind, String, Option<Zxid>);
+
 /// The events of one persistent watch.
 #[derive(Debug)]
 pub(super) struct Stream {
@@ -34,7 +37,7 @@ pub(super) struct Stream {
     /// events of servers before 3.9 have no zxid, and so may match more than one change.
     next: Vec<usize>,
     /// Events since the owner was asked to read again.
-    during_resync: Vec<(WatchedEventKind, String, Option<Zxid>)>,
+    during_resync: Vec<ReportedEvent>,
     /// Whether one extra `NodeChildrenChanged` is allowed, because the children changed without an
     /// event before the owner read again. A client that compares the node's `cversion` may still
     /// detect and report that change.
@@ -68,7 +71,7 @@ impl Stream {
     }
 
     /// Returns whether the watch reports changes to a node's data.
-    pub(super) fn covers_path(&self, path: &str) -> bool {
+    pub(super) fn watches_path(&self, path: &str) -> bool {
         path == self.path || (self.is_recursive && path::ancestors(path).any(|above| above == self.path))
     }
 
@@ -94,17 +97,19 @@ impl Stream {
         // The last `count` events of the resync may be for the first `count` changes after
         // `covered`. Each `count` for which they match gives a possible position.
         let during_resync = std::mem::take(&mut self.during_resync);
-        let is_reported = |count: &usize| {
-            let reported = &during_resync[during_resync.len() - count..];
-            let expected = self.expected.get(first..first + count);
-            expected.is_some_and(|expected| {
-                reported
-                    .iter()
-                    .zip(expected)
-                    .all(|((kind, path, zxid), expected)| is_match(expected, *kind, path, *zxid))
-            })
-        };
-        self.next = (0..=during_resync.len()).filter(is_reported).map(|count| first + count).collect();
+        self.next.clear();
+        for count in 0..=during_resync.len() {
+            let last_events = &during_resync[during_resync.len() - count..];
+            if self.are_expected_from(first, last_events) {
+                self.next.push(first + count);
+            }
+        }
+    }
+
+    /// Returns whether `events` match the expected events that begin at index `first`.
+    fn are_expected_from(&self, first: usize, events: &[ReportedEvent]) -> bool {
+        let Some(expected) = self.expected.get(first..first + events.len()) else { return false };
+        events.iter().zip(expected).all(|((kind, path, zxid), expected)| is_match(expected, *kind, path, *zxid))
     }
 
     /// Checks an event. `path` is the server's path.
@@ -117,7 +122,7 @@ impl Stream {
     ) -> Result<(), Violation> {
         self.load_changes(oracle);
         let is_in_scope =
-            self.covers_path(path) && !(self.is_recursive && kind == WatchedEventKind::NodeChildrenChanged);
+            self.watches_path(path) && !(self.is_recursive && kind == WatchedEventKind::NodeChildrenChanged);
         if !is_in_scope {
             return Err(self.unexpected_event(kind, path, zxid));
         }
@@ -132,25 +137,35 @@ impl Stream {
             let is_known = zxid.is_none() || self.expected.iter().any(|expected| is_match(expected, kind, path, zxid));
             return if is_known { Ok(()) } else { Err(self.unexpected_event(kind, path, zxid)) };
         }
-        let is_expected_at =
-            |index: &&usize| self.expected.get(**index).is_some_and(|expected| is_match(expected, kind, path, zxid));
+        let positions = self.positions_after(kind, path, zxid);
+        if !positions.is_empty() {
+            self.next = positions;
+            return Ok(());
+        }
+        if self.may_catch_up && kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none() {
+            self.may_catch_up = false;
+            return Ok(());
+        }
+        Err(self.unexpected_event(kind, path, zxid))
+    }
+
+    /// Returns the positions at which the watch may be after this event, in ascending order.
+    fn positions_after(&self, kind: WatchedEventKind, path: &str, zxid: Option<Zxid>) -> Vec<usize> {
+        let matches_at =
+            |index: usize| self.expected.get(index).is_some_and(|expected| is_match(expected, kind, path, zxid));
         // A change of a node's children may be reported twice if the server has both a recursive
         // watch and a watch on the node itself.
-        let is_duplicate = |index: &&usize| {
-            let before = index.checked_sub(1).and_then(|index| self.expected.get(index));
-            before.is_some_and(|expected| {
-                kind == WatchedEventKind::NodeChildrenChanged && is_match(expected, kind, path, zxid)
-            })
-        };
-        let advanced = self.next.iter().filter(is_expected_at).map(|index| index + 1);
-        let next: BTreeSet<usize> = advanced.chain(self.next.iter().filter(is_duplicate).copied()).collect();
-        if next.is_empty() {
-            let is_child_event = kind == WatchedEventKind::NodeChildrenChanged && zxid.is_none();
-            let catches_up = is_child_event && std::mem::take(&mut self.may_catch_up);
-            return if catches_up { Ok(()) } else { Err(self.unexpected_event(kind, path, zxid)) };
+        let may_be_duplicate = kind == WatchedEventKind::NodeChildrenChanged;
+        let mut positions = BTreeSet::new();
+        for &position in &self.next {
+            if matches_at(position) {
+                positions.insert(position + 1);
+            }
+            if may_be_duplicate && position > 0 && matches_at(position - 1) {
+                positions.insert(position);
+            }
         }
-        self.next = next.into_iter().collect();
-        Ok(())
+        positions.into_iter().collect()
     }
 
     fn unexpected_event(&self, kind: WatchedEventKind, path: &str, zxid: Option<Zxid>) -> Violation {
@@ -164,7 +179,9 @@ impl Stream {
         self.load_changes(oracle);
         let Some(covered) = self.covered else { return Ok(()) };
         let after = self.first_after(seen);
-        if after <= self.first_after(covered) || self.next.iter().any(|next| *next >= after) {
+        let were_read = after <= self.first_after(covered);
+        let were_reported = self.next.iter().any(|next| *next >= after);
+        if were_read || were_reported {
             return Ok(());
         }
         let missing = self.next.last().and_then(|next| self.expected.get(*next));

@@ -70,7 +70,7 @@ pub(super) struct WatchSet {
     /// Whether the watches are no longer polled.
     pub(super) is_closed: bool,
     /// The id of the watch that was added last.
-    next: u64,
+    last_id: u64,
 }
 
 impl WatchSet {
@@ -89,14 +89,14 @@ impl WatchSet {
         since: Zxid,
     ) {
         if self.is_closed {
-            return drop(watcher);
+            return;
         }
         let root = client.root().clone();
-        self.next += 1;
+        self.last_id += 1;
         let path = root.to_server(path).into_owned();
         let session = client.session();
         let may_repeat = process.has_deferred_watches();
-        self.active.insert(self.next, ActiveWatch { watcher, root, path, session, known, since, may_repeat });
+        self.active.insert(self.last_id, ActiveWatch { watcher, root, path, session, known, since, may_repeat });
         if let Some(waker) = &self.waker {
             waker.wake_by_ref();
         }
@@ -157,45 +157,12 @@ impl WatchSet {
         process.oracle(|oracle| self.remove_withheld(oracle));
         let mut cx = Context::from_waker(&waker);
         let mut ended = Vec::new();
-        for (watch, active) in &mut self.active {
-            loop {
-                let reported = pin!(active.watcher.changed()).poll(&mut cx);
-                match reported {
-                    Poll::Pending => break,
-                    Poll::Ready(Ok(event)) => {
-                        process.count_in(active.known.name(), names::event(event.kind));
-                        process.note(|| format!("hears {:?} of {}", event.kind, event.path));
-                        process.oracle(|oracle| active.check_event(&event, oracle))?;
-                        match &active.known {
-                            KnownState::Everything(stream) => {
-                                if event.kind == WatchedEventKind::Resync {
-                                    self.to_read.push((*watch, stream.resyncs));
-                                }
-                            }
-                            KnownState::Data(_) | KnownState::Missing(_) | KnownState::Children(..) => {
-                                ended.push(*watch);
-                                break;
-                            }
-                        }
-                    }
-                    Poll::Ready(Err(end)) => {
-                        process.count_in(active.known.name(), end_name(end));
-                        process.note(|| format!("hears of {}: {end}", active.path));
-                        ended.push(*watch);
-                        break;
-                    }
-                }
-            }
-            // A watch must end with its session.
-            if !ended.contains(watch) && current_session.is_some() && active.session != current_session {
-                // The exception is a local session of a read-only server, which is not in the
-                // history. The next session takes over its watches.
-                if active.session.is_none_or(|session| process.oracle(|oracle| oracle.session(session).is_none())) {
-                    active.session = current_session;
-                    continue;
-                }
-                let what = format!("the watch on {} of an old session is not told that this is over", active.path);
-                return Err(Violation::new("watches", what));
+        for (id, active) in &mut self.active {
+            let has_ended = active.drain_events(process, &mut cx, |resyncs| self.to_read.push((*id, resyncs)))?;
+            if has_ended {
+                ended.push(*id);
+            } else {
+                active.check_session(process, current_session)?;
             }
         }
         for watch in ended {
@@ -212,7 +179,7 @@ impl WatchSet {
                 KnownState::Missing(zxid) => active.path == path && stat.czxid > *zxid,
                 KnownState::Children(_, pzxid) => active.path == path && stat.pzxid > *pzxid,
                 KnownState::Everything(stream) => {
-                    if stream.covers_path(path) {
+                    if stream.watches_path(path) {
                         stream.check(stat.mzxid, oracle)?;
                     }
                     false
@@ -253,10 +220,55 @@ impl WatchSet {
 }
 
 impl ActiveWatch {
+    /// Checks the events that are ready, and returns whether the watch has ended. At each `Resync`
+    /// event, calls `on_resync` with the number of such events so far.
+    fn drain_events(
+        &mut self,
+        process: &Process,
+        cx: &mut Context<'_>,
+        mut on_resync: impl FnMut(u64),
+    ) -> Result<bool, Violation> {
+        loop {
+            let reported = pin!(self.watcher.changed()).poll(cx);
+            let event = match reported {
+                Poll::Pending => return Ok(false),
+                Poll::Ready(Ok(event)) => event,
+                Poll::Ready(Err(end)) => {
+                    process.count_in(self.known.name(), end_name(end));
+                    process.note(|| format!("hears of {}: {end}", self.path));
+                    return Ok(true);
+                }
+            };
+            process.count_in(self.known.name(), names::event(event.kind));
+            process.note(|| format!("hears {:?} of {}", event.kind, event.path));
+            process.oracle(|oracle| self.check_event(&event, oracle))?;
+            // A one-shot watch ends with its first event.
+            let KnownState::Everything(stream) = &self.known else { return Ok(true) };
+            if event.kind == WatchedEventKind::Resync {
+                on_resync(stream.resyncs);
+            }
+        }
+    }
+
+    /// Checks that the watch has not outlived its session. The exception is a local session of a
+    /// read-only server, which is not in the history: the next session takes over its watches.
+    fn check_session(&mut self, process: &Process, current_session: Option<SessionId>) -> Result<(), Violation> {
+        if current_session.is_none() || self.session == current_session {
+            return Ok(());
+        }
+        let is_in_history = |session| process.oracle(|oracle| oracle.session(session).is_some());
+        if self.session.is_some_and(is_in_history) {
+            let what = format!("the watch on {} of an old session is not told that this is over", self.path);
+            return Err(Violation::new("watches", what));
+        }
+        self.session = current_session;
+        Ok(())
+    }
+
     /// Returns whether the watch needs the events of a node.
     fn depends_on(&self, path: &str) -> bool {
         match &self.known {
-            KnownState::Everything(stream) => stream.covers_path(path),
+            KnownState::Everything(stream) => stream.watches_path(path),
             KnownState::Data(_) | KnownState::Missing(_) | KnownState::Children(..) => path == self.path,
         }
     }
@@ -278,27 +290,29 @@ impl ActiveWatch {
         if path != self.path {
             return violation(format!("the watch on {} tells of {path}", self.path));
         }
-        // The history must have a change that explains the event of a one-shot watch.
-        let is_plausible = match (&self.known, event.kind) {
-            (KnownState::Data(mzxid), WatchedEventKind::NodeDataChanged | WatchedEventKind::NodeDeleted) => oracle
-                .states(&path, *mzxid, oracle.last())
-                .iter()
-                .any(|state| state.is_none_or(|state| state.mzxid > *mzxid)),
-            (KnownState::Children(_, pzxid), WatchedEventKind::NodeChildrenChanged | WatchedEventKind::NodeDeleted) => {
-                oracle
-                    .states(&path, *pzxid, oracle.last())
-                    .iter()
-                    .any(|state| state.is_none_or(|state| state.pzxid > *pzxid))
-            }
-            (KnownState::Missing(_), WatchedEventKind::NodeCreated) => {
-                oracle.states(&path, Zxid(0), oracle.last()).iter().any(Option::is_some)
-            }
-            _ => false,
-        };
-        if is_plausible || (self.may_repeat && event.zxid.is_none()) {
+        let is_allowed_repeat = self.may_repeat && event.zxid.is_none();
+        if self.history_explains(event.kind, oracle) || is_allowed_repeat {
             return Ok(());
         }
         violation(format!("the watch on {} knows {:?} and tells {:?}", self.path, self.known, event.kind))
+    }
+
+    /// Returns whether the history has a change that explains the event of a one-shot watch.
+    fn history_explains(&self, kind: WatchedEventKind, oracle: &Oracle) -> bool {
+        use WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted};
+
+        // A state is `None` while the node does not exist.
+        let states_since = |zxid| oracle.states(&self.path, zxid, oracle.last());
+        match (&self.known, kind) {
+            (KnownState::Data(mzxid), NodeDataChanged | NodeDeleted) => {
+                states_since(*mzxid).iter().any(|state| state.is_none_or(|state| state.mzxid > *mzxid))
+            }
+            (KnownState::Children(_, pzxid), NodeChildrenChanged | NodeDeleted) => {
+                states_since(*pzxid).iter().any(|state| state.is_none_or(|state| state.pzxid > *pzxid))
+            }
+            (KnownState::Missing(_), NodeCreated) => states_since(Zxid(0)).iter().any(Option::is_some),
+            _ => false,
+        }
     }
 }
 

@@ -11,6 +11,10 @@ use zk_proto::recipes::{Change, Put, WorkQueue, update};
 use crate::run::{Fallible, Run, ensure};
 
 const CALLS: usize = 800;
+/// A time at which the first writes of a burst are in flight.
+const FIRST_WRITE_MILLIS: usize = 7;
+/// The same for updates, which read before they write.
+const FIRST_UPDATE_MILLIS: usize = 57;
 
 #[derive(Clone, Copy)]
 pub(super) enum Pace {
@@ -23,8 +27,7 @@ pub(super) enum Pace {
 /// Runs `call` once for each index, and returns the number of calls. `call` returns `true` on
 /// success.
 ///
-/// `first_write_millis` is a time at which the first writes of a burst are in flight; a burst gets
-/// its fault then. A steady run gets its fault after about a second.
+/// A burst gets its fault after `first_write_millis`, a steady run after about a second.
 async fn make_calls(
     run: &Run,
     pace: Pace,
@@ -47,18 +50,17 @@ pub(super) async fn puts(run: &Run, pace: Pace) -> Fallible {
     let queue = WorkQueue::new(&run.client().await?, "/queue")?;
     // This extra item creates the queue's parent nodes. It is subtracted from the count below.
     _ = queue.put(b"first").await?;
-    let calls = make_calls(run, pace, 7, async |_| Ok(queue.put(b"job").await? == Put::Done)).await?;
+    let calls = make_calls(run, pace, FIRST_WRITE_MILLIS, async |_| Ok(queue.put(b"job").await? == Put::Done)).await?;
     run.note_writes(calls, WorkQueue::new(&run.operator, "/queue")?.len().await? - 1);
     Ok(())
 }
 
-/// Each update reads before it writes, so the fault comes later than in the other programs.
 pub(super) async fn updates(run: &Run, pace: Pace) -> Fallible {
     run.create_tree(0, 0).await?;
     let client = run.client().await?;
     let create =
         async |number| Ok(update(&client, &format!("/tree/{number}"), |_| Change::set("x")).await?.applied().is_some());
-    let calls = make_calls(run, pace, 57, create).await?;
+    let calls = make_calls(run, pace, FIRST_UPDATE_MILLIS, create).await?;
     run.note_writes(calls, run.child_count("/tree").await?);
     Ok(())
 }
@@ -67,7 +69,7 @@ pub(super) async fn idempotent_creates(run: &Run, pace: Pace) -> Fallible {
     run.create_tree(0, 0).await?;
     let client = run.client().await?;
     let create = async |number| Ok(client.create(&format!("/tree/{number}"), b"x").idempotent().await.is_ok());
-    let calls = make_calls(run, pace, 7, create).await?;
+    let calls = make_calls(run, pace, FIRST_WRITE_MILLIS, create).await?;
     run.note_writes(calls, run.child_count("/tree").await?);
     Ok(())
 }
@@ -76,7 +78,7 @@ pub(super) async fn protected_creates(run: &Run, pace: Pace) -> Fallible {
     run.create_tree(0, 0).await?;
     let client = run.client().await?;
     let create = async |_| Ok(client.create("/tree/n-", b"x").ephemeral().sequential().protected().await.is_ok());
-    let calls = make_calls(run, pace, 7, create).await?;
+    let calls = make_calls(run, pace, FIRST_WRITE_MILLIS, create).await?;
     let nodes = run.child_count("/tree").await?;
     run.note_writes(calls, nodes);
     ensure(nodes <= calls, "a call has created two nodes")

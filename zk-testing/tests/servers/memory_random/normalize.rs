@@ -65,18 +65,16 @@ impl Normalizer {
             Some(op) if err == ErrorCode::Ok || !frame.body.is_empty() => op.response_record(),
             Some(_) | None => None,
         };
-        let value = record.map(|record| {
+        if let Some(record) = record {
             let mut body = Decoder::new(frame.body.clone());
-            let value = record_type(record).expect("there is such a record").decode(&mut body);
-            (value, body.remaining())
-        });
-        match value {
-            Some((Ok(value), trailing_bytes)) => {
+            let decoded = record_type(record).expect("there is such a record").decode(&mut body);
+            if let Ok(value) = decoded {
                 self.print(&value, "", &mut line);
-                _ = write!(line, " +{trailing_bytes}");
+                _ = write!(line, " +{}", body.remaining());
+                return line;
             }
-            Some((Err(_), _)) | None => _ = write!(line, "{:02x?}", &frame.body[..]),
         }
+        _ = write!(line, "{:02x?}", &frame.body[..]);
         line
     }
 

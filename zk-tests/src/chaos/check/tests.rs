@@ -15,7 +15,9 @@ type Step = Box<dyn FnOnce(&mut History)>;
 fn op(id: OpId, session: i64, times: (u64, u64), call: Call, outcome: Outcome) -> Step {
     let end = Some((times.1 * SECOND, outcome));
     let op = Op { id, client_id: session.try_into().unwrap(), session, call, start_time: times.0 * SECOND, end };
-    Box::new(move |history| drop(history.ops.insert(id, op)))
+    Box::new(move |history| {
+        history.ops.insert(id, op);
+    })
 }
 
 /// A write that was acknowledged with this transaction and version.
@@ -28,23 +30,30 @@ fn read(id: OpId, session: i64, at: u64, path: &str, returned: NodeRevision) -> 
     op(id, session, (at, at + 1), Call::Get { path: path.into(), sync: false }, Outcome::nodes([returned]))
 }
 
+/// Times at which operations run in the order of their ids, without overlap.
+fn consecutive_times(id: OpId) -> (u64, u64) {
+    (2 * id - 1, 2 * id)
+}
+
 fn observed(observation: Observation) -> Step {
     Box::new(|history| history.observations.push(observation))
 }
 
-/// The end of the run, with a change of its final state.
-fn end<T>(change: impl FnOnce(&mut FinalState) -> T + 'static) -> Step {
-    Box::new(|history| drop(change(history.final_state.get_or_insert_default())))
+/// Edits the state at the end of the run.
+fn edit_final_state<T>(change: impl FnOnce(&mut FinalState) -> T + 'static) -> Step {
+    Box::new(|history| {
+        change(history.final_state.get_or_insert_default());
+    })
 }
 
 /// A node that exists at the end.
 fn final_node(path: &'static str, revision: NodeRevision) -> Step {
-    end(move |state| state.nodes.insert(path.into(), revision))
+    edit_final_state(move |state| state.nodes.insert(path.into(), revision))
 }
 
 /// The children of a node at the end.
 fn final_names(path: &'static str, names: &'static [&str]) -> Step {
-    end(move |state| state.names.insert(path.into(), names.iter().map(ToString::to_string).collect()))
+    edit_final_state(move |state| state.names.insert(path.into(), names.iter().map(ToString::to_string).collect()))
 }
 
 const SECOND: Time = 1_000_000_000;
@@ -134,7 +143,7 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
         (0, vec![deleted(), absent((4, 6)), present((4, 6))]),
         (1, vec![deleted(), present((6, 7))]),
         // The node is left at the end.
-        (1, vec![op(3, 1, (4, 5), set("/a"), unknown()), end(|state| state.ephemerals.insert("1".into()))]),
+        (1, vec![op(3, 1, (4, 5), set("/a"), unknown()), edit_final_state(|state| state.ephemerals.insert("1".into()))]),
     ] {
         // Session 1 creates a node, and lives until the tenth second.
         steps.push(op(1, 1, (1, 2), create("/e/1", Kind::Ephemeral), created("/e/1", 10)));
@@ -218,7 +227,7 @@ fn a_lock_has_one_holder_at_a_time() {
 
 #[test]
 fn sequential_nodes_that_are_lost_duplicate_refused_or_out_of_order_are_noticed() {
-    let make = |id: u64, outcome| op(id, 1, (2 * id - 1, 2 * id), create("/log/", Kind::Numbered), outcome);
+    let make = |id: u64, outcome| op(id, 1, consecutive_times(id), create("/log/", Kind::Numbered), outcome);
     // Names are `<operation id>-<sequence number>`. Creates 1 and 3 succeeded, 2 has an unknown
     // outcome, and 4 was refused. The bad rows: 3 is lost, 2 exists twice, 4 exists, 3 is
     // renumbered.
@@ -261,7 +270,7 @@ fn an_item_of_a_queue_is_consumed_once() {
     let try_take = |id, outcome| op(id, 1, (id, id + 1), Call::Take { queue: "/q".into() }, outcome);
     let take = |id| try_take(id, Outcome::Done(Returned::Item { item: 1, is_certain: true }));
     let ack = |id, outcome| op(id, 1, (id, id + 1), Call::Ack { queue: "/q".into(), item: 1 }, outcome);
-    let left = |items: &'static [u64]| end(move |state| state.items.insert("/q".into(), items.into()));
+    let left = |items: &'static [u64]| edit_final_state(move |state| state.items.insert("/q".into(), items.into()));
 
     assert_violations(0, check, [put(1, done()), put(2, done()), put(3, unknown()), take(4), left(&[2])]);
     // Only a take that is in doubt may lose an item.
@@ -320,7 +329,7 @@ fn a_stale_read_after_a_sync_is_noticed_unless_an_old_leader_may_answer() {
 fn data_is_written_once_and_is_not_lost() {
     use values::check;
     let first = || write(1, (1, 2), "/a", 10, 1);
-    let failed = |id: u64, outcome| op(id, 1, (2 * id - 1, 2 * id), set("/a"), outcome);
+    let failed = |id: u64, outcome| op(id, 1, consecutive_times(id), set("/a"), outcome);
     let written = revision(10, 1, 1);
     let again = revision(20, 2, 1);
 
@@ -334,7 +343,7 @@ fn data_is_written_once_and_is_not_lost() {
     // The data was refused, belongs to another node, or has no writer.
     assert_violations(1, check, [failed(1, refused()), read(2, 2, 3, "/a", written)]);
     assert_violations(1, check, [first(), read(2, 2, 3, "/b", written)]);
-    assert_violations(1, check, [read(2, 2, 3, "/b", written), end(|_| ())]);
+    assert_violations(1, check, [read(2, 2, 3, "/b", written), edit_final_state(|_| ())]);
 }
 
 #[test]

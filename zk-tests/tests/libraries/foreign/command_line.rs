@@ -33,33 +33,33 @@ fn the_command_line_runs_its_commands() {
     shell.run("get -w /cli", "one");
     shell.run("set /cli two", "type:NodeDataChanged path:/cli");
     shell.run("set -v 0 /cli three", "version No is not valid : /cli");
-    shell.run("addWatch -m PERSISTENT_RECURSIVE /cli", "");
+    shell.send("addWatch -m PERSISTENT_RECURSIVE /cli");
     shell.run("set -v 1 /cli three", "type:NodeDataChanged path:/cli");
     shell.run("delete /cli/s-0000000000", "type:NodeDeleted path:/cli/s-0000000000");
     shell.run("delete /cli", "Node not empty: /cli");
-    shell.run("removewatches /cli -a", "");
+    shell.send("removewatches /cli -a");
     shell.run("sync /cli", "Sync is OK");
-    shell.run("addauth digest alice:secret", "");
+    shell.send("addauth digest alice:secret");
     shell.run("whoami", "digest: alice");
     shell.run("create /cli/acl hidden auth::cdrwa", "Created /cli/acl");
     shell.run("getAcl /cli/acl", "'digest,'alice:aYXlLOpEooaV1cRAvUL1fp9Qt7E=");
-    shell.run("setAcl /cli/acl digest:bob:x:r", "");
+    shell.send("setAcl /cli/acl digest:bob:x:r");
     shell.run("get /cli/acl", "Insufficient permission : /cli/acl");
-    shell.run("delete /cli/acl", "");
-    shell.run("setquota -n 9 /cli", "");
+    shell.send("delete /cli/acl");
+    shell.send("setquota -n 9 /cli");
     shell.run("listquota /cli", "Output stat for /cli count=5,bytes=7");
     shell.run("get -w /cli", "three");
     server.cut_connections();
     shell.expect("state:Disconnected type:None path:null");
     shell.expect("state:SyncConnected type:None path:null");
     shell.run("set /cli four", "type:NodeDataChanged path:/cli");
-    shell.run("delquota /cli", "");
-    shell.run("deleteall /cli", "");
+    shell.send("delquota /cli");
+    shell.send("deleteall /cli");
     shell.run("ls /", "[zookeeper]");
     shell.run("create -e /gone x", "Created /gone");
     assert!(server.get("/gone").is_some());
 
-    shell.0.send("quit");
+    shell.send("quit");
     while shell.0.line().is_some() {}
 
     assert!(shell.0.end().success());
@@ -69,12 +69,14 @@ fn the_command_line_runs_its_commands() {
 struct Shell(Process);
 
 impl Shell {
-    /// Sends a command, and waits for a line that contains `answer`, unless `answer` is empty.
-    fn run(&mut self, command: &str, answer: &str) {
+    fn send(&mut self, command: &str) {
         self.0.send(command);
-        if !answer.is_empty() {
-            self.expect(answer);
-        }
+    }
+
+    /// Sends a command, and waits for a line that contains `answer`.
+    fn run(&mut self, command: &str, answer: &str) {
+        self.send(command);
+        self.expect(answer);
     }
 
     fn expect(&mut self, answer: &str) {

@@ -1,4 +1,4 @@
-//! Leases for a time: kazoo's `NonBlockingLease`.
+//! `TimeLease` together with kazoo's `NonBlockingLease`.
 //!
 //! kazoo runs in another process. Its request is `lease obtain PATH HOLDER SECONDS`.
 
@@ -17,16 +17,20 @@ fn lease(client: &Client, holder: &str) -> TimeLease {
     TimeLease::new(client, "/lease", holder, SystemTime::now).unwrap()
 }
 
-/// Tries to obtain the lease for an hour. Returns `None` on success, or else the name of its
-/// holder.
+#[derive(Debug, PartialEq)]
+enum LeaseAttempt {
+    Obtained,
+    HeldBy(String),
+}
+
 #[track_caller]
-fn obtain_or_get_holder(lease: &TimeLease) -> Option<String> {
+fn obtain_for_an_hour(lease: &TimeLease) -> LeaseAttempt {
     match block_on(lease.try_obtain(HOUR)).unwrap() {
-        Leased::Obtained { .. } => None,
+        Leased::Obtained { .. } => LeaseAttempt::Obtained,
         Leased::Held { holder, until } => {
             let rest = until.duration_since(SystemTime::now()).expect("it has not run out");
             assert!(rest <= HOUR, "{rest:?}");
-            Some(holder)
+            LeaseAttempt::HeldBy(holder)
         }
         other => panic!("{other:?}"),
     }
@@ -40,17 +44,17 @@ fn one_side_does_not_obtain_a_lease_of_the_other() {
     // between kazoo's existence check and its create.
     client.create("/lease", b"").wait().unwrap();
     let ours = lease(&client, "ours");
-    assert_eq!(obtain_or_get_holder(&ours), None);
+    assert_eq!(obtain_for_an_hour(&ours), LeaseAttempt::Obtained);
     assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "no");
     assert_eq!(kazoo.request("lease obtain /lease ours 3600"), "yes", "by the same name it is renewed");
-    assert_eq!(obtain_or_get_holder(&ours), None, "likewise");
+    assert_eq!(obtain_for_an_hour(&ours), LeaseAttempt::Obtained, "likewise");
 
     assert!(block_on(ours.give_up()).unwrap());
     // A holder name that needs escaping in JSON.
     let name = "m\u{f6}we\"\\";
     assert_eq!(kazoo.request(&format!("lease obtain /lease {name} 3600")), "yes");
-    assert_eq!(obtain_or_get_holder(&ours).as_deref(), Some(name));
-    assert_eq!(obtain_or_get_holder(&lease(&client, name)), None);
+    assert_eq!(obtain_for_an_hour(&ours), LeaseAttempt::HeldBy(name.into()));
+    assert_eq!(obtain_for_an_hour(&lease(&client, name)), LeaseAttempt::Obtained);
     assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "no");
 }
 
@@ -62,14 +66,14 @@ fn a_lease_that_has_run_out_is_obtained_by_the_other_side() {
     assert_eq!(killable_peer.request("lease obtain /lease victim 1800"), "yes");
     // The process is gone, but its lease has not expired.
     killable_peer.kill();
-    assert_eq!(obtain_or_get_holder(&lease(&client, "ours")).as_deref(), Some("victim"));
+    assert_eq!(obtain_for_an_hour(&lease(&client, "ours")), LeaseAttempt::HeldBy("victim".into()));
     // On a clock that is an hour ahead, the victim's 30 minutes are over.
     let late = TimeLease::new(&client, "/lease", "late", || SystemTime::now() + HOUR).unwrap();
-    assert_eq!(obtain_or_get_holder(&late), None);
+    assert_eq!(obtain_for_an_hour(&late), LeaseAttempt::Obtained);
     assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "no");
 
     // The same holder renews with a clock that is two hours behind, so the lease ends in the past.
     let early = TimeLease::new(&client, "/lease", "late", || SystemTime::now() - 2 * HOUR).unwrap();
-    assert_eq!(obtain_or_get_holder(&early), None, "the holder shortens its own lease");
+    assert_eq!(obtain_for_an_hour(&early), LeaseAttempt::Obtained, "the holder shortens its own lease");
     assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "yes");
 }

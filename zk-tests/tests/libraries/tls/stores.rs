@@ -53,6 +53,10 @@ fn the_client_presents_the_key_of_a_store_with_its_chain() {
     ] {
         assert_eq!(present(store(name)), Ok(()), "{name}");
     }
+}
+
+#[test]
+fn the_mutual_tls_server_refuses_a_client_without_a_key() {
     assert_fails(connect("zk1", trusting_root(), mutual_tls_server()), "requires a client certificate");
     assert_fails(connect("zk1", trusting_root(), mutual_tls_server()), "CertificateRequired");
 }

@@ -19,6 +19,9 @@ use super::{
     run::{PATHS, RandomRun},
 };
 
+/// A declared node size that is too large for a batched read.
+const NEVER_BATCHED: usize = usize::MAX;
+
 impl RandomRun {
     pub(crate) fn submit_random(&mut self) {
         let path = self.rng.choose(&PATHS);
@@ -53,7 +56,8 @@ impl RandomRun {
     fn options(&mut self, is_read: bool) -> SubmitOptions {
         let root = self.rng.once_in(4).then(|| Chroot::new("/app").expect("a path"));
         let timeout = self.rng.once_in(4).then(|| Duration::from_millis(self.rng.below(5000) as u64));
-        let pin = self.session.id().filter(|_| self.rng.once_in(8));
+        let is_pinned = self.session.id().is_some() && self.rng.once_in(8);
+        let pin = if is_pinned { self.session.id() } else { None };
         SubmitOptions { root, timeout, pin, resend: is_read && self.rng.once_in(3) }
     }
 
@@ -63,8 +67,8 @@ impl RandomRun {
         let tag = self.new_tag();
         let options = self.options(read.is_some());
         let read = read.map(|(read, path)| (read, self.server_path(&options, path)));
-        // Reads with a small declared size may be batched. `usize::MAX` rules that out.
-        let max_node_bytes = if options.resend { self.rng.choose(&[0, 1000, 1000, usize::MAX]) } else { usize::MAX };
+        // Reads with a small declared size may be batched.
+        let max_node_bytes = if options.resend { self.rng.choose(&[0, 1000, 1000, NEVER_BATCHED]) } else { NEVER_BATCHED };
         if let Ok(id) = self.session.submit_small(request, max_node_bytes, tag, options) {
             self.ledger.on_submit(tag, PendingRequest { id: Some(id), read, watch: None });
         }

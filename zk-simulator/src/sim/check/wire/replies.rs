@@ -56,12 +56,7 @@ impl Link {
         recorder.note(|| format!("{self} < connect response {session}, {timeout_ms} ms"));
         self.is_read_only = response.read_only == Some(true);
         let is_refused = timeout_ms <= 0;
-        let name = match (self.is_read_only, is_refused, session == requested) {
-            (true, _, _) => "read-only",
-            (false, true, _) => "refused",
-            (false, false, true) => "resumed",
-            (false, false, false) => "new",
-        };
+        let name = if self.is_read_only { "read-only" } else if is_refused { "refused" } else if session == requested { "resumed" } else { "new" };
         recorder.coverage.count("connect response", name);
         if is_refused {
             self.stage = Stage::Refused;
@@ -136,16 +131,23 @@ impl Link {
         if op == OpCode::Sasl {
             return Ok(());
         }
-        // A session's zxids must not decrease. Zero and -1 mean that the reply has none.
+        self.check_zxid_order(session, &header, history)?;
+        check_against_history(op, &path, &header, session, input, oracle).map_err(|what| self.violation(what))
+    }
+
+    /// Checks that a session's zxids do not decrease, and records the latest.
+    fn check_zxid_order(&self, session: SessionId, header: &ReplyHeader, history: &mut History) -> Result<(), Violation> {
+        let ReplyHeader { xid, zxid, .. } = *header;
         let last = history.reported.entry(session).or_default();
-        if zxid < *last && zxid.0 > 0 {
+        let has_zxid = zxid.0 > 0;
+        if has_zxid && zxid < *last {
             return Err(self.violation(format!("is told {zxid} behind {last}")));
         }
         // The client does not advance its last seen zxid on a `setWatches` reply.
         if xid != SET_WATCHES {
             *last = zxid.max(*last);
         }
-        check_against_history(op, &path, &header, session, input, oracle).map_err(|what| self.violation(what))
+        Ok(())
     }
 
     /// Takes the request that a reply answers. It must be the oldest one, unless the server answers
@@ -196,16 +198,7 @@ fn check_against_history(
         (OpCode::GetChildren2, ErrorCode::Ok) => {
             let reply: GetChildren2Response = input.get().map_err(malformed)?;
             check_stat(&reply.stat)?;
-            let names: Vec<_> = reply.children.into_iter().flatten().flatten().collect();
-            let prefix = if path == "/" { "" } else { path };
-            let unknown_child =
-                names.iter().find(|name| oracle.node_at(&format!("{prefix}/{}", name.as_str()), zxid).is_none());
-            if let Some(name) = unknown_child {
-                return Err(format!("{op} {path} lists {} at {zxid}, which is not there", name.as_str()));
-            }
-            if node.is_some_and(|node| usize::try_from(node.children) != Ok(names.len())) {
-                return Err(format!("{op} {path} lists {} children at {zxid}", names.len()));
-            }
+            check_children(op, path, reply, zxid, oracle)?;
         }
         (OpCode::GetData | OpCode::Exists | OpCode::GetChildren2 | OpCode::GetAcl, ErrorCode::NoNode)
             if node.is_some() =>
@@ -225,8 +218,8 @@ fn check_against_history(
             check_committed(oracle, zxid, session, &created)?;
         }
         (_, ErrorCode::Ok) if is_write => check_committed(oracle, zxid, session, path)?,
-        // A failed write must have had no effect. A `deed` is what a transaction did.
-        _ if is_write && oracle.deed(zxid).is_some_and(|deed| deed.session == session && deed.is_effective) => {
+        // A failed write must have had no effect.
+        _ if is_write && has_taken_effect(oracle, zxid, session) => {
             return Err(format!("{op} {path} is answered by {err}, but {zxid} did something"));
         }
         _ => {}
@@ -234,10 +227,30 @@ fn check_against_history(
     Ok(())
 }
 
+/// Checks the listed children against those that `path` had at `zxid`.
+fn check_children(op: OpCode, path: &str, reply: GetChildren2Response, zxid: Zxid, oracle: &Oracle) -> Result<(), String> {
+    let node = oracle.node_at(path, zxid);
+    let names: Vec<_> = reply.children.into_iter().flatten().flatten().collect();
+    let prefix = if path == "/" { "" } else { path };
+    let unknown_child =
+        names.iter().find(|name| oracle.node_at(&format!("{prefix}/{}", name.as_str()), zxid).is_none());
+    if let Some(name) = unknown_child {
+        return Err(format!("{op} {path} lists {} at {zxid}, which is not there", name.as_str()));
+    }
+    if node.is_some_and(|node| usize::try_from(node.children) != Ok(names.len())) {
+        return Err(format!("{op} {path} lists {} children at {zxid}", names.len()));
+    }
+    Ok(())
+}
+
+fn has_taken_effect(oracle: &Oracle, zxid: Zxid, session: SessionId) -> bool {
+    oracle.deed(zxid).is_some_and(|transaction| transaction.session == session && transaction.is_effective)
+}
+
 /// Checks that transaction `zxid` belongs to `session` and has written `path`.
 fn check_committed(oracle: &Oracle, zxid: Zxid, session: SessionId, path: &str) -> Result<(), String> {
     match oracle.deed(zxid) {
-        Some(deed) if deed.session == session && deed.paths.contains(path) => Ok(()),
-        deed => Err(format!("a write of {path} was answered with {zxid}, of which the history says {deed:?}")),
+        Some(transaction) if transaction.session == session && transaction.paths.contains(path) => Ok(()),
+        transaction => Err(format!("a write of {path} was answered with {zxid}, of which the history says {transaction:?}")),
     }
 }

@@ -94,9 +94,9 @@ impl Actor {
         let results = self.write(format!("multi {kind} on {path}"), &payload, call, self.mode()).await;
         if let Some(results) = results {
             // Setting data increments the version, so no such result can have version 0.
-            let has_new_versions =
-                results.iter().all(|result| !matches!(result, OpResult::DataSet(stat) if stat.version == 0));
-            if !has_new_versions || results.is_empty() {
+            let has_version_zero =
+                results.iter().any(|result| matches!(result, OpResult::DataSet(stat) if stat.version == 0));
+            if has_version_zero || results.is_empty() {
                 self.process.fail("reads", format!("multi {kind} on {path} is answered by {results:?}"));
             }
         }
@@ -114,9 +114,18 @@ impl Actor {
         }
         // Sometimes appends an unsupported operation, on which the server closes the connection.
         let unknown = self.process.once_in(12).then(|| self.client.request(Unknown).send());
-        // Goes through the writes from last to first. Once one has succeeded, all earlier ones must
-        // already have their results, and lower zxids. This holds the index and the zxid of the
-        // nearest later write that has succeeded.
+        self.check_reply_order(sent).await;
+        if let Some(unknown) = unknown {
+            if let Err(error) = unknown.await {
+                self.count_error(&error);
+            }
+        }
+    }
+
+    /// Goes through the writes from last to first. Once one has succeeded, all earlier ones must
+    /// already have their results, and lower zxids.
+    async fn check_reply_order(&self, sent: Vec<(Bytes, ResponseFuture<Stat>)>) {
+        // The index and the zxid of the nearest later write that has succeeded.
         let mut later_success: Option<(usize, Zxid)> = None;
         for (index, (payload, pending)) in sent.into_iter().enumerate().rev() {
             let result = if later_success.is_none() { Some(pending.await) } else { now_or_never(pending) };
@@ -130,18 +139,14 @@ impl Actor {
             self.record_outcome(&payload, WriteOutcome::of(&result));
             match &result {
                 Ok(stat) => {
-                    self.process.ensure(later_success.is_none_or(|(_, mzxid)| mzxid > stat.mzxid), "order", || {
+                    let was_overtaken = later_success.is_some_and(|(_, later_zxid)| later_zxid <= stat.mzxid);
+                    self.process.ensure(!was_overtaken, "order", || {
                         format!("request {later_success:?} of a pipeline was carried out before request {index}")
                     });
                     later_success = Some((index, stat.mzxid));
                     self.process.count("pipeline");
                 }
                 Err(error) => self.count_error(error),
-            }
-        }
-        if let Some(unknown) = unknown {
-            if let Err(error) = unknown.await {
-                self.count_error(&error);
             }
         }
     }

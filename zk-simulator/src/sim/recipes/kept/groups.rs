@@ -76,6 +76,46 @@ struct Observer {
     is_synced: Cell<bool>,
 }
 
+impl Observer {
+    /// Applies an event, and returns whether it is possible after the earlier events.
+    fn apply(&self, event: &GroupEvent) -> bool {
+        let mut reported = self.reported.borrow_mut();
+        let was_synced = self.is_synced.get();
+        match event {
+            GroupEvent::Joined(member) => {
+                let previous = reported.insert(member.name.to_string(), member.clone());
+                previous.is_none()
+            }
+            GroupEvent::Updated(member) | GroupEvent::Rejoined(member) => {
+                let previous = reported.insert(member.name.to_string(), member.clone());
+                previous.is_some()
+            }
+            GroupEvent::Left(member) => reported.remove(&*member.name).is_some(),
+            GroupEvent::Synced => {
+                self.is_synced.set(true);
+                !was_synced
+            }
+            GroupEvent::Stale => {
+                self.is_synced.set(false);
+                was_synced
+            }
+            _ => false,
+        }
+    }
+}
+
+fn event_counter(event: &GroupEvent) -> &'static str {
+    match event {
+        GroupEvent::Updated(_) => "event: Updated",
+        GroupEvent::Rejoined(_) => "event: Rejoined",
+        GroupEvent::Left(_) => "event: Left",
+        GroupEvent::Synced => "event: Synced",
+        GroupEvent::Stale => "event: Stale",
+        // `Joined`, or an unknown event, which fails the run anyway.
+        _ => "event: Joined",
+    }
+}
+
 #[derive(Default)]
 struct Memberships {
     ledger: RefCell<Ledger>,
@@ -104,7 +144,10 @@ impl Script for Memberships {
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
         let mut wanted = [0; GROUPS.len()];
         for joined in self.joined.of_live_clients() {
-            wanted[joined.group] += usize::from(check_member(&joined, oracle)?);
+            let has_node = check_member(&joined, oracle)?;
+            if has_node {
+                wanted[joined.group] += 1;
+            }
         }
         for ((path, _), wanted) in GROUPS.into_iter().zip(wanted) {
             let nodes = oracle.children(path).count();
@@ -138,16 +181,7 @@ fn check_member(joined: &Entry<Joined>, oracle: &Oracle) -> Result<bool, Violati
 fn check_observer(observer: &Entry<Observer>, oracle: &Oracle) -> Result<(), Violation> {
     let (path, layout) = GROUPS[observer.group];
     let is_valid = |(name, member): (&String, &Member)| {
-        let Some(node) = oracle.node(&format!("{path}/{name}")) else { return false };
-        let data = node.data.clone().unwrap_or_default();
-        let id_and_payload = match layout {
-            GroupLayout::Curator => (name.clone(), data),
-            GroupLayout::KazooParty => (String::from_utf8_lossy(&data).into_owned(), Bytes::new()),
-            // In kazoo's `ShallowParty`, the id follows the first hyphen of the name.
-            _ => (name.split_once('-').map(|(_, id)| id.to_string()).unwrap_or_default(), data),
-        };
-        id_and_payload == (member.id.clone(), member.payload.clone())
-            && (member.joined, member.updated) == (Some(node.czxid), Some(node.mzxid))
+        oracle.node(&format!("{path}/{name}")).is_some_and(|node| matches_node(member, name, node, layout))
     };
     let violation =
         |what: &str| Err(observer.violation("group", format!("watches {path} as {}: {what}", observer.number)));
@@ -165,6 +199,18 @@ fn check_observer(observer: &Entry<Observer>, oracle: &Oracle) -> Result<(), Vio
     Ok(())
 }
 
+/// Returns whether a reported member agrees with the committed state of its node.
+fn matches_node(member: &Member, name: &str, node: &NodeState, layout: GroupLayout) -> bool {
+    let data = node.data.clone().unwrap_or_default();
+    let (id, payload) = match layout {
+        GroupLayout::Curator => (name.to_owned(), data),
+        GroupLayout::KazooParty => (String::from_utf8_lossy(&data).into_owned(), Bytes::new()),
+        // In kazoo's `ShallowParty`, the id follows the first hyphen of the name.
+        _ => (name.split_once('-').map(|(_, id)| id.to_string()).unwrap_or_default(), data),
+    };
+    member.id == id && member.payload == payload && member.joined == Some(node.czxid) && member.updated == Some(node.mzxid)
+}
+
 impl Worker<Memberships> {
     /// Follows all events, and checks that they come in a possible order.
     async fn watch(self, group: Group, index: usize) {
@@ -176,20 +222,8 @@ impl Worker<Memberships> {
         let observer = self.shared.observers.add(&self, observer);
         let listening = async {
             while let Some(event) = events.next().await {
-                let mut reported = observer.reported.borrow_mut();
-                // Stores a member, and returns whether it was known before.
-                let mut upsert = |member: &Member| reported.insert(member.name.to_string(), member.clone()).is_some();
-                let (name, is_in_order) = match &event {
-                    GroupEvent::Joined(member) => ("event: Joined", !upsert(member)),
-                    GroupEvent::Updated(member) => ("event: Updated", upsert(member)),
-                    GroupEvent::Rejoined(member) => ("event: Rejoined", upsert(member)),
-                    GroupEvent::Left(member) => ("event: Left", reported.remove(&*member.name).is_some()),
-                    GroupEvent::Synced => ("event: Synced", !observer.is_synced.replace(true)),
-                    GroupEvent::Stale => ("event: Stale", observer.is_synced.replace(false)),
-                    // An unknown event fails the run, so its counter does not matter.
-                    _ => ("event: Joined", false),
-                };
-                self.count(name);
+                let is_in_order = observer.apply(&event);
+                self.count(event_counter(&event));
                 self.require(is_in_order, || format!("out of turn: {event:?}"));
             }
         };
@@ -212,12 +246,13 @@ impl Worker<Memberships> {
                     return;
                 }
                 let max_polls = 6;
+                let counters = ["dropped", "left"];
                 self.give_up(
                     &[group.path()],
                     membership,
                     self.choose(&EXITS),
                     max_polls,
-                    ["dropped", "left"],
+                    counters,
                     Membership::leave,
                 )
                 .await;
@@ -268,7 +303,8 @@ impl Worker<Memberships> {
                 // Acts as an operator, and deletes the node of another process's member.
                 2 => {
                     let path = |other: &Joined| {
-                        path_if_present(other.membership.state()).filter(|_| other.membership.id() != COMMON_ID)
+                        let state = other.membership.state();
+                        if other.membership.id() == COMMON_ID { None } else { path_if_present(state) }
                     };
                     if let Some(path) = self.pick_foreign(&self.shared.joined, path) {
                         self.delete_foreign(&self.shared.ledger, &path, "disturbed").await;
