@@ -60,7 +60,9 @@ pub fn check(record: &str, body: &Bytes, value: Option<&Value>) {
         };
         // Typed decoders are stricter in two cases: inconsistent multi results, and null strings.
         let must_decode = record != "MultiResponse" && !has_null_text(value);
-        assert!(decoded.is_ok() || !must_decode, "{request} refuses {value:?}: {decoded:?}");
+        if must_decode {
+assert!(decoded.is_ok(), "{request} refuses {value:?}: {decoded:?}");
+}
     }
     // These requests need only the reply header, and must ignore any body.
     let header_only = [Delete::decode, Sync::decode, AddWatch::decode, CheckWatches::decode, RemoveWatches::decode];

@@ -30,7 +30,9 @@ pub fn check(data: &[u8]) {
         let continues = check_step(mechanism.step(Some(token)));
         rounds += 1;
         // A server sends two tokens: the challenge, and its proof that it knows the password.
-        assert!(!continues || rounds < 2, "the exchange does not terminate");
+        if rounds >= 2 {
+assert!(!continues, "the exchange does not terminate");
+}
     }
 }
 
@@ -54,20 +56,26 @@ fn check_step(step: Step) -> bool {
 
 fn tokens(mut data: &[u8]) -> Vec<Bytes> {
     let mut tokens = Vec::new();
-    while let Some((&first, mut rest)) = data.split_first() {
-        let mut len = usize::from(first);
-        while let (255, Some((&more, after))) = (first, rest.split_first()) {
-            len += usize::from(more);
-            rest = after;
-            if more < 255 {
-                break;
-            }
-        }
+    while !data.is_empty() {
+        let (len, rest) = split_length(data);
         let (token, after) = rest.split_at(len.min(rest.len()));
         tokens.push(Bytes::copy_from_slice(token));
         data = after;
     }
     tokens
+}
+
+/// Returns a token's length, and the input after its length bytes.
+fn split_length(mut data: &[u8]) -> (usize, &[u8]) {
+    let mut len = 0;
+    while let Some((&byte, rest)) = data.split_first() {
+        len += usize::from(byte);
+        data = rest;
+        if byte < 255 {
+            break;
+        }
+    }
+    (len, data)
 }
 
 fn contains(text: &[u8], word: &[u8]) -> bool {

@@ -123,8 +123,7 @@ fn add_document_seeds(add: AddSeed<'_>) {
     }
     // `printf '[1,1,1,1,1,1]' | gzip -n`
     let gzip = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\x03\x8b\x36\xd4\x81\xc3\x58\x00\x27\x2d\xe3\x21\x0d\x00\x00\x00";
-    // The first byte, 2, selects JSON and the value codecs.
-    add("documents", "gzip", [&[2], &gzip[..]].concat());
+    add("documents", "gzip", [&[JSON_AND_CODECS], &gzip[..]].concat());
     for name in KEY_STORES {
         add("key_stores", &name.replace('.', "-"), FILES[name].clone());
     }
@@ -132,8 +131,7 @@ fn add_document_seeds(add: AddSeed<'_>) {
         add("settings", &format!("{index:02}"), [&[*choice], text.as_bytes()].concat());
     }
     let utf_16 = "\u{feff}zookeeper.client.secure=true\r\n".encode_utf16().flat_map(u16::to_le_bytes);
-    // The first byte, 1, selects Java properties.
-    add("settings", "utf-16", [1].into_iter().chain(utf_16).collect());
+    add("settings", "utf-16", [PROPERTIES].into_iter().chain(utf_16).collect());
 }
 
 /// Adds transaction logs and snapshots.
@@ -187,39 +185,45 @@ const STORAGE: [(&str, usize); 5] = [
     ("3.9.3/snapshot.20", 775),
 ];
 
-/// Settings, each with the byte that selects its format: 0 TOML, 1 Java properties, 2 JAAS,
-/// 3 environment variables, 4 JSON, 5 a password to escape.
+// The first byte of an input of `settings` selects its format.
+const TOML: u8 = 0;
+const PROPERTIES: u8 = 1;
+const JAAS: u8 = 2;
+const ENVIRONMENT: u8 = 3;
+const JSON_SETTINGS: u8 = 4;
+const PASSWORD_TO_ESCAPE: u8 = 5;
+
 const SETTINGS: &[(u8, &str)] = &[
     (
-        2,
+        JAAS,
         "/* a */ Client { org.apache.zookeeper.server.auth.DigestLoginModule required // b\n username=a \
          password=\"b\\101${/}${{c}}\"; };",
     ),
     (
-        4,
+        JSON_SETTINGS,
         "{\"servers\": \"a\", \"close_timeout\": \"2s\", \"auth\": [\"a:b\"], \"tls\": {\"key_password\": \
          \"a\", \"ca\": null}, \"kerberos\": {\"service\": \"a\"}}",
     ),
     (
-        2,
+        JAAS,
         "Client { com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true keyTab=\"file:/a\" \
          useTicketCache=true ticketCache=\"b\" principal=\"c@D\"; }; Other { };",
     ),
-    (5, "a \"b\" \\ c\n\tä"),
+    (PASSWORD_TO_ESCAPE, "a \"b\" \\ c\n\tä"),
     (
-        1,
+        PROPERTIES,
         "# a\nzookeeper.client.secure = true\nzookeeper.ssl.client.enable:true\r\n\
          zookeeper.ssl.keyStore.password a\\\n b\\u00e4\nzookeeper.ssl.truststore.type=JKS\n\
          zookeeper.connect=a:1/b\njute.maxbuffer=0x100\nzookeeper.request.timeout=5\n\
          zookeeper.ssl.endpoint.identification.algorithm=HTTPS\nzookeeper.ssl.ocsp=false\n",
     ),
     (
-        0,
+        TOML,
         "servers = [\"a:1\", \"b/c\"]\nsession_timeout = \"1m 1.5s\"\ndefault_acl = \"auth::cdrwa\"\nauth \
          = \"digest:a:b\"\nsasl = \"kerberos:a\"\n[limits]\nsend_frame_bytes = \"4MiB\"\nwatches = 5\n\
          [tls]\nenabled = true\nversions = \"TLSv1.3\"\nkey_password = { file = \"a\" }\n",
     ),
-    (3, "ZK_SERVERS=a:1,b/c\nZK_AUTH=digest:a:b\nZK_SASL=digest-md5:a:b\nZK_TLS=true\nZK_TLS_KEY_PASSWORD=a\n"),
+    (ENVIRONMENT, "ZK_SERVERS=a:1,b/c\nZK_AUTH=digest:a:b\nZK_SASL=digest-md5:a:b\nZK_TLS=true\nZK_TLS_KEY_PASSWORD=a\n"),
 ];
 
 /// Connect strings, and other texts that are parsed.
@@ -274,29 +278,34 @@ const PATHS: &[&str] = &[
     "/\u{e000}\0/\u{7f}",
 ];
 
-/// Service instances, URI templates, JSON and PEM, each with the byte that selects its parser.
+// The first byte of an input of `documents` selects its parser.
+const SERVICE_INSTANCE: u8 = 0;
+const URI_TEMPLATE: u8 = 1;
+const JSON_AND_CODECS: u8 = 2;
+const PEM: u8 = 3;
+
 const DOCUMENTS: &[(u8, &str)] = &[
     (
-        0,
+        SERVICE_INSTANCE,
         r#"{"name":"svc","id":"id1","address":"10.0.0.7","port":80,"sslPort":null,"payload":{"@class":"a.B","x":1.5e93},
         "registrationTimeUTC":1,"serviceType":"DYNAMIC","uriSpec":{"parts":[{"value":"scheme","variable":true},{"value":
         "://{","variable":false}]},"enabled":true}"#,
     ),
-    (0, r#"{"name":"","id":"","serviceType":"ETERNAL","uriSpec":{"parts":[{}]}}"#),
-    (1, "{scheme}://{ address }:{port}/{[}a{]}{ }"),
+    (SERVICE_INSTANCE, r#"{"name":"","id":"","serviceType":"ETERNAL","uriSpec":{"parts":[{}]}}"#),
+    (URI_TEMPLATE, "{scheme}://{ address }:{port}/{[}a{]}{ }"),
     (
-        2,
+        JSON_AND_CODECS,
         r#"{"czxid":7,"mzxid":0,"ctime":0,"mtime":0,"version":3,"cversion":0,"aversion":0,"ephemeral_owner":9,"data_length":5,
         "num_children":0,"pzxid":0}"#,
     ),
-    (2, r#"[{"perms":"cdrwa","id":{"scheme":"digest","id":"bob:hash"}}]"#),
-    (2, r#"{"auth_scheme":"ip","user":null}"#),
-    (2, r#"{"scheme":"digest","secret":"bob:swordfish"}"#),
-    (2, r#""zk1:2181,[::1]:2182/app""#),
-    (2, "[1,-1.5e93]"),
+    (JSON_AND_CODECS, r#"[{"perms":"cdrwa","id":{"scheme":"digest","id":"bob:hash"}}]"#),
+    (JSON_AND_CODECS, r#"{"auth_scheme":"ip","user":null}"#),
+    (JSON_AND_CODECS, r#"{"scheme":"digest","secret":"bob:swordfish"}"#),
+    (JSON_AND_CODECS, r#""zk1:2181,[::1]:2182/app""#),
+    (JSON_AND_CODECS, "[1,-1.5e93]"),
     // A certificate and its key, which the tests of TLS use too.
     (
-        3,
+        PEM,
         "-----BEGIN CERTIFICATE-----
 MIIBGDCBvwIUAsDkrZ+UBoonX9SAQ/sC8XQH1H4wCgYIKoZIzj0EAwIwDjEMMAoG
 A1UEAwwDemsxMCAXDTI2MTIxOTAyMjQyOVoYDzIxMjYxMTI1MDIyNDI5WjAOMQww
@@ -312,9 +321,9 @@ XDWciVCJRJS529sCuRiEtpqhGCe9/AjEhw==
 -----END EC PRIVATE KEY-----
 ",
     ),
-    (3, "-----BEGIN CERTIFICATE-----\nMIIB\\nAAAA\n-----END CERTIFICATE-----\n"),
+    (PEM, "-----BEGIN CERTIFICATE-----\nMIIB\\nAAAA\n-----END CERTIFICATE-----\n"),
     (
-        3,
+        PEM,
         "-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f\n-----END PRIVATE KEY-----",
     ),
 ];
@@ -387,32 +396,45 @@ fn frame_seeds() -> Vec<(&'static str, Vec<u8>)> {
 
 /// Makes seeds from captured requests, split or invalid frames, and a four-letter word.
 ///
-/// The first byte selects the server version. Each payload then has a control byte: 0 sends it as a
-/// frame, 0x80 sends it raw, and 0x84 sends it raw without a handshake. With an empty payload, 0
-/// disconnects and 0xFF advances time.
+/// The first byte selects the server version.
 fn server_seeds() -> Vec<(String, Vec<u8>)> {
+    // A control byte says how to send the payload that follows it.
+    const FRAMED: u8 = 0;
+    const RAW: u8 = 0x80;
+    const RAW_WITHOUT_HANDSHAKE: u8 = 0x84;
+    // Control bytes with an empty payload.
+    const DISCONNECT: &[u8] = &[0, 0];
+    const ADVANCE_TIME: &[u8] = &[0xFF, 0];
+
     let requests: Vec<_> = frames().into_iter().filter(|frame| frame.name.ends_with("_request")).collect();
     let mut seeds = Vec::new();
     for (index, chunk) in requests.chunks(12).enumerate() {
         let pieces = chunk.iter().filter(|frame| frame.body.len() < 256);
-        let pieces: Vec<u8> = pieces.flat_map(|frame| length_prefixed(&[0], &frame.body)).collect();
+        let pieces: Vec<u8> = pieces.flat_map(|frame| length_prefixed(&[FRAMED], &frame.body)).collect();
         seeds.push((format!("captured-{index}"), [vec![index_byte(index)], pieces].concat()));
     }
     let in_halves =
-        [&[1][..], &length_prefixed(&[0x84], &[0, 0, 0, 9]), &[0xFF, 0], &length_prefixed(&[0x84], &[7; 9])].concat();
+        [&[1][..], &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], &[0, 0, 0, 9]), ADVANCE_TIME, &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], &[7; 9])].concat();
     seeds.push(("in-halves".into(), in_halves));
-    seeds.push(("negative".into(), [&[0][..], &length_prefixed(&[0x80], &[0xFF; 4])].concat()));
-    seeds.push(("word".into(), [&[1][..], &length_prefixed(&[0x84], b"mntr")].concat()));
-    seeds.push(("hang-up".into(), [&[1][..], &length_prefixed(&[0], &[0; 8]), &[0, 0]].concat()));
+    seeds.push(("negative".into(), [&[0][..], &length_prefixed(&[RAW], &[0xFF; 4])].concat()));
+    seeds.push(("word".into(), [&[1][..], &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], b"mntr")].concat()));
+    seeds.push(("hang-up".into(), [&[1][..], &length_prefixed(&[FRAMED], &[0; 8]), DISCONNECT].concat()));
     seeds
 }
 
 /// Plain text instead of TLS, invalid TLS, and TLS with changed bytes.
-///
-/// The first byte is 0 if the server speaks TLS, and 1 if it sends its bytes raw. Later, 0x88
-/// disconnects, 0x89 and 0xF9 advance time, and 0x8A and 0x93 flip a bit in transit.
 fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
+    // The first byte selects how the server sends.
+    const SPEAKS_TLS: u8 = 0;
+    const SENDS_RAW: u8 = 1;
+    // Later control bytes act on the connection.
     const DELIVER_ALL: u8 = 0x86;
+    const DISCONNECT: u8 = 0x88;
+    const WAIT: u8 = 0x89;
+    const WAIT_LONGER: u8 = 0xF9;
+    const FLIP_BIT: u8 = 0x8A;
+    const FLIP_OTHER_BIT: u8 = 0x93;
+
     // A framed connect response: length, protocol version, timeout, session id and password.
     let handshake =
         [&[0, 0, 0, 37, 0, 0, 0, 0, 0, 0, 0x13, 0x88, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 16][..], &[7; 17]].concat();
@@ -420,18 +442,18 @@ fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
     // A TLS record with the fatal alert `handshake_failure`.
     let alert = length_prefixed(&[], &[21, 3, 3, 0, 2, 2, 40]);
     vec![
-        ("honest", [&[0, DELIVER_ALL, DELIVER_ALL][..], &send_handshake[..]].concat()),
+        ("honest", [&[SPEAKS_TLS, DELIVER_ALL, DELIVER_ALL][..], &send_handshake[..]].concat()),
         (
             "nonsense",
-            [&[0, DELIVER_ALL, DELIVER_ALL][..], &length_prefixed(&[], &random_bytes(1, 100)), &[DELIVER_ALL]].concat(),
+            [&[SPEAKS_TLS, DELIVER_ALL, DELIVER_ALL][..], &length_prefixed(&[], &random_bytes(1, 100)), &[DELIVER_ALL]].concat(),
         ),
-        ("spoilt", [&[0, 0x8A, DELIVER_ALL, DELIVER_ALL][..], &send_handshake[..], &[0x93, DELIVER_ALL]].concat()),
-        ("slow", [&[0, 0x89, 0x89, 0xF9, DELIVER_ALL][..], &send_handshake[..]].concat()),
-        ("plain", [&[1][..], &length_prefixed(&[], &handshake)].concat()),
-        ("alert", [&[1][..], &alert, &[0x88], &alert].concat()),
+        ("spoilt", [&[SPEAKS_TLS, FLIP_BIT, DELIVER_ALL, DELIVER_ALL][..], &send_handshake[..], &[FLIP_OTHER_BIT, DELIVER_ALL]].concat()),
+        ("slow", [&[SPEAKS_TLS, WAIT, WAIT, WAIT_LONGER, DELIVER_ALL][..], &send_handshake[..]].concat()),
+        ("plain", [&[SENDS_RAW][..], &length_prefixed(&[], &handshake)].concat()),
+        ("alert", [&[SENDS_RAW][..], &alert, &[DISCONNECT], &alert].concat()),
         // TLS handshake records: an empty `ServerHello`, and a header that announces 65,535 bytes.
-        ("handshake", [&[1][..], &length_prefixed(&[], &[22, 3, 3, 0, 4, 2, 0, 0, 0])].concat()),
-        ("claim", [&[1][..], &length_prefixed(&[], &[22, 3, 3, 0xFF, 0xFF])].concat()),
+        ("handshake", [&[SENDS_RAW][..], &length_prefixed(&[], &[22, 3, 3, 0, 4, 2, 0, 0, 0])].concat()),
+        ("claim", [&[SENDS_RAW][..], &length_prefixed(&[], &[22, 3, 3, 0xFF, 0xFF])].concat()),
     ]
 }
 

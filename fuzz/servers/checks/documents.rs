@@ -21,10 +21,10 @@ use zk_proto::{
 
 /// An error message counts as quoting its PEM input if both share this many consecutive base64
 /// characters. The names of PEM objects are shorter, and secrets are longer.
-const REPEATED_BYTES: usize = 24;
+const MIN_QUOTE_BYTES: usize = 24;
 
 /// A limit for gzip that short inputs can exceed.
-const UNPACKED_BYTES: usize = 4096;
+const MAX_UNPACKED_BYTES: usize = 4096;
 
 /// Checks one input.
 pub fn check(data: &[u8]) {
@@ -70,7 +70,7 @@ fn check_template_roundtrip(spec: &UriSpec) {
     let again: UriSpec = spec.to_string().parse().expect("a template is printed as one");
     // Replaces each variable with `<name>`. One-byte names get no value, and so stay unknown or
     // take their built-in value.
-    let build = |spec: &UriSpec| spec.build(None, |name| Some(format!("<{name}>")).filter(|_| name.len() > 1));
+    let build = |spec: &UriSpec| spec.build(None, |name| if name.len() > 1 { Some(format!("<{name}>")) } else { None });
     assert_eq!(build(&again), build(spec));
 }
 
@@ -98,9 +98,9 @@ fn check_json(text: &[u8]) {
     check_codec_roundtrip(&Count, &data);
     check_codec_roundtrip(&Utf8, &data);
     check_codec_roundtrip(&Raw, &data);
-    let gzip = Gzip::new(Raw).max_unpacked_bytes(UNPACKED_BYTES);
+    let gzip = Gzip::new(Raw).max_unpacked_bytes(MAX_UNPACKED_BYTES);
     check_codec_roundtrip(&gzip, &data);
-    assert!(gzip.read(&data).unwrap_or_default().len() <= UNPACKED_BYTES);
+    assert!(gzip.read(&data).unwrap_or_default().len() <= MAX_UNPACKED_BYTES);
 }
 
 fn check_serde_roundtrip<T: Serialize + DeserializeOwned + PartialEq + Debug>(text: &[u8]) {
@@ -131,8 +131,8 @@ fn check_pem(text: &[u8]) {
         let Err(error) = builder.build() else { continue };
         let message = format!("{error} {error:?}");
         let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
-        let is_repeated =
+        let is_quoted =
             |run: &[u8]| run.iter().all(is_base64) && str::from_utf8(run).is_ok_and(|run| message.contains(run));
-        assert!(!text.windows(REPEATED_BYTES).any(is_repeated), "{message:?} repeats its text");
+        assert!(!text.windows(MIN_QUOTE_BYTES).any(is_quoted), "{message:?} repeats its text");
     }
 }

@@ -173,18 +173,21 @@ pub(crate) fn probe(server: &Server, root: &Chroot, options: &Options, writes: b
         Err(error) => report.session = Err(reason(error)),
     }
 
-    let answer = query(server, Word::Conf, tls.as_ref(), timeout);
-    if let Some(Answer::Pairs(pairs)) = report.ok_or_record(Word::Conf, answer) {
-        report.configuration = Some(pairs);
-    }
-    let answer = query(server, Word::Mntr, tls.as_ref(), timeout);
-    if let Some(Answer::Pairs(pairs)) = report.ok_or_record(Word::Mntr, answer) {
-        report.metrics = Some(pairs);
-    }
+    report.configuration = report.query_pairs(Word::Conf, tls.as_ref(), timeout);
+    report.metrics = report.query_pairs(Word::Mntr, tls.as_ref(), timeout);
     Ok(report)
 }
 
 impl ServerReport {
+    /// Sends a four-letter word whose answer consists of key-value pairs.
+    fn query_pairs(&mut self, word: Word, tls: Option<&Tls>, timeout: Duration) -> Option<Pairs> {
+        let answer = query(&self.server, word, tls, timeout);
+        match self.ok_or_record(word, answer)? {
+            Answer::Pairs(pairs) => Some(pairs),
+            _ => None,
+        }
+    }
+
     /// Returns the answer, or records why there is none.
     fn ok_or_record(&mut self, word: Word, answer: Result<Answer, String>) -> Option<Answer> {
         answer.map_err(|why| self.unanswered.push((word, why))).ok()
@@ -236,30 +239,51 @@ fn measure_session(
     let read = measure(READS, || read_root(without_chroot, request_timeout));
     let sync = measure(SYNCS, || without_chroot.sync("/").timeout(request_timeout).wait());
     let mut leader_clock = None;
-    let write = (writes && !is_read_only).then(|| {
-        let client =
-            without_chroot.chroot(root.as_str()).map_err(|error| FailedRequest { error, took: Duration::ZERO })?;
-        let mut node = String::new();
-        let before = now();
-        // The node is ephemeral, so the server deletes it even if this program is killed.
-        // `measure` serves only to time a failure: the create's latency is not reported.
-        let created = measure(1, || {
-            let (path, stat) =
-                client.create("/zk-doctor-", b"").ephemeral().sequential().timeout(request_timeout).wait()?;
-            leader_clock = Some(Clock::compare(stat.ctime, before, now()));
-            node = path;
-            Ok(())
-        });
-        created?;
-        let written =
-            measure(WRITES, || client.set_data(&node, b"zk doctor").timeout(request_timeout).wait().map(drop));
-        // If this fails, the server deletes the node with the session.
-        _ = client.delete(&node).timeout(request_timeout).wait();
-        written
-    });
+    let mut write = None;
+    if writes && !is_read_only {
+        match ScratchNode::create(without_chroot, root, request_timeout) {
+            Ok(node) => {
+                leader_clock = Some(node.leader_clock);
+                write = Some(measure(WRITES, || node.write(request_timeout)));
+                node.delete(request_timeout);
+            }
+            Err(failed) => write = Some(Err(failed)),
+        }
+    }
     let ensemble_config = without_chroot.get_config().timeout(request_timeout).wait().ok();
     let ensemble_config = ensemble_config.map(|(data, _)| String::from_utf8_lossy(&data).into_owned());
     SessionReport { connect_time, timeout, is_read_only, ensemble_config, read, sync, write, leader_clock }
+}
+
+/// The node on which writes are measured. It is ephemeral, so the server deletes it even if this
+/// program is killed.
+struct ScratchNode {
+    client: Client,
+    path: String,
+    /// Derived from the node's creation time.
+    leader_clock: Clock,
+}
+
+impl ScratchNode {
+    fn create(without_chroot: &Client, root: &Chroot, timeout: Duration) -> Result<Self, FailedRequest> {
+        let client =
+            without_chroot.chroot(root.as_str()).map_err(|error| FailedRequest { error, took: Duration::ZERO })?;
+        let before = now();
+        let start = Instant::now();
+        let created = client.create("/zk-doctor-", b"").ephemeral().sequential().timeout(timeout).wait();
+        let (path, stat) = created.map_err(|error| FailedRequest { error, took: start.elapsed() })?;
+        Ok(Self { client, path, leader_clock: Clock::compare(stat.ctime, before, now()) })
+    }
+
+    fn write(&self, timeout: Duration) -> Result<(), Error> {
+        self.client.set_data(&self.path, b"zk doctor").timeout(timeout).wait()?;
+        Ok(())
+    }
+
+    fn delete(self, timeout: Duration) {
+        // If this fails, the server deletes the node with the session.
+        _ = self.client.delete(&self.path).timeout(timeout).wait();
+    }
 }
 
 /// Sends the smallest read. `NoAuth` counts as success: since 3.8.4, `exists` needs a permission.
@@ -272,13 +296,15 @@ pub(super) fn read_root(client: &Client, timeout: Duration) -> Result<(), Error>
 
 /// Repeats a request the given number of times, or until it fails.
 fn measure(times: usize, mut request: impl FnMut() -> Result<(), Error>) -> Measurement {
-    let once = |_| {
+    let mut durations = Vec::new();
+    for _ in 0..times {
         let start = Instant::now();
         let outcome = request();
         let took = start.elapsed();
-        outcome.map(|()| took).map_err(|error| FailedRequest { error, took })
-    };
-    (0..times).map(once).collect::<Result<_, _>>().map(Latencies::of)
+        outcome.map_err(|error| FailedRequest { error, took })?;
+        durations.push(took);
+    }
+    Ok(Latencies::of(durations))
 }
 
 /// Returns why there is no session. The report already contains the server and the duration.

@@ -63,21 +63,29 @@ impl FromStr for When {
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
         if let Some(digits) = text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
-            let is_number = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-            let zxid = is_number.then(|| i64::from_str_radix(digits, 16).ok()).flatten();
-            return zxid
-                .map(|zxid| Self::Zxid(Zxid(zxid)))
-                .ok_or_else(|| "expected a transaction, such as 0x1a".into());
+            return parse_zxid(digits).map(Self::Zxid).ok_or_else(|| "expected a transaction, such as 0x1a".into());
         }
         // `10:00:00` would be ten hours, but looks like a time of day.
-        if let (false, Ok(span)) = (text.contains(':'), text.parse::<Span>()) {
-            return Ok(Self::Ago(span.abs()));
+        if !text.contains(':') {
+            if let Ok(span) = text.parse::<Span>() {
+                return Ok(Self::Ago(span.abs()));
+            }
         }
-        // Split off a trailing zone: a last word such as `Europe/Berlin` or `+0100`, or a `Z`.
-        let (time, named_zone) = match text.rsplit_once(' ') {
-            Some((time, last)) if !last.starts_with(|first: char| first.is_ascii_digit()) => (time, Some(last)),
-            _ => text.strip_suffix(['Z', 'z']).map_or((text, None), |time| (time, Some("Z"))),
-        };
+        parse_time(text)
+    }
+}
+
+fn parse_zxid(hex_digits: &str) -> Option<Zxid> {
+    // `from_str_radix` alone would accept a sign.
+    if !hex_digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return None;
+    }
+    i64::from_str_radix(hex_digits, 16).ok().map(Zxid)
+}
+
+/// Parses a date with an optional time and zone.
+fn parse_time(text: &str) -> Result<When, String> {
+    let (time, zone_name) = split_trailing_zone(text);
         let time = with_leading_zeros(time.trim_end());
         let pieces = Pieces::parse(&time).map_err(|_| EXPECTED)?;
         // A zone within the timestamp, as in `10:00+01:00` or `10:00[Asia/Tokyo]`, takes priority.
@@ -85,11 +93,21 @@ impl FromStr for When {
             Some(offset) => Some(offset.to_time_zone()),
             None => pieces.to_time_zone().map_err(|error| error.to_string())?,
         };
-        let zone = match named_zone {
-            Some(name) => own_zone.or(Some(time_zone(name)?)),
-            None => own_zone,
-        };
-        Ok(Self::Time(pieces.date().to_datetime(pieces.time().unwrap_or_default()), zone))
+    let trailing_zone = zone_name.map(time_zone).transpose()?;
+    let date_time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    Ok(When::Time(date_time, own_zone.or(trailing_zone)))
+}
+
+/// Splits off a last word such as `Europe/Berlin` or `+0100`, or a final `Z`.
+fn split_trailing_zone(text: &str) -> (&str, Option<&str>) {
+    if let Some((time, last_word)) = text.rsplit_once(' ') {
+        if !last_word.starts_with(|first: char| first.is_ascii_digit()) {
+            return (time, Some(last_word));
+        }
+    }
+    match text.strip_suffix(['Z', 'z']) {
+        Some(time) => (time, Some("Z")),
+        None => (text, None),
     }
 }
 

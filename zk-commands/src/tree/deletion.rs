@@ -27,8 +27,7 @@ pub(crate) struct Deletion<'a> {
     session: &'a Session,
     progress: &'a mut Progress,
     deleted: &'a Done,
-    /// Cleared when the current round finds that another one is needed.
-    is_complete: bool,
+    needs_another_round: bool,
     /// Nodes without permission to list their children. They can be deleted if they have none.
     unlistable: BTreeMap<String, Failure>,
     /// Nodes that cannot be deleted, so that their parents cannot either.
@@ -41,7 +40,7 @@ impl<'a> Deletion<'a> {
             session,
             progress,
             deleted,
-            is_complete: true,
+            needs_another_round: false,
             unlistable: BTreeMap::new(),
             undeletable: BTreeSet::new(),
         }
@@ -50,15 +49,15 @@ impl<'a> Deletion<'a> {
     /// Deletes the tree. Returns the number of deleted nodes.
     pub(crate) fn run(mut self, root: &str) -> Result<u64, Failure> {
         for round in 0..MAX_ROUNDS {
-            self.is_complete = true;
-            match self.round(root) {
+            self.needs_another_round = false;
+            match self.run_round(root) {
                 // An earlier deletion has succeeded although its reply was lost, or another client
                 // has deleted the root.
                 Err(failure) if round > 0 && failure.code() == Exit::NoNode as u8 => {}
                 Err(failure) => return Err(failure),
                 Ok(()) => {}
             }
-            if self.is_complete {
+            if !self.needs_another_round {
                 return match self.undeletable.len() {
                     0 => Ok(self.deleted.count()),
                     undeletable => {
@@ -74,11 +73,11 @@ impl<'a> Deletion<'a> {
     }
 
     /// Walks the tree once, children first, and deletes the nodes in batches.
-    fn round(&mut self, root: &str) -> Result<(), Failure> {
+    fn run_round(&mut self, root: &str) -> Result<(), Failure> {
         let Session { client, .. } = self.session;
         let walk = walk_tree(client, self.session, root)?.paths_only().children_first();
         let walk = walk.filter(Reserved::in_tree(self.session, root)?.filter());
-        let mut found = Vec::new();
+        let mut batch = Vec::new();
         for walked in walked_nodes(walk, root) {
             let (Position { path, .. }, node) = walked?;
             if let Err(failure) = node {
@@ -87,12 +86,12 @@ impl<'a> Deletion<'a> {
             if path == "/" || self.undeletable.contains(&path) {
                 continue;
             }
-            found.push(path);
-            if found.len() == bulk::OPERATIONS {
-                self.delete(&mem::take(&mut found))?;
+            batch.push(path);
+            if batch.len() == bulk::OPERATIONS {
+                self.delete(&mem::take(&mut batch))?;
             }
         }
-        self.delete(&found)
+        self.delete(&batch)
     }
 
     /// Deletes nodes, children first. Counts all that were deleted, also after a failure.
@@ -117,16 +116,18 @@ impl<'a> Deletion<'a> {
                     self.session.failures.report(failure);
                     self.undeletable.insert(path.to_owned());
                 }
-                None if self.is_above_undeletable(path) => _ = self.undeletable.insert(path.to_owned()),
+                None if self.is_above_undeletable(path) => {
+self.undeletable.insert(path.to_owned());
+}
                 // Another client has created a child.
-                None => self.is_complete = false,
+                None => self.needs_another_round = true,
             },
             Err(error @ Error::Server(ErrorCode::NoAuth)) => {
                 self.session.failures.report(Failure::from(error).about(path));
                 self.undeletable.insert(path.to_owned());
             }
             // The next round shows whether it is still there.
-            Err(Error::Lost) => self.is_complete = false,
+            Err(Error::Lost) => self.needs_another_round = true,
             Err(error) => return Err(Failure::from(error).about(path)),
         }
         Ok(())

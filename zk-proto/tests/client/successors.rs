@@ -29,7 +29,9 @@ fn a_children_cache_publishes_a_removal_with_the_known_additions() {
             scene.other.multi().delete("/t/old", None).create("/t/a", b"").create("/t/b", b"").await.unwrap();
             let view = cache.changed(&before).await.unwrap();
 
-            assert_eq!(["old", "a", "b"].map(|name| view.get(name).is_some()), [false, true, true]);
+            assert!(view.get("old").is_none());
+assert!(view.get("a").is_some());
+assert!(view.get("b").is_some());
             assert!(!view.is_stale());
         });
     }
@@ -110,7 +112,9 @@ fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
 
                 assert!(!cache.snapshot().is_stale());
                 // The cache must show the deletion of `/t/old` within 30 iterations.
-                assert!(number < 130 || cache.get("old").is_none());
+                if number >= 130 {
+assert!(cache.get("old").is_none());
+}
             }
         });
     }

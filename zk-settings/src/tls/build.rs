@@ -29,14 +29,7 @@ impl TlsSettings {
         if !self.is_enabled() {
             return Ok(None);
         }
-        if self.key_alias.is_some() && self.key_store.is_none() {
-            return Err(tls_error(
-                "key_alias needs a key store: set tls.key_store, ZK_TLS_KEY_STORE or --tls-key-store",
-            ));
-        }
-        if self.name.is_some() && self.dangerous_without_name_check == Some(true) {
-            return Err(tls_error("set either tls.name or tls.dangerous_without_name_check, not both"));
-        }
+        self.check_consistent()?;
         let mut builder = Tls::builder();
         if let Some(timeout) = timeout {
             builder = builder.pipe_timeout(timeout);
@@ -45,17 +38,7 @@ impl TlsSettings {
         if let Some(path) = &self.ca {
             builder = builder.roots_file(path);
         }
-        match (&self.cert, &self.key, &self.key_store) {
-            (None, None, _) => {}
-            (Some(cert), Some(key), None) => builder = builder.identity_files(cert, key),
-            (_, _, Some(_)) => return Err(tls_error("set either a key store, or a certificate and a key, not both")),
-            (Some(_), None, None) => {
-                return Err(tls_error("a certificate needs its key: set tls.key, ZK_TLS_KEY or --tls-key"));
-            }
-            (None, Some(_), None) => {
-                return Err(tls_error("a key needs its certificate: set tls.cert, ZK_TLS_CERT or --tls-cert"));
-            }
-        }
+        builder = self.with_identity_files(builder)?;
         if let Some(path) = &self.crl {
             builder = builder.revocations_file(path);
         }
@@ -74,6 +57,33 @@ impl TlsSettings {
             None => Ok(Some(tls)),
         }
     }
+
+    fn check_consistent(&self) -> Result<(), SettingsError> {
+        if self.key_alias.is_some() && self.key_store.is_none() {
+            return Err(tls_error(
+                "key_alias needs a key store: set tls.key_store, ZK_TLS_KEY_STORE or --tls-key-store",
+            ));
+        }
+        if self.name.is_some() && self.dangerous_without_name_check == Some(true) {
+            return Err(tls_error("set either tls.name or tls.dangerous_without_name_check, not both"));
+        }
+Ok(())
+}
+
+    /// Adds the client's certificate and key to `builder`.
+    fn with_identity_files(&self, builder: TlsBuilder) -> Result<TlsBuilder, SettingsError> {
+        match (&self.cert, &self.key, &self.key_store) {
+            (None, None, _) => Ok(builder),
+            (Some(cert), Some(key), None) => Ok(builder.identity_files(cert, key)),
+            (_, _, Some(_)) => Err(tls_error("set either a key store, or a certificate and a key, not both")),
+            (Some(_), None, None) => {
+                Err(tls_error("a certificate needs its key: set tls.key, ZK_TLS_KEY or --tls-key"))
+            }
+            (None, Some(_), None) => {
+                Err(tls_error("a key needs its certificate: set tls.cert, ZK_TLS_CERT or --tls-cert"))
+            }
+        }
+}
 
     /// Adds the trust store, the key store and the key's password to `builder`.
     #[cfg(feature = "tls-stores")]
@@ -98,7 +108,10 @@ impl TlsSettings {
             builder = builder.identity_store(identity);
         }
         // A password without a key has no effect.
-        match self.key_password.as_ref().filter(|_| self.key.is_some() || self.key_store.is_some()) {
+        if self.key.is_none() && self.key_store.is_none() {
+return Ok(builder);
+}
+match &self.key_password {
             None => Ok(builder),
             Some(Password::Text(text)) => Ok(builder.key_password(text)),
             Some(Password::File(path)) => Ok(builder.key_password_file(path)),

@@ -122,7 +122,10 @@ impl Sessions {
     /// Restarts a session's timeout, because its client has sent something.
     pub(super) fn touch(&mut self, id: SessionId, timeout_ms: i32, now_ms: u64) {
         let expires_ms = expiry_ms(now_ms, timeout_ms, self.tick_ms);
-        let Some(session) = self.by_id.get_mut(&id).filter(|session| session.expires_ms != expires_ms) else { return };
+        let Some(session) = self.by_id.get_mut(&id) else { return };
+if session.expires_ms == expires_ms {
+return;
+}
         let before = std::mem::replace(&mut session.expires_ms, expires_ms);
         self.leave_tick(before, id);
         self.ticks.entry(expires_ms).or_default().insert(id);
@@ -151,7 +154,7 @@ impl Sessions {
     /// Returns a session that has expired. It stays until the caller removes it.
     pub(super) fn overdue(&self, now_ms: u64) -> Option<SessionId> {
         let (expires_ms, ids) = self.ticks.first_key_value()?;
-        ids.first().copied().filter(|_| *expires_ms <= now_ms)
+        if *expires_ms <= now_ms { ids.first().copied() } else { None }
     }
 
     /// Stops the timer of a session until it is touched.

@@ -141,6 +141,11 @@ impl Fault {
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|fault| fault.name() == name)
     }
+
+    /// Returns its bit in `Faults`.
+    const fn bit(self) -> u64 {
+        1 << self as u32
+    }
 }
 
 /// A kind of fault in which servers refuse requests. Half of all runs have some of these.
@@ -201,19 +206,19 @@ impl Faults {
 
     /// Returns whether a kind of fault is in the set.
     pub const fn contains(self, fault: Fault) -> bool {
-        self.0 & 1 << fault as u32 != 0
+        self.0 & fault.bit() != 0
     }
 
     /// Returns the set with this kind added.
     #[must_use]
     pub const fn with(self, fault: Fault) -> Self {
-        Self(self.0 | 1 << fault as u32)
+        Self(self.0 | fault.bit())
     }
 
     /// Returns the set with this kind removed.
     #[must_use]
     pub const fn without(self, fault: Fault) -> Self {
-        Self(self.0 & !(1 << fault as u32))
+        Self(self.0 & !fault.bit())
     }
 
     /// Returns the kinds in the set.

@@ -30,11 +30,14 @@ pub(crate) fn run(options: &Options, machine: &str) -> Result<()> {
     let events = events::selected(options);
     let mut libraries = LIBRARIES.to_vec();
     libraries.retain(|library| options.selects_client(library));
-    // Selecting no library of this workload is an error only if `--workloads` asked for it.
-    if events.is_empty() || (libraries.is_empty() && options.workloads.is_empty()) {
+    if events.is_empty() {
         return Ok(());
     }
     if libraries.is_empty() {
+        let was_requested_by_name = !options.workloads.is_empty();
+        if !was_requested_by_name {
+            return Ok(());
+        }
         return Err(format!("the clients of fleet are {}", LIBRARIES.join(", ")).into());
     }
 
@@ -62,7 +65,8 @@ pub(crate) fn run(options: &Options, machine: &str) -> Result<()> {
     }
     let table = report::table(options.fleet_size, machine, &events, &measured);
     println!("{table}");
-    if options.has_default_out() && events.len() == EVENTS.len() && measured.len() == LIBRARIES.len() {
+    let is_full_run = events.len() == EVENTS.len() && measured.len() == LIBRARIES.len();
+if is_full_run && options.has_default_out() {
         let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md");
         fs::write(&page, report::replace_table(&fs::read_to_string(&page)?, &table)?)?;
     }

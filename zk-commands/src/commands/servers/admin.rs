@@ -110,17 +110,12 @@ impl Admin {
         }
         let mut output = Output::new(options);
         let mut last_failure = None;
-        // In parallel, so that servers that are down time out together.
-        let answers: Vec<_> = thread::scope(|scope| {
-            let timeout = options.timeout();
-            let start = |server| scope.spawn(move || query(server, self.word, timeout));
-            let queries: Vec<_> = servers.iter().copied().map(start).collect();
-            queries.into_iter().map(|query| query.join().expect("the thread does not panic")).collect()
-        });
+        let answers = query_all(&servers, self.word, options.timeout());
+        let prefix_with_server = servers.len() > 1;
         let mut printed = Ok(());
         for (server, answer) in servers.iter().zip(answers) {
             match answer {
-                Ok(text) => printed = printed.and_then(|()| self.print(&mut output, server, servers.len() > 1, &text)),
+                Ok(text) => printed = printed.and_then(|()| self.print(&mut output, server, prefix_with_server, &text)),
                 // Print each failure except the last, which is returned for the caller to print.
                 Err(failure) => {
                     if let Some(previous) = last_failure.replace(failure.at_server(server)) {
@@ -142,6 +137,14 @@ impl Admin {
             if prefix_with_server { output.line(format_args!("{server}\t{line}")) } else { output.line(line) }
         })
     }
+}
+
+/// Queries the servers in parallel, so that those that are down time out together.
+fn query_all(servers: &[&Server], word: Word, timeout: Duration) -> Vec<Result<String, Failure>> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = servers.iter().map(|&server| scope.spawn(move || query(server, word, timeout))).collect();
+        threads.into_iter().map(|thread| thread.join().expect("the thread does not panic")).collect()
+    })
 }
 
 fn query(server: &Server, word: Word, timeout: Duration) -> Result<String, Failure> {

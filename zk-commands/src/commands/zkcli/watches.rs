@@ -46,7 +46,11 @@ impl Watches {
     /// Removes the watches of a node: those of one kind, or all.
     pub(super) fn remove(&mut self, path: &str, kind: Option<WatchKind>) -> Result<(), Failure> {
         let before = self.all.len();
-        self.all.retain(|watch| watch.path != path || kind.is_some_and(|kind| kind != watch.kind));
+        let is_selected = |watch: &Watch| match kind {
+Some(kind) => watch.path == path && watch.kind == kind,
+None => watch.path == path,
+};
+self.all.retain(|watch| !is_selected(watch));
         if self.all.len() == before {
             return Err(Failure::new(Exit::Other, "there is no such watch").about(path));
         }
@@ -61,16 +65,20 @@ impl Watches {
     pub(crate) fn print_events(&mut self, options: &Options) -> Result<(), Failure> {
         let mut events = Vec::new();
         self.all.retain_mut(|watch| {
-            loop {
+            let has_ended = loop {
                 match pin!(watch.watcher.next()).poll(&mut Context::from_waker(Waker::noop())) {
-                    Poll::Pending => return true,
-                    Poll::Ready(None) => return false,
+                    Poll::Pending => break false,
+                    Poll::Ready(None) => break true,
                     Poll::Ready(Some(Ok(event))) => events.push(event),
                     Poll::Ready(Some(Err(end))) => note(format_args!("zk: {}: {end}", watch.path)),
                 }
-            }
+            };
+!has_ended
         });
         let mut output = Output::new(options);
-        events.iter().filter(|_| !self.are_silent).try_for_each(|event| PrintedEvent::new(event).print(&mut output))
+        if self.are_silent {
+return Ok(());
+}
+events.iter().try_for_each(|event| PrintedEvent::new(event).print(&mut output))
     }
 }

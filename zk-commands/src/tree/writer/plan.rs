@@ -227,7 +227,10 @@ impl<'a> WritePlan<'a> {
 
     /// Returns whether the plan neither creates the node nor has an ACL for it.
     pub(super) fn keeps_existing_acl(&self, path: &str) -> bool {
-        self.write_at(path).is_none_or(|write| write.old.is_some() && write.acl.is_none())
+        match self.write_at(path) {
+Some(write) => write.old.is_some() && write.acl.is_none(),
+None => true,
+}
     }
 
     pub(super) fn refusal(&self, path: &str, exit: Exit, message: impl std::fmt::Display) -> Failure {
@@ -240,7 +243,8 @@ impl<'a> WritePlan<'a> {
         if self.is_reserved(&node.path) {
             return Err(with_nothing_changed_note(self.refusal(&path, Exit::Conflict, RESERVED)));
         }
-        Ok(Node { path, acl: node.acl.filter(|_| !self.options.no_acl).map(effective), ..node })
+        let acl = if self.options.no_acl { None } else { node.acl.map(effective) };
+Ok(Node { path, acl, ..node })
     }
 
     /// Reads the target path of each pending node, and turns the nodes into writes.
@@ -284,38 +288,43 @@ impl<'a> WritePlan<'a> {
         // Then read the ACLs and the missing `Stat`s of the nodes to overwrite.
         let get_acl = |(_, node): &(_, &Node)| client.get_acl(&node.path).resend().timeout(*timeout).send();
         for ((index, node), read) in pipelined(needs_get_acl, get_acl) {
-            found[index] = match (read, found[index].take()) {
-                (Ok((acl, stat)), old) => {
-                    let has_same_data = old.is_some_and(|old| old.has_same_data && old.stat.mzxid == stat.mzxid);
-                    Some(ExistingNode { stat, acl: effective(acl), has_same_data })
-                }
-                (Err(Error::Server(ErrorCode::NoNode)), _) => None,
-                // Only the `Stat` is needed, and before 3.8.4, `exists` needs no permission.
-                (Err(Error::Server(ErrorCode::NoAuth)), _) if node.acl.is_none() => {
-                    let stat = self.session.read(client.exists(&node.path)).map_err(|error| fail(node, error.0))?;
-                    stat.map(|stat| ExistingNode { stat, ..ExistingNode::default() })
-                }
-                (Err(error), _) => return Err(fail(node, error)),
-            };
+            found[index] = self.merge_acl_reply(node, found[index].take(), read).map_err(|error| fail(node, error))?;
         }
         Ok(found)
     }
 
+    /// Combines what `getData` has found at the path of `node` with the reply to a later `getACL`.
+    fn merge_acl_reply(
+        &self,
+        node: &Node,
+        found: Option<ExistingNode>,
+        reply: Result<(Vec<Acl>, Stat), Error>,
+    ) -> Result<Option<ExistingNode>, Error> {
+        match reply {
+            Ok((acl, stat)) => {
+                let has_same_data = found.is_some_and(|found| found.has_same_data && found.stat.mzxid == stat.mzxid);
+                Ok(Some(ExistingNode { stat, acl: effective(acl), has_same_data }))
+            }
+            Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
+            // Only the `Stat` is needed, and before 3.8.4, `exists` needs no permission.
+            Err(Error::Server(ErrorCode::NoAuth)) if node.acl.is_none() => {
+                let exists = self.session.without_chroot.exists(&node.path);
+                let stat = self.session.read(exists).map_err(|error| error.0)?;
+                Ok(stat.map(|stat| ExistingNode { stat, ..ExistingNode::default() }))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     /// Adds the write for a node, unless there is nothing to do. Fails on a conflict.
     fn push(&mut self, node: Node, old: Option<ExistingNode>) -> Result<(), Failure> {
-        let earlier = self.positions.get(&*node.path).copied();
-        if old.is_some() || earlier.is_some() {
-            if node.keeps_data && node.acl.is_none() {
+        let is_planned = self.positions.contains_key(&*node.path);
+        if old.is_some() || is_planned {
+            let changes_nothing = node.keeps_data && node.acl.is_none();
+            if changes_nothing {
                 return Ok(());
             }
-            if !self.options.overwrite {
-                return Err(self.refusal(&node.path, Exit::Conflict, "node exists (--overwrite replaces it)"));
-            }
-        }
-        if let Some(old) = old.as_ref().filter(|old| crate::tree::is_ephemeral(&old.stat)) {
-            let owner = old.stat.ephemeral_owner;
-            let message = format!("the node is ephemeral, and belongs to session {owner}");
-            return Err(self.refusal(&node.path, Exit::Conflict, message));
+            self.check_replaceable(&node.path, old.as_ref())?;
         }
         // A server masks password hashes for readers without `ADMIN`. Fill them in from the
         // target's current ACL, and refuse the node if one is still missing.
@@ -327,16 +336,44 @@ impl<'a> WritePlan<'a> {
                 format_args!("{MASKED_ACL} (--no-acl copies no lists)"),
             ));
         }
-        // Consecutive nodes mostly have the same ACL, so share its allocation.
-        let previous = self.writes.last().and_then(|write| write.acl.clone());
-        let acl = acl.map(|acl| previous.filter(|previous| **previous == *acl).unwrap_or_else(|| acl.into()));
-        let data = match node.data {
-            _ if node.keeps_data || old.as_ref().is_some_and(|old| old.has_same_data) => Data::Kept,
-            None => Data::Null,
-            Some(data) => Data::New(self.spool.put(&data)?),
+        let acl = acl.map(|acl| self.share_acl(acl));
+        let has_same_data = old.as_ref().is_some_and(|old| old.has_same_data);
+        let data = if node.keeps_data || has_same_data {
+            Data::Kept
+        } else if let Some(data) = node.data {
+            Data::New(self.spool.put(&data)?)
+        } else {
+            Data::Null
         };
-        let write = NodeWrite { path: node.path.into(), data, acl, old: old.map(Box::new) };
-        match earlier {
+        self.insert_write(NodeWrite { path: node.path.into(), data, acl, old: old.map(Box::new) });
+        Ok(())
+    }
+
+    /// Fails unless the command may replace a node that exists or is already planned.
+    fn check_replaceable(&self, path: &str, old: Option<&ExistingNode>) -> Result<(), Failure> {
+        if !self.options.overwrite {
+            return Err(self.refusal(path, Exit::Conflict, "node exists (--overwrite replaces it)"));
+        }
+        match old {
+            Some(old) if crate::tree::is_ephemeral(&old.stat) => {
+                let owner = old.stat.ephemeral_owner;
+                let message = format!("the node is ephemeral, and belongs to session {owner}");
+                Err(self.refusal(path, Exit::Conflict, message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Reuses the allocation of the previous write's ACL if it is equal, as it mostly is.
+    fn share_acl(&self, acl: Vec<Acl>) -> Rc<[Acl]> {
+        match self.writes.last().and_then(|write| write.acl.clone()) {
+            Some(previous) if *previous == *acl => previous,
+            _ => acl.into(),
+        }
+    }
+
+    fn insert_write(&mut self, write: NodeWrite) {
+        match self.positions.get(&*write.path).copied() {
             // An import file may list a path twice. The later entry wins.
             Some(earlier) => self.writes[earlier] = write,
             None => {
@@ -344,7 +381,6 @@ impl<'a> WritePlan<'a> {
                 self.writes.push(write);
             }
         }
-        Ok(())
     }
 }
 

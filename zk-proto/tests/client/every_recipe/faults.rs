@@ -17,24 +17,28 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
     }
     let written = match recipe {
         Recipe::Exclusive(recipe) => [
-            written_paths(async |scene| wait_and_lose(scene, recipe).await),
-            written_paths(async |scene| take_and_release(scene, recipe).await),
+            run_with_faults(async |scene| wait_and_lose(scene, recipe).await),
+            run_with_faults(async |scene| take_and_release(scene, recipe).await),
         ]
         .concat(),
-        Recipe::Followed(recipe) => written_paths(async |scene| follow(scene, recipe).await),
+        Recipe::Followed(recipe) => run_with_faults(async |scene| follow(scene, recipe).await),
         Recipe::Kept(keep) => [
-            written_paths(async |scene| keep_and_remove(scene, keep(&scene.client)).await),
-            written_paths(async |scene| keep_for_a_moment(scene, keep(&scene.client)).await),
+            run_with_faults(async |scene| keep_and_remove(scene, keep(&scene.client)).await),
+            run_with_faults(async |scene| keep_for_a_moment(scene, keep(&scene.client)).await),
         ]
         .concat(),
-        Recipe::Waiting(recipe) => written_paths(async |scene| wait(scene, recipe).await),
-        Recipe::Calls(new) => written_paths(async |scene| _ = effect_bounds(scene, new(&scene.client)().await)),
+        Recipe::Waiting(recipe) => run_with_faults(async |scene| wait(scene, recipe).await),
+        Recipe::Calls(new) => run_with_faults(async |scene| _ = effect_bounds(scene, new(&scene.client)().await)),
         Recipe::Counted { new, effects, is_exact } => {
-            written_paths(async |scene| count(scene, name, *new, *effects, *is_exact).await)
+            run_with_faults(async |scene| count(scene, name, *new, *effects, *is_exact).await)
         }
     };
 
-    for path in &written {
+    assert_writes_match_allowed_roots(name, &written);
+}
+
+fn assert_writes_match_allowed_roots(name: &str, written: &[String]) {
+    for path in written {
         assert!(allowed_roots(name).iter().any(|root| is_within(path, root) || is_within(root, path)), "{path}");
     }
     for root in allowed_roots(name) {
@@ -43,7 +47,7 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
 }
 
 /// Runs a script with each fault. Returns the paths that it writes in a run without faults.
-fn written_paths(script: impl AsyncFn(&Scene)) -> Vec<String> {
+fn run_with_faults(script: impl AsyncFn(&Scene)) -> Vec<String> {
     with_each_fault(async |scene| script(&scene).await);
     run(async |scene| {
         let mut watcher = scene.new_client().add_watch("/", AddWatchMode::PersistentRecursive).await.unwrap();
@@ -114,7 +118,8 @@ async fn repeat_after_other_client(scene: &Scene, recipe: &Recipe) {
             new(&scene.other)().await.unwrap();
             let result = new(&scene.client)().await;
             let is_taken = |error: &Error| error.code() == Some(ErrorCode::NodeExists);
-            if !result.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(is_taken)) {
+            let found_their_node = result.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(is_taken));
+if !found_their_node {
                 effect_bounds(scene, result);
             }
         }
@@ -123,7 +128,8 @@ async fn repeat_after_other_client(scene: &Scene, recipe: &Recipe) {
             let (min, max) = effect_bounds(scene, new(&scene.client)().await);
             scene.settle().await;
             // One effect is the other client's.
-            assert!((min..=max).contains(&(effects(scene) - 1)), "{} effects", effects(scene));
+let own_effects = effects(scene) - 1;
+assert!((min..=max).contains(&own_effects), "{} effects", effects(scene));
         }
     }
 }
@@ -156,7 +162,9 @@ async fn take_and_release(scene: &Scene, recipe: &Exclusive) {
     let holder = take().await;
     let node = holder.node();
     if let Some(release) = holder.release() {
-        assert!(scene.ok_or_injected(release.await).is_none() || scene.data(&node).is_none(), "{node} is left");
+        if scene.ok_or_injected(release.await).is_some() {
+assert!(scene.data(&node).is_none(), "{node} is left");
+}
     }
 
     let holder = take().await;
@@ -204,7 +212,9 @@ async fn keep_and_remove(scene: &Scene, keeper: Box<dyn Keeper>) {
     assert!(String::from_utf8_lossy(&scene.data(&path).unwrap()).contains("mine too"));
     assert!(scene.czxid(&path) == created || scene.has_expired(), "it was replaced");
 
-    assert!(scene.ok_or_injected(keeper.remove().await).is_none() || scene.data(&path).is_none(), "{path} is left");
+    if scene.ok_or_injected(keeper.remove().await).is_some() {
+assert!(scene.data(&path).is_none(), "{path} is left");
+}
 }
 
 /// Changes the data and drops the handle while a fault may still delay the node.
@@ -218,9 +228,11 @@ async fn wait(scene: &Scene, recipe: &Waiting) {
     (recipe.block)(&scene.other).await.unwrap();
     let waiter = scene.spawn((recipe.wait)(&scene.client));
     scene.settle().await;
-    let is_early = waiter.is_finished();
+    let ended_while_blocked = waiter.is_finished();
     (recipe.unblock)(&scene.other).await.unwrap();
-    assert!(scene.ok_or_injected(waiter.await).is_none() || !is_early || scene.has_expired(), "it has not waited");
+    if scene.ok_or_injected(waiter.await).is_some() {
+assert!(!ended_while_blocked || scene.has_expired(), "it has not waited");
+}
 }
 
 /// Checks that the number of effects on the server matches the reported outcomes. Makes two calls
@@ -228,25 +240,31 @@ async fn wait(scene: &Scene, recipe: &Waiting) {
 async fn count(scene: &Scene, name: &str, new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize, is_exact: bool) {
     let ours = new(&scene.client);
     let theirs = new(&scene.other);
-    let sequential = [effect_bounds(scene, ours().await), effect_bounds(scene, ours().await)];
+    let first = effect_bounds(scene, ours().await);
+let second = effect_bounds(scene, ours().await);
     if is_exact && scene.faults().len() == 1 && scene.is_in_doubt() && !scene.has_expired() {
         // Each call must know that it was applied exactly once. The exception is the first call of
         // `unique_updates` after a stall. That call is a create without a marker node, so nothing
         // keeps it from being applied late, after a deletion.
-        let exempt = usize::from(name == "unique_updates" && scene.has_stalled());
-        assert_eq!(sequential[exempt..], [(1, 1); 2][exempt..], "the client can find out what was lost");
+        let is_first_exempt = name == "unique_updates" && scene.has_stalled();
+        if !is_first_exempt {
+            assert_eq!(first, (1, 1), "the client can find out what was lost");
+        }
+        assert_eq!(second, (1, 1), "the client can find out what was lost");
     }
     let (rival, concurrent) = zip(theirs(), ours()).await;
     rival.unwrap();
     scene.settle().await;
 
-    let all = sequential.into_iter().chain([effect_bounds(scene, concurrent)]);
-    // Start with the one effect of the other client.
-    let (min, max) = all.fold((1, 1), |sum, one| (sum.0 + one.0, sum.1 + one.1));
+    let other_clients_call = (1, 1);
+    let all = [first, second, effect_bounds(scene, concurrent), other_clients_call];
+    let min: usize = all.iter().map(|(min, _)| min).sum();
+    let max: usize = all.iter().map(|(_, max)| max).sum();
     assert!((min..=max).contains(&effects(scene)), "{} effects, not {min} to {max}", effects(scene));
 }
 
 /// Returns the minimum and maximum number of times that a call with this result was applied.
+/// Panics on an error that no injected fault explains.
 fn effect_bounds(scene: &Scene, result: Fallible) -> (usize, usize) {
     match result.as_ref().err().and_then(|error| error.downcast_ref()) {
         Some(Unconfirmed::Unknown) if scene.is_in_doubt() => (0, 1),

@@ -2,7 +2,7 @@
 
 use super::{
     CaseLabel,
-    kinds::{Recipe, ViewState},
+    kinds::{Calls, Exclusive, Followed, Keeper, Recipe, ViewState, Waiting},
 };
 use crate::prelude::*;
 
@@ -17,6 +17,10 @@ enum Damage {
 }
 
 impl Damage {
+    fn is_overwrite(self) -> bool {
+        matches!(self, Self::Overwrite(_))
+    }
+
     /// Returns false if the recipe has no such node.
     async fn apply(self, scene: &Scene) -> bool {
         // Events of one transaction may reach a client one by one.
@@ -61,75 +65,82 @@ pub(super) fn check(recipe: &Recipe) {
 
 /// Damages a running recipe, and checks its reaction. Returns false if it has no such node.
 async fn script(scene: &Scene, recipe: &Recipe, damage: Damage) -> bool {
-    let client = &scene.client;
-    let other = &scene.other;
-    let is_overwrite = matches!(damage, Damage::Overwrite(_));
     match recipe {
-        Recipe::Exclusive(recipe) => {
-            let holder = scene.hold(recipe, client).await;
+        Recipe::Exclusive(recipe) => check_exclusive(scene, recipe, damage).await,
+        Recipe::Followed(recipe) => check_followed(scene, recipe, damage).await,
+        Recipe::Kept(keep) => check_kept(scene, *keep, damage).await,
+        Recipe::Waiting(recipe) => check_waiting(scene, recipe, damage).await,
+        Recipe::Calls(new) | Recipe::Counted { new, .. } => check_calls(scene, *new, damage).await,
+    }
+}
+
+async fn check_exclusive(scene: &Scene, recipe: &Exclusive, damage: Damage) -> bool {
+            let holder = scene.hold(recipe, &scene.client).await;
             let node = holder.node();
             let created = scene.czxid(&holder.node());
-            let waiter = scene.expect_blocked(scene.contend(&recipe.rival, other)).await;
+            let waiter = scene.expect_blocked(scene.contend(&recipe.rival, &scene.other)).await;
             let was_applied = damage.apply(scene).await;
             if holder.reports_held() {
                 assert_eq!(scene.czxid(&node), created);
                 assert!(!waiter.is_finished(), "there are two holders");
             } else {
-                assert!(!is_overwrite);
+                assert!(!damage.is_overwrite());
                 scene.expect_lost(&*holder).await;
             }
             drop(holder);
-            (recipe.prepare)(other).await.unwrap();
+            (recipe.prepare)(&scene.other).await.unwrap();
             assert!(scene.expect_soon(waiter).await.unwrap().reports_held());
             was_applied
-        }
-        Recipe::Followed(recipe) => {
-            (recipe.write)(other, "good").await;
-            let view = (recipe.follow)(client);
+}
+
+async fn check_followed(scene: &Scene, recipe: &Followed, damage: Damage) -> bool {
+            (recipe.write)(&scene.other, "good").await;
+            let view = (recipe.follow)(&scene.client);
             scene.settle().await;
             let was_applied = damage.apply(scene).await;
-            let fresh_view = (recipe.follow)(other);
+            let fresh_view = (recipe.follow)(&scene.other);
             scene.settle().await;
             // The running view must agree with a new one. The exception is a `ConfigReleases`
             // subscriber, which reads each release only once: it still shows "good" where a new
             // subscriber finds the release damaged.
             let state = (view.state)();
             let found = (fresh_view.state)();
-            assert!(
-                state == found || (&state, &found) == (&ViewState::text("good"), &ViewState::Unreliable),
-                "{state:?}, {found:?}"
-            );
-            delete_recursive(other, "/a").await.unwrap();
-            (recipe.write)(other, "next").await;
+            let kept_earlier_release = state == ViewState::text("good") && found == ViewState::Unreliable;
+            assert!(state == found || kept_earlier_release, "{state:?}, {found:?}");
+            delete_recursive(&scene.other, "/a").await.unwrap();
+            (recipe.write)(&scene.other, "next").await;
             scene.settle().await;
             assert_eq!((view.state)(), ViewState::text("next"));
             was_applied
-        }
-        Recipe::Kept(keep) => {
-            let keeper = keep(client);
+}
+
+async fn check_kept(scene: &Scene, keep: fn(&Client) -> Box<dyn Keeper>, damage: Damage) -> bool {
+            let keeper = keep(&scene.client);
             scene.expect_present(&*keeper).await;
             let was_applied = damage.apply(scene).await;
             scene.expect_present(&*keeper).await;
             was_applied
-        }
-        Recipe::Waiting(recipe) => {
-            (recipe.block)(other).await.unwrap();
-            let waiter = scene.expect_blocked(scene.spawn((recipe.wait)(client))).await;
+}
+
+async fn check_waiting(scene: &Scene, recipe: &Waiting, damage: Damage) -> bool {
+            (recipe.block)(&scene.other).await.unwrap();
+            let waiter = scene.expect_blocked(scene.spawn((recipe.wait)(&scene.client))).await;
             let was_applied = damage.apply(scene).await;
-            assert!(!is_overwrite || !waiter.is_finished());
-            (recipe.unblock)(other).await.unwrap();
+            if damage.is_overwrite() {
+assert!(!waiter.is_finished());
+}
+            (recipe.unblock)(&scene.other).await.unwrap();
             scene.expect_soon(waiter).await.unwrap();
             was_applied
-        }
-        Recipe::Calls(new) | Recipe::Counted { new, .. } => {
-            let call = new(client);
+}
+
+async fn check_calls(scene: &Scene, new: fn(&Client) -> Calls, damage: Damage) -> bool {
+            let call = new(&scene.client);
             call().await.unwrap();
             scene.settle().await;
             let was_applied = damage.apply(scene).await;
             // A recipe may refuse foreign data.
             let result = scene.expect_soon(call()).await;
-            assert!(result.is_ok() || is_overwrite, "{result:?}");
+            assert!(result.is_ok() || damage.is_overwrite(), "{result:?}");
             was_applied
-        }
-    }
 }

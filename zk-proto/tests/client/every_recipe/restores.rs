@@ -55,21 +55,22 @@ impl Restore {
         }
         scene.admit_all();
         scene.settle().await;
-        assert_eq!(scene.client.session() == session, self.keeps_sessions);
+        let has_same_session = scene.client.session() == session;
+ assert_eq!(has_same_session, self.keeps_sessions);
     }
 }
 
 pub(super) fn check(recipe: &Recipe) {
     match recipe {
-        Recipe::Exclusive(recipe) => exclusive(recipe),
-        Recipe::Followed(recipe) => followed(recipe),
-        Recipe::Kept(keep) => kept(*keep),
-        Recipe::Waiting(recipe) => waiting(recipe),
-        Recipe::Calls(new) | Recipe::Counted { new, .. } => calls(*new),
+        Recipe::Exclusive(recipe) => check_exclusive(recipe),
+        Recipe::Followed(recipe) => check_followed(recipe),
+        Recipe::Kept(keep) => check_kept(*keep),
+        Recipe::Waiting(recipe) => check_waiting(recipe),
+        Recipe::Calls(new) | Recipe::Counted { new, .. } => check_calls(*new),
     }
 }
 
-fn exclusive(recipe: &Exclusive) {
+fn check_exclusive(recipe: &Exclusive) {
     with_each_restore("the holder is in the backup", async |scene, restore| {
         let holder = scene.hold(recipe, &scene.client).await;
         // An ephemeral node that the program created itself must not be cleaned up as an orphan.
@@ -77,8 +78,11 @@ fn exclusive(recipe: &Exclusive) {
         scene.client.create(&own, b"").ephemeral().await.unwrap();
         let rival = scene.expect_blocked(scene.contend(&recipe.rival, &scene.other)).await;
         restore.apply(scene, scene.backup()).await;
-        assert_eq!([holder.reports_held(), scene.data(&own).is_some()], [restore.keeps_sessions; 2]);
-        assert!(!holder.reports_held() || !rival.is_finished());
+        assert_eq!(holder.reports_held(), restore.keeps_sessions);
+        assert_eq!(scene.data(&own).is_some(), restore.keeps_sessions);
+        if holder.reports_held() {
+ assert!(!rival.is_finished());
+}
         drop(holder);
         scene.expect_soon(rival).await.unwrap();
     });
@@ -110,11 +114,12 @@ fn exclusive(recipe: &Exclusive) {
         let second = scene.expect_soon(second).await.unwrap();
         restore.apply(scene, backup).await;
         scene.expect_lost(&*second).await;
-        assert_eq!([first.reports_held(), first.write().await.is_ok()], [restore.keeps_sessions; 2]);
+        assert_eq!(first.reports_held(), restore.keeps_sessions);
+        assert_eq!(first.write().await.is_ok(), restore.keeps_sessions);
     });
 }
 
-fn followed(recipe: &Followed) {
+fn check_followed(recipe: &Followed) {
     // Write with a new client, as `apply_and_refill` does. A write after the restore then gets the
     // same zxids as the one that was undone.
     let write = async |scene: &Scene, text| {
@@ -156,7 +161,7 @@ fn followed(recipe: &Followed) {
     });
 }
 
-fn kept(keep: fn(&Client) -> Box<dyn Keeper>) {
+fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
     with_each_restore("the node is missing", async |scene, restore| {
         let backup = scene.backup();
         let keeper = keep(&scene.client);
@@ -184,10 +189,13 @@ fn kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         // If the second keeper has the same path, it must adopt the restored node, not replace it.
         // Sequential nodes are exempt: their name repeats (as number 0) only because the server
         // deleted the empty parent.
-        let has_same_path = scene.expect_present(&*second).await == path && !path.ends_with("0000000000");
+        let has_same_path = scene.expect_present(&*second).await == path;
+ let is_sequential = path.ends_with("0000000000");
         restore.apply(scene, backup).await;
         scene.expect_present(&*second).await;
-        assert!(!has_same_path || !restore.keeps_sessions || scene.czxid(&path) == created, "it was replaced");
+        if has_same_path && !is_sequential && restore.keeps_sessions {
+ assert_eq!(scene.czxid(&path), created, "it was replaced");
+}
     });
     with_each_restore("a removed node comes back", async |scene, restore| {
         let keeper = keep(&scene.client);
@@ -200,7 +208,7 @@ fn kept(keep: fn(&Client) -> Box<dyn Keeper>) {
     });
 }
 
-fn waiting(recipe: &Waiting) {
+fn check_waiting(recipe: &Waiting) {
     with_each_restore("nothing blocks in the backup", async |scene, restore| {
         (recipe.block)(&scene.other).await.unwrap();
         (recipe.unblock)(&scene.other).await.unwrap();
@@ -220,7 +228,7 @@ fn waiting(recipe: &Waiting) {
     });
 }
 
-fn calls(new: fn(&Client) -> Calls) {
+fn check_calls(new: fn(&Client) -> Calls) {
     for calls_before in [0, 1] {
         with_each_restore("calls are undone", async |scene, restore| {
             let call = new(&scene.client);

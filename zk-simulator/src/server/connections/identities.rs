@@ -98,28 +98,33 @@ pub(crate) fn is_valid(scheme: &str, id: &str) -> Option<bool> {
 
 /// Returns whether an id has the form `primary`, `primary/instance`, or one of these with `@realm`.
 fn is_kerberos_name(id: &str) -> bool {
-    let (name, realm) = id.split_once('@').map_or((id, None), |(name, realm)| (name, Some(realm)));
-    let (primary, instance) = name.split_once('/').map_or((name, None), |(name, instance)| (name, Some(instance)));
     let is_part = |part: &str| !part.is_empty() && !part.contains(['/', '@']);
-    is_part(primary) && instance.is_none_or(is_part) && realm.is_none_or(is_part)
+    let is_name = |name: &str| match name.split_once('/') {
+        Some((primary, instance)) => is_part(primary) && is_part(instance),
+        None => is_part(name),
+    };
+    match id.split_once('@') {
+        Some((name, realm)) => is_name(name) && is_part(realm),
+        None => is_name(id),
+    }
 }
 
-/// Returns whether an id has the form of a distinguished name: `type=value`, and others after
-/// commas. Values with commas of their own have them escaped.
+/// Returns whether an id is a list of attributes, separated by unescaped commas.
 fn is_distinguished_name(id: &str) -> bool {
     let mut is_escaped = false;
-    let parts = id.split(|char| {
-        let ends = char == ',' && !is_escaped;
+    let mut parts = id.split(|char| {
+        let is_separator = char == ',' && !is_escaped;
         is_escaped = char == '\\' && !is_escaped;
-        ends
+        is_separator
     });
-    let is_part = |part: &str| {
-        let kind = part.split_once('=').map(|(kind, _)| kind.trim());
-        kind.is_some_and(|kind| {
-            !kind.is_empty() && kind.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'.')
-        })
-    };
-    parts.into_iter().all(is_part)
+    parts.all(is_attribute)
+}
+
+/// Returns whether a text has the form `type=value`.
+fn is_attribute(text: &str) -> bool {
+    let Some((kind, _value)) = text.split_once('=') else { return false };
+    let kind = kind.trim();
+    !kind.is_empty() && kind.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'.')
 }
 
 /// An IPv4 network: an address and a number of leading bits.

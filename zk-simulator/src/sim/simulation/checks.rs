@@ -24,18 +24,22 @@ impl Simulation {
         }
         for (process, running) in &self.running {
             let inspection = running.states.inspect();
-            if inspection.session == Some(session) {
-                // Converted from the process's clock to simulated time.
-                let valid = inspection.valid_until.map(|valid| running.clock.when(valid));
-                // The client is not to blame if its server may have failed to report a heartbeat to
-                // the leader.
-                if !net.wire.heartbeats.may_be_unreported(session, net.now) {
-                    sessions::check_validity(*process, session, valid, net.now)?;
-                    let is_over = matches!(inspection.state, State::Ended(_));
-                    if let Some(expired) = self.expired(*process, session, &net).filter(|_| !is_over) {
-                        sessions::check_saved(*process, expired)?;
-                    }
-                }
+            if inspection.session != Some(session) {
+                continue;
+            }
+            // The client is not to blame if its server may have failed to report a heartbeat to the
+            // leader.
+            if net.wire.heartbeats.may_be_unreported(session, net.now) {
+                continue;
+            }
+            // Converted from the process's clock to simulated time.
+            let valid_until = inspection.valid_until.map(|local_time| running.clock.when(local_time));
+            sessions::check_validity(*process, session, valid_until, net.now)?;
+            if matches!(inspection.state, State::Ended(_)) {
+                continue;
+            }
+            if let Some(facts) = self.expiry_facts(*process, session, &net) {
+                sessions::check_saved(*process, facts)?;
             }
         }
         Ok(())
@@ -43,7 +47,7 @@ impl Simulation {
 
     /// Collects the facts that show whether the client could have kept an expired session alive.
     /// Returns `None` if it could reach no server at the time of the expiry.
-    fn expired(&self, process: u32, session: SessionId, net: &Net) -> Option<Expired> {
+    fn expiry_facts(&self, process: u32, session: SessionId, net: &Net) -> Option<Expired> {
         let (timeout, last_heartbeat) = net.wire.heartbeats.last(session)?;
         let reachable_since = net.reachable_since(process)?.max(self.ensemble.serves_since()?);
         Some(Expired {
@@ -65,7 +69,8 @@ impl Simulation {
             {
                 running.last_ok_at = net.now;
             }
-            let disconnected_for = net.served_for(*process).min(net.now.saturating_since(running.last_ok_at));
+            let since_last_ok = net.now.saturating_since(running.last_ok_at);
+            let disconnected_for = net.served_for(*process).min(since_last_ok);
             net.report(progress::check_reconnected(*process, disconnected_for, running.timeout));
         }
     }
@@ -82,13 +87,9 @@ impl Simulation {
 
     /// Checks the servers' trees, the application's invariants, and that all clients are idle.
     pub(super) fn check_at_rest(&mut self) -> Result<(), Violation> {
-        {
-            let net = self.net.borrow();
-            sessions::check_tree(&net.wire.oracle, &self.ensemble)?;
-            let found = self.application.check_at_rest(&net.wire.oracle);
-            drop(net);
-            self.net.borrow_mut().report(found);
-        }
+        sessions::check_tree(&self.net.borrow().wire.oracle, &self.ensemble)?;
+        let application_result = self.application.check_at_rest(&self.net.borrow().wire.oracle);
+        self.net.borrow_mut().report(application_result);
         self.check_all_idle()?;
         match self.net.borrow_mut().violation.take() {
             Some(violation) => Err(violation),

@@ -67,11 +67,11 @@ impl Simulation {
         if open > 2 {
             return Err(Violation::new("bounds", format!("client P{process} has {open} connections open")));
         }
-        if self.executor.count(process) == 0 {
+        let remaining_tasks = self.executor.count(process);
+ if remaining_tasks == 0 {
             self.finish(process);
             if !self.is_healed {
-                let at = self.net.borrow().now + self.rng.millis(1, 3_000);
-                self.net.borrow_mut().event_queue.add(at, SimEvent::Start);
+                self.schedule_replacement();
             }
         }
         Ok(())
@@ -84,12 +84,7 @@ impl Simulation {
         }
         let number = self.next_process;
         self.next_process += 1;
-        let is_skewed = self.config.faults.contains(Fault::Skew);
-        // An offset of up to 1,000 s, in nanoseconds.
-        let origin = self.rng.number() % 1_000_000_000_000;
-        // Up to 7 % slower or faster than `Clock::EXACT`.
-        let rate = self.rng.between(930_000, 1_070_000) as u64;
-        let clock = if is_skewed { Clock::new(origin, rate) } else { Clock::new(0, Clock::EXACT) };
+        let clock = self.draw_clock();
         let io = SimIo { net: self.net.clone(), process: number, clock };
         let has_clock = self.seed % WITHOUT_CLOCK_ONCE_IN != WITHOUT_CLOCK_ONCE_IN - 1;
         let process_rng = self.rng.fork();
@@ -104,26 +99,12 @@ impl Simulation {
             rng: Rc::new(RefCell::new(process_rng)),
             common: self.common.clone(),
         };
-        let servers: Vec<String> = (1..=self.ensemble.len()).map(|server| format!("zk{server}")).collect();
-        let builder = Builder::new(&servers.join(",")).expect("the names are valid").session_timeout(timeout);
-        // Recipes can reread their nodes periodically, in case an ACL has suppressed a watch event.
-        // Enable that only in runs with ACL changes: elsewhere it would hide a missed event. The
-        // default interval is too long for a cache to reread all its nodes within a run.
-        let builder = builder.recheck_interval(self.refusals.may_withhold().then_some(Duration::from_secs(8)));
+        let builder = self.client_builder(timeout);
         let (client, mut driver) = self.application.configure(&process, builder).build(self.rng.seed());
         if has_clock {
             io.lend_clock(&mut driver);
         }
-        {
-            let mut net = self.net.borrow_mut();
-            net.note(|| format!("P{number} starts"));
-            let now = net.now;
-            // Tells the checks that the process could not reach a server before now.
-            net.obstruct(number, now);
-            if is_skewed {
-                net.record_fault(Fault::Skew);
-            }
-        }
+        self.record_start(number);
         self.running.insert(
             number,
             Running {
@@ -139,12 +120,48 @@ impl Simulation {
         self.application.start(process, client);
     }
 
+    /// Returns the clock of a new process, which is exact unless the run has clock skew.
+    fn draw_clock(&mut self) -> Clock {
+        // An offset of up to 1,000 s, in nanoseconds.
+        let origin = self.rng.number() % 1_000_000_000_000;
+        // Up to 7 % slower or faster than `Clock::EXACT`.
+        let rate = self.rng.between(930_000, 1_070_000) as u64;
+        let is_skewed = self.config.faults.contains(Fault::Skew);
+        if is_skewed { Clock::new(origin, rate) } else { Clock::new(0, Clock::EXACT) }
+    }
+
+    fn client_builder(&self, timeout: Duration) -> Builder {
+        let servers: Vec<String> = (1..=self.ensemble.len()).map(|server| format!("zk{server}")).collect();
+        let builder = Builder::new(&servers.join(",")).expect("the names are valid").session_timeout(timeout);
+        // Recipes can reread their nodes periodically, in case an ACL has suppressed a watch event.
+        // Enable that only in runs with ACL changes: elsewhere it would hide a missed event. The
+        // default interval is too long for a cache to reread all its nodes within a run.
+        let may_suppress_events = self.refusals.may_withhold();
+        builder.recheck_interval(may_suppress_events.then_some(Duration::from_secs(8)))
+    }
+
+    fn record_start(&self, process: u32) {
+        let mut net = self.net.borrow_mut();
+        net.note(|| format!("P{process} starts"));
+        let now = net.now;
+        // Tells the checks that the process could not reach a server before now.
+        net.obstruct(process, now);
+        if self.config.faults.contains(Fault::Skew) {
+            net.record_fault(Fault::Skew);
+        }
+    }
+
+    fn schedule_replacement(&mut self) {
+        let at = self.net.borrow().now + self.rng.millis(1, 3_000);
+        self.net.borrow_mut().event_queue.add(at, SimEvent::Start);
+    }
+
     /// Removes a process that has ended.
     fn finish(&mut self, process: u32) {
         let Some(running) = self.running.remove(&process) else { return };
         let mut net = self.net.borrow_mut();
         net.note(|| format!("P{process} is over"));
-        count_steps(running.states.inspect().steps, &mut net.coverage);
+        count_transitions(running.states.inspect().steps, &mut net.coverage);
     }
 
     /// Kills a process with all its tasks.
@@ -152,8 +169,7 @@ impl Simulation {
         self.finish(process);
         self.executor.kill(process);
         self.application.killed(process);
-        let at = self.net.borrow().now + self.rng.millis(1, 3_000);
-        self.net.borrow_mut().event_queue.add(at, SimEvent::Start);
+        self.schedule_replacement();
     }
 
     pub(super) fn pause(&mut self, process: u32) {
@@ -191,7 +207,7 @@ impl Simulation {
 
 /// Counts the state transitions of a session's connection. `steps` has one bit for each entry of
 /// [`TRANSITIONS`].
-fn count_steps(steps: u32, coverage: &mut Coverage) {
+fn count_transitions(steps: u32, coverage: &mut Coverage) {
     for (index, (from, to)) in TRANSITIONS.iter().enumerate() {
         if steps & (1 << index) != 0 {
             coverage.count("link", names::step(from, to));

@@ -122,16 +122,9 @@ impl Coverage {
             self.count(EVENTS, "catching up", event.event_type);
             return;
         }
-        for watch in watches {
-            let is_child_event = event.event_type == EventType::NodeChildrenChanged;
-            let is_same_path = watch.path == path;
+        for watch in watches.filter(|watch| fires(watch, event.event_type, path)) {
             let row = match (watch.mode, watch.list) {
-                (WatchMode::PersistentRecursive, _) if is_child_event => continue,
-                (WatchMode::PersistentRecursive, _) if is_same_path || is_below(path, &watch.path) => {
-                    "persistent recursive"
-                }
-                (WatchMode::PersistentRecursive, _) => continue,
-                (_, list) if !is_same_path || !fires(list, event.event_type) => continue,
+                (WatchMode::PersistentRecursive, _) => "persistent recursive",
                 (WatchMode::Persistent, _) => "persistent",
                 (WatchMode::OneShot, WatchList::Data) => "data",
                 (WatchMode::OneShot, WatchList::Children) => "children",
@@ -141,11 +134,14 @@ impl Coverage {
     }
 }
 
-/// Returns whether an event fires the watches of a list.
-fn fires(list: WatchList, event: EventType) -> bool {
-    match list {
-        WatchList::Data => event != EventType::NodeChildrenChanged,
-        WatchList::Children => matches!(event, EventType::NodeChildrenChanged | EventType::NodeDeleted),
+/// Returns whether an event at `path` fires a watch.
+fn fires(watch: &WatchInfo, event: EventType, path: &str) -> bool {
+    let is_child_event = event == EventType::NodeChildrenChanged;
+    let is_same_path = watch.path == path;
+    match (watch.mode, watch.list) {
+        (WatchMode::PersistentRecursive, _) => !is_child_event && (is_same_path || is_below(path, &watch.path)),
+        (_, WatchList::Data) => is_same_path && !is_child_event,
+        (_, WatchList::Children) => is_same_path && (is_child_event || event == EventType::NodeDeleted),
     }
 }
 

@@ -6,8 +6,8 @@ use super::foreign_exports::gzip;
 use crate::prelude::*;
 
 /// Runs `zk edit` with an editor.
-fn edit(zk: &Zk, path: &str, editor: &str) -> Outcome {
-    let mut command = zk.command(&format!("edit {path}").split(' ').collect::<Vec<_>>());
+fn edit(zk: &Zk, arguments: &str, editor: &str) -> Outcome {
+    let mut command = zk.command(&format!("edit {arguments}").split(' ').collect::<Vec<_>>());
     command.env("EDITOR", editor).env("PROGRAM", crate::program());
     Outcome::of(command.output().unwrap())
 }

@@ -82,8 +82,7 @@ fn write_batcher(client: Client, mode: Mode) -> Caller {
     })
 }
 
-/// Tests `AtomicNumber::add`. The plain version is a read and an unconditional write. It never
-/// retries, so no real implementation with plain calls would be faster.
+/// Tests `AtomicNumber::add`.
 fn atomic_number(client: Client, mode: Mode) -> Caller {
     let number = AtomicNumber::new(&client, "/number").unwrap().layout(NumberLayout::Decimal);
     caller((number, client), move |(number, client), call| async move {
@@ -91,25 +90,29 @@ fn atomic_number(client: Client, mode: Mode) -> Caller {
             return read(&client, call).await;
         }
         let delta = if call.fails { i64::MAX } else { 1 };
-        let added = async {
-            if mode == Mode::Combined {
-                return match number.add(delta).await? {
-                    Outcome::Applied(counted) => Ok(Some(counted.after)),
-                    Outcome::NotApplied(_) | Outcome::Unknown => Ok(None),
-                };
-            }
-            let (data, _) = client.get_data("/number").await?;
-            let before: i64 = std::str::from_utf8(&data).unwrap().parse().unwrap();
-            let Some(after) = before.checked_add(delta) else {
-                // Reporting an overflow costs a sync, because the value may have come from a
-                // lagging server.
-                client.sync("/number").await?;
-                return Err(NumberError::Overflow);
-            };
-            Ok(Some(client.set_data("/number", after.to_string().as_bytes()).await?.version.into()))
+        let added = match mode {
+            Mode::Plain => add_with_plain_calls(&client, delta).await.map(Some),
+            Mode::Combined => number.add(delta).await.map(|outcome| match outcome {
+                Outcome::Applied(counted) => Some(counted.after),
+                Outcome::NotApplied(_) | Outcome::Unknown => None,
+            }),
         };
-        added.await.map_err(|error| error.to_string())
+        added.map_err(|error| error.to_string())
     })
+}
+
+/// Adds with a read and an unconditional write, and returns the node's new version. It never
+/// retries, so no real implementation with plain calls would be faster.
+async fn add_with_plain_calls(client: &Client, delta: i64) -> Result<i64, NumberError> {
+    let (data, _) = client.get_data("/number").await?;
+    let before: i64 = std::str::from_utf8(&data).unwrap().parse().unwrap();
+    let Some(after) = before.checked_add(delta) else {
+        // Reporting an overflow costs a sync, because the value may come from a lagging server.
+        client.sync("/number").await?;
+        return Err(NumberError::Overflow);
+    };
+    let stat = client.set_data("/number", after.to_string().as_bytes()).await?;
+    Ok(stat.version.into())
 }
 
 /// Tests batched reads. A read must show all earlier writes, and no later one.
@@ -184,6 +187,14 @@ async fn run(feature: Feature, mode: Mode, seed: u64) -> (Duration, Vec<CallResu
     let began = Instant::now();
     let mut seen = Vec::new();
     for round in rounds {
+        seen.extend(run_round(&caller, round, spacing).await);
+    }
+    network.abort();
+    (began.elapsed(), seen)
+}
+
+/// Starts the calls `spacing` apart. Returns the results of those without `dropped_after`.
+async fn run_round(caller: &Caller, round: Vec<Call>, spacing: Duration) -> Vec<CallResult> {
         let mut tasks = Vec::new();
         for call in round {
             let future = caller(call);
@@ -193,15 +204,14 @@ async fn run(feature: Feature, mode: Mode, seed: u64) -> (Duration, Vec<CallResu
                 sleep(spacing).await;
             }
         }
-        for (call, task) in tasks {
+let mut seen = Vec::new();
+for (call, task) in tasks {
             let result = task.await.unwrap();
             if call.dropped_after.is_none() {
                 seen.push(result.expect("the call ends"));
             }
         }
-    }
-    network.abort();
-    (began.elapsed(), seen)
+seen
 }
 
 async fn vary_latency(cluster: Cluster, round_trip: Duration, jitter: Duration, mut rng: Rng) {

@@ -61,24 +61,22 @@ impl Actor {
         let other = self.random_path();
         let scope = self.process.scope(&[&self.server_path(path)]);
         let call = self.client.multi_read().get_data(path).get_children(&other).get_data("/none");
-        if let Some(results) = self.call_ok(&format!("multi read {path}"), call).await {
-            match &results[..] {
-                [first, _, ReadResult::Error(_)] => match first {
-                    ReadResult::Data(node) => {
-                        let data = node.data.clone().unwrap_or_default();
-                        self.check_reply_state(path, Some(&node.stat), Some(&data), &before);
-                    }
-                    // An injected fault, such as an ACL change, explains the error.
-                    ReadResult::Error(code) if self.process.is_refusal_in(&scope, &Error::Server(*code)) => {}
-                    // Any other error must mean that the node is missing.
-                    ReadResult::Error(_) => self.check_reply_state(path, None, None, &before),
-                    ReadResult::Children(_) => self.process.fail("reads", "children for data"),
-                    _ => {}
-                },
-                results => {
-                    self.process.fail("reads", format!("a multi read gives {results:?}"));
-                }
+        let Some(results) = self.call_ok(&format!("multi read {path}"), call).await else { return };
+        let [first, _, ReadResult::Error(_)] = &results[..] else {
+            self.process.fail("reads", format!("a multi read gives {results:?}"));
+            return;
+        };
+        match first {
+            ReadResult::Data(node) => {
+                let data = node.data.clone().unwrap_or_default();
+                self.check_reply_state(path, Some(&node.stat), Some(&data), &before);
             }
+            // An injected fault, such as an ACL change, explains the error.
+            ReadResult::Error(code) if self.process.is_refusal_in(&scope, &Error::Server(*code)) => {}
+            // Any other error must mean that the node is missing.
+            ReadResult::Error(_) => self.check_reply_state(path, None, None, &before),
+            ReadResult::Children(_) => self.process.fail("reads", "children for data"),
+            _ => {}
         }
     }
 
@@ -118,33 +116,40 @@ impl Actor {
         let kind = self.process.below(3);
         let before = self.known_before_call();
         match kind {
-            0 => {
+            0 => self.watch_data(path, &before).await,
+            1 => self.watch_existence(path, &before).await,
+            _ => self.watch_children(path, &before).await,
+        }
+    }
+
+            
+async fn watch_data(&self, path: &str, before: &KnownBeforeCall) {
                 let call = self.client.get_data(path).watch();
                 if let Some((data, stat, watcher)) = self.call_ok(&format!("watch data of {path}"), call).await {
-                    self.track_watch(path, watcher, KnownState::Data(stat.mzxid), &before);
-                    self.check_reply_state(path, Some(&stat), Some(&data), &before);
+                    self.track_watch(path, watcher, KnownState::Data(stat.mzxid), before);
+                    self.check_reply_state(path, Some(&stat), Some(&data), before);
                 }
             }
-            1 => {
+            
+async fn watch_existence(&self, path: &str, before: &KnownBeforeCall) {
                 let call = self.client.exists(path).watch();
                 if let Some((stat, watcher)) = self.call_ok(&format!("watch {path}"), call).await {
                     let known = match &stat {
                         Some(stat) => KnownState::Data(stat.mzxid),
                         None => KnownState::Missing(self.client.last_zxid()),
                     };
-                    self.track_watch(path, watcher, known, &before);
-                    self.check_reply_state(path, stat.as_ref(), None, &before);
+                    self.track_watch(path, watcher, known, before);
+                    self.check_reply_state(path, stat.as_ref(), None, before);
                 }
             }
-            _ => {
+            
+async fn watch_children(&self, path: &str, before: &KnownBeforeCall) {
                 let call = self.client.get_children(path).watch();
                 if let Some((_, stat, watcher)) = self.call_ok(&format!("watch children of {path}"), call).await {
-                    self.track_watch(path, watcher, KnownState::Children(stat.czxid, stat.pzxid), &before);
-                    self.check_reply_state(path, Some(&stat), None, &before);
+                    self.track_watch(path, watcher, KnownState::Children(stat.czxid, stat.pzxid), before);
+                    self.check_reply_state(path, Some(&stat), None, before);
                 }
             }
-        }
-    }
 
     /// Hands a watcher to the `WatchSet`, which checks its events against the `known` state.
     fn track_watch(&self, path: &str, watcher: Watcher, known: KnownState, before: &KnownBeforeCall) {

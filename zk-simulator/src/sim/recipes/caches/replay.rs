@@ -46,35 +46,9 @@ impl Replay {
 
     fn check_and_apply(&mut self, oracle: &Oracle, event: CacheEvent) -> Result<(), String> {
         match event {
-            CacheEvent::Added { path, node } => {
-                self.check_node(oracle, &path, &node)?;
-                let parent = path::parent(&path).unwrap_or("/");
-                if level(self.root, &path) != Some(*self.levels.start()) && !self.nodes.contains_key(parent) {
-                    return Err(format!("{path} is added before its parent"));
-                }
-                match self.nodes.insert(path.clone(), node) {
-                    None => Ok(()),
-                    Some(old) => Err(format!("{path} is added, and there is {old:?}")),
-                }
-            }
-            CacheEvent::Updated { path, old, node } => {
-                self.check_node(oracle, &path, &node)?;
-                let is_later = old.stat.czxid == node.stat.czxid && old.stat.mzxid < node.stat.mzxid;
-                match self.nodes.insert(path.clone(), node) {
-                    Some(reported) if reported == old && is_later => Ok(()),
-                    reported => Err(format!("{path} is updated from {old:?}, and there was {reported:?}")),
-                }
-            }
-            CacheEvent::Removed { path, node } => {
-                let below = format!("{path}/");
-                if let Some(below) = self.nodes.keys().find(|other| other.starts_with(&below)) {
-                    return Err(format!("{path} is removed before {below}"));
-                }
-                match self.nodes.remove(&path) {
-                    Some(reported) if reported == node => Ok(()),
-                    reported => Err(format!("{path} is removed as {node:?}, and there was {reported:?}")),
-                }
-            }
+            CacheEvent::Added { path, node } => self.add_node(oracle, &path, node),
+            CacheEvent::Updated { path, old, node } => self.update_node(oracle, &path, &old, node),
+            CacheEvent::Removed { path, node } => self.remove_node(&path, &node),
             CacheEvent::Synced { zxid } => {
                 self.is_synced = true;
                 self.check_synced(oracle, zxid)
@@ -86,6 +60,39 @@ impl Replay {
             other => Err(format!("unknown event {other:?}")),
         }
     }
+
+            fn add_node(&mut self, oracle: &Oracle, path: &Arc<str>, node: Arc<CachedNode>) -> Result<(), String> {
+                self.check_node(oracle, path, &node)?;
+                let parent = path::parent(path).unwrap_or("/");
+                let is_top_level = level(self.root, path) == Some(*self.levels.start());
+if !is_top_level && !self.nodes.contains_key(parent) {
+                    return Err(format!("{path} is added before its parent"));
+                }
+                match self.nodes.insert(path.clone(), node) {
+                    None => Ok(()),
+                    Some(old) => Err(format!("{path} is added, and there is {old:?}")),
+                }
+            }
+            
+fn update_node(&mut self, oracle: &Oracle, path: &Arc<str>, old: &CachedNode, node: Arc<CachedNode>) -> Result<(), String> {
+                self.check_node(oracle, path, &node)?;
+                let is_later = old.stat.czxid == node.stat.czxid && old.stat.mzxid < node.stat.mzxid;
+                match self.nodes.insert(path.clone(), node) {
+                    Some(reported) if *reported == *old && is_later => Ok(()),
+                    reported => Err(format!("{path} is updated from {old:?}, and there was {reported:?}")),
+                }
+            }
+            
+fn remove_node(&mut self, path: &str, node: &CachedNode) -> Result<(), String> {
+                let prefix = format!("{path}/");
+                if let Some(below) = self.nodes.keys().find(|other| other.starts_with(&prefix)) {
+                    return Err(format!("{path} is removed before {below}"));
+                }
+                match self.nodes.remove(path) {
+                    Some(reported) if *reported == *node => Ok(()),
+                    reported => Err(format!("{path} is removed as {node:?}, and there was {reported:?}")),
+                }
+            }
 
     /// Checks that a reported node existed.
     fn check_node(&self, oracle: &Oracle, path: &str, node: &CachedNode) -> Result<(), String> {
@@ -111,7 +118,8 @@ impl Replay {
             let is_reported = self.nodes.get(path).is_some_and(|node| node.stat.mzxid >= at_sync.mzxid);
             // A node that was deleted since may be missing, even if another one was created in its
             // place.
-            if at_sync.czxid == now.czxid && !is_reported && !may_be_refused(path) {
+            let is_same_node = at_sync.czxid == now.czxid;
+if is_same_node && !is_reported && !may_be_refused(path) {
                 return Err(format!(
                     "it is as of {zxid}, when {path} was {at_sync:?}, but it has {:?}",
                     self.nodes.get(path)
@@ -133,7 +141,11 @@ impl Replay {
         }
         for path in self.paths(oracle) {
             let node = self.nodes.get(path);
-            if !node.is_some_and(|node| oracle.node(path).is_some_and(|state| self.matches(state, node))) {
+            let is_current = match (oracle.node(path), node) {
+(Some(state), Some(node)) => self.matches(state, node),
+_ => false,
+};
+if !is_current {
                 return Err(format!("{path} is {:?}, but the events reported {node:?}", oracle.node(path)));
             }
         }

@@ -14,7 +14,7 @@ use zk_proto::{
 use crate::conformance::{TestContext, in_time, wait_until};
 
 /// Waits for a view that is not stale.
-async fn current_view(cache: &NodeCache) -> NodeView {
+async fn wait_for_fresh_view(cache: &NodeCache) -> NodeView {
     in_time(cache.when(|view| (!view.is_stale).then(|| view.clone()))).await.unwrap()
 }
 
@@ -34,15 +34,14 @@ pub async fn a_node_is_followed_through_deletions_and_creations(context: TestCon
     let cache = NodeCache::new(&client, "/node").unwrap();
     assert!(!cache.current().is_initialized() || cache.current().node == NodeState::Absent);
 
-    let mut view = current_view(&cache).await;
+    let mut view = wait_for_fresh_view(&cache).await;
     assert_eq!(view.node, NodeState::Absent);
     let mut reported = Vec::new();
     for round in 0..3 {
         for data in [format!("{round}.0"), format!("{round}.1")] {
             // The first value of a round creates the node, and the second overwrites it.
-            match other.create("/node", data.as_bytes()).await {
-                Ok(_) => {}
-                Err(_) => _ = other.set_data("/node", data.as_bytes()).await.unwrap(),
+            if other.create("/node", data.as_bytes()).await.is_err() {
+                other.set_data("/node", data.as_bytes()).await.unwrap();
             }
             view = in_time(cache.changed(&view)).await.unwrap();
             reported.push(view.data().cloned());
@@ -86,8 +85,8 @@ pub async fn a_dropped_cache_leaves_no_watch(context: TestContext) {
     client.create("/node", b"").await.unwrap();
     let cache = NodeCache::new(&client, "/node").unwrap();
     let absent = NodeCache::new(&client, "/absent").unwrap();
-    current_view(&cache).await;
-    current_view(&absent).await;
+    wait_for_fresh_view(&cache).await;
+    wait_for_fresh_view(&absent).await;
     client.set_data("/node", b"1").await.unwrap();
     wait_for_data(&cache, Some("1")).await;
     let paths = [format!("{}/absent", context.chroot()), format!("{}/node", context.chroot())];
@@ -110,7 +109,7 @@ pub async fn a_cache_keeps_its_last_view_when_its_client_ends(context: TestConte
     let client = in_time(builder.connect()).await.unwrap();
     client.create("/node", b"last").await.unwrap();
     let cache = NodeCache::new(&client, "/node").unwrap();
-    current_view(&cache).await;
+    wait_for_fresh_view(&cache).await;
     let waiting = context.spawn({
         let cache = cache.clone();
         async move { cache.when(|view| (view.data()? == "never").then_some(())).await }

@@ -136,7 +136,9 @@ impl Script for Work {
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(index, queue.clone()));
             }
-            for _ in 0..worker.below(3) + usize::from(worker.shared.clients.rushes) {
+            let min_consumers = usize::from(worker.shared.clients.rushes);
+let consumers = min_consumers + worker.below(3);
+for _ in 0..consumers {
                 worker.spawn(worker.clone().work(index, queue.clone()));
             }
         }
@@ -192,7 +194,8 @@ impl Worker<Work> {
                 }
             }
         };
-        self.repeat(if self.shared.clients.rushes { 400 } else { 1_000 }, put).await;
+        let max_pause_ms = if self.shared.clients.rushes { 400 } else { 1_000 };
+self.repeat(max_pause_ms, put).await;
         self.wait_for_shutdown().await;
     }
 
@@ -241,7 +244,7 @@ impl Worker<Work> {
         let is_ordered = !self.once_in(4);
         let queue = if is_ordered { queue } else { map!(queue, Plain | Ids, queue => queue.among(3)) };
         while self.is_taking() {
-            let seen = self.client.last_zxid();
+            let zxid_before = self.client.last_zxid();
             let session = self.client.session();
             let attempt = self.draw_take();
             let call = async {
@@ -255,7 +258,7 @@ impl Worker<Work> {
             match self.shared.clients.take(&self, paths.queue, attempt, call, || {}).await {
                 Ok(Some(delivery)) => {
                     if is_ordered && session == Some(delivery.session()) {
-                        self.check_order(paths, delivery.item(), seen);
+                        self.check_order(paths, delivery.item(), zxid_before);
                     }
                     self.handle(paths, delivery).await;
                     if self.has_ended() {
@@ -264,13 +267,18 @@ impl Worker<Work> {
                 }
                 Ok(None) => {
                     if matches!(attempt, Attempt::Try) && session.is_some() && self.client.session() == session {
-                        self.check_nothing_was_free(paths, seen);
+                        self.check_nothing_was_free(paths, zxid_before);
                     }
                 }
                 Err(error) => self.check_error(&scope, &error),
             }
             if !self.is_settling() {
-                self.interfere(&queue).await;
+                if self.once_in(20) {
+self.remove_by_id(&queue).await;
+}
+if self.once_in(10) {
+self.take_dead_letter(&queue).await;
+}
                 if !self.shared.clients.sleep_between_takes(&self, 500).await {
                     break;
                 }
@@ -279,18 +287,18 @@ impl Worker<Work> {
         self.wait_for_shutdown().await;
     }
 
-    /// Removes items by their id, or works on dead letters.
-    async fn interfere(&self, queue: &AnyQueue) {
-        if let (true, AnyQueue::Ids(queue)) = (self.once_in(20), queue) {
-            let id = self.choose(&IDS);
-            self.shared.history.borrow_mut().removed.insert(id);
-            self.count_if(matches!(queue.remove(id).await, Ok(1..)), "removed by id");
-        }
-        if let (true, AnyQueue::Plain(queue)) = (self.once_in(10), queue) {
-            if let Ok(Some(dead_letters)) = queue.dead_letters().try_take().await {
-                self.count("diverted");
-                _ = dead_letters.ack().await;
-            }
+    async fn remove_by_id(&self, queue: &AnyQueue) {
+        let AnyQueue::Ids(queue) = queue else { return };
+        let id = self.choose(&IDS);
+        self.shared.history.borrow_mut().removed.insert(id);
+        self.count_if(matches!(queue.remove(id).await, Ok(1..)), "removed by id");
+    }
+
+    async fn take_dead_letter(&self, queue: &AnyQueue) {
+        let AnyQueue::Plain(queue) = queue else { return };
+        if let Ok(Some(dead_letter)) = queue.dead_letters().try_take().await {
+            self.count("diverted");
+            _ = dead_letter.ack().await;
         }
     }
 
@@ -302,14 +310,17 @@ impl Worker<Work> {
             return self.ack(paths, delivery).await;
         }
         let held = self.shared.held.add(self, delivery);
-        self.interfere_with(&held).await;
+        self.maybe_delete_claim_or_entry(&held).await;
         let limit = if self.once_in(4) { self.millis(0, 12_000) } else { self.millis(0, 800) };
         // A rush is short, so the work must be short too.
         let limit = if self.shared.clients.rushes { limit / 50 } else { limit };
         if let Ok(loss) = self.client.timeout(limit, held.lost()).await {
             self.count_loss(loss);
         }
-        let delivery = held.into_value();
+        self.settle_randomly(paths, held.into_value()).await;
+    }
+
+    async fn settle_randomly(&self, paths: &QueuePaths, delivery: Delivery) {
         match self.below(10) {
             0 => {
                 drop(delivery);
@@ -325,8 +336,7 @@ impl Worker<Work> {
         }
     }
 
-    /// Sometimes deletes the claim or the entry of a delivery.
-    async fn interfere_with(&self, delivery: &Delivery) {
+    async fn maybe_delete_claim_or_entry(&self, delivery: &Delivery) {
         let (path, counter) = match self.below(25) {
             0 => (delivery.claim(), "claim deleted by an operator"),
             1 => (delivery.item().path(), "item deleted by an operator"),
