@@ -64,7 +64,10 @@ impl Logins {
     /// Returns the login for a server, and forgets unused logins without valid tickets.
     pub(crate) fn get(&self, target: Target, tickets: &Tickets) -> Arc<Login> {
         let mut logins = lock(&self.0);
-        logins.retain(|_, login| Arc::strong_count(login) > 1 || login.valid_credentials().is_some());
+        logins.retain(|_, login| {
+            let is_in_use = Arc::strong_count(login) > 1;
+            is_in_use || login.valid_credentials().is_some()
+        });
         let login = logins.entry(target.clone()).or_insert_with(|| {
             Arc::new(Login { target, tickets: tickets.clone(), helper: Arc::default(), cached: Mutex::default() })
         });
@@ -170,7 +173,10 @@ impl Login {
     /// Starts a refresh each time the remaining lifetime has halved.
     fn refresh_if_due(self: &Arc<Self>) {
         let mut cached = lock(&self.cached);
-        let Some(cached) = cached.as_mut().filter(|cached| cached.remaining() < cached.refresh_below) else { return };
+        let Some(cached) = cached.as_mut() else { return };
+        if cached.remaining() >= cached.refresh_below {
+            return;
+        }
         cached.refresh_below = cached.remaining() / 2;
         let login = self.clone();
         // After a failure, the old tickets stay. The first login after their expiry reports the

@@ -67,7 +67,8 @@ const LONG_PAUSE_MS: i64 = 1_000;
 /// Returns all findings, the most severe first.
 pub(crate) fn find_problems(reports: &[ServerReport], split: Option<&Split>, client: &ClientFacts) -> Vec<Finding> {
     let mut findings = Vec::from_iter(split.map(split_finding));
-    check_ensemble(reports, &mut findings);
+    check_servers_down(reports, &mut findings);
+    check_read_only(reports, &mut findings);
     check_sync_limit(reports, client, &mut findings);
     for report in reports {
         if let Ok(session) = &report.session {
@@ -98,8 +99,8 @@ fn finding(
     Finding { severity, name, server: server.cloned(), text: text.into(), advice }
 }
 
-/// Reports servers that accept no session, or only read-only sessions.
-fn check_ensemble(reports: &[ServerReport], findings: &mut Vec<Finding>) {
+/// Reports servers that accept no session.
+fn check_servers_down(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let serving = reports.iter().filter(|report| report.session.is_ok()).count();
     let members = Members::of(reports);
     let voting = || reports.iter().filter(|report| members.votes(report) == Some(true));
@@ -124,6 +125,9 @@ fn check_ensemble(reports: &[ServerReport], findings: &mut Vec<Finding>) {
         let advice = "check whether it runs, listens on this address and reaches the other servers; see its log";
         findings.push(finding(Severity::Problem, "server-down", Some(&report.server), text, advice));
     }
+}
+
+fn check_read_only(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     for report in reports {
         if report.session.as_ref().is_ok_and(|session| session.is_read_only) {
             let advice = "check whether a majority of the servers runs, and whether this one reaches them";
@@ -151,6 +155,15 @@ fn split_finding(Split { first, others }: &Split) -> Finding {
 
 /// Checks the granted session timeout, and the latencies of reads, syncs and writes.
 fn check_session(report: &ServerReport, session: &SessionReport, client: &ClientFacts, findings: &mut Vec<Finding>) {
+    check_granted_timeout(report, session, client, findings);
+    check_read_latency(report, session, findings);
+    if !session.is_read_only {
+        check_lag(report, session, findings);
+    }
+    check_write_latency(report, session, findings);
+}
+
+fn check_granted_timeout(report: &ServerReport, session: &SessionReport, client: &ClientFacts, findings: &mut Vec<Finding>) {
     let server = Some(&report.server);
     if session.timeout.abs_diff(client.timeout) >= Duration::from_millis(1) {
         let bound = |name| {
@@ -169,6 +182,10 @@ fn check_session(report: &ServerReport, session: &SessionReport, client: &Client
         let advice = "request a timeout that it allows, or change its minSessionTimeout and maxSessionTimeout";
         findings.push(finding(Severity::Problem, "session-timeout", server, text, advice));
     }
+}
+
+fn check_read_latency(report: &ServerReport, session: &SessionReport, findings: &mut Vec<Finding>) {
+    let server = Some(&report.server);
     match &session.read {
         Ok(Latencies { longest, .. }) if *longest >= session.timeout / HEARTBEATS_PER_TIMEOUT => {
             let text = format!(
@@ -188,9 +205,10 @@ fn check_session(report: &ServerReport, session: &SessionReport, client: &Client
             findings.push(finding(Severity::Problem, "slow-server", server, text, SLOW_ADVICE));
         }
     }
-    if !session.is_read_only {
-        check_lag(report, session, findings);
-    }
+}
+
+fn check_write_latency(report: &ServerReport, session: &SessionReport, findings: &mut Vec<Finding>) {
+    let server = Some(&report.server);
     match &session.write {
         Some(Ok(Latencies { median, .. })) if *median >= SLOW_WRITE => {
             let text = format!("takes {} for a small write", ShortDuration(*median));
@@ -343,13 +361,14 @@ fn check_history(report: &ServerReport, client: &ClientFacts, findings: &mut Vec
 /// A leader drops such a follower after `syncLimit` ticks. It checks at least once per tick, so a
 /// stall can last `syncLimit + 1` ticks.
 fn check_sync_limit(reports: &[ServerReport], client: &ClientFacts, findings: &mut Vec<Finding>) {
-    let stall = |report: &ServerReport| {
+    let longest_stall = |report: &ServerReport| {
         let number = |name| u64::try_from(report.configuration.as_ref()?.number(name)?).ok();
         Some(Duration::from_millis((number("syncLimit")? + 1).saturating_mul(number("tickTime")?)))
     };
-    let Some(stall) = reports.iter().filter_map(stall).max().filter(|stall| *stall > client.late_write_wait) else {
+    let Some(stall) = reports.iter().filter_map(longest_stall).max() else { return };
+    if stall <= client.late_write_wait {
         return;
-    };
+    }
     let text = format!(
         "by syncLimit, a stalled server can deliver a lost write {} late, but clients wait {} for it",
         ShortDuration(stall),

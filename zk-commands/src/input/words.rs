@@ -4,7 +4,7 @@
 //! here: `{"a":1}`, `C:\dir` and `#ff0000` keep their characters or are refused, and `"\xff"` is a
 //! byte.
 
-use std::{borrow::Cow, ffi::OsString};
+use std::{borrow::Cow, ffi::{OsStr, OsString}};
 
 use crate::platform;
 
@@ -32,16 +32,9 @@ enum Dialect {
 }
 
 fn split(line: &str, dialect: Dialect) -> Result<Vec<OsString>, String> {
-    let is_shell = dialect == Dialect::Shell;
     let mut words = Vec::new();
     let mut rest = line.trim_ascii();
-    while !rest.is_empty() {
-        // Data such as `#ff0000` is not a comment.
-        if let Some(after) = rest.strip_prefix('#') {
-            if after.is_empty() || after.starts_with(is_blank) || !expects_data(&words) {
-                break;
-            }
-        }
+    while !rest.is_empty() && !begins_comment(rest, &words) {
         let (word, after) = if let Some(quoted) = rest.strip_prefix('"') {
             unquote(quoted)?
         } else if let Some(quoted) = rest.strip_prefix('\'') {
@@ -50,9 +43,7 @@ fn split(line: &str, dialect: Dialect) -> Result<Vec<OsString>, String> {
         } else {
             let end = rest.find(is_blank).unwrap_or(rest.len());
             let word = &rest[..end];
-            let is_literal =
-                || is_shell && expects_data(&words) && (word.starts_with(['{', '[']) || words[0] == "addauth");
-            if word.contains(['"', '\'']) && !is_literal() {
+            if word.contains(['"', '\'']) && !keeps_inner_quotes(word, &words, dialect) {
                 let quote = if word.contains('\'') { "double" } else { "single" };
                 return Err(format!("{word:?} has quotes in it: put all of the word into {quote} quotes"));
             }
@@ -70,6 +61,22 @@ fn split(line: &str, dialect: Dialect) -> Result<Vec<OsString>, String> {
     Ok(words)
 }
 
+/// Returns whether the rest of a line is a comment. Data such as `#ff0000` is not.
+fn begins_comment(rest: &str, earlier_words: &[OsString]) -> bool {
+    let Some(after_hash) = rest.strip_prefix('#') else { return false };
+    let stands_alone = after_hash.is_empty() || after_hash.starts_with(is_blank);
+    stands_alone || !expects_data(earlier_words)
+}
+
+fn keeps_inner_quotes(word: &str, earlier_words: &[OsString], dialect: Dialect) -> bool {
+    if dialect == Dialect::Strict || !expects_data(earlier_words) {
+        return false;
+    }
+    let is_json = word.starts_with(['{', '[']);
+    let is_secret = earlier_words[0] == "addauth";
+    is_json || is_secret
+}
+
 /// Only ASCII whitespace separates words: a node's name may contain other spaces, such as U+00A0.
 fn is_blank(character: char) -> bool {
     character.is_ascii_whitespace()
@@ -78,25 +85,39 @@ fn is_blank(character: char) -> bool {
 /// Returns whether the word that follows `words` is data: the node data of `create` or `set`, the
 /// secret of `addauth`, or the value of `--data`.
 fn expects_data(words: &[OsString]) -> bool {
-    const OPTIONS_WITH_VALUE: [&str; 9] =
-        ["-v", "--version", "-t", "--ttl", "--acl", "--servers", "--auth", "--auth-file", "--timeout"];
     if words.last().is_some_and(|last| last == "--data") {
         return true;
     }
     let is_command = |word: &OsString| word == "create" || word == "set" || word == "addauth";
     let Some(command) = words.iter().position(is_command) else { return false };
-    // The word is the line's command only if "zk" or options precede it. In `acl set` it is a
-    // subcommand, and in `rm set` a node's name.
     let first = words.iter().find(|word| *word != "zk").unwrap_or(&words[command]);
-    let is_option = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
-    if !(is_command(first) || is_option(first)) || words[..command].last().is_some_and(|word| word == "acl") {
+    // In `rm set`, for example, `set` is a node's name.
+    let belongs_to_other_command = !is_command(first) && !is_option(first);
+    let is_acl_subcommand = words[..command].last().is_some_and(|word| word == "acl");
+    if belongs_to_other_command || is_acl_subcommand {
         return false;
     }
-    // Data is the second positional argument, so exactly one must precede it. `pair[1]` is
-    // positional unless it is an option, or the value of the option `pair[0]`.
-    let is_argument =
-        |pair: &&[OsString]| !is_option(&pair[1]) && !OPTIONS_WITH_VALUE.iter().any(|option| pair[0] == *option);
-    words[command..].windows(2).filter(is_argument).count() == 1
+    // Data is the second positional argument.
+    count_positional_arguments(&words[command..]) == 1
+}
+
+/// Counts the positional arguments in `words`, which begin with the command's name.
+fn count_positional_arguments(words: &[OsString]) -> usize {
+    const OPTIONS_WITH_VALUE: [&str; 9] =
+        ["-v", "--version", "-t", "--ttl", "--acl", "--servers", "--auth", "--auth-file", "--timeout"];
+    let mut count = 0;
+    for pair in words.windows(2) {
+        let [previous, word] = pair else { continue };
+        let is_option_value = OPTIONS_WITH_VALUE.iter().any(|option| *previous == *option);
+        if !is_option(word) && !is_option_value {
+            count += 1;
+        }
+    }
+    count
+}
+
+fn is_option(word: &OsStr) -> bool {
+    word.as_encoded_bytes().starts_with(b"-")
 }
 
 /// Parses up to the closing quote. Returns the text before it, and the rest of the line.
@@ -114,8 +135,10 @@ fn unquote(quoted: &str) -> Result<(Vec<u8>, &str), String> {
                 Some('x') => {
                     let digits: String = characters.by_ref().take(2).collect();
                     let is_byte = digits.len() == 2 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-                    let byte = u8::from_str_radix(&digits, 16).ok().filter(|_| is_byte);
-                    word.push(byte.ok_or("two hexadecimal digits must follow \\x")?);
+                    match u8::from_str_radix(&digits, 16) {
+                        Ok(byte) if is_byte => word.push(byte),
+                        _ => return Err("two hexadecimal digits must follow \\x".into()),
+                    }
                 }
                 Some(other) => return Err(format!("unknown escape \\{other}")),
                 None => return Err("the line ends with a backslash".into()),

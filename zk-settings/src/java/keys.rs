@@ -21,7 +21,7 @@ const KAFKA_ALIASES: [(&str, &str); 11] = [
     ("zookeeper.ssl.ocsp", "zookeeper.ssl.ocsp.enable"),
 ];
 
-/// Properties of TLS that only servers read.
+/// TLS properties that only servers read.
 const SERVER_ONLY: [&str; 4] = [
     "zookeeper.ssl.authProvider",
     "zookeeper.ssl.clientAuth",
@@ -138,39 +138,63 @@ impl<'a> Keys<'a> {
 /// security setting counts.
 fn swallows_another(property: &Property) -> bool {
     property.continuations.iter().any(|line| {
-        let line = line.trim_start_matches(DECORATION);
-        let (key, value) = properties::split(line);
-        let looks_like_key =
-            key.chars().all(|character| character.is_ascii_alphanumeric() || "._-".contains(character))
-                && (key.contains('.') || key.to_ascii_lowercase().contains("password"));
-        // `zk2.example.com:2181` looks like `key:value`, but just continues a server list.
-        let is_server = line[key.len()..].starts_with(':') && value.starts_with(|first: char| first.is_ascii_digit());
-        let continues_server_list = is_server && !key.to_ascii_lowercase().contains("password");
-        looks_like_key
-            && !value.is_empty()
-            && !continues_server_list
-            && (is_client_key(&property.key) || is_security_setting(key))
+        let Some(joined_key) = apparent_key(line) else { return false };
+        is_client_key(&property.key) || is_security_setting(joined_key)
     })
+}
+
+/// Returns the key of a continuation line, if the line looks like a property of its own.
+fn apparent_key(line: &str) -> Option<&str> {
+    let line = line.trim_start_matches(DECORATION);
+    let (key, value) = properties::split(line);
+    let has_key_syntax = key.chars().all(|character| character.is_ascii_alphanumeric() || "._-".contains(character));
+    if !has_key_syntax || value.is_empty() {
+        return None;
+    }
+    if key.to_ascii_lowercase().contains("password") {
+        return Some(key);
+    }
+    // `zk2.example.com:2181` looks like `key:value`, but just continues a server list.
+    let is_server = line[key.len()..].starts_with(':') && value.starts_with(|first: char| first.is_ascii_digit());
+    if key.contains('.') && !is_server { Some(key) } else { None }
 }
 
 /// Returns whether a property's value contains a security setting, which would be ignored, or a
 /// possible secret, which error messages would reveal.
 fn contains_another(property: &Property) -> bool {
-    // Error messages may quote the values of client properties, except for passwords.
-    let may_be_quoted = is_client_key(&property.key) && !property.key.to_ascii_lowercase().ends_with("password");
-    let lower_case = property.value.to_ascii_lowercase();
-    let has_password = lower_case.split("password").skip(1).any(|rest| rest.trim_start().starts_with(['=', ':']));
-    let mut assignments =
-        property.raw_value.split_whitespace().filter_map(|word| word.trim_start_matches(DECORATION).split_once('='));
-    // `export key = value` parses as the key `export`, with the whole setting as its value.
-    let (first, rest) = properties::split(&property.value);
-    let starts_with_setting =
-        first.contains('.') && is_security_setting(first) && !rest.is_empty() && !property.key.contains('.');
-    let would_show_password = may_be_quoted && (has_password || lower_case.contains(".password "));
-    // Several properties on one line, as in `a=1 -Dzookeeper.client.secure=true`.
-    let has_assignment = assignments
-        .any(|(key, _)| (may_be_quoted && key.starts_with("-D")) || (key.contains('.') && is_security_setting(key)));
-    starts_with_setting || would_show_password || has_assignment
+    let would_show_password = may_appear_in_errors(property) && assigns_password(&property.value);
+    value_is_security_setting(property) || would_show_password || has_further_assignment(property)
+}
+
+/// Error messages may quote the values of client properties, except for passwords.
+fn may_appear_in_errors(property: &Property) -> bool {
+    is_client_key(&property.key) && !property.key.to_ascii_lowercase().ends_with("password")
+}
+
+/// Detects `password=…`, `password: …` and `x.password …`.
+fn assigns_password(value: &str) -> bool {
+    let value = value.to_ascii_lowercase();
+    let has_separator = value.split("password").skip(1).any(|after| after.trim_start().starts_with(['=', ':']));
+    has_separator || value.contains(".password ")
+}
+
+/// Detects `export key = value`, which parses as the key `export` with the setting as its value.
+fn value_is_security_setting(property: &Property) -> bool {
+    if property.key.contains('.') {
+        return false;
+    }
+    let (key, value) = properties::split(&property.value);
+    key.contains('.') && is_security_setting(key) && !value.is_empty()
+}
+
+/// Detects several properties on one line, as in `a=1 -Dzookeeper.client.secure=true`.
+fn has_further_assignment(property: &Property) -> bool {
+    property.raw_value.split_whitespace().any(|word| {
+        let Some((key, _)) = word.trim_start_matches(DECORATION).split_once('=') else { return false };
+        let may_show_secret = may_appear_in_errors(property) && key.starts_with("-D");
+        let hides_setting = key.contains('.') && is_security_setting(key);
+        may_show_secret || hides_setting
+    })
 }
 
 fn is_client_key(key: &str) -> bool {
@@ -203,13 +227,13 @@ fn is_security_setting(key: &str) -> bool {
     if resembles(&key, "zookeeper.client.secure") || resembles(&key, "zookeeper.set.acl") {
         return true;
     }
-    // Split the key around `zookeeper`, or after a first segment that is a misspelling of it.
-    let misspelled =
-        || key.split_once('.').filter(|(first, _)| resembles(first, "zookeeper")).map(|(_, rest)| ("", rest));
-    match key.split_once("zookeeper").or_else(misspelled) {
+    let has_security_word = |text: &str| SECURITY_WORDS.iter().any(|word| text.contains(word));
+    if let Some((before, after)) = key.split_once("zookeeper") {
         // `authorizer.zookeeper.ssl.protocol` configures another client. Anything else before the
         // word, such as `-D`, a quote or an invisible character, is a mistake.
-        Some((before, rest)) => !before.ends_with('.') && SECURITY_WORDS.iter().any(|word| rest.contains(word)),
-        None => false,
+        let is_for_another_client = before.ends_with('.');
+        return !is_for_another_client && has_security_word(after);
     }
+    let Some((first_segment, rest)) = key.split_once('.') else { return false };
+    resembles(first_segment, "zookeeper") && has_security_word(rest)
 }

@@ -59,12 +59,19 @@ fn times_and_sizes_have_units() {
     for (text, ms) in [("10s", 10_000), ("500ms", 500), ("1.5s", 1_500), ("1m 30s", 90_000), (" 2 min ", 120_000)] {
         assert_eq!(toml(&format!("give_up_after = '{text}'")).give_up_after, Some(Duration::from_millis(ms)), "{text}");
     }
-    let layered = toml("").or(toml("late_write_wait = '22s'"));
-    assert_eq!(layered.late_write_wait, Some(Duration::from_secs(22)));
     for (text, bytes) in [("1000", 1000), ("'10k'", 10_240), ("'4 MiB'", 4 << 20), ("'1gb'", 1 << 30)] {
         assert_eq!(toml(&format!("limits.backlog_bytes = {text}")).limits.build().backlog_bytes, bytes, "{text}");
     }
-    // The limit for replies grows with the limit for requests.
+}
+
+#[test]
+fn late_write_wait_is_inherited_from_lower_settings() {
+    let layered = toml("").or(toml("late_write_wait = '22s'"));
+    assert_eq!(layered.late_write_wait, Some(Duration::from_secs(22)));
+}
+
+#[test]
+fn the_reply_size_limit_grows_with_the_request_size_limit() {
     assert_eq!(toml("limits.send_frame_bytes = '100M'").limits.build().receive_frame_bytes, 100 << 20);
 }
 
@@ -126,7 +133,10 @@ fn a_file_has_a_size_limit() {
     assert_eq!(Settings::from_file(directory.write("a.toml", largest)), Ok(toml(setting)));
     assert_refused(Settings::from_file(directory.write("b.toml", larger)), &["b.toml: ", "1048576 bytes"]);
     assert_refused(Settings::from_file(directory.0.join("c.toml")), &["c.toml: cannot read it"]);
-    // Deep nesting within the size limit is an error, not a stack overflow.
+}
+
+#[test]
+fn deep_nesting_is_an_error_and_not_a_stack_overflow() {
     assert_refused(Settings::from_toml(format!("auth = {}", "[".repeat(100_000)).as_bytes()), &["line 1"]);
 }
 

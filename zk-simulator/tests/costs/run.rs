@@ -158,7 +158,9 @@ impl Run {
 
     /// Counts a call as failed unless it has succeeded.
     pub(crate) fn note_call(&self, has_succeeded: bool) {
-        self.tally.failed_calls.set(self.tally.failed_calls.get() + usize::from(!has_succeeded));
+        if !has_succeeded {
+            self.tally.failed_calls.set(self.tally.failed_calls.get() + 1);
+        }
     }
 
     /// Counts the writes that the program wanted, and that the server has not applied.

@@ -205,13 +205,17 @@ mod tests {
     }
 
     #[test]
+    fn wrong_views_are_worse_than_any_delay() {
+        assert!(Views::Wrong(2) > Views::UpToDateAfter(Duration::MAX));
+    }
+
+    #[test]
     fn the_table_names_presumed_losses_and_wrong_views() {
         let figures = Figures {
             locks_lost: 5,
             presumed_lost: 4,
             failed_calls: 3,
-            // Also checks the order of `Views`: wrong views are worse than any delay.
-            views: Views::UpToDateAfter(Duration::MAX).max(Views::Wrong(2)),
+            views: Views::Wrong(2),
             has_recovered: false,
             ..recovered_after(0)
         };

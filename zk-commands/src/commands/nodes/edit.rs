@@ -49,15 +49,7 @@ impl Edit {
                 return Err(Failure::new(Exit::Other, message).about(&self.path));
             }
             let draft = Draft::new(&self.path, &data)?;
-            let mut command = editor()?;
-            command.arg(&draft.0);
-            let status = child::run(command)?;
-            if !status.success() {
-                return Err(Failure::new(
-                    Exit::Other,
-                    format_args!("the editor failed ({status}); nothing was written"),
-                ));
-            }
+            run_editor(&draft.0)?;
             let mut edited = match file::open_regular(&draft.0).and_then(|file| self.gzip.limit(options).read(file)) {
                 Ok(edited) => edited,
                 Err(error) => {
@@ -74,20 +66,20 @@ impl Edit {
             }
             let stat = match self.write(session, &self.gzip.pack(edited)?, &stat) {
                 Ok(stat) => stat,
-                Err(error) => {
-                    let kept = draft.keep();
-                    let failure = if error.code() == Some(ErrorCode::BadVersion) {
-                        Failure::new(Exit::Conflict, "the node was changed meanwhile")
-                    } else {
-                        error.into()
-                    };
-                    return Err(failure
-                        .about(&self.path)
-                        .with_note(format_args!("your text is in {}", kept.display())));
-                }
+                Err(error) => return Err(self.write_failure(error, &draft.keep())),
             };
             session.output.result_in_json(|| json!({ "path": &*self.path, "stat": json::stat(&stat) }))
         })
+    }
+
+    /// Explains a failed write, and names the file that still has the edited text.
+    fn write_failure(&self, error: Error, kept_file: &Path) -> Failure {
+        let failure = if error.code() == Some(ErrorCode::BadVersion) {
+            Failure::new(Exit::Conflict, "the node was changed meanwhile")
+        } else {
+            error.into()
+        };
+        failure.about(&self.path).with_note(format_args!("your text is in {}", kept_file.display()))
     }
 
     /// Writes `data`, unless the node has changed since it had the stat `before_edit`.
@@ -95,12 +87,23 @@ impl Edit {
         let Session { client, request_timeout, .. } = session;
         // A node that was deleted and created again may have the same version, so compare `czxid`.
         client.sync(&self.path).timeout(*request_timeout).wait()?;
-        if client.exists(&self.path).timeout(*request_timeout).wait()?.is_some_and(|now| now.czxid != before_edit.czxid)
-        {
+        let current = client.exists(&self.path).timeout(*request_timeout).wait()?;
+        let was_recreated = current.is_some_and(|stat| stat.czxid != before_edit.czxid);
+        if was_recreated {
             return Err(Error::Server(ErrorCode::BadVersion));
         }
         client.set_data(&self.path, data).version(before_edit.version).timeout(*request_timeout).wait()
     }
+}
+
+fn run_editor(file: &Path) -> Result<(), Failure> {
+    let mut command = editor()?;
+    command.arg(file);
+    let status = child::run(command)?;
+    if !status.success() {
+        return Err(Failure::new(Exit::Other, format_args!("the editor failed ({status}); nothing was written")));
+    }
+    Ok(())
 }
 
 /// Returns the user's editor, with its arguments.

@@ -83,8 +83,8 @@ impl WritePlan<'_> {
     ///
     /// Only `zk mirror` may do that: see [`check_restorable`](Self::check_restorable).
     fn updates_restoring_old_acl(&self, denied: &BTreeSet<String>) -> Result<Vec<AclUpdate>, Failure> {
-        let paths: Vec<_> =
-            denied.iter().filter(|path| self.write_at(path).is_none_or(|write| write.acl.is_none())).collect();
+        let has_planned_acl = |path: &str| self.write_at(path).is_some_and(|write| write.acl.is_some());
+        let paths: Vec<_> = denied.iter().filter(|path| !has_planned_acl(path)).collect();
         self.check_restorable(&paths)?;
 
         let Session { without_chroot: client, request_timeout, .. } = self.session;

@@ -81,18 +81,26 @@ async fn end_with<T>(scene: &Scene, cause: Cause, moment: Moment, make: impl FnO
 }
 
 pub(super) fn check(recipe: &Recipe) {
-    // First the checks of a guard's validity. `sized(quick, full)` depends on `ZK_TEST_FULL`.
     if let Recipe::Exclusive(recipe) = recipe {
-        for polls in (1..8).step_by(sized(4, 1)) {
-            run(async |scene| with_a_slow_caller(&scene, recipe, polls).await);
-        }
-        for fault in [Fault::Stall, THROTTLED] {
-            for step in 0..sized(1, 4) {
-                run(async |scene| without_a_leader(&scene, recipe, fault, step * 4_000).await);
-            }
-        }
-        run(async |scene| with_throttled_syncs(&scene, recipe).await);
+        check_guard_validity(recipe);
     }
+    check_every_end(recipe);
+}
+
+fn check_guard_validity(recipe: &Exclusive) {
+    // `sized(quick, full)` depends on `ZK_TEST_FULL`.
+    for polls in (1..8).step_by(sized(4, 1)) {
+        run(async |scene| with_a_slow_caller(&scene, recipe, polls).await);
+    }
+    for fault in [Fault::Stall, THROTTLED] {
+        for step in 0..sized(1, 4) {
+            run(async |scene| without_a_leader(&scene, recipe, fault, step * 4_000).await);
+        }
+    }
+    run(async |scene| with_throttled_syncs(&scene, recipe).await);
+}
+
+fn check_every_end(recipe: &Recipe) {
     let causes = [Cause::Close, Cause::Detach, Cause::DropDriver, Cause::Expire, Cause::FailAuth, Cause::GiveUp];
     let moments = [Moment::Connected, Moment::Disconnected, Moment::RightAfterCreation, Moment::BeforeCreation];
     for (row, cause) in causes.into_iter().enumerate() {
@@ -119,7 +127,9 @@ async fn with_a_slow_caller(scene: &Scene, recipe: &Exclusive, polls: usize) {
     scene.settle().await;
 
     if let Some(Ok(holder)) = poll_once(&mut taking).await {
-        assert!(!holder.reports_held() || scene.ephemerals().contains(&holder.node()), "after {polls} polls");
+        if holder.reports_held() {
+            assert!(scene.ephemerals().contains(&holder.node()), "after {polls} polls");
+        }
     }
 }
 
@@ -159,7 +169,9 @@ async fn with_throttled_syncs(scene: &Scene, recipe: &Exclusive) {
         scene.set_fault_filter(|_, _| None);
         scene.sleep_ms(60_000).await;
         assert!(is_valid(), "replies extend the validity again");
-        assert!(holder.reports_held() || !survives);
+        if survives {
+            assert!(holder.reports_held());
+        }
     }
 }
 

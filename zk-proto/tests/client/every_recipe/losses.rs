@@ -42,12 +42,13 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
         let holder = scene.hold(recipe, &scene.client).await;
         Vec::from_iter(holder.queries().iter().map(|(name, query)| (*name, matches!(query, Query::Lost(_)))))
     });
+    // A quick run tests two causes, and a full run all of them.
     for cause in causes.into_iter().take(sized(2, causes.len())) {
         let node_survives = matches!(cause, Cause::Outage | Cause::BlockedDriver | Cause::ThrottledSyncs);
         // A leader with `OnSuspend::UntilExpired` leads for as long as its session exists.
         let keeps_holding = node_survives && name == "leader_until_expired";
         let run =
-            |query| run_with_short_session(async |scene| script(&scene, recipe, cause, query, keeps_holding).await);
+            |query| run_with_short_session(async |scene| lose_while_querying(&scene, recipe, cause, query, keeps_holding).await);
         let without_query = run(None);
         assert_eq!(without_query.has_node, node_survives, "{cause:?}");
 
@@ -65,7 +66,7 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
 
 /// Causes a loss while the query with index `query` runs continuously. `None` is the baseline
 /// without a query. `keeps_holding` says whether the query must still report the guard as held.
-async fn script(scene: &Scene, recipe: &Exclusive, cause: Cause, query: Option<usize>, keeps_holding: bool) -> Effects {
+async fn lose_while_querying(scene: &Scene, recipe: &Exclusive, cause: Cause, query: Option<usize>, keeps_holding: bool) -> Effects {
     let holder = scene.hold(recipe, &scene.client).await;
     let node = holder.node();
     let created = scene.czxid(&holder.node());
@@ -77,10 +78,16 @@ async fn script(scene: &Scene, recipe: &Exclusive, cause: Cause, query: Option<u
         None => (None, None),
     };
     let has_returned = Cell::new(false);
-    // A getter answers directly. A waiting query means "held" until it returns.
-    let expect = |holds: bool| {
-        let answer = getter.as_ref().map_or(!has_returned.get(), |getter| getter());
-        assert!(query.is_none() || answer == holds, "holds: {answer}");
+    let assert_query_reports = |expected: bool| {
+        if query.is_none() {
+            return;
+        }
+        let reports_held = match &getter {
+            Some(getter) => getter(),
+            // A waiting query means "held" until it returns.
+            None => !has_returned.get(),
+        };
+        assert_eq!(reports_held, expected, "holds: {reports_held}");
     };
     let querying = async {
         if let Some(wait) = wait {
@@ -94,14 +101,15 @@ async fn script(scene: &Scene, recipe: &Exclusive, cause: Cause, query: Option<u
         pending().await
     };
     let losing = async {
-        expect(true);
-        lose(scene, cause, &node).await;
+        let is_held = true;
+        assert_query_reports(is_held);
+        cause_loss(scene, cause, &node).await;
         // Only the driver can wake a waiting task.
         if getter.is_none() {
             scene.set_driver_blocked(false);
             scene.sleep_ms(1).await;
         }
-        expect(keeps_holding);
+        assert_query_reports(keeps_holding);
 
         // End the fault, and let the client recover before recording the effects.
         scene.set_driver_blocked(false);
@@ -115,7 +123,7 @@ async fn script(scene: &Scene, recipe: &Exclusive, cause: Cause, query: Option<u
 }
 
 /// Returns at the first moment at which the holder must know of its loss.
-async fn lose(scene: &Scene, cause: Cause, node: &str) {
+async fn cause_loss(scene: &Scene, cause: Cause, node: &str) {
     match cause {
         Cause::Outage => scene.set_cut_off(true),
         Cause::BlockedDriver => scene.set_driver_blocked(true),

@@ -78,9 +78,10 @@ impl Link {
             Wants::Link { id, .. } => Some(id),
             Wants::Offline | Wants::Nothing(_) => None,
         };
-        if mem::replace(&mut self.id, wanted) == wanted {
+        if self.id == wanted {
             return None;
         }
+        self.id = wanted;
         if let Some(id) = wanted {
             driver.handle_connected(id, now);
         }
@@ -97,14 +98,20 @@ impl Link {
 
     /// Passes all of the server's output to the driver. Returns whether there was any.
     pub(crate) fn deliver_all(&mut self, driver: &mut Driver, now: Instant) -> bool {
-        let Some(id) = self.id.filter(|_| self.has_input()) else { return false };
+        let Some(id) = self.id else { return false };
+        if !self.has_input() {
+            return false;
+        }
         driver.handle_input(id, &mut self.connection.to_client, now);
         true
     }
 
     /// Passes the server's next frame to the driver. Returns whether there was one.
     pub(crate) fn deliver_frame(&mut self, driver: &mut Driver, now: Instant) -> bool {
-        let Some(id) = self.id.filter(|_| self.has_input()) else { return false };
+        let Some(id) = self.id else { return false };
+        if !self.has_input() {
+            return false;
+        }
         let frame = split_frame(&mut self.connection.to_client, usize::MAX).unwrap().unwrap();
         driver.handle_input(id, &mut framed(&frame), now);
         true

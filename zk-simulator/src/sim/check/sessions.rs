@@ -21,9 +21,10 @@ pub(crate) fn check_validity(
     valid_until: Option<Instant>,
     now: Instant,
 ) -> Result<(), Violation> {
-    let late = valid_until.unwrap_or(now).saturating_since(now);
-    ensure(late.is_zero(), "validity", || {
-        format!("client P{process} relies on {session} for {late:?} more, but it has expired")
+    let Some(valid_until) = valid_until else { return Ok(()) };
+    let excess = valid_until.saturating_since(now);
+    ensure(excess.is_zero(), "validity", || {
+        format!("client P{process} relies on {session} for {excess:?} more, but it has expired")
     })
 }
 

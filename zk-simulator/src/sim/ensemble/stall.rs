@@ -56,7 +56,7 @@ impl Ensemble {
         let member = &mut self.members[server];
         let Some(Stall { mut held, .. }) = member.stall.take() else { return };
         if handshakes_first {
-            held.sort_by_key(|proposal| !is_handshake(proposal));
+            held.sort_by_key(|proposal| if is_handshake(proposal) { 0 } else { 1 });
         }
         let message = if handshakes_first { ToLeader::Late } else { ToLeader::Proposal };
         held.into_iter().for_each(|proposal| member.to_leader.send(now, message(proposal)));

@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use zk_proto::{
-    AuthInfo, Limits,
+    AuthInfo, Limits, Zxid,
     client::{Builder, Error, ResponseFuture},
     recipes::{BulkWrites, TreeCache, TreeWalk, WriteBatcher},
     record::{Acl, Stat},
@@ -71,14 +71,18 @@ fn draw_sizes(rng: &mut Rng) -> Vec<usize> {
     while sizes.len() < count {
         // Nodes above 5 kB take long to simulate, so they are rare and come singly.
         let size = rng.choose(&OTHER_SIZES);
-        let run = if size > 5_000 { usize::from(rng.once_in(3)) } else { rng.between(1, longest_run) };
-        sizes.extend(vec![size; run]);
+        if size <= 5_000 {
+            sizes.extend(vec![size; rng.between(1, longest_run)]);
+        } else if rng.once_in(3) {
+            sizes.push(size);
+        }
     }
-    let large = if rng.once_in(10) { MANY_LARGE } else { rng.below(2) };
-    // The `LARGE` nodes are either adjacent or scattered.
-    let run_at = rng.once_in(2).then(|| rng.below(sizes.len()));
-    for _ in 0..large {
-        sizes.insert(run_at.unwrap_or_else(|| rng.below(sizes.len())), LARGE);
+    let large_nodes = if rng.once_in(10) { MANY_LARGE } else { rng.below(2) };
+    let are_adjacent = rng.once_in(2);
+    let common_index = are_adjacent.then(|| rng.below(sizes.len()));
+    for _ in 0..large_nodes {
+        let index = common_index.unwrap_or_else(|| rng.below(sizes.len()));
+        sizes.insert(index, LARGE);
     }
     sizes
 }
@@ -131,7 +135,8 @@ impl Worker<Nodes> {
             let _call = self.track_call(format!("step {step}"));
             // Only one process fills the tree at a time. The creates of a second one would fail,
             // but still transfer all their data.
-            if self.calls.all().iter().all(|call| call.value != "to fill") {
+            let is_being_filled = self.calls.all().iter().any(|call| call.value == "to fill");
+            if !is_being_filled {
                 let _call = self.track_call("to fill");
                 self.fill().await;
             }
@@ -203,14 +208,19 @@ impl Worker<Nodes> {
     /// Checks the results of writes of unique data, and their order. A dropped future has no
     /// result.
     fn check_batched(&self, results: Vec<(String, Option<Result<OpResult, Error>>)>) {
-        let mut last_zxid = None;
-        let mut last_version = None;
+        let mut last_zxid: Option<Zxid> = None;
+        let mut last_version: Option<i32> = None;
         for (data, result) in results {
             let zxids = self.oracle(|oracle| oracle.writes_of(data.as_bytes()).to_vec());
             let is_consistent = match &result {
                 Some(Ok(OpResult::DataSet(stat))) => {
                     self.count("batched");
-                    zxids == [stat.mzxid] && last_version.replace(stat.version) < Some(stat.version)
+                    let is_written_once = zxids == [stat.mzxid];
+                    let is_old_version = last_version.is_some_and(|last| stat.version <= last);
+                    if is_written_once {
+                        last_version = Some(stat.version);
+                    }
+                    is_written_once && !is_old_version
                 }
                 Some(Ok(_)) => false,
                 Some(Err(error)) if error.is_certainly_not_applied() => zxids.is_empty(),
@@ -218,8 +228,9 @@ impl Worker<Nodes> {
             };
             self.ensure(is_consistent, "batcher", || format!("{data} gave {result:?}, and was written by {zxids:?}"));
             if let Some(zxid) = zxids.first().copied() {
-                let is_in_order = last_zxid.replace(zxid) <= Some(zxid);
-                self.ensure(is_in_order, "order", || format!("{data} has overtaken an earlier write"));
+                let has_overtaken = last_zxid.is_some_and(|last| zxid < last);
+                last_zxid = Some(zxid);
+                self.ensure(!has_overtaken, "order", || format!("{data} has overtaken an earlier write"));
             }
         }
     }
@@ -247,16 +258,16 @@ impl Worker<Nodes> {
         let first = self.below(self.shared.sizes.len());
         let count = self.between(1, 6);
         let written = first..self.shared.sizes.len().min(first + count);
-        let reads_before = self.read(0..self.shared.sizes.len());
+        let reads_before = self.send_reads(0..self.shared.sizes.len());
         let write = |node| {
             let size = self.rng(|rng| if rng.once_in(40) { LARGE } else { rng.choose(&OTHER_SIZES) });
             self.client.set_data(&path(node), DATA.slice(..size)).send()
         };
         let writes: Vec<_> = written.clone().map(write).collect();
-        let reads_after = self.read(written.clone());
+        let reads_after = self.send_reads(written.clone());
 
-        let seen_before = self.stats(0, reads_before).await;
-        let seen_after = self.stats(first, reads_after).await;
+        let seen_before = self.await_reads(0, reads_before).await;
+        let seen_after = self.await_reads(first, reads_after).await;
         for ((node, write), after) in written.zip(writes).zip(seen_after) {
             let Ok(write) = write.await else { continue };
             if let Some(before) = seen_before[node] {
@@ -273,7 +284,7 @@ impl Worker<Nodes> {
     }
 
     /// Sends a read for each node, and for some a second one.
-    fn read(&self, nodes: Range<usize>) -> Vec<ResponseFuture<(Bytes, Stat)>> {
+    fn send_reads(&self, nodes: Range<usize>) -> Vec<ResponseFuture<(Bytes, Stat)>> {
         let read = |node| self.client.get_data(&path(node)).send();
         let repeat = |node| {
             if self.once_in(10) {
@@ -286,7 +297,7 @@ impl Worker<Nodes> {
 
     /// Checks the results of reads, which begin at the node `first`. Returns the `Stat` of each
     /// that has succeeded.
-    async fn stats(&self, first: usize, reads: Vec<ResponseFuture<(Bytes, Stat)>>) -> Vec<Option<Stat>> {
+    async fn await_reads(&self, first: usize, reads: Vec<ResponseFuture<(Bytes, Stat)>>) -> Vec<Option<Stat>> {
         let mut stats = Vec::new();
         for (node, read) in (first..).zip(reads) {
             stats.push(read.await.ok().map(|(data, stat)| {

@@ -1,8 +1,9 @@
-//! Moves bytes between the network and the ensemble.
+//! Moves bytes between the network and the ensemble. *Up* is the direction from a client to its
+//! server, and *down* is the reverse.
 
 use super::Simulation;
 use crate::sim::{
-    ensemble::{Effect, Endpoint},
+    ensemble::{Effect, Endpoint, Transaction},
     faults::Fault,
     net::Close,
     report::Violation,
@@ -37,7 +38,7 @@ impl Simulation {
         let has_input = !connection.up.arrived.is_empty();
         let mut input = std::mem::take(&mut connection.input);
         input.unsplit(std::mem::take(&mut connection.up.arrived));
-        let closed = connection.up.closed;
+        let is_closed_by_client = connection.up.closed.is_some();
         let should_cut = connection.cuts_after_request && has_input;
         drop(net);
         self.ensemble.handle_input(endpoint, &mut input, now);
@@ -45,7 +46,7 @@ impl Simulation {
         if let Some(connection) = net.connections.get_mut(&id) {
             connection.input = input;
         }
-        if closed.is_some() {
+        if is_closed_by_client {
             self.ensemble.handle_disconnected(endpoint);
             net.close_by_server(id, Close::Fin);
         } else if should_cut {
@@ -69,16 +70,7 @@ impl Simulation {
             self.check_load()?;
         }
         for transaction in self.ensemble.take_history() {
-            {
-                let mut net = self.net.borrow_mut();
-                // Add the transaction to the run's digest. Tags 1 and 2 are for a client's writes
-                // and reads. The last field is unused.
-                const TRANSACTION_TAG: u64 = 3;
-                let zxid = u64::try_from(transaction.zxid.0).unwrap_or_default();
-                net.trace.mix([TRANSACTION_TAG, zxid, transaction.effects.len() as u64, 0]);
-                net.note(|| format!("{} by {}: {:?}", transaction.zxid, transaction.session, transaction.effects));
-                net.wire.oracle.commit(&transaction)?;
-            }
+            self.record_transaction(&transaction)?;
             if transaction.effects.iter().any(|effect| matches!(effect, Effect::Ended)) {
                 self.check_ended_session(transaction.session)?;
             }
@@ -87,6 +79,17 @@ impl Simulation {
             Some(violation) => Err(violation),
             None => Ok(()),
         }
+    }
+
+    fn record_transaction(&self, transaction: &Transaction) -> Result<(), Violation> {
+        let mut net = self.net.borrow_mut();
+        // Add the transaction to the run's digest. Tags 1 and 2 are for a client's writes
+        // and reads. The last field is unused.
+        const TRANSACTION_TAG: u64 = 3;
+        let zxid = u64::try_from(transaction.zxid.0).unwrap_or_default();
+        net.trace.mix([TRANSACTION_TAG, zxid, transaction.effects.len() as u64, 0]);
+        net.note(|| format!("{} by {}: {:?}", transaction.zxid, transaction.session, transaction.effects));
+        net.wire.oracle.commit(transaction)
     }
 
     /// Sends a server's output on a connection, offers it pending input, and closes the connection

@@ -41,7 +41,7 @@ const ISOLATED_TIMEOUTS: u32 = 4;
 const PAUSED_TIMEOUTS: u32 = 2;
 
 /// Within how many session timeouts a client has recovered from any fault.
-const HEALING_TIMEOUTS: u32 = 6;
+const RECOVERY_TIMEOUTS: u32 = 6;
 
 /// The fraction of the session timeout for which a slow server is silent. Clients disconnect at two
 /// thirds.
@@ -107,41 +107,49 @@ impl Tap {
     /// Passes the next frame of the client to the server, unless a fault prevents that. Returns
     /// whether there was one.
     pub(super) fn handle_input(&mut self, server: &mut Server, link: &mut Link, now: Instant) -> bool {
-        // A request that was held back goes first, and blocks later ones until it is due.
-        if let Some((_, mut frame)) = self.slow_request.take_if(|(due, _)| *due <= now) {
-            self.pending = self.pending.and_then(|request| {
-                let step = self.recording.arrival(request.step)?;
-                Some(PendingRequest { step, ..request })
-            });
-            server.handle_input(self.id, &mut frame, now);
-            return true;
-        }
         if self.slow_request.is_some() {
-            return false;
+            return self.release_slow_request(server, now);
         }
         let Some(mut frame) = take_frame(&mut link.input) else { return false };
         let request = Bytes::copy_from_slice(&frame[LENGTH_BYTES..]);
         let is_repeated = self.remember_request(&request);
         let fault = self.record_request(server, &mut frame, Decoder::new(request), is_repeated);
         let zxid_before = server.zxid();
-        if let Some(injection) = fault {
-            self.inject(injection, server, link, now);
-        }
         match fault {
-            Some(Injection { fault: Fault::Slow, is_after: false, .. }) => {
-                self.slow_request = Some((link.slow_until, frame))
-            }
-            Some(injection) if !injection.passes_request() => {}
-            Some(_) | None => server.handle_input(self.id, &mut frame, now),
-        }
-        // `Fault::LateCommit` hides the write that was just applied from its own session.
-        if let (Some(Injection { fault: Fault::LateCommit, .. }), Some((session, _))) = (fault, self.granted) {
-            server.fall_behind(session, zxid_before);
+            Some(injection) => self.inject_at_request(injection, frame, server, link, now),
+            None => server.handle_input(self.id, &mut frame, now),
         }
         let has_changed_nodes = server.news(zxid_before).next().is_some();
         let is_polling = is_repeated && !has_changed_nodes;
         link.repeated_requests = if is_polling { link.repeated_requests.saturating_add(1) } else { 0 };
         true
+    }
+
+    /// Passes the held-back request to the server if it is due. Returns whether it was.
+    fn release_slow_request(&mut self, server: &mut Server, now: Instant) -> bool {
+        let Some((_, mut frame)) = self.slow_request.take_if(|(due, _)| *due <= now) else { return false };
+        if let Some(request) = self.pending {
+            let arrival_step = self.recording.arrival(request.step);
+            self.pending = arrival_step.map(|step| PendingRequest { step, ..request });
+        }
+        server.handle_input(self.id, &mut frame, now);
+        true
+    }
+
+    /// Applies a fault, and then holds back, forwards or drops the request in `frame`.
+    fn inject_at_request(&mut self, injection: Injection, mut frame: BytesMut, server: &mut Server, link: &mut Link, now: Instant) {
+        let zxid_before = server.zxid();
+        self.inject(injection, server, link, now);
+        let delays_request = injection.fault == Fault::Slow && !injection.is_after;
+        if delays_request {
+            self.slow_request = Some((link.slow_until, frame));
+        } else if injection.passes_request() {
+            server.handle_input(self.id, &mut frame, now);
+        }
+        if let (Fault::LateCommit, Some((session, _))) = (injection.fault, self.granted) {
+            // Hides the write that was just applied from its own session.
+            server.fall_behind(session, zxid_before);
+        }
     }
 
     /// Passes bytes of the server to the client, unless a fault prevents that. Returns when they
@@ -173,12 +181,15 @@ impl Tap {
 
     /// Applies a fault. The arms that return early leave the connection open; all others sever it.
     fn inject(&mut self, injection: Injection, server: &mut Server, link: &mut Link, now: Instant) {
+        if injection.fault == Fault::Outage {
+            return self.begin_outage(server, now);
+        }
         // `Fault::Outage` is the only fault that can be injected before a session is granted.
-        let Some((session, timeout)) = self.granted.filter(|_| injection.fault != Fault::Outage) else {
+        let Some((session, timeout)) = self.granted else {
             return self.begin_outage(server, now);
         };
-        let expired = now + timeout + server.options().tick_time;
-        self.recording.heals_within(timeout * HEALING_TIMEOUTS);
+        let expired_at = now + timeout + server.options().tick_time;
+        self.recording.heals_within(timeout * RECOVERY_TIMEOUTS);
         self.record_duration(
             injection.fault,
             timeout,
@@ -204,17 +215,17 @@ impl Tap {
                 return server.fall_behind(session, visible_zxid);
             }
             Fault::Cut | Fault::Lost | Fault::LateCommit | Fault::Outage => {}
-            Fault::Expired => fault_state.outage = Some(Outage { until: expired, is_silent: false }),
+            Fault::Expired => fault_state.outage = Some(Outage { until: expired_at, is_silent: false }),
             Fault::Isolated => {
                 fault_state.outage = Some(Outage { until: now + timeout * ISOLATED_TIMEOUTS, is_silent: true });
                 link.is_silent = true;
             }
             Fault::Leftover => {
-                fault_state.outage = Some(Outage { until: expired, is_silent: false });
+                fault_state.outage = Some(Outage { until: expired_at, is_silent: false });
                 fault_state.leftover = Some(session);
                 // Keeps the old session alive through the client's reconnect back-off.
                 // `record_handshake` renews it once more when the client gets a new session.
-                server.renew_session(session, expired + timeout);
+                server.renew_session(session, expired_at + timeout);
             }
             Fault::Crashed => self.peer.lifecycle.end(),
         }
@@ -227,7 +238,7 @@ impl Tap {
         let requested = self.granted.is_none().then_some(self.requested_timeout_ms);
         let longest = server.sessions().iter().map(|session| session.timeout_ms).chain(requested).max();
         let timeout = Duration::from_millis(longest.and_then(|millis| u64::try_from(millis).ok()).unwrap_or(0));
-        self.recording.heals_within(timeout * HEALING_TIMEOUTS);
+        self.recording.heals_within(timeout * RECOVERY_TIMEOUTS);
         self.record_duration(Fault::Outage, timeout, server.options().tick_time, Duration::ZERO);
         self.outage_until = Some(now + timeout * PAUSED_TIMEOUTS);
         self.is_severed = true;
@@ -272,7 +283,8 @@ impl Tap {
     }
 
     fn situation_without_request(&self, server: &Server) -> Situation {
-        self.situation(server, None, false)
+        let is_repeated = false;
+        self.situation(server, None, is_repeated)
     }
 
     /// Remembers a request. Returns whether it repeats a recent one, apart from its xid.
@@ -307,7 +319,10 @@ impl Tap {
         let op = if self.detect_periodic(xid, op, body.clone()) { OpCode::Ping } else { op };
         let situation = self.situation(server, Some(op), is_repeated);
         let recorded = self.recording.request(self.peer.number, situation, op, body);
-        self.pending = recorded.filter(|_| op != OpCode::Ping).map(|(step, _)| PendingRequest { xid, op, step });
+        self.pending = match recorded {
+            Some((step, _)) if op != OpCode::Ping => Some(PendingRequest { xid, op, step }),
+            _ => None,
+        };
         recorded.and_then(|(_, fault)| fault)
     }
 
@@ -366,6 +381,7 @@ impl Tap {
 
 /// Removes the first frame with its length field, if it is complete.
 fn take_frame(bytes: &mut BytesMut) -> Option<BytesMut> {
-    let length = LENGTH_BYTES.saturating_add(usize::try_from(u32::from_be_bytes(*bytes.first_chunk()?)).ok()?);
+    let body_length = u32::from_be_bytes(*bytes.first_chunk()?);
+    let length = LENGTH_BYTES.saturating_add(usize::try_from(body_length).ok()?);
     (bytes.len() >= length).then(|| bytes.split_to(length))
 }

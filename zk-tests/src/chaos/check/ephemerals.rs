@@ -14,63 +14,90 @@ use crate::chaos::history::{Call, History, Kind, Observation, Op, OpId, Returned
 /// Checks every child list, and returns the number of comparisons. Each node is named after the id
 /// of the operation that created it.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
-    let mut alive_until: BTreeMap<i64, Time> = BTreeMap::new();
-    let mut deletes: BTreeMap<OpId, &Op> = BTreeMap::new();
-    let mut created: Vec<&Op> = Vec::new();
-    for op in history.ops.values() {
-        if op.acked().is_some() && op.call.is_write() {
-            let alive_until = alive_until.entry(op.session).or_default();
-            *alive_until = op.start_time.max(*alive_until);
-        }
-        match &op.call {
-            Call::Delete { path } if !op.is_refused() => drop(deletes.insert(creator_of(path), op)),
-            Call::Create { kind: Kind::Ephemeral, .. } => created.push(op),
-            _ => {}
-        }
-    }
-    let ended_at = session_ends(history);
-    // Go through the lists in time order. `expected` holds the nodes that the current list must
-    // show.
-    created.sort_by_key(|op| op.acked());
-    let mut compared = 0;
+    let lifetimes = Lifetimes::of(history);
+    let mut creates = acknowledged_creates(history).into_iter().peekable();
+    // The creates of the nodes that certainly existed throughout the current read.
     let mut expected = BTreeMap::new();
-    let mut remaining_creates = created.iter().peekable();
-    let lists = history.ops.values().filter_map(|op| match (&op.call, op.returned()) {
-        (Call::List { .. }, Some(Returned::Names(names))) => Some((op, names, op.acked()?)),
-        _ => None,
-    });
-    let mut lists: Vec<_> = lists.collect();
-    lists.sort_by_key(|(list, ..)| list.start_time);
-    for (list, names, list_end) in lists {
-        let found: BTreeSet<OpId> = names.iter().map(|name| creator_of(name)).collect();
-        compared += check_listed_nodes(history, list, &found, &ended_at, &deletes, violations);
-        // Each node that certainly existed during the whole call must be listed.
-        while let Some(create) = remaining_creates.next_if(|op| op.acked().is_none_or(|end| end < list.start_time)) {
-            if create.acked().is_some() {
-                expected.insert(create.id, *create);
+    let mut compared = 0;
+    for list in child_lists(history) {
+        compared += check_listed_nodes(history, &list, &lifetimes, violations);
+
+        while let Some(create) = creates.next_if(|create| is_acknowledged_before(create, list.op.start_time)) {
+            expected.insert(create.id, create);
+        }
+        expected.retain(|_, create| lifetimes.certainly_survives(create, list.end_time));
+        check_none_missing(&list, &expected, violations);
+        compared += expected.len();
+    }
+    compared + check_none_left(history, violations)
+}
+
+/// A successful read of the child list.
+struct ChildList<'a> {
+    op: &'a Op,
+    end_time: Time,
+    nodes: BTreeSet<OpId>,
+}
+
+/// Returns the child lists in the order in which their reads began.
+fn child_lists(history: &History) -> Vec<ChildList<'_>> {
+    let mut lists = Vec::new();
+    for op in history.ops.values() {
+        let (Call::List { .. }, Some(Returned::Names(names))) = (&op.call, op.returned()) else { continue };
+        let Some(end_time) = op.acked() else { continue };
+        let nodes = names.iter().map(|name| creator_of(name)).collect();
+        lists.push(ChildList { op, end_time, nodes });
+    }
+    lists.sort_by_key(|list| list.op.start_time);
+    lists
+}
+
+/// Returns the creates of ephemeral nodes in the order in which they were acknowledged.
+fn acknowledged_creates(history: &History) -> Vec<&Op> {
+    let creates = history.ops.values().filter(|op| matches!(op.call, Call::Create { kind: Kind::Ephemeral, .. }));
+    let mut acknowledged: Vec<&Op> = creates.filter(|op| op.acked().is_some()).collect();
+    acknowledged.sort_by_key(|op| op.acked());
+    acknowledged
+}
+
+fn is_acknowledged_before(op: &Op, time: Time) -> bool {
+    op.acked().is_some_and(|acknowledged_at| acknowledged_at < time)
+}
+
+/// What the history proves about how long sessions and nodes have lived.
+struct Lifetimes<'a> {
+    /// When each session began its last acknowledged write.
+    alive_until: BTreeMap<i64, Time>,
+    /// The time by which each expired session had certainly ended.
+    ended_at: BTreeMap<i64, Time>,
+    /// For each node, a delete that may have been applied.
+    deletes: BTreeMap<OpId, &'a Op>,
+}
+
+impl<'a> Lifetimes<'a> {
+    fn of(history: &'a History) -> Self {
+        let mut alive_until: BTreeMap<i64, Time> = BTreeMap::new();
+        let mut deletes = BTreeMap::new();
+        for op in history.ops.values() {
+            if op.acked().is_some() && op.call.is_write() {
+                let latest = alive_until.entry(op.session).or_default();
+                *latest = op.start_time.max(*latest);
+            }
+            if let Call::Delete { path } = &op.call {
+                if !op.is_refused() {
+                    deletes.insert(creator_of(path), op);
+                }
             }
         }
-        // Stop expecting a node once a delete has begun, or its session is no longer proven alive.
-        expected.retain(|node, create| {
-            let is_deleted = deletes.get(node).is_some_and(|delete| delete.start_time < list_end);
-            !is_deleted && alive_until.get(&create.session).is_some_and(|alive_until| *alive_until > list_end)
-        });
-        for (node, create) in &expected {
-            compared += 1;
-            if !found.contains(node) {
-                let what = format!("{node} is not there, and its session {:#x} lived on", create.session);
-                violations.push(Violation::new("ephemerals", what, [*create, list]));
-            }
-        }
+        Self { alive_until, ended_at: session_ends(history), deletes }
     }
-    if let Some(final_state) = &history.final_state {
-        compared += 1;
-        for name in &final_state.ephemerals {
-            let create = history.ops.get(&creator_of(name));
-            violations.push(Violation::new("ephemerals", format!("{name} is left when all sessions are over"), create));
-        }
+
+    /// Returns whether the node of `create` cannot have been deleted by `time`.
+    fn certainly_survives(&self, create: &Op, time: Time) -> bool {
+        let is_session_alive = self.alive_until.get(&create.session).is_some_and(|until| *until > time);
+        let has_delete_begun = self.deletes.get(&create.id).is_some_and(|delete| delete.start_time < time);
+        is_session_alive && !has_delete_begun
     }
-    compared
 }
 
 /// Returns the time by which each expired session had certainly ended.
@@ -89,29 +116,46 @@ fn session_ends(history: &History) -> BTreeMap<i64, Time> {
 /// checked.
 fn check_listed_nodes(
     history: &History,
-    list: &Op,
-    found: &BTreeSet<OpId>,
-    ended_at: &BTreeMap<i64, Time>,
-    deletes: &BTreeMap<OpId, &Op>,
+    list: &ChildList<'_>,
+    lifetimes: &Lifetimes<'_>,
     violations: &mut Vec<Violation>,
 ) -> usize {
     let mut compared = 0;
-    for node in found {
+    for node in &list.nodes {
         let Some(create) = history.ops.get(node) else { continue };
         compared += 1;
-        if ended_at.get(&create.session).is_some_and(|ended_at| *ended_at < list.start_time) {
+        if lifetimes.ended_at.get(&create.session).is_some_and(|ended_at| *ended_at < list.op.start_time) {
             let what = format!("{node} is there, and its session {:#x} was over before", create.session);
-            violations.push(Violation::new("ephemerals", what, [create, list]));
+            violations.push(Violation::new("ephemerals", what, [create, list.op]));
         }
-        let delete = deletes.get(node).filter(|delete| delete.acked().is_some_and(|end| end < list.start_time));
+        let delete = lifetimes.deletes.get(node).filter(|delete| is_acknowledged_before(delete, list.op.start_time));
         if let Some(delete) = delete {
-            violations.push(Violation::new("ephemerals", format!("{node} was deleted"), [create, *delete, list]));
+            violations.push(Violation::new("ephemerals", format!("{node} was deleted"), [create, *delete, list.op]));
         }
         if create.is_refused() {
-            violations.push(Violation::new("ephemerals", format!("{node} was refused"), [create, list]));
+            violations.push(Violation::new("ephemerals", format!("{node} was refused"), [create, list.op]));
         }
     }
     compared
+}
+
+fn check_none_missing(list: &ChildList<'_>, expected: &BTreeMap<OpId, &Op>, violations: &mut Vec<Violation>) {
+    for (node, create) in expected {
+        if !list.nodes.contains(node) {
+            let what = format!("{node} is not there, and its session {:#x} lived on", create.session);
+            violations.push(Violation::new("ephemerals", what, [*create, list.op]));
+        }
+    }
+}
+
+/// Checks that the final state has no ephemeral node. Returns the number of comparisons.
+fn check_none_left(history: &History, violations: &mut Vec<Violation>) -> usize {
+    let Some(final_state) = &history.final_state else { return 0 };
+    for name in &final_state.ephemerals {
+        let create = history.ops.get(&creator_of(name));
+        violations.push(Violation::new("ephemerals", format!("{name} is left when all sessions are over"), create));
+    }
+    1
 }
 
 /// Returns the operation that created a node, from the node's name.

@@ -84,11 +84,20 @@ fn check_exclusion(
     let mut last: Option<Holder<'_>> = None;
     for Completed { op, end: acquired, number: token } in acquisitions {
         let valid_until = times.valid_until.get(&token).copied().unwrap_or(acquired);
-        // An overlap is allowed in one case. A process that is paused inside `acquire` may return
-        // after its successor has the lock. It then has the smaller token, and its guard is already
-        // invalid.
-        let is_valid = valid_until > acquired;
-        if let Some(other) = last.filter(|other| other.until > acquired && (is_valid || token > other.token)) {
+        let until = match times.ended_at.get(&token) {
+            Some(ended_at) => valid_until.min(*ended_at),
+            None => valid_until,
+        };
+        let holder = Holder { op, token, until };
+        let Some(other) = last else {
+            last = Some(holder);
+            continue;
+        };
+        let overlaps = other.until > acquired;
+        // An overlap is allowed in one case: a process that is paused inside `acquire` may return
+        // an already invalid guard after its successor has the lock.
+        let is_late_predecessor = token <= other.token && valid_until <= acquired;
+        if overlaps && !is_late_predecessor {
             let what = format!(
                 "{token} has {lock} at {:.4}, and {} was certain of it until {:.4}",
                 seconds(acquired),
@@ -97,9 +106,8 @@ fn check_exclusion(
             );
             violations.push(Violation::new("one holder", what, [other.op, op]));
         }
-        let until = valid_until.min(times.ended_at.get(&token).copied().unwrap_or(Time::MAX));
-        if last.is_none_or(|last| last.until < until) {
-            last = Some(Holder { op, token, until });
+        if holder.until > other.until {
+            last = Some(holder);
         }
     }
 }

@@ -221,14 +221,18 @@ fn zkclis_watches_quotas_and_sessions_work() {
 }
 
 #[test]
-fn dash_s_still_selects_servers_and_addauth_errors_hide_the_secret() {
+fn dash_s_with_an_address_selects_servers() {
     let (_one, zk) = in_memory();
     let (other, elsewhere) = in_memory();
     elsewhere.ok("create /b there");
     // In zkCli, `-s` asks for the stat. Followed by an address, it keeps its meaning in `zk`.
     let script = format!("get -s {0} /b\nset -s {0} /b 1\nls -s {0}\n", other.connect_string());
     assert_eq!(zk.run_with_stdin("shell", script).ok(), "there\nb\nzookeeper\n");
+}
 
+#[test]
+fn addauth_errors_hide_the_secret() {
+    let (_server, zk) = in_memory();
     for line in ["addauth digest bob:swordfish more", "addauth bob:swordfish", "addauth digest'bob:swordfish"] {
         let outcome = zk.run_with_stdin("shell", line);
         assert!(outcome.code != Some(0) && !outcome.stderr.contains("swordfish"), "{outcome}");

@@ -173,8 +173,11 @@ impl<P: Program> EventLoop<P> for ActionLoop<P::Machine> {
         let is_stalled = inner.receive();
         program.work(&mut inner.machine);
         loop {
-            if let Some(link) = inner.link.filter(|_| inner.flush()) {
-                links.written(link);
+            if let Some(link) = inner.link {
+                let is_all_written = inner.flush();
+                if is_all_written {
+                    links.written(link);
+                }
             }
             match inner.machine.poll_action(links, now) {
                 Action::Close(_) => panic!("the connection is lost"),

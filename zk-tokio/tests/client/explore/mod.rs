@@ -55,7 +55,8 @@ fn assert_fault_finds_bug<F: Future<Output = Outcome>>(
     let again = Explorer::new().only(failure.name()).try_run(buggy);
     assert!(again.expect_err("the failure is reproducible").to_string().contains(message));
 
-    explore_some(usize::MAX, |cluster| test(cluster, Version::Corrected));
+    let unlimited_runs = usize::MAX;
+    explore_some(unlimited_runs, |cluster| test(cluster, Version::Corrected));
 }
 
 /// Explores a test with at most `runs` runs, or a fifth of that unless `ZK_TEST_FULL` is set. The

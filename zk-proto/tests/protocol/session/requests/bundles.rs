@@ -69,7 +69,7 @@ fn paths(sent: &ReceivedRequest) -> Vec<String> {
     sent.record::<MultiRequest>().entries.into_iter().map(path).collect()
 }
 
-fn result(result: &Result<&[u8], ErrorCode>) -> MultiEntry<MultiResult> {
+fn result_entry(result: &Result<&[u8], ErrorCode>) -> MultiEntry<MultiResult> {
     match result {
         Ok(data) => {
             let data = Some(Bytes::copy_from_slice(data));
@@ -84,12 +84,12 @@ fn result(result: &Result<&[u8], ErrorCode>) -> MultiEntry<MultiResult> {
 }
 
 /// Encodes the body of a `multiRead` reply.
-fn results(results: &[Result<&[u8], ErrorCode>]) -> Bytes {
-    record(&MultiResponse { entries: results.iter().map(result).collect(), end: MultiHeader::END })
+fn reply_body(results: &[Result<&[u8], ErrorCode>]) -> Bytes {
+    record(&MultiResponse { entries: results.iter().map(result_entry).collect(), end: MultiHeader::END })
 }
 
 fn answer(pair: &mut Pair, sent: &ReceivedRequest, with: &[Result<&[u8], ErrorCode>]) {
-    pair.answer(sent, &results(with));
+    pair.answer(sent, &reply_body(with));
 }
 
 /// Returns each completed read's tag, with its data or error.
@@ -167,7 +167,7 @@ fn lists_of_children_share_a_frame_with_data() {
         let header = MultiHeader { op: OpCode::GetChildren, done: false, err: ErrorCode::Ok };
         MultiEntry { header, body: MultiResult::GetChildren(GetChildrenResponse { children }) }
     };
-    let [first, last] = [b"1", b"4"].map(|data| result(&Ok(&data[..])));
+    let [first, last] = [b"1", b"4"].map(|data| result_entry(&Ok(&data[..])));
     let entries = vec![first, children(&["x", "yz"]), children(&[]), last];
     pair.answer(&sent, &record(&MultiResponse { entries, end: MultiHeader::END }));
 
@@ -395,7 +395,7 @@ fn a_refused_or_malformed_bundle_falls_back_to_single_reads() {
         (ErrorCode::MarshallingError, Bytes::new()),
         (ErrorCode::Ok, Bytes::new()),
         (ErrorCode::Ok, data(b"as if it were one read")),
-        (ErrorCode::Ok, results(&[])),
+        (ErrorCode::Ok, reply_body(&[])),
     ];
     for (err, body) in refusals {
         let mut pair = Pair::connected();
@@ -446,7 +446,7 @@ fn a_bundle_that_gets_a_system_error_is_resent_as_single_reads() {
 
 #[test]
 fn reads_are_never_repeated_behind_a_later_request() {
-    for (err, body) in [(ErrorCode::SystemError, Bytes::new()), (ErrorCode::Ok, results(&[]))] {
+    for (err, body) in [(ErrorCode::SystemError, Bytes::new()), (ErrorCode::Ok, reply_body(&[]))] {
         let mut pair = supporting_bundles();
         read(&mut pair, "ab");
         write(&mut pair, 'w');
@@ -473,7 +473,7 @@ fn a_result_with_an_error_in_its_header_is_no_data() {
     let sent = pair.take_request();
     let failed = record(&MultiHeader { op: OpCode::GetData, done: false, err: ErrorCode::NoNode });
     // As ClickHouse Keeper writes it: the read's own operation, and no body.
-    let body = [failed, results(&[Ok(b"2"), Ok(b"3")])].concat();
+    let body = [failed, reply_body(&[Ok(b"2"), Ok(b"3")])].concat();
 
     pair.answer(&sent, &body);
 

@@ -58,10 +58,10 @@ pub(crate) struct Connection {
     session: Option<i64>,
     is_read_only: bool,
     closed: bool,
-    /// The data watches: mode flags by path.
-    data: BTreeMap<String, u8>,
-    /// The child watches: mode flags by path.
-    child: BTreeMap<String, u8>,
+    /// Mode flags by path.
+    data_watches: BTreeMap<String, u8>,
+    /// Mode flags by path.
+    child_watches: BTreeMap<String, u8>,
     /// What the server has sent and the client has not received.
     pub(crate) outgoing: BytesMut,
 }
@@ -69,26 +69,38 @@ pub(crate) struct Connection {
 impl Connection {
     /// Returns the paths that are watched.
     pub(crate) fn watched(&self) -> BTreeSet<&str> {
-        self.data.keys().chain(self.child.keys()).map(String::as_str).collect()
+        self.data_watches.keys().chain(self.child_watches.keys()).map(String::as_str).collect()
     }
 
     /// Returns whether some watch on the server gets the events that a watch of this kind needs.
     pub(crate) fn has_watch(&self, path: &str, kind: WatchKind) -> bool {
         let has = |list: &BTreeMap<String, u8>, modes: u8| list.get(path).is_some_and(|present| present & modes != 0);
         // A recursive watch gets no events of hidden children.
-        let children = has(&self.child, ONCE | PERSISTENT);
+        let children = has(&self.child_watches, ONCE | PERSISTENT);
         match kind {
-            WatchKind::Data | WatchKind::Exist => has(&self.data, ONCE | PERSISTENT | RECURSIVE),
+            WatchKind::Data | WatchKind::Exist => has(&self.data_watches, ONCE | PERSISTENT | RECURSIVE),
             WatchKind::Child => children,
             WatchKind::Persistent => {
-                has(&self.data, PERSISTENT | RECURSIVE) && (children || has(&self.data, RECURSIVE))
+                has(&self.data_watches, PERSISTENT | RECURSIVE) && (children || has(&self.data_watches, RECURSIVE))
             }
-            WatchKind::PersistentRecursive => has(&self.data, RECURSIVE),
+            WatchKind::PersistentRecursive => has(&self.data_watches, RECURSIVE),
         }
     }
 
     pub(crate) fn is_closed(&self) -> bool {
         self.closed
+    }
+
+    /// Uses up a one-shot data watch. Returns whether any data watch covered `path`.
+    fn trigger_data_watches(&mut self, path: &str) -> bool {
+        let is_watched_directly = trigger(&mut self.data_watches, path, PERSISTENT | RECURSIVE);
+        let mut ancestor_modes = path::ancestors(path).skip(1).filter_map(|ancestor| self.data_watches.get(ancestor));
+        is_watched_directly || ancestor_modes.any(|modes| modes & RECURSIVE != 0)
+    }
+
+    /// Uses up a one-shot child watch. Returns whether any child watch covered `path`.
+    fn trigger_child_watches(&mut self, path: &str) -> bool {
+        trigger(&mut self.child_watches, path, PERSISTENT)
     }
 
     fn send(&mut self, frame: &Bytes) {
@@ -259,7 +271,7 @@ impl Ensemble {
         let path = required_path(path);
         let node = self.nodes.get(&path).cloned();
         if watch && (node.is_some() || received.op == OpCode::Exists) {
-            let list = if received.op == OpCode::GetChildren2 { &mut connection.child } else { &mut connection.data };
+            let list = if received.op == OpCode::GetChildren2 { &mut connection.child_watches } else { &mut connection.data_watches };
             add_mode(list, &path, ONCE, self.is_before_3_9);
         }
         let node = node.ok_or(ErrorCode::NoNode)?;
@@ -303,9 +315,9 @@ impl Ensemble {
             AddWatchMode::PersistentRecursive => (RECURSIVE, self.is_before_3_9),
             _ => (PERSISTENT, true),
         };
-        add_mode(&mut connection.data, &path, mode, self.is_before_3_9);
+        add_mode(&mut connection.data_watches, &path, mode, self.is_before_3_9);
         if watches_children {
-            add_mode(&mut connection.child, &path, mode, self.is_before_3_9);
+            add_mode(&mut connection.child_watches, &path, mode, self.is_before_3_9);
         }
         record(&ErrorCode::Ok)
     }
@@ -324,9 +336,9 @@ impl Ensemble {
             WatcherType::PersistentRecursive if !self.is_before_3_9 => (RECURSIVE, RECURSIVE),
             _ => return Err(ErrorCode::MarshallingError),
         };
-        let removed =
-            remove_modes(&mut connection.data, &path, data) | remove_modes(&mut connection.child, &path, child);
-        if removed { Ok(Bytes::new()) } else { Err(ErrorCode::NoWatcher) }
+        let had_data_watch = remove_modes(&mut connection.data_watches, &path, data);
+        let had_child_watch = remove_modes(&mut connection.child_watches, &path, child);
+        if had_data_watch || had_child_watch { Ok(Bytes::new()) } else { Err(ErrorCode::NoWatcher) }
     }
 
     /// Restores watches. A one-shot watch that has missed a change fires at once instead.
@@ -346,8 +358,8 @@ impl Ensemble {
                 };
                 match missed {
                     Some(event_type) => connection.send(&event(event_type, path, -1)),
-                    None if kind == WatchKind::Child => add_mode(&mut connection.child, path, ONCE, self.is_before_3_9),
-                    None => add_mode(&mut connection.data, path, ONCE, self.is_before_3_9),
+                    None if kind == WatchKind::Child => add_mode(&mut connection.child_watches, path, ONCE, self.is_before_3_9),
+                    None => add_mode(&mut connection.data_watches, path, ONCE, self.is_before_3_9),
                 }
             }
         }
@@ -364,22 +376,18 @@ impl Ensemble {
     /// Uses up the matching one-shot watches. Sends one event if any watch matches, unless the node
     /// is hidden.
     fn fire(&self, connection: &mut Connection, kind: EventType, path: &str) {
-        let mut data = false;
-        let mut child = false;
-        if kind == EventType::NodeChildrenChanged {
-            child = trigger(&mut connection.child, path, PERSISTENT);
-        } else {
-            data = trigger(&mut connection.data, path, PERSISTENT | RECURSIVE);
-            let above = path::ancestors(path).skip(1);
-            data |= above.filter_map(|path| connection.data.get(path)).any(|modes| modes & RECURSIVE != 0);
-        }
-        if kind == EventType::NodeDeleted {
-            // A persistent watch that got the event by one list does not get it again by the other.
-            child = trigger(&mut connection.child, path, PERSISTENT) && !data;
-        }
+        let is_watched = match kind {
+            EventType::NodeChildrenChanged => connection.trigger_child_watches(path),
+            EventType::NodeDeleted => {
+                let has_data_watch = connection.trigger_data_watches(path);
+                let has_child_watch = connection.trigger_child_watches(path);
+                has_data_watch || has_child_watch
+            }
+            _ => connection.trigger_data_watches(path),
+        };
         let zxid = if self.is_before_3_9 { -1 } else { self.zxid };
         let is_hidden = path::name(path) == HIDDEN && kind != EventType::NodeChildrenChanged;
-        if (data || child) && !is_hidden {
+        if is_watched && !is_hidden {
             connection.send(&event(kind, path, zxid));
         }
     }

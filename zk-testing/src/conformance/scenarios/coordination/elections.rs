@@ -257,7 +257,8 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
             assert_eq!(in_time(candidate.epoch(&term, "/epochs/one")).await, Ok(expected), "the same in one term");
         }
         candidate.relinquish(&term);
-        if expected == 3 {
+        let is_last_term = expected == 3;
+        if is_last_term {
             // Once the term's node is deleted, the term can read its epoch, but not obtain a new
             // one.
             while latch.participants().await.unwrap().iter().any(|other| other.path == term.path()) {}

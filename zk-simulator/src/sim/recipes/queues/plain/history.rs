@@ -85,21 +85,35 @@ impl History {
     /// Records a change, and checks that no item was put twice.
     pub(super) fn check(&mut self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let is_entry = path::parent(&change.path).is_some_and(|parent| QUEUES.contains(&parent));
-        let Some(deed) = oracle.deed(change.zxid).filter(|_| is_entry) else { return Ok(()) };
-        let before = Zxid(change.zxid.0 - 1);
-        if let (WatchedEventKind::NodeDeleted, Some(entry)) = (change.kind, oracle.node_at(&change.path, before)) {
-            self.deleted.insert(Entry { path: change.path.clone(), czxid: entry.czxid }, deed.session);
-        }
-        if change.kind != WatchedEventKind::NodeCreated {
+        if !is_entry {
             return Ok(());
         }
+        let Some(transaction) = oracle.deed(change.zxid) else { return Ok(()) };
+        let zxid_before = Zxid(change.zxid.0 - 1);
+        match change.kind {
+            WatchedEventKind::NodeDeleted => {
+                if let Some(node) = oracle.node_at(&change.path, zxid_before) {
+                    self.deleted.insert(Entry { path: change.path.clone(), czxid: node.czxid }, transaction.session);
+                }
+                Ok(())
+            }
+            WatchedEventKind::NodeCreated => {
+                // Putting an item back deletes its receipt in the same transaction.
+                let mut receipts = transaction.paths.iter().filter(|path| path.contains("-receipts/"));
+                let is_put_back = receipts.any(|receipt| oracle.node_at(receipt, zxid_before).is_some());
+                self.check_new_entry(change, is_put_back, oracle)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn check_new_entry(&mut self, change: &Change, is_put_back: bool, oracle: &Oracle) -> Result<(), Violation> {
         let text = item_text(oracle.data_at(&change.path, change.zxid));
         let Some(item) = self.items.get_mut(&text) else { return Ok(()) };
         item.paths.insert(change.path.clone());
-        // Putting an item back deletes its receipt in the same transaction.
-        let is_put_back =
-            deed.paths.iter().any(|path| path.contains("-receipts/") && oracle.node_at(path, before).is_some());
-        item.puts += usize::from(!is_put_back);
+        if !is_put_back {
+            item.puts += 1;
+        }
         ensure(item.puts <= 1 || item.may_duplicate, "put twice", || format!("{text} is there again: {:?}", item.paths))
     }
 
@@ -108,6 +122,14 @@ impl History {
         for (data, item) in &self.items {
             check_put(data, item.outcome.as_ref(), item.may_duplicate, item.paths.len())?;
         }
+        self.check_takes_match_deletions(clients, oracle)?;
+        self.check_waiting_takes(clients, oracle)?;
+        QUEUES.iter().try_for_each(|queue| {
+            check_none_left(oracle.children(&format!("{queue}-receipts")), "no process takes an item")
+        })
+    }
+
+    fn check_takes_match_deletions(&self, clients: &Clients, oracle: &Oracle) -> Result<(), Violation> {
         for (entry, process) in &self.taken {
             let is_deleted =
                 self.deleted.iter().any(|(deleted, by)| is_taken_by(clients, entry, *process, deleted, *by));
@@ -117,19 +139,23 @@ impl History {
             let is_known = self.is_accounted_for(clients, entry, *session, oracle);
             ensure(is_known, "lost", || format!("{entry:?} was deleted in {session}, and no process has it"))?;
         }
+        Ok(())
+    }
+
+    /// Checks that no take waits at a queue in which an item is due.
+    fn check_waiting_takes(&self, clients: &Clients, oracle: &Oracle) -> Result<(), Violation> {
         for take in clients.takes.all() {
+            let queue = take.value;
             // A delayed item gets 1 s of slack, because the consumer reads its clock only now and
             // then.
-            let is_due = |item: &ItemRecord| take.value != DELAY || item.rank + 1_000 < millis(take.task.now());
-            let mut entries = oracle.children(take.value);
+            let is_due = |item: &ItemRecord| queue != DELAY || item.rank + 1_000 < millis(take.task.now());
+            let mut entries = oracle.children(queue);
             if let Some(left) = entries.find(|entry| self.items.get(&item_text(oracle.data(entry))).is_some_and(is_due))
             {
-                return Err(take.violation("liveness", format!("waits at {}, where {left} is", take.value)));
+                return Err(take.violation("liveness", format!("waits at {queue}, where {left} is")));
             }
         }
-        QUEUES.iter().try_for_each(|queue| {
-            check_none_left(oracle.children(&format!("{queue}-receipts")), "no process takes an item")
-        })
+        Ok(())
     }
 
     /// Returns whether there is an explanation for the deletion of `entry` by `session`.
@@ -142,13 +168,9 @@ impl History {
         if is_taken || is_maybe_taken || self.operator_deletes.contains(&*entry.path) {
             return true;
         }
-        // The entry was put back.
-        if oracle
-            .states(&entry.path, entry.czxid, oracle.last())
-            .into_iter()
-            .flatten()
-            .any(|state| state.czxid > entry.czxid)
-        {
+        let later_states = oracle.states(&entry.path, entry.czxid, oracle.last());
+        let was_put_back = later_states.into_iter().flatten().any(|state| state.czxid > entry.czxid);
+        if was_put_back {
             return true;
         }
         // An item may be lost if its consumer was killed, or cancelled a take that has no receipt.
@@ -158,9 +180,9 @@ impl History {
             .borrow()
             .iter()
             .all(|(process, sessions)| !sessions.contains(&session) || self.killed.contains(process));
-        let without_receipt = self.cancelled.contains(&(session, false));
-        let with_receipt = self.cancelled.contains(&(session, true));
-        was_killed || without_receipt || !oracle.is_alive(session) && with_receipt
+        let cancelled_without_receipt = self.cancelled.contains(&(session, false));
+        let cancelled_with_receipt = self.cancelled.contains(&(session, true));
+        was_killed || cancelled_without_receipt || (cancelled_with_receipt && !oracle.is_alive(session))
     }
 }
 
@@ -192,8 +214,8 @@ impl Worker<Plain> {
         let is_due = queue != DELAY || record.rank <= millis(self.now());
         self.ensure(is_due, "due", || format!("{} is taken before its time, {}", item.path(), record.rank));
         let was_there_before = |oracle: &Oracle| {
-            let states = record.paths.first().map(|first| oracle.states(first, Zxid(0), item.id()));
-            states.into_iter().flatten().flatten().any(|state| state.czxid < item.id())
+            let Some(first_path) = record.paths.first() else { return false };
+            oracle.states(first_path, Zxid(0), item.id()).into_iter().flatten().any(|state| state.czxid < item.id())
         };
         self.count_if(self.oracle(was_there_before), "put back");
     }
@@ -219,14 +241,15 @@ impl Worker<Plain> {
             })
         };
         for (data, record) in &self.shared.history.borrow().items {
-            let is_known = record.process == self.number()
+            let is_own_certain_put = record.process == self.number()
                 && record.queue == PRIORITY
                 && matches!(record.outcome, Some(Ok(Put::Done)))
                 && record.sessions == sessions
                 && !record.may_duplicate;
             // Kazoo's layout has no priorities below zero.
-            let written = if is_kazoo { record.rank.max(0) } else { record.rank };
-            if !is_known || written >= i64::from(priority) {
+            let stored_priority = if is_kazoo { record.rank.max(0) } else { record.rank };
+            let is_more_urgent = stored_priority < i64::from(priority);
+            if !is_own_certain_put || !is_more_urgent {
                 continue;
             }
             let was_there =
