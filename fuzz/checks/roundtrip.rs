@@ -96,19 +96,27 @@ fn check_roundtrip<T: Jute + PartialEq + Debug>(name: &str, record: &T, cut: u16
     assert_eq!(encode(&decoded), bytes, "{record:?}");
     assert!(bytes.len() >= T::MIN_BYTES, "{record:?}");
 
+    let value = check_generic_codec(name, record, &bytes);
+    check_truncated(name, record, &bytes, cut);
+    value
+}
+
+fn check_generic_codec(name: &str, record: &impl Debug, bytes: &Bytes) -> Value {
     // The generic codec looks a record type up by name, and represents its fields as a `Value`.
     let by_name = record_type(name).expect("every name is in the table");
     let value = by_name.decode(&mut Decoder::new(bytes.clone())).expect("the typed decoder accepted these bytes");
     let mut out = BytesMut::new();
     by_name.encode(&value, &mut Encoder::new(&mut out)).expect("a decoded record fits its type");
-    assert_eq!(out, bytes, "{record:?}");
+    assert_eq!(out, *bytes, "{record:?}");
+    value
+}
 
+fn check_truncated<T: Jute + Debug>(name: &str, record: &T, bytes: &Bytes, cut: u16) {
     let cut = usize::from(cut) % bytes.len().max(1);
     let truncated = Decoder::new(bytes.slice(..cut)).get::<T>();
     // The only optional field is `read_only`, the last byte of a connect request or response.
     let lacks_only_optional_field = name.starts_with("Connect") && cut + 1 == bytes.len();
     assert!(truncated.is_err() || lacks_only_optional_field, "{record:?} of {} bytes cut at {cut}", bytes.len());
-    value
 }
 
 /// Mutates `value`, and checks that the encoder writes either a valid record or nothing.

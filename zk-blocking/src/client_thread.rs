@@ -55,8 +55,8 @@ const TURNS_PER_POLL: u32 = 8;
 /// After sleeping this many times in a row without an interruption, a caller sleeps in a read.
 const UNDISTURBED_SLEEPS: u32 = 64;
 
-/// The states of the leader; see [`ClientThread::leader`].
-mod leader {
+/// The states of the leader; see [`ClientThread::leader_state`].
+mod state {
     /// The leader turns the driver, or is about to.
     pub(super) const AWAKE: u8 = 0;
     /// The leader has to turn the driver once more.
@@ -71,14 +71,14 @@ mod leader {
 pub(crate) struct ClientThread {
     /// The thread that holds the lock leads. `None` when the client has ended.
     event_loop: Mutex<Option<EventLoop>>,
-    /// One of the constants in [`leader`].
-    leader: AtomicU8,
+    /// One of the constants in [`state`].
+    leader_state: AtomicU8,
     /// Whether a caller has led since the background thread last checked.
     has_caller_led: AtomicBool,
     /// Whether the background thread sleeps without a timeout, because a caller has led for long.
     is_background_parked: AtomicBool,
     /// How many threads wait for the lead. The leader gives it up for them.
-    waiting: AtomicUsize,
+    waiting_for_lead: AtomicUsize,
     /// How often callers have slept since a thread interrupted a leader, or a read found nothing.
     undisturbed_sleeps: AtomicU32,
     /// Returns the number of outstanding replies.
@@ -103,6 +103,15 @@ enum Leader {
     },
 }
 
+impl Leader {
+    /// Shortens the driver's timeout, so that a caller wakes up by its deadline.
+    fn limit_timeout(self, timeout: Option<Duration>) -> Option<Duration> {
+        let Self::Caller { deadline: Some(deadline) } = self else { return timeout };
+        let left = deadline.saturating_duration_since(Instant::now());
+        Some(left.min(timeout.unwrap_or(Duration::MAX)))
+    }
+}
+
 impl ClientThread {
     /// Starts the background thread. `drive` creates the future that runs the driver. If the thread
     /// or the poll cannot be created, the client fails with the OS error.
@@ -115,10 +124,10 @@ impl ClientThread {
         let poll = Poll::new()?;
         let client_thread = Arc::new(Self {
             event_loop: Mutex::new(None),
-            leader: AtomicU8::new(leader::NONE),
+            leader_state: AtomicU8::new(state::NONE),
             has_caller_led: AtomicBool::new(false),
             is_background_parked: AtomicBool::new(false),
-            waiting: AtomicUsize::new(0),
+            waiting_for_lead: AtomicUsize::new(0),
             undisturbed_sleeps: AtomicU32::new(0),
             unanswered: Box::new(driver.unanswered()),
             poll_waker: mio::Waker::new(poll.registry(), WAKER)?,
@@ -131,8 +140,11 @@ impl ClientThread {
         Ok(())
     }
 
-    /// Waits for the lead.
-    fn lead(&self) -> MutexGuard<'_, Option<EventLoop>> {
+    fn has_leader(&self) -> bool {
+        self.leader_state.load(SeqCst) != state::NONE
+    }
+
+    fn wait_for_lead(&self) -> MutexGuard<'_, Option<EventLoop>> {
         self.event_loop.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -158,10 +170,10 @@ impl ClientThread {
     /// The loop of the background thread.
     fn run(&self, event_loop: EventLoop) {
         _ = self.background.set(thread::current());
-        *self.lead() = Some(event_loop);
+        *self.wait_for_lead() = Some(event_loop);
         loop {
             // Stays out of the way while callers keep taking the lead.
-            while self.has_caller_led.swap(false, SeqCst) || self.waiting.load(SeqCst) > 0 {
+            while self.has_caller_led.swap(false, SeqCst) || self.waiting_for_lead.load(SeqCst) > 0 {
                 thread::park_timeout(TAKEOVER_DELAY);
             }
             let Some(mut event_loop) = self.lead_in_background() else {
@@ -182,16 +194,16 @@ impl ClientThread {
     pub(crate) fn lead_until(&self, is_done: impl Fn() -> bool, deadline: Option<Instant>) {
         // Returning is safe: the current leader will send the caller's request. It was either
         // notified of the request, or began to lead after the request was queued.
-        if self.leader.load(SeqCst) != leader::NONE && (is_done() || !self.is_probably_only_request()) {
+        if self.has_leader() && (is_done() || !self.is_probably_only_request()) {
             return;
         }
         let should_stop = || is_done() || (self.unanswered)() != 1;
 
         // Asks the current leader to stop, and takes over.
-        self.waiting.fetch_add(1, SeqCst);
+        self.waiting_for_lead.fetch_add(1, SeqCst);
         self.interrupt();
-        let mut event_loop = self.lead();
-        self.waiting.fetch_sub(1, SeqCst);
+        let mut event_loop = self.wait_for_lead();
+        self.waiting_for_lead.fetch_sub(1, SeqCst);
         self.has_caller_led.store(true, SeqCst);
         self.turn_until(&mut event_loop, Leader::Caller { deadline }, should_stop);
         // The background thread may have cleared the flag meanwhile.
@@ -214,7 +226,7 @@ impl ClientThread {
     /// has woken up to send this one. So zero qualifies too, unless another caller wants the lead.
     fn is_probably_only_request(&self) -> bool {
         match (self.unanswered)() {
-            0 => self.waiting.load(SeqCst) == 0,
+            0 => self.waiting_for_lead.load(SeqCst) == 0,
             count => count == 1,
         }
     }
@@ -222,48 +234,49 @@ impl ClientThread {
     /// Turns the driver, and sleeps until there is more to do. Returns when `is_done` returns true
     /// or the client has ended.
     fn turn_until(&self, event_loop: &mut Option<EventLoop>, leader: Leader, is_done: impl Fn() -> bool) {
-        let (is_caller, deadline) = match leader {
-            Leader::Background => (false, None),
-            Leader::Caller { deadline } => (true, deadline),
-        };
         let mut turns = 0;
-        while let Some(EventLoop { poll, events, driver }) = event_loop {
-            self.leader.store(leader::AWAKE, SeqCst);
+        while let Some(running) = event_loop {
+            self.leader_state.store(state::AWAKE, SeqCst);
             // Only a user's waker can panic here. The panic ends the client, but not the thread
             // that happens to lead.
-            let end = catch_unwind(AssertUnwindSafe(|| driver.turn())).unwrap_or(Some(End::Closed));
+            let end = catch_unwind(AssertUnwindSafe(|| running.driver.turn())).unwrap_or(Some(End::Closed));
             if end.is_some() {
                 *event_loop = None;
                 return;
             }
-            let is_notified = self.leader.swap(leader::ASLEEP, SeqCst) == leader::NOTIFIED;
+            let is_notified = self.leader_state.swap(state::ASLEEP, SeqCst) == state::NOTIFIED;
             turns += 1;
             if is_notified && turns < TURNS_PER_POLL {
                 continue;
             }
             turns = 0;
             // A caller that is notified after this check finds the leader asleep, and wakes it.
-            let should_stop = is_done() || self.waiting.load(SeqCst) > 0;
-            if should_stop && self.leader.compare_exchange(leader::ASLEEP, leader::NONE, SeqCst, SeqCst).is_ok() {
+            let should_stop = is_done() || self.waiting_for_lead.load(SeqCst) > 0;
+            if should_stop && self.leader_state.compare_exchange(state::ASLEEP, state::NONE, SeqCst, SeqCst).is_ok() {
                 return;
             }
-
-            // Sleeps until the driver's or the caller's deadline. If the driver has more to do,
-            // only collects the events that are ready.
-            let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-            let timeout = [driver.timeout(), left, is_notified.then_some(Duration::ZERO)].into_iter().flatten().min();
-            let has_time_for_read = timeout.is_none_or(|timeout| timeout > LONGEST_READ_AHEAD);
-            if is_caller && has_time_for_read && self.count_undisturbed_sleep() {
-                // Sleeps in a blocking read. If nothing arrives, the next sleeps use the poll.
-                if !driver.read_ahead() {
-                    self.undisturbed_sleeps.store(0, Relaxed);
-                }
-                continue;
-            }
-            // This only fails when a signal interrupts it. Then there are no events.
-            _ = poll.poll(events, timeout);
-            events.iter().for_each(|event| _ = driver.handle(event));
+            // If the driver has more to do, the leader only collects the events that are ready.
+            let timeout = if is_notified { Some(Duration::ZERO) } else { leader.limit_timeout(running.driver.timeout()) };
+            self.sleep(running, leader, timeout);
         }
+    }
+
+    /// Sleeps in a blocking read or in the poll, and passes what arrives to the driver.
+    fn sleep(&self, event_loop: &mut EventLoop, leader: Leader, timeout: Option<Duration>) {
+        let EventLoop { poll, events, driver } = event_loop;
+        let is_caller = matches!(leader, Leader::Caller { .. });
+        let has_time_for_read = timeout.unwrap_or(Duration::MAX) > LONGEST_READ_AHEAD;
+        if is_caller && has_time_for_read && self.count_undisturbed_sleep() {
+            let has_input = driver.read_ahead();
+            if !has_input {
+                // The next sleeps use the poll.
+                self.undisturbed_sleeps.store(0, Relaxed);
+            }
+            return;
+        }
+        // This only fails when a signal interrupts it. Then there are no events.
+        _ = poll.poll(events, timeout);
+        events.iter().for_each(|event| _ = driver.handle(event));
     }
 
     /// Counts a caller's sleep. Returns true once the count has reached `UNDISTURBED_SLEEPS`, when
@@ -278,16 +291,16 @@ impl ClientThread {
 
     /// Makes a thread turn the driver: the leader, if there is one.
     pub(crate) fn notify(&self) {
-        match self.leader.swap(leader::NOTIFIED, SeqCst) {
-            leader::ASLEEP => self.wake_poll(),
-            leader::NONE => self.hand_over_to_background(),
+        match self.leader_state.swap(state::NOTIFIED, SeqCst) {
+            state::ASLEEP => self.wake_poll(),
+            state::NONE => self.hand_over_to_background(),
             _ => {}
         }
     }
 
     /// Makes the leader check whether it is done.
     pub(crate) fn interrupt(&self) {
-        if self.leader.load(SeqCst) == leader::ASLEEP {
+        if self.leader_state.load(SeqCst) == state::ASLEEP {
             self.wake_poll();
         }
     }
@@ -325,10 +338,10 @@ pub(crate) fn take_woken_client() -> Option<Arc<ClientThread>> {
 impl Wake for ClientThread {
     fn wake(self: Arc<Self>) {
         let is_waiting = Role::current() == Role::Waits;
-        // If this thread is in `wait` and there is no leader, no notification is needed: this
-        // thread leads after polling its future. Should that future block, the background thread
-        // takes over after `TAKEOVER_DELAY`.
-        if !is_waiting || self.leader.load(SeqCst) != leader::NONE {
+        // A thread in `wait` takes a vacant lead after polling its future. Should that future
+        // block, the background thread takes over after `TAKEOVER_DELAY`.
+        let will_lead = is_waiting && !self.has_leader();
+        if !will_lead {
             self.notify();
         }
         if is_waiting {

@@ -84,14 +84,15 @@ impl Socket {
     /// one system call where a poll and a read are two, but no waker can interrupt it.
     pub(crate) fn read_ahead(&self) -> ReadAhead {
         let ahead = &mut *self.ahead();
-        if !ahead.is_open || !ahead.bytes.is_empty() || ahead.error.is_some() {
+        let has_untaken_result = !ahead.bytes.is_empty() || ahead.error.is_some();
+if !ahead.is_open || has_untaken_result {
             return ReadAhead::Nothing;
         }
         ahead.bytes.reserve_exact(AHEAD_BYTES);
         match receive_blocking(&self.stream, &mut ahead.bytes) {
-            Ok(1..AHEAD_BYTES) => ReadAhead::All,
             // The end of the stream, or a full buffer.
-            Ok(_) => ReadAhead::Part,
+            Ok(count) if count == 0 || count >= AHEAD_BYTES => ReadAhead::Part,
+            Ok(_) => ReadAhead::All,
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => ReadAhead::Nothing,
             Err(error) => {
                 ahead.error = Some(error);

@@ -124,7 +124,8 @@ pub struct LatencySampler {
 impl LatencySampler {
     /// Marks the start of an operation.
     pub fn begin(&mut self) {
-        self.began = self.count.is_multiple_of(16).then(Instant::now);
+        let is_sampled = self.count.is_multiple_of(16);
+        self.began = is_sampled.then(Instant::now);
         self.count += 1;
     }
 

@@ -65,7 +65,7 @@ struct Link {
     /// Delivered to the server, and not yet consumed.
     server_input: BytesMut,
     /// Delivered to the session, and not yet consumed.
-    input: BytesMut,
+    client_input: BytesMut,
 }
 
 impl SessionAndServer {
@@ -99,7 +99,7 @@ impl SessionAndServer {
         match self.rng.below(16) {
             0..5 => self.submit_random(),
             5 => self.unwatch_random(),
-            6 => self.write(),
+            6 => self.drain_session(),
             7 => self.deliver_to_server(),
             8 | 9 => self.deliver_to_client(),
             10 => self.drain_events(),
@@ -128,7 +128,7 @@ impl SessionAndServer {
             15 | 16 => self.write_as_other_client_to(child),
             17..20 => self.unwatch_random(),
             20 => self.withdraw(),
-            21 => self.write(),
+            21 => self.drain_session(),
             22 => self.deliver_to_server(),
             23 => self.deliver_to_client(),
             24 => {
@@ -190,14 +190,14 @@ impl SessionAndServer {
     }
 
     fn unwatch_random(&mut self) {
-        let watches: Vec<_> = self.ledger.watches.iter().map(|(name, watch)| (*name, watch.id)).collect();
+        let watches: Vec<_> = self.ledger.watches.iter().map(|(tag, watch)| (*tag, watch.id)).collect();
         if watches.is_empty() {
             return;
         }
-        let (name, id) = self.rng.choose(&watches);
-        if let Some(handle) = self.session.unwatch(id) {
-            assert_eq!(handle, name);
-            self.ledger.on_unwatch(name);
+        let (tag, id) = self.rng.choose(&watches);
+        if let Some(removed_tag) = self.session.unwatch(id) {
+            assert_eq!(removed_tag, tag);
+            self.ledger.on_unwatch(tag);
         }
     }
 
@@ -226,14 +226,14 @@ impl SessionAndServer {
         }
         if let Some(id) = wanted {
             let connection = self.server.connect(([127, 0, 0, 1], 50_000).into(), self.now);
-            let [to_server, to_client, server_input, input] = Default::default();
-            self.link = Some(Link { id, connection, to_server, to_client, server_input, input });
+            let [to_server, to_client, server_input, client_input] = Default::default();
+            self.link = Some(Link { id, connection, to_server, to_client, server_input, client_input });
             self.session.handle_connected(id, self.now);
         }
     }
 
     /// Puts the session's output in transit, without delivering it.
-    fn write(&mut self) {
+    fn drain_session(&mut self) {
         let Some(link) = &mut self.link else { return };
         while let Some(transmit) = self.session.poll_transmit(link.id, self.now) {
             link.to_server.put(transmit);
@@ -253,8 +253,8 @@ impl SessionAndServer {
         let max_bytes = self.rng.choose(&[1, 7, 100, usize::MAX]);
         let Some(link) = &mut self.link else { return };
         let piece = link.to_client.split_to(max_bytes.min(link.to_client.len()));
-        link.input.unsplit(piece);
-        self.session.handle_input(link.id, &mut link.input, self.now);
+        link.client_input.unsplit(piece);
+        self.session.handle_input(link.id, &mut link.client_input, self.now);
     }
 
     /// Takes what the server has to send.
@@ -310,7 +310,7 @@ impl SessionAndServer {
     /// Runs one iteration of a correct event loop, without faults.
     fn run_once(&mut self) {
         self.sync_link();
-        self.write();
+        self.drain_session();
         if let Some(link) = &mut self.link {
             let sent = link.to_server.split();
             link.server_input.unsplit(sent);
@@ -319,8 +319,8 @@ impl SessionAndServer {
         self.drain_server();
         if let Some(link) = &mut self.link {
             let outgoing = link.to_client.split();
-            link.input.unsplit(outgoing);
-            self.session.handle_input(link.id, &mut link.input, self.now);
+            link.client_input.unsplit(outgoing);
+            self.session.handle_input(link.id, &mut link.client_input, self.now);
         }
         self.drain_server();
         self.advance(Duration::from_millis(20));

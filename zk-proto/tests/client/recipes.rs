@@ -148,7 +148,10 @@ fn a_sequential_node_is_not_created_again_while_its_search_fails() {
 /// Answers pending requests as if `/lock` had these `(name, czxid)` children. Stops before the
 /// first request whose operation is `stop_at`.
 fn serve_lock(server: &mut ScriptedServer, nodes: &[(&str, i64)], stop_at: Option<OpCode>) {
-    while let Some(request) = server.requests.front().filter(|request| Some(request.op) != stop_at) {
+    while let Some(request) = server.requests.front() {
+if Some(request.op) == stop_at {
+break;
+}
         let names: Vec<&str> = nodes.iter().map(|(name, _)| *name).collect();
         let node = nodes.iter().find(|(name, _)| request.path == format!("/lock/{name}"));
         let stat = node.map(|(_, czxid)| Stat { czxid: Zxid(*czxid), ephemeral_owner: SESSION, ..Stat::default() });

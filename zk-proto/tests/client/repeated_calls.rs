@@ -10,11 +10,11 @@ const NO_AUTH: Result<(), Error> = Err(Error::Server(ErrorCode::NoAuth));
 type Call = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<(), Error>>>>>;
 
 /// Binds a method to its recipe, and erases their types.
-fn call<R: 'static, T>(recipe: R, call: impl AsyncFn(&R) -> Result<T, Error> + Copy + 'static) -> Call {
+fn bind<R: 'static, T>(recipe: R, method: impl AsyncFn(&R) -> Result<T, Error> + Copy + 'static) -> Call {
     let recipe = Rc::new(recipe);
     Box::new(move || {
         let recipe = recipe.clone();
-        Box::pin(async move { call(&recipe).await.map(drop) })
+        Box::pin(async move { method(&recipe).await.map(drop) })
     })
 }
 
@@ -24,23 +24,23 @@ fn call<R: 'static, T>(recipe: R, call: impl AsyncFn(&R) -> Result<T, Error> + C
 fn for_denied_views(script: impl AsyncFn(&Scene, &str, Call)) {
     type Start = fn(&Client) -> Call;
     let release: Start = |client| {
-        call(ConfigReleases::new(client, "/t", RawSettings).unwrap().follow().unwrap(), FollowedRelease::ready)
+        bind(ConfigReleases::new(client, "/t", RawSettings).unwrap().follow().unwrap(), FollowedRelease::ready)
     };
     // Each row has the end of the denied node's path, and the function that starts the recipe.
     let views: [(&str, Start); 7] = [
-        ("/t", |client| call(TreeCache::new(client, "/t").unwrap(), TreeCache::synced)),
-        ("/t", |client| call(ChildrenCache::new(client, "/t").unwrap(), ChildrenCache::synced)),
-        ("/t", |client| call(Group::new(client, "/t").unwrap().members().unwrap(), Members::synced)),
-        ("/t", |client| call(SharedMap::new(client, "/t", Utf8).unwrap(), SharedMap::ready)),
-        ("/t", |client| call(SharedValue::new(client, "/t", Utf8).unwrap(), SharedValue::ready)),
+        ("/t", |client| bind(TreeCache::new(client, "/t").unwrap(), TreeCache::synced)),
+        ("/t", |client| bind(ChildrenCache::new(client, "/t").unwrap(), ChildrenCache::synced)),
+        ("/t", |client| bind(Group::new(client, "/t").unwrap().members().unwrap(), Members::synced)),
+        ("/t", |client| bind(SharedMap::new(client, "/t", Utf8).unwrap(), SharedMap::ready)),
+        ("/t", |client| bind(SharedValue::new(client, "/t", Utf8).unwrap(), SharedValue::ready)),
         ("/current", release),
         ("/key", release),
     ];
-    for (name, start) in views {
+    for (path_suffix, start) in views {
         on_3_8_and_3_9(async |scene| {
             let settings = Settings::from([("key".into(), Bytes::new())]);
             _ = ConfigReleases::new(&scene.other, "/t", RawSettings).unwrap().publish(&settings).await.unwrap();
-            let path = scene.acls().into_keys().find(|path| path.ends_with(name)).unwrap();
+            let path = scene.acls().into_keys().find(|path| path.ends_with(path_suffix)).unwrap();
             scene.hide(&path).await;
             let call = start(&scene.client);
             assert_eq!(call().await, NO_AUTH);
@@ -115,8 +115,8 @@ fn a_repeated_call_fails_during_an_outage_and_reports_the_end_of_the_client() {
 #[test]
 fn a_loop_lets_a_refused_kept_node_or_candidate_try_again() {
     let recipes: [fn(&Client) -> Call; 2] = [
-        |client| call(KeptNode::new(client, "/t/a").unwrap().keep(), Kept::established),
-        |client| call(LeaderLatch::new(client, "/t").unwrap().campaign(), Candidate::gained),
+        |client| bind(KeptNode::new(client, "/t/a").unwrap().keep(), Kept::established),
+        |client| bind(LeaderLatch::new(client, "/t").unwrap().campaign(), Candidate::gained),
     ];
     for start in recipes {
         on_3_8_and_3_9(async |scene| {

@@ -29,7 +29,9 @@ pub(super) fn parse(name: &str, text: &str) -> Result<BTreeMap<String, Vec<Modul
     while parser.next != Token::End {
         let line = parser.tokens.line;
         let section = parser.text("the name of a section")?;
-        if sections.insert(section, parser.modules()?).is_some() {
+        let modules = parser.modules()?;
+let is_duplicate = sections.insert(section, modules).is_some();
+if is_duplicate {
             return Err(SettingsError::at_line(name, line, "an earlier section has the same name"));
         }
     }
@@ -134,13 +136,16 @@ impl Tokens<'_> {
 
     fn take(&mut self) -> Option<char> {
         let character = self.rest.next()?;
-        self.line += usize::from(character == '\n');
+        if character == '\n' {
+self.line += 1;
+}
         Some(character)
     }
 
     /// Skips what follows a slash. In Java, a single slash begins a comment too.
     fn skip_comment(&mut self) {
-        if self.take() != Some('*') {
+        let is_line_comment = self.take() != Some('*');
+if is_line_comment {
             while self.rest.next_if(|character| *character != '\n').is_some() {}
             return;
         }

@@ -86,7 +86,7 @@ impl Server {
             ServerRole::ReadOnly(read_only) => (false, Some(read_only)),
         };
         self.read_only = read_only;
-        let first_local = read_only.map(|_| self.sessions.peek_id());
+        let first_local = if read_only.is_some() { Some(self.sessions.peek_id()) } else { None };
         self.replica = Some(Box::new(Replica { refuses_clients, first_local, ..Replica::default() }));
     }
 
@@ -120,10 +120,7 @@ impl Server {
         let requester = requester.and_then(|connection| self.connections.slot(connection));
         // A session that ends loses its connection, unless that waits for the reply to its close.
         if let Action::End { .. } = txn.action {
-            let bound = self.sessions.get(txn.session).and_then(|session| session.connection);
-            if let Some(other) = bound.filter(|slot| Some(*slot) != requester) {
-                self.drop_connection(other);
-            }
+            self.drop_connection_except(txn.session, requester);
         }
         let outcome = self.apply_txn(txn.clone());
         let Some(slot) = requester else { return };
@@ -189,10 +186,10 @@ impl Server {
     /// Returns whether `id` may be a local session that this server has created. Only then can a
     /// read-only server report an unknown session as expired: for others, it would need the leader.
     pub(super) fn may_be_local(&self, id: SessionId) -> bool {
-        match &self.replica {
-            Some(replica) => replica.first_local.is_some_and(|first| (first..self.sessions.peek_id()).contains(&id)),
-            None => true,
-        }
+let Some(replica) = &self.replica else { return true };
+let Some(first_id) = replica.first_local else { return false };
+let next_id = self.sessions.peek_id();
+(first_id..next_id).contains(&id)
     }
 
     /// Closes a new connection because there is no leader. If `input` begins with a four-letter
@@ -235,10 +232,11 @@ impl Server {
             !received.is_throttled && self.read_only.is_none() && (is_write(op) || op == OpCode::CloseSession);
         let Some(connection) = self.connections.get_mut(slot) else { return };
         if !is_forwarded {
-            match connection.waiting.is_empty() {
-                true => self.serve_locally(slot, received),
-                false => connection.waiting.push_back(Waiting::Queued(received)),
-            }
+if connection.waiting.is_empty() {
+self.serve_locally(slot, received);
+} else {
+connection.waiting.push_back(Waiting::Queued(received));
+}
             return;
         }
         let request = match op {
@@ -281,11 +279,16 @@ impl Server {
     fn finish_handshake(&mut self, slot: Slot, handshake: Handshake) {
         let Handshake { id, timeout_ms, read_only } = handshake;
         self.sessions.add(id, timeout_ms);
-        let bound = self.sessions.get(id).and_then(|session| session.connection);
-        if let Some(other) = bound.filter(|other| *other != slot) {
-            self.drop_connection(other);
-        }
+        self.drop_connection_except(id, Some(slot));
         self.bind(slot, id, read_only, timeout_ms);
+    }
+
+    /// Drops the connection of the session `id`, unless it is the `spared` one.
+    fn drop_connection_except(&mut self, id: SessionId, spared: Option<Slot>) {
+        let Some(bound) = self.sessions.get(id).and_then(|session| session.connection) else { return };
+        if Some(bound) != spared {
+            self.drop_connection(bound);
+        }
     }
 
     /// Answers the requests that have waited, up to the next one that needs the leader.

@@ -14,21 +14,9 @@ pub fn shrink(failure: &Failure, config: &Config, workload: &dyn Workload) -> (C
     for _ in 0..2 {
         smallest.minimize_fault_limit();
         smallest.disable_unneeded_faults();
-        for clients in 1..*config.clients.end() {
-            if smallest.try_change(|config| config.clients = clients..=clients) {
-                break;
-            }
-        }
-        for servers in 1..*config.servers.end() {
-            if smallest.try_change(|config| config.servers = servers..=servers) {
-                break;
-            }
-        }
-        // End the phase with faults (`trouble`) right after the failure.
-        let until = smallest.failure.at + Duration::from_millis(1);
-        if until < smallest.config.trouble {
-            smallest.try_change(|config| config.trouble = until);
-        }
+smallest.minimize_clients(*config.clients.end());
+smallest.minimize_servers(*config.servers.end());
+smallest.end_faults_after_failure();
     }
     let SmallestFailure { config, failure, workload } = smallest;
     let traced = Config { trace: true, ..config.clone() };
@@ -65,6 +53,29 @@ impl SmallestFailure<'_> {
         while least < most {
             let limit = least + (most - least) / 2;
             if self.try_change(|config| config.fault_limit = Some(limit)) { most = limit } else { least = limit + 1 }
+        }
+    }
+
+    fn minimize_clients(&mut self, original: usize) {
+        for clients in 1..original {
+            if self.try_change(|config| config.clients = clients..=clients) {
+                break;
+            }
+        }
+    }
+
+    fn minimize_servers(&mut self, original: usize) {
+        for servers in 1..original {
+            if self.try_change(|config| config.servers = servers..=servers) {
+                break;
+            }
+        }
+    }
+
+    fn end_faults_after_failure(&mut self) {
+        let fault_phase = self.failure.at + Duration::from_millis(1);
+        if fault_phase < self.config.trouble {
+            self.try_change(|config| config.trouble = fault_phase);
         }
     }
 

@@ -31,9 +31,9 @@ impl Admin {
                 .map(str::to_owned)
                 .to_vec();
         paths.extend((0..REGISTERS).map(|register| format!("/chaos/reg/{register}")));
-        paths.extend(
-            (0..processes).flat_map(|process| (0..clients).map(move |client| format!("/chaos/own/{process}-{client}"))),
-        );
+for process in 0..processes {
+paths.extend((0..clients).map(|client| format!("/chaos/own/{process}-{client}")));
+}
         paths.extend(LOCKS.map(|(_, guarded)| guarded.to_owned()));
         for path in paths {
             // The data of a node is the id of the operation that wrote it, or 0 for none.
@@ -55,10 +55,10 @@ impl Admin {
             final_state.names.insert(lock.to_owned(), self.wait_until_childless(lock, deadline)?);
         }
         for path in [SEQUENTIALS, EPHEMERALS] {
-            final_state.names.insert(path.to_owned(), self.names(path)?);
+            final_state.names.insert(path.to_owned(), self.child_names(path)?);
         }
         for root in ["/chaos/reg", "/chaos/own", "/chaos/guarded", TREE] {
-            self.walk(root, &mut final_state.nodes)?;
+            self.read_tree(root, &mut final_state.nodes)?;
         }
         final_state.items.insert(FIFO.to_owned(), self.drain_queue()?);
         final_state.items.insert(WORK.to_owned(), self.drain_work_queue()?);
@@ -68,7 +68,7 @@ impl Admin {
     /// Waits until a node has no children, and returns the names of those that remain.
     pub(crate) fn wait_until_childless(&self, path: &str, deadline: Instant) -> io::Result<BTreeSet<String>> {
         loop {
-            let names = self.names(path)?;
+            let names = self.child_names(path)?;
             if names.is_empty() || Instant::now() >= deadline {
                 return Ok(names);
             }
@@ -77,7 +77,7 @@ impl Admin {
     }
 
     /// Returns the names of a node's current children, or none if the node does not exist.
-    fn names(&self, path: &str) -> io::Result<BTreeSet<String>> {
+    fn child_names(&self, path: &str) -> io::Result<BTreeSet<String>> {
         self.client.sync(path).resend().wait().map_err(io::Error::other)?;
         match self.client.get_children(path).resend().wait() {
             Ok((names, _)) => Ok(names.iter().map(|name| name.to_string()).collect()),
@@ -86,11 +86,11 @@ impl Admin {
         }
     }
 
-    fn walk(&self, path: &str, nodes: &mut BTreeMap<String, NodeRevision>) -> io::Result<()> {
+    fn read_tree(&self, path: &str, nodes: &mut BTreeMap<String, NodeRevision>) -> io::Result<()> {
         let (data, stat) = self.client.get_data(path).resend().wait().map_err(io::Error::other)?;
         nodes.insert(path.to_owned(), NodeRevision::new(&stat, writer_of(&data)));
-        for name in self.names(path)? {
-            self.walk(&format!("{path}/{name}"), nodes)?;
+        for name in self.child_names(path)? {
+            self.read_tree(&format!("{path}/{name}"), nodes)?;
         }
         Ok(())
     }

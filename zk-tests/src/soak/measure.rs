@@ -32,22 +32,22 @@ pub(crate) struct ServerCounters {
 pub(crate) fn measure(at: Duration, allocated: usize, counters: ServerCounters) -> Sample {
     Sample {
         at: at.as_secs_f64(),
-        resident_bytes: resident() as f64,
+        resident_bytes: resident_bytes() as f64,
         allocated_bytes: allocated as f64,
-        descriptors: entries("/proc/self/fd"),
-        threads: entries("/proc/self/task"),
+        descriptors: count_entries("/proc/self/fd"),
+        threads: count_entries("/proc/self/task"),
         watches: counters.watches as f64,
         sessions: counters.sessions as f64,
     }
 }
 
-fn resident() -> u64 {
+fn resident_bytes() -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     line.and_then(|line| line.split_whitespace().next()?.parse::<u64>().ok()).unwrap_or(0) * 1024
 }
 
-fn entries(path: &str) -> f64 {
+fn count_entries(path: &str) -> f64 {
     fs::read_dir(path).map_or(0.0, |entries| entries.count() as f64)
 }
 

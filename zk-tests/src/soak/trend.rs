@@ -17,18 +17,18 @@ const MIN_POINTS: usize = 4;
 /// A quantity, and the most that it may rise by.
 struct Quantity {
     name: &'static str,
-    of: fn(&Sample) -> f64,
+    read: fn(&Sample) -> f64,
     limit: f64,
 }
 
 /// The limits of counts lie between two integers: 1.5 tolerates a rise by one, and 0.5 none.
 const QUANTITIES: [Quantity; 6] = [
-    Quantity { name: "allocated bytes", of: |sample| sample.allocated_bytes, limit: 192.0 * 1024.0 },
-    Quantity { name: "resident bytes", of: |sample| sample.resident_bytes, limit: 8.0 * 1024.0 * 1024.0 },
-    Quantity { name: "descriptors", of: |sample| sample.descriptors, limit: 1.5 },
-    Quantity { name: "threads", of: |sample| sample.threads, limit: 1.5 },
-    Quantity { name: "watches on the server", of: |sample| sample.watches, limit: 0.5 },
-    Quantity { name: "sessions on the server", of: |sample| sample.sessions, limit: 0.5 },
+    Quantity { name: "allocated bytes", read: |sample| sample.allocated_bytes, limit: 192.0 * 1024.0 },
+    Quantity { name: "resident bytes", read: |sample| sample.resident_bytes, limit: 8.0 * 1024.0 * 1024.0 },
+    Quantity { name: "descriptors", read: |sample| sample.descriptors, limit: 1.5 },
+    Quantity { name: "threads", read: |sample| sample.threads, limit: 1.5 },
+    Quantity { name: "watches on the server", read: |sample| sample.watches, limit: 0.5 },
+    Quantity { name: "sessions on the server", read: |sample| sample.sessions, limit: 0.5 },
 ];
 
 /// The result for one quantity.
@@ -64,8 +64,8 @@ impl fmt::Display for Trend {
 pub(crate) fn trends(samples: &[Sample]) -> Vec<Trend> {
     let end = samples.last().map_or(0.0, |sample| sample.at);
     let warm: Vec<_> = samples.iter().filter(|sample| sample.at >= WARM_UP * end).collect();
-    let trend = |Quantity { name, of, limit }: &Quantity| {
-        let points: Vec<_> = warm.iter().map(|sample| (sample.at, of(sample))).collect();
+    let trend = |Quantity { name, read, limit }: &Quantity| {
+        let points: Vec<_> = warm.iter().map(|sample| (sample.at, read(sample))).collect();
         let mean = points.iter().map(|(_, value)| value).sum::<f64>() / points.len().max(1) as f64;
         Trend { name, points: points.len(), mean, rise: rise(&points), limit: *limit }
     };
@@ -75,16 +75,16 @@ pub(crate) fn trends(samples: &[Sample]) -> Vec<Trend> {
 /// Fits a line to `(time, value)` points, and returns its rise from the first time to the last.
 fn rise(points: &[(f64, f64)]) -> f64 {
     let count = points.len() as f64;
-    let (Some(first), Some(last)) = (points.first(), points.last()) else { return 0.0 };
-    let mean = |of: fn(&(f64, f64)) -> f64| points.iter().map(of).sum::<f64>() / count;
-    let mean_time = mean(|point| point.0);
-    let mean_value = mean(|point| point.1);
-    let spread: f64 = points.iter().map(|point| (point.0 - mean_time).powi(2)).sum();
-    if spread == 0.0 {
+    let (Some((start, _)), Some((end, _))) = (points.first(), points.last()) else { return 0.0 };
+    let mean_time = points.iter().map(|(time, _)| time).sum::<f64>() / count;
+    let mean_value = points.iter().map(|(_, value)| value).sum::<f64>() / count;
+    let sum_of_squares: f64 = points.iter().map(|&(time, _)| (time - mean_time).powi(2)).sum();
+    if sum_of_squares == 0.0 {
         return 0.0;
     }
-    let slope = points.iter().map(|point| (point.0 - mean_time) * (point.1 - mean_value)).sum::<f64>() / spread;
-    slope * (last.0 - first.0)
+    let sum_of_products: f64 = points.iter().map(|&(time, value)| (time - mean_time) * (value - mean_value)).sum();
+    let slope = sum_of_products / sum_of_squares;
+    slope * (end - start)
 }
 
 #[cfg(test)]

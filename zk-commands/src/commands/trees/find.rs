@@ -121,7 +121,10 @@ fn hexadecimal(text: &str) -> Result<SearchedBytes, &'static str> {
         _ => None,
     };
     let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(pair).collect();
-    bytes.filter(|bytes| !bytes.is_empty()).map(SearchedBytes).ok_or(EXPECTED)
+    match bytes {
+Some(bytes) if !bytes.is_empty() => Ok(SearchedBytes(bytes)),
+_ => Err(EXPECTED),
+}
 }
 
 impl Find {
@@ -147,28 +150,12 @@ impl Find {
 
     /// Reads only those parts of the nodes that the conditions need, because data may be large.
     fn read_needed_parts(&self, walk: TreeWalk) -> Box<dyn Iterator<Item = Walked<NodeFields>>> {
-        fn boxed_walk<N: 'static>(
-            walk: TreeWalk<N>,
-            path: &str,
-            to_fields: fn(N) -> NodeFields,
-        ) -> Box<dyn Iterator<Item = Walked<NodeFields>>> {
-            Box::new(
-                walked_nodes(walk, path)
-                    .map(move |walked| walked.map(|(position, node)| (position, node.map(to_fields)))),
-            )
-        }
-        let of_data =
-            |node: NodeData| NodeFields { stat: node.stat, data: node.data.unwrap_or_default(), acl: Vec::new() };
         if self.acl.is_some() {
-            boxed_walk(walk.with_acl(), &self.path, |(node, acl)| NodeFields {
-                stat: node.stat,
-                data: node.data.unwrap_or_default(),
-                acl: effective(acl),
-            })
+            boxed_walk(walk.with_acl(), &self.path, |(node, acl)| NodeFields { acl: effective(acl), ..NodeFields::from_data(node) })
         } else if self.searched_data().is_some() {
-            boxed_walk(walk, &self.path, of_data)
+            boxed_walk(walk, &self.path, NodeFields::from_data)
         } else {
-            boxed_walk(walk.stats_only(), &self.path, |stat| NodeFields { stat, data: Bytes::new(), acl: Vec::new() })
+            boxed_walk(walk.stats_only(), &self.path, NodeFields::from_stat)
         }
     }
 
@@ -177,25 +164,69 @@ impl Find {
         text.or_else(|| self.bytes.as_ref().map(|bytes| &*bytes.0))
     }
 
-    /// Returns whether a node meets all conditions. `searched_acls` holds the possible readings of
-    /// `--acl`: the node's ACL must grant all entries of one of them. `now` is the Unix time.
-    fn matches(&self, path: &str, found: &NodeFields, searched_acls: Option<&[Vec<Acl>]>, now: Duration) -> bool {
-        let stat = &found.stat;
-        let age = now.saturating_sub(Duration::from_millis(u64::try_from(stat.mtime).unwrap_or_default()));
-        let len = usize::try_from(stat.data_length).unwrap_or_default();
-        let is_granted = |searched: &Acl| found.acl.iter().any(|entry| grants(entry, searched));
-        self.name.as_ref().is_none_or(|pattern| pattern.matches(path::name(path)))
-            && self.newer.is_none_or(|limit| age <= limit)
-            && self.older.is_none_or(|limit| age > limit)
-            && self.larger.is_none_or(|limit| len > limit)
-            && self.smaller.is_none_or(|limit| len < limit)
-            && !(self.no_children && stat.num_children > 0)
-            && self.min_children.is_none_or(|min| i64::from(stat.num_children) >= min.into())
-            && (!self.ephemeral || crate::tree::is_ephemeral(stat))
-            && self.session.is_none_or(|session| stat.ephemeral_owner == session)
-            && self.searched_data().is_none_or(|searched| contains(&found.data, searched))
-            && searched_acls.is_none_or(|searched_acls| searched_acls.iter().any(|acl| acl.iter().all(is_granted)))
+    /// Returns whether a node meets all conditions. An option that is not given matches any node.
+    fn matches(&self, path: &str, found: &NodeFields, searched_acls: Option<&[Vec<Acl>]>, unix_now: Duration) -> bool {
+        self.matches_name(path)
+            && self.matches_age(&found.stat, unix_now)
+            && self.matches_size(&found.stat)
+            && self.matches_children(&found.stat)
+            && self.matches_owner(&found.stat)
+            && contains(&found.data, self.searched_data().unwrap_or_default())
+            && matches_acl(&found.acl, searched_acls)
     }
+
+    fn matches_name(&self, path: &str) -> bool {
+        let Some(pattern) = &self.name else { return true };
+        pattern.matches(path::name(path))
+    }
+
+    fn matches_age(&self, stat: &Stat, unix_now: Duration) -> bool {
+        let modified = Duration::from_millis(u64::try_from(stat.mtime).unwrap_or_default());
+        let age = unix_now.saturating_sub(modified);
+        let is_too_old = self.newer.is_some_and(|limit| age > limit);
+        let is_too_new = self.older.is_some_and(|limit| age <= limit);
+        !is_too_old && !is_too_new
+    }
+
+    fn matches_size(&self, stat: &Stat) -> bool {
+        let len = usize::try_from(stat.data_length).unwrap_or_default();
+        let is_too_small = self.larger.is_some_and(|limit| len <= limit);
+        let is_too_large = self.smaller.is_some_and(|limit| len >= limit);
+        !is_too_small && !is_too_large
+    }
+
+    fn matches_children(&self, stat: &Stat) -> bool {
+        let has_too_many = self.no_children && stat.num_children > 0;
+        let has_too_few = self.min_children.is_some_and(|min| i64::from(stat.num_children) < i64::from(min));
+        !has_too_many && !has_too_few
+    }
+
+    fn matches_owner(&self, stat: &Stat) -> bool {
+        if self.ephemeral && !crate::tree::is_ephemeral(stat) {
+            return false;
+        }
+        let Some(session) = self.session else { return true };
+        stat.ephemeral_owner == session
+    }
+}
+
+/// Converts each node of a walk to `NodeFields`, so that all kinds of walks have one type.
+fn boxed_walk<N: 'static>(
+    walk: TreeWalk<N>,
+    path: &str,
+    to_fields: fn(N) -> NodeFields,
+) -> Box<dyn Iterator<Item = Walked<NodeFields>>> {
+    Box::new(walked_nodes(walk, path).map(move |walked| -> Walked<NodeFields> {
+        let (position, node) = walked?;
+        Ok((position, node.map(to_fields)))
+    }))
+}
+
+/// Returns whether `acl` grants all entries of one of the possible `readings` of `--acl`.
+fn matches_acl(acl: &[Acl], readings: Option<&[Vec<Acl>]>) -> bool {
+    let Some(readings) = readings else { return true };
+    let is_granted = |searched: &Acl| acl.iter().any(|entry| grants(entry, searched));
+    readings.iter().any(|reading| reading.iter().all(is_granted))
 }
 
 fn contains(data: &[u8], searched: &[u8]) -> bool {
@@ -212,6 +243,16 @@ struct NodeFields {
     stat: Stat,
     data: Bytes,
     acl: Vec<Acl>,
+}
+
+impl NodeFields {
+    fn from_stat(stat: Stat) -> Self {
+        Self { stat, data: Bytes::new(), acl: Vec::new() }
+    }
+
+    fn from_data(node: NodeData) -> Self {
+        Self { stat: node.stat, data: node.data.unwrap_or_default(), acl: Vec::new() }
+    }
 }
 
 #[cfg(test)]

@@ -71,7 +71,11 @@ impl Ls {
             }
             return Ok(());
         }
-        // `-l` needs each child's stat. Pipeline the requests, with a bounded number in flight.
+        self.list_with_stats(session, paths)
+    }
+
+    /// Prints children for `-l`. Pipelines the requests, with a bounded number in flight.
+    fn list_with_stats(&self, session: &mut Session, paths: impl Iterator<Item = String>) -> Result<(), Failure> {
         let client = session.client.clone();
         let mut window = Window::new();
         for path in paths {

@@ -11,6 +11,10 @@ use bytes::{Buf, BytesMut};
 use crate::session::support::*;
 use crate::size::sized;
 
+// The sizes of a frame's length prefix, and of the reply header that follows it.
+const LENGTH_BYTES: usize = 4;
+const HEADER_BYTES: usize = 16;
+
 #[test]
 fn an_invalid_length_causes_a_disconnect_before_the_body_arrives() {
     let cases = [
@@ -30,9 +34,9 @@ fn an_invalid_length_causes_a_disconnect_before_the_body_arrives() {
 
 #[test]
 fn a_frame_shorter_than_a_header_causes_a_disconnect() {
-    for len in 0..16 {
+    for len in 0..HEADER_BYTES {
         let mut pair = Pair::connected();
-        pair.deliver(&frame(&[0; 16][..len]));
+        pair.deliver(&frame(&[0; HEADER_BYTES][..len]));
         let reported = pair.take_events();
         assert!(reported.len() == 1 && reported[0].starts_with("Suspended(Violation(Decode"), "{len}: {reported:?}");
     }
@@ -41,10 +45,10 @@ fn a_frame_shorter_than_a_header_causes_a_disconnect() {
 #[test]
 fn an_event_that_ends_early_causes_a_disconnect() {
     let whole = event(EventType::NodeCreated, "/a", 7);
-    // Cut the event anywhere after its 16-byte header. `whole` begins with a 4-byte length field.
-    for len in 16..whole.len() - 4 {
+let payload = &whole[LENGTH_BYTES..];
+for len in HEADER_BYTES..payload.len() {
         let mut pair = Pair::connected();
-        pair.deliver(&frame(&whole[4..4 + len]));
+        pair.deliver(&frame(&payload[..len]));
         assert!(pair.take_events()[0].starts_with("Suspended(Violation(Decode"), "{len}");
     }
 }
@@ -54,7 +58,7 @@ fn trailing_bytes_after_a_record_are_ignored() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/a", mode: Default::default() }, 'a', "w");
     pair.answer_next(&[0; 40]);
-    let longer = [&event(EventType::NodeCreated, "/a", 7)[4..], b"from the future"].concat();
+    let longer = [&event(EventType::NodeCreated, "/a", 7)[LENGTH_BYTES..], b"from the future"].concat();
     pair.deliver(&frame(&longer));
     assert_eq!(pair.take_events(), ["a: Ok", "w: NodeCreated /a"]);
 }
@@ -138,8 +142,8 @@ fn debug_output_contains_no_secrets() {
     shown.push(format!("{:?}", zk_proto::sasl::Step::Send("hidden".into())));
     shown.push(format!("{:?}", zk_proto::sasl::Step::SendLast("hidden".into())));
 
-    for shown in shown {
-        assert!(secrets.iter().all(|secret| !shown.contains(secret)), "{shown}");
+    for line in shown {
+        assert!(secrets.iter().all(|secret| !line.contains(secret)), "{line}");
     }
 }
 

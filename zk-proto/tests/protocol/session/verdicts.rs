@@ -67,11 +67,6 @@ impl Fault {
             Self::Closed => &["server-closed"],
         }
     }
-
-    /// Returns whether the start of this fault closes open connections.
-    fn closes(self) -> bool {
-        matches!(self, Self::Stopped | Self::NoLeader | Self::NoDns | Self::Killed | Self::Closed)
-    }
 }
 
 /// The wall-clock interval during which a fault is active.
@@ -141,8 +136,18 @@ impl FaultySession {
         }
     }
 
+    /// Returns the first period of any of `faults` that is active now.
+    fn active_period(&self, faults: &[Fault]) -> Option<FaultPeriod> {
+        let is_active = |period: &FaultPeriod| (period.from..period.to).contains(&self.wall);
+        self.periods.iter().copied().find(|period| faults.contains(&period.fault) && is_active(period))
+    }
+
     fn has(&self, fault: Fault) -> bool {
-        self.periods.iter().any(|period| period.fault == fault && (period.from..period.to).contains(&self.wall))
+        self.active_period(&[fault]).is_some()
+    }
+
+    fn is_server_responsive(&self) -> bool {
+        !self.has(Fault::SilentServers) && !self.has(Fault::NoNetwork)
     }
 
     fn now(&self) -> Instant {
@@ -156,46 +161,64 @@ impl FaultySession {
             self.run_once();
             while self.session.poll_event().is_some() {}
             let is_settled = matches!(self.session.state(), State::Connected { .. } | State::Ended(_));
-            if let Some(report) = self.session.last_loss().filter(|_| is_settled) {
-                return Some(report);
+            match self.session.last_loss() {
+                Some(report) if is_settled => return Some(report),
+                _ => self.advance(self.next_event_time().unwrap_or(end)),
             }
-            // Skip to the session's next deadline, or to the next start or end of a fault.
-            let deadline = self.session.poll_timeout().map(|due| self.asleep + due.saturating_since(Instant::ORIGIN));
-            let bounds = self.periods.iter().flat_map(|period| [period.from, period.to]);
-            let next = bounds.chain(deadline).filter(|at| *at > self.wall).min();
-            self.advance(next.unwrap_or(end));
         }
         None
+    }
+
+    /// Returns the wall-clock time of the next session deadline, or start or end of a fault.
+    fn next_event_time(&self) -> Option<Duration> {
+        let deadline = self.session.poll_timeout().map(|due| self.asleep + due.saturating_since(Instant::ORIGIN));
+        let bounds = self.periods.iter().flat_map(|period| [period.from, period.to]);
+        bounds.chain(deadline).filter(|at| *at > self.wall).min()
     }
 
     /// Advances to `to`, and further to the end of any stall or suspension.
     fn advance(&mut self, to: Duration) {
         let before = self.wall;
         self.wall = to;
-        // Start the faults that begin now. `Killed` closes only a connection that has the session.
-        for period in self.periods.clone().iter().filter(|period| period.from == to) {
-            self.is_killed |= period.fault == Fault::Killed;
-            if period.fault.closes() && (self.has_session() || period.fault != Fault::Killed) {
-                self.close();
-            }
-        }
+        self.start_due_faults();
         if self.has(Fault::NoLeader) {
             // A new leader gives each session its whole timeout again.
             self.last_contact = self.periods.iter().rfind(|period| period.fault == Fault::NoLeader).unwrap().to;
         }
-        // Skip the time in which the client does not run.
-        while let Some(period) = self.periods.iter().copied().find(|period| {
-            matches!(period.fault, Fault::Stall | Fault::Suspension) && (period.from..period.to).contains(&self.wall)
-        }) {
-            if period.fault == Fault::Suspension {
-                self.asleep += period.to - self.wall;
+        self.skip_client_pauses();
+        if self.wall != before && self.is_server_responsive() {
+            self.let_server_catch_up();
+        }
+    }
+
+    fn start_due_faults(&mut self) {
+        for period in self.periods.clone() {
+            if period.from != self.wall {
+                continue;
             }
-            self.wall = period.to;
+            match period.fault {
+                Fault::Killed => {
+                    self.is_killed = true;
+                    if self.has_session() {
+                        self.close();
+                    }
+                }
+                Fault::Stopped | Fault::NoLeader | Fault::NoDns | Fault::Closed => self.close(),
+                Fault::Stall | Fault::Suspension | Fault::SilentServers | Fault::NoNetwork => {}
+            }
         }
-        // Let the server react, if it is reachable and time has passed.
-        if self.has(Fault::SilentServers) || self.has(Fault::NoNetwork) || self.wall == before {
-            return;
+    }
+
+    fn skip_client_pauses(&mut self) {
+        while let Some(pause) = self.active_period(&[Fault::Stall, Fault::Suspension]) {
+            if pause.fault == Fault::Suspension {
+                self.asleep += pause.to - self.wall;
+            }
+            self.wall = pause.to;
         }
+    }
+
+    fn let_server_catch_up(&mut self) {
         if self.is_expired() && self.has_session() {
             self.close();
         }
@@ -229,7 +252,8 @@ impl FaultySession {
                 self.report_delivery();
             }
             let Wants::Link { id, .. } = self.session.wants() else { return };
-            if self.link.as_ref().is_none_or(|link| link.id != id) {
+            let is_dialed = self.link.as_ref().is_some_and(|link| link.id == id);
+if !is_dialed {
                 self.link = Some(Link { id, is_open: false, has_session: false, sent: BytesMut::new() });
                 self.session.handle_wall_clock(self.wall, now);
                 self.dial(id, now);
@@ -274,7 +298,7 @@ impl FaultySession {
     /// The server reads what has arrived.
     fn serve(&mut self, id: LinkId, now: Instant) {
         let is_expired = self.is_expired();
-        if self.has(Fault::SilentServers) || self.has(Fault::NoNetwork) {
+        if !self.is_server_responsive() {
             return;
         }
         if self.has(Fault::NoLeader) {
@@ -319,10 +343,11 @@ fn simulate(faults: &[Fault], runs: u64) -> Tally {
         let name = report.cause.name();
         let is_right = faults.iter().any(|fault| fault.correct_causes().contains(&name));
         tally.total += 1;
-        tally.right += u32::from(is_right);
-        tally.wrong_with_certainty += u32::from(!is_right && report.is_certain);
         *tally.named.entry(name).or_default() += 1;
-        if !is_right {
+        if is_right {
+tally.right += 1;
+} else {
+tally.wrong_with_certainty += u32::from(report.is_certain);
             println!("{faults:?}, seed {seed}: {report:#}\n");
         }
     }

@@ -15,6 +15,8 @@ use crate::server::{
     requests::answer::Answer,
 };
 
+const NO_TTL: i64 = -1;
+
 /// A multi that is refused as malformed. The variants say whether it still consumes a zxid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
@@ -28,7 +30,11 @@ pub(crate) fn is_sub_operation(op: &MultiOp) -> bool {
         op,
         MultiOp::Create(_) | MultiOp::CreateTtl(_) | MultiOp::Delete(_) | MultiOp::SetData(_) | MultiOp::Check(_)
     );
-    is_write || matches!(op, MultiOp::GetData(_) | MultiOp::GetChildren(_))
+    is_write || is_read(op)
+}
+
+fn is_read(op: &MultiOp) -> bool {
+    matches!(op, MultiOp::GetData(_) | MultiOp::GetChildren(_))
 }
 
 /// Returns the operations of a multi.
@@ -37,28 +43,23 @@ pub(crate) fn is_sub_operation(op: &MultiOp) -> bool {
 ///
 /// When a multi cannot contain one of them.
 pub(crate) fn operations(request: MultiRequest, options: &Options) -> Result<Vec<Operation>, Refusal> {
-    let mut operations = Vec::with_capacity(request.entries.len());
-    let mut has_reads = false;
-    for entry in request.entries {
+    if request.entries.first().is_some_and(|entry| is_read(&entry.body)) {
         // A read always makes the multi fail. But after leading reads, a real server still decodes
         // the first write, and an error in that write takes precedence.
-        if operations.is_empty() && matches!(entry.body, MultiOp::GetData(_) | MultiOp::GetChildren(_)) {
-            has_reads = true;
-            continue;
+        if let Some(first_write) = request.entries.into_iter().find(|entry| !is_read(&entry.body)) {
+            operation(first_write, options)?;
         }
-        operations.push(operation(entry, options)?);
-        if has_reads {
-            return Err(Refusal::WithZxid);
-        }
-    }
-    if has_reads {
         return Err(Refusal::WithZxid);
+    }
+    let mut operations = Vec::with_capacity(request.entries.len());
+    for entry in request.entries {
+        operations.push(operation(entry, options)?);
     }
     // Real servers check all paths before they begin, and fail on null.
     if operations.iter().any(Operation::has_null_path) { Err(Refusal::WithZxid) } else { Ok(operations) }
 }
 
-/// Converts one entry of a multi, which must be a write. A `ttl` of -1 means none.
+/// Converts one entry of a multi, which must be a write.
 fn operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Operation, Refusal> {
     let op = entry.header.op;
     let needs_3_5 = matches!(op, OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl);
@@ -78,8 +79,8 @@ fn operation(entry: MultiEntry<MultiOp>, options: &Options) -> Result<Operation,
             // If the mode takes no TTL, the request's TTL is ignored.
             let (kind, ttl) = match request.mode {
                 mode if mode.has_ttl() => (Kind::Ttl, request.ttl),
-                CreateMode::Container => (Kind::Container, -1),
-                _ => (Kind::Plain, -1),
+                CreateMode::Container => (Kind::Container, NO_TTL),
+                _ => (Kind::Plain, NO_TTL),
             };
             let CreateTtlRequest { path, data, acl, mode, .. } = request;
             Operation::Create(Create { kind, path, data, acl, mode, ttl })
@@ -109,7 +110,7 @@ fn create(op: OpCode, request: CreateRequest, version: Version) -> Result<Create
             _ => Kind::Plain,
         },
     };
-    Ok(Create { kind, path, data, acl, mode, ttl: -1 })
+    Ok(Create { kind, path, data, acl, mode, ttl: NO_TTL })
 }
 
 /// Returns the type of a change's result, which follows from the change and not from the request.

@@ -55,18 +55,24 @@ impl Heartbeats {
     pub(crate) fn record_heartbeat(&mut self, session: SessionId, server: usize, at: Instant) {
         let is_lost = self.cut_off.contains(&server);
         let Some(heartbeat) = self.by_session.get_mut(&session) else { return };
-        if heartbeat.is_lost || at.saturating_since(heartbeat.at) > heartbeat.timeout * LONG_SILENCE_PERCENT / 100 {
+let silence = at.saturating_since(heartbeat.at);
+let was_long_silent = silence > heartbeat.timeout * LONG_SILENCE_PERCENT / 100;
+if heartbeat.is_lost || was_long_silent {
             heartbeat.resumed_at = at;
         }
-        *heartbeat = Heartbeat { at: heartbeat.at.max(at), server: Some(server), is_lost, ..*heartbeat };
+heartbeat.at = heartbeat.at.max(at);
+heartbeat.server = Some(server);
+heartbeat.is_lost = is_lost;
     }
 
     /// Records that a server has crashed, or is cut off from the others.
     pub(crate) fn lost_leader(&mut self, server: usize, at: Instant) {
         self.cut_off.insert(server);
-        let of_server = self.by_session.values_mut().filter(|heartbeat| heartbeat.server == Some(server));
-        for heartbeat in of_server.filter(|heartbeat| at.saturating_since(heartbeat.at) < REPORT_DELAY) {
-            heartbeat.is_lost = true;
+for heartbeat in self.by_session.values_mut() {
+let may_await_report = at.saturating_since(heartbeat.at) < REPORT_DELAY;
+if heartbeat.server == Some(server) && may_await_report {
+heartbeat.is_lost = true;
+}
         }
     }
 
@@ -82,9 +88,9 @@ impl Heartbeats {
 
     /// Returns whether the leader may not have learned of the last heartbeat of a session.
     pub(crate) fn may_be_unreported(&self, session: SessionId, now: Instant) -> bool {
-        let heartbeat = self.by_session.get(&session);
-        heartbeat
-            .is_none_or(|heartbeat| heartbeat.is_lost || now.saturating_since(heartbeat.resumed_at) <= REPORT_DELAY)
+let Some(heartbeat) = self.by_session.get(&session) else { return true };
+let has_just_resumed = now.saturating_since(heartbeat.resumed_at) <= REPORT_DELAY;
+heartbeat.is_lost || has_just_resumed
     }
 }
 

@@ -87,20 +87,29 @@ impl Mechanism for Exchange {
     }
 
     fn deferred(&mut self) -> Option<Work> {
-        (self.sasl == Sasl::Slow).then(|| Box::pin(after_a_few_polls(Step::Send("token".into()))) as Work)
+if self.sasl != Sasl::Slow {
+return None;
+}
+Some(Box::pin(after_a_few_polls(Step::Send("token".into()))))
     }
 }
 
 /// Returns the step after a few polls.
 async fn after_a_few_polls(step: Step) -> Step {
     for _ in 0..3 {
-        // Yield to the executor once.
-        let mut is_first = true;
-        poll_fn(|cx| {
-            cx.waker().wake_by_ref();
-            if std::mem::take(&mut is_first) { Poll::Pending } else { Poll::Ready(()) }
-        })
-        .await;
-    }
-    step
+yield_once().await;
+}
+step
+}
+
+async fn yield_once() {
+let mut has_yielded = false;
+poll_fn(|cx| {
+cx.waker().wake_by_ref();
+if has_yielded {
+return Poll::Ready(());
+}
+has_yielded = true;
+Poll::Pending
+}).await;
 }

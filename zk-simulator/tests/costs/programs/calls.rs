@@ -35,7 +35,8 @@ async fn steady<T>(run: &Run, send: impl Fn() -> ResponseFuture<T>) -> Fallible<
         run.sleep_ms(number * 30).await;
         join_all((0..run.scaled(9)).map(|_| run.call(send()))).await
     };
-    Ok(join_all((0..500).map(tick)).await.iter().map(Vec::len).sum())
+    let calls_by_tick = join_all((0..500).map(tick)).await;
+Ok(calls_by_tick.iter().map(Vec::len).sum())
 }
 
 pub(super) async fn read_burst(run: &Run, client: &Client) -> Fallible {
@@ -67,7 +68,8 @@ pub(super) async fn small_then_large(run: &Run, client: &Client) -> Fallible {
     run.begin_with_fault_after_ms(2).await;
     join_all(paths.iter().map(|path| run.call(client.get_data(path).send()))).await;
     join_all((0..120).map(|_| run.call(client.get_data("/large").send()))).await;
-    run.note_call(!matches!(guard.status(), LockStatus::Lost(_)));
+    let has_kept_lock = !matches!(guard.status(), LockStatus::Lost(_));
+run.note_call(has_kept_lock);
     Ok(())
 }
 
@@ -113,6 +115,7 @@ pub(super) async fn close(run: &Run, client: &Client) -> Fallible {
         }
         ensure(run.now() < began + Duration::from_secs(8), "the session was left to expire")
     };
-    join(client.close(), run.timed(successor)).await.1?;
+    let (_closed, takeover) = join(client.close(), run.timed(successor)).await;
+takeover?;
     ensure(run.operator.exists("/checkpoint").await?.is_some(), "the last write was dropped")
 }

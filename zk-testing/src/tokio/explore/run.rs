@@ -6,7 +6,7 @@
 //! its moments. That works only if both runs send the same requests up to that moment.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::poll_fn,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::{Pin, pin},
@@ -80,13 +80,16 @@ impl Run {
 
     /// Returns whether a client that is subject to faults has done more than close its session.
     pub(super) fn has_targets(&self) -> bool {
-        let mut moments = self.steps.iter().filter(|step| step.kind().is_some_and(|kind| kind != MomentKind::Start));
-        moments.any(|step| !step.situation.is_reliable && !step.situation.is_closing)
+self.steps.iter().any(|step| match step.kind() {
+None | Some(MomentKind::Start) => false,
+Some(_) => !step.situation.is_reliable && !step.situation.is_closing,
+})
     }
 
     /// Returns a planned fault whose moment the run never reached.
     pub(super) fn missed(&self) -> Option<Injection> {
-        self.plan.0.iter().copied().find(|injection| self.steps.iter().all(|step| step.fault != Some(*injection)))
+        let was_injected = |injection: Injection| self.steps.iter().any(|step| step.fault == Some(injection));
+self.plan.0.iter().copied().find(|injection| !was_injected(*injection))
     }
 
     /// Returns how many steps lead up to the last fault, including its own.
@@ -154,21 +157,35 @@ impl Baseline {
     /// so clients may interleave differently.
     pub(super) fn difference(&self, run: &Run) -> Option<Difference> {
         let missed = run.missed();
-        // A run may differ after its additional fault. If it injected none, it must match to the
-        // end.
-        let compares_all = missed.is_some() || run.plan == self.plan;
-        let compared = if compares_all { &run.steps[..] } else { &run.steps[..run.steps_to_last_fault()] };
-        let moments = compared.iter().filter_map(|step| Some((step.moment?, &step.what.key)));
-        if let Some((moment, key)) = moments.clone().find(|(moment, key)| self.keys.get(moment) != Some(key)) {
-            return Some(Difference { moment, before: self.keys.get(&moment).cloned(), now: Some(key.clone()) });
+        let has_additional_fault = missed.is_none() && run.plan != self.plan;
+        if has_additional_fault {
+            // The run may differ after that fault.
+            return self.first_mismatch(&run.steps[..run.steps_to_last_fault()]);
         }
-        if !compares_all {
-            return None;
+        if let Some(difference) = self.first_mismatch(&run.steps) {
+            return Some(difference);
         }
-        // All steps of the run match. It still differs if it ended before a moment of the baseline.
-        let reached: BTreeMap<_, _> = moments.collect();
-        let absent = self.keys.keys().copied().find(|moment| !reached.contains_key(moment));
-        let moment = absent.or(missed.map(|injection| injection.moment))?;
+        // All steps of the run match. It still differs if it ended too early.
+        let missed_moment = missed.map(|injection| injection.moment);
+        let moment = self.first_unreached(&run.steps).or(missed_moment)?;
         Some(Difference { moment, before: self.keys.get(&moment).cloned(), now: None })
+    }
+
+    /// Finds the first of `steps` whose operation or path differs from the baseline's.
+    fn first_mismatch(&self, steps: &[Step]) -> Option<Difference> {
+        for step in steps {
+            let Some(moment) = step.moment else { continue };
+            let before = self.keys.get(&moment);
+            if before != Some(&step.what.key) {
+                return Some(Difference { moment, before: before.cloned(), now: Some(step.what.key.clone()) });
+            }
+        }
+        None
+    }
+
+    /// Returns the first moment of the baseline that is not among `steps`.
+    fn first_unreached(&self, steps: &[Step]) -> Option<Moment> {
+        let reached: BTreeSet<Moment> = steps.iter().filter_map(|step| step.moment).collect();
+        self.keys.keys().copied().find(|moment| !reached.contains(moment))
     }
 }

@@ -59,9 +59,11 @@ fn random_operations_have_the_same_outcome_as_on_a_real_server() {
     // `sized` selects the full length only if `ZK_TEST_FULL` is set.
     let operations = env_number("ZOOKEEPER_RANDOM_OPERATIONS")
         .map_or(sized(2_000, FULL_RUN_OPERATIONS), |number| number.try_into().unwrap());
-    for seed in [Some(SEED), env_number("ZOOKEEPER_RANDOM_SEED")].into_iter().flatten() {
-        run(seed, operations);
-    }
+let second_seed = env_number("ZOOKEEPER_RANDOM_SEED");
+run(SEED, operations);
+if let Some(seed) = second_seed {
+run(seed, operations);
+}
 }
 
 fn run(seed: u64, operations: usize) {
@@ -69,7 +71,8 @@ fn run(seed: u64, operations: usize) {
     let mut coverage = Coverage::default();
     let mut version = Version::default();
     let mut all_settings = Settings::all();
-    if operations < FULL_RUN_OPERATIONS {
+let is_full_run = operations >= FULL_RUN_OPERATIONS;
+if !is_full_run {
         // Starting more servers would take longer than the operations.
         all_settings.truncate(1);
     }
@@ -85,8 +88,10 @@ fn run(seed: u64, operations: usize) {
     println!("{coverage}");
     let rare = coverage::rare(&coverage, version);
     println!("rare: {rare:#?}");
+if is_full_run {
     let missing: Vec<_> = rare.iter().filter(|(_, count)| *count == 0).collect();
-    assert!(missing.is_empty() || operations < FULL_RUN_OPERATIONS, "seed {seed}: did not occur: {missing:#?}");
+    assert!(missing.is_empty(), "seed {seed}: did not occur: {missing:#?}");
+}
 }
 
 /// Sends this many operations to two servers with these settings. Returns what occurred, and the
@@ -98,8 +103,8 @@ fn compare_servers(settings: &Settings, seed: u64, operations: usize) -> (Covera
     let mut outcome = Ok(());
     while outcome.is_ok() && steps.len() < operations {
         let step = generator.step(&servers);
+        outcome = servers.perform(&step);
         steps.push(step);
-        outcome = servers.perform(&steps[steps.len() - 1]);
     }
     let outcome = outcome.and_then(|()| servers.synchronize_all());
     if let Err(difference) = outcome {

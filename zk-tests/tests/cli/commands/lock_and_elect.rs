@@ -255,12 +255,11 @@ fn a_signal_while_waiting_ends_it_and_nothing_is_run() {
     let mut holder = start(&zk, "lock /locks/a", WAITS_FOR_STDIN);
     holder.stdout_line();
     for line in ["lock /locks/a", "elect /locks/a --layout curator-selector"] {
-        let waiting = start(&zk, line, "echo run");
+        let mut waiting = start(&zk, line, "echo run");
         wait_until(|| server.children("/locks/a").is_some_and(|children| children.len() == 2));
 
         waiting.signal("TERM");
 
-        let mut waiting = waiting;
         let mut stdout = String::new();
         waiting.stdout.take().unwrap().read_to_string(&mut stdout).unwrap();
         let (status, stderr) = waiting.end();

@@ -73,7 +73,7 @@ struct Change {
     /// Makes the change, and returns whether it has succeeded.
     apply: fn(&Client) -> bool,
     /// Returns whether the node at a path has the change.
-    is_shown: fn(&TestServer, &str) -> bool,
+    has_change: fn(&TestServer, &str) -> bool,
     /// Whether `mv` may report the change instead of keeping it.
     may_be_reported: bool,
 }
@@ -82,28 +82,35 @@ fn has_their_data(server: &TestServer, path: &str) -> bool {
     server.get(path).is_some_and(|(data, _)| data.unwrap() == "theirs")
 }
 
-/// Runs `mv /a /b` repeatedly, and applies the change after a later request each time. Checks that
-/// the change is kept or reported. Stops when the change comes too late to find `/a/q`.
-fn change_during_moves(Change { apply, is_shown, may_be_reported }: Change) {
-    for options in ["", SMALL_REQUESTS] {
-        for change_after_request in (1..).step_by(sized(7, 1)) {
-            let (server, zk) = in_memory();
-            create_tree(&zk);
+/// Runs `mv /a /b`, and calls `apply` after one of its requests. Also returns that request's
+/// operation, or `None` if `mv` sent fewer requests or `/a/q` was already gone.
+fn move_with_change(server: &TestServer, options: &str, change_after_request: usize, apply: fn(&Client) -> bool) -> (Outcome, Option<OpCode>) {
             let other = zk_blocking::connect(&server.connect_string()).unwrap();
             let mut requests = 0;
             let (sender, changes) = std::sync::mpsc::channel();
             let relay = relay(server.address(), move |op| {
                 requests += 1;
-                if requests == change_after_request {
-                    sender.send(apply(&other).then_some(op)).unwrap();
+                if requests == change_after_request && apply(&other) {
+                    sender.send(op).unwrap();
                 }
                 Reply::Pass
             });
 
             let outcome = Zk::on(relay.connect_string()).run(&format!("{BOB} {options} mv /a /b"));
+(outcome, changes.try_recv().ok())
+}
 
-            // No message: `mv` sent fewer requests. `None`: the change failed, as `/a/q` was gone.
-            let Ok(Some(preceding_op)) = changes.try_recv() else {
+/// Runs `mv /a /b` repeatedly, and applies the change after a later request each time. Checks that
+/// the change is kept or reported. Stops when the change comes too late to find `/a/q`.
+fn change_during_moves(Change { apply, has_change, may_be_reported }: Change) {
+    for options in ["", SMALL_REQUESTS] {
+        for change_after_request in (1..).step_by(sized(7, 1)) {
+            let (server, zk) = in_memory();
+            create_tree(&zk);
+
+let (outcome, changed_after) = move_with_change(&server, options, change_after_request, apply);
+
+let Some(preceding_op) = changed_after else {
                 outcome.ok();
                 break;
             };
@@ -114,8 +121,8 @@ fn change_during_moves(Change { apply, is_shown, may_be_reported }: Change) {
                     "{preceding_op:?}: {outcome}"
                 );
             } else {
-                assert!(
-                    is_shown(&server, if outcome.code == Some(0) { "/b/q" } else { "/a/q" }),
+                let final_path = if outcome.code == Some(0) { "/b/q" } else { "/a/q" };
+assert!(has_change(&server, final_path),
                     "{change_after_request}: {outcome}"
                 );
             }
@@ -127,7 +134,7 @@ fn change_during_moves(Change { apply, is_shown, may_be_reported }: Change) {
 fn a_change_of_data_during_a_move_is_never_lost() {
     change_during_moves(Change {
         apply: |other| other.set_data("/a/q", b"theirs").wait().is_ok(),
-        is_shown: has_their_data,
+        has_change: has_their_data,
         may_be_reported: false,
     });
 }
@@ -136,7 +143,7 @@ fn a_change_of_data_during_a_move_is_never_lost() {
 fn a_node_that_is_replaced_during_a_move_is_kept_or_reported() {
     let replace =
         |other: &Client| other.delete("/a/q").wait().is_ok() && other.create("/a/q", b"theirs").wait().is_ok();
-    change_during_moves(Change { apply: replace, is_shown: has_their_data, may_be_reported: true });
+    change_during_moves(Change { apply: replace, has_change: has_their_data, may_be_reported: true });
 }
 
 #[test]
@@ -145,7 +152,7 @@ fn an_acl_change_during_a_move_is_kept_or_reported() {
         |other: &Client| other.set_acl("/a/q", &[Acl::anyone(Perms(Perms::ALL.0 ^ Perms::ADMIN.0))]).wait().is_ok();
     change_during_moves(Change {
         apply: restrict,
-        is_shown: |server, path| server.node(path).unwrap().acl != Acl::open(),
+        has_change: |server, path| server.node(path).unwrap().acl != Acl::open(),
         may_be_reported: true,
     });
 }
@@ -156,7 +163,7 @@ fn a_number_that_is_taken_during_a_move_is_kept_or_reported() {
     change_during_moves(Change {
         apply: take,
         // Two creates and two deletes: one pair by `create_tree`, and one by `take`.
-        is_shown: |server, path| server.get(path).unwrap().1.cversion == 4,
+        has_change: |server, path| server.get(path).unwrap().1.cversion == 4,
         may_be_reported: true,
     });
 }

@@ -161,16 +161,16 @@ fn simultaneous_tries_of_our_client_and_curator_keep_the_limit() {
 fn leases_are_free_when_a_session_ends() {
     for_each(&Library::ALL, |library, context, client| {
         let semaphore = |client: &Client| Semaphore::new(client, "/leases", 1).unwrap().layout(layout(library));
-        let killable_peer = context.killable_peer(library);
+        let first = context.killable_peer(library);
         let second = context.killable_peer(library);
-        acquire_by_peer_at(&killable_peer, "/leases", 1).acquired();
+        acquire_by_peer_at(&first, "/leases", 1).acquired();
         // The second peer may have its lease already when it is killed too.
         let mut middle = acquire_by_peer_at(&second, "/leases", 1);
         middle.assert_waiting();
         let mut waiting = acquire_by_client(&client, semaphore(&client));
         waiting.assert_waiting();
         second.kill();
-        killable_peer.kill();
+        first.kill();
         waiting.acquired().release();
 
         let proxied_client = context.proxied_client();

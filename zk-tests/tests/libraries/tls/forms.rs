@@ -148,6 +148,18 @@ fn a_self_signed_certificate_is_trusted_when_it_is_given_itself() {
     assert_eq!(connect("zk2", trusting(&server).dangerous_without_name_check(), tls_server(&server, None)), Ok(()));
 }
 
+/// Returns `text` itself, and copies that are damaged in various ways.
+fn damaged_variants(text: &[u8]) -> Vec<Vec<u8>> {
+        // Intact, without the first byte, and doubled.
+        let mut variants = vec![text.to_vec(), text[1..].to_vec(), text.repeat(2)];
+        // Without the first line.
+        variants.extend(text.iter().position(|byte| *byte == b'\n').map(|end| text[end + 1..].to_vec()));
+        // Truncated, and with one byte replaced. The strides only limit the number of cases.
+        variants.extend((0..text.len()).step_by(31).map(|end| text[..end].to_vec()));
+        variants.extend((0..text.len()).step_by(23).map(|at| [&text[..at], b"-", &text[at + 1..]].concat()));
+    variants
+}
+
 /// Builds a configuration from a text.
 type BuilderFromText<'a> = &'a dyn Fn(&[u8]) -> TlsBuilder;
 
@@ -171,14 +183,7 @@ fn no_error_shows_a_private_key() {
 
     let mut refused = 0;
     for (form, text) in forms(&client.key) {
-        // Intact, without the first byte, and doubled.
-        let mut variants = vec![text.clone(), text[1..].to_vec(), [&text[..], &text[..]].concat()];
-        // Without the first line.
-        variants.extend(text.iter().position(|byte| *byte == b'\n').map(|end| text[end + 1..].to_vec()));
-        // Truncated, and with one byte replaced. The strides only limit the number of cases.
-        variants.extend((0..text.len()).step_by(31).map(|end| text[..end].to_vec()));
-        variants.extend((0..text.len()).step_by(23).map(|at| [&text[..at], b"-", &text[at + 1..]].concat()));
-        for text in variants {
+        for text in damaged_variants(&text) {
             for (input, builder) in &inputs {
                 let builder = builder(&text);
                 let mut printed = Printed::default();

@@ -92,16 +92,21 @@ fn operations_that_own_their_paths_are_sent_like_those_that_borrow() {
         vec![Op::create("/a", b"x"), Op::set_data("/a", b"y", 3), Op::delete("/a", None), Op::check(path.clone(), 4)];
 
     let mut pair = Pair::connected();
-    let sent = [borrowed, owned, shorthand].map(|ops| {
+    let [sent_borrowed, sent_owned, sent_shorthand] = [borrowed, owned, shorthand].map(|ops| {
         pair.submit(&Multi { ops }, 'm');
         let sent = pair.take_request();
         pair.answer(&sent, &[]);
         sent.record::<MultiRequest>()
     });
-    assert_eq!(sent[0], sent[1]);
+    assert_eq!(sent_borrowed, sent_owned);
     // The shorthand create has no TTL or ACL, so only the other operations are equal.
-    assert_eq!(sent[0].entries[1..], sent[2].entries[1..]);
-    assert_eq!(sent[2].entries[0].header.op, OpCode::Create2);
+    assert_eq!(sent_borrowed.entries[1..], sent_shorthand.entries[1..]);
+    assert_eq!(sent_shorthand.entries[0].header.op, OpCode::Create2);
+}
+
+#[test]
+fn a_shorthand_operation_with_an_invalid_path_is_refused() {
+    let mut pair = Pair::connected();
     let refused = pair.submit_with(&Multi { ops: vec![Op::create("a", b"")] }, 'm', Default::default());
     assert!(refused.is_err_and(|refused| refused.to_string().contains("\"a\"")), "the path is checked");
 }

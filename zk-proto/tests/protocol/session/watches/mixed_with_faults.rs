@@ -15,6 +15,10 @@
 use super::{NO_ZXID, assert_removes, new_server, persistent, recursive, set_watch, unwatch};
 use crate::session::support::*;
 
+// Reply bodies: an empty child list, and the error code 0.
+const NO_CHILDREN: &[u8] = &[0; 4];
+const ADD_WATCH_OK: &[u8] = &[0; 4];
+
 #[test]
 fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
     let mut pair = Pair::connected();
@@ -26,7 +30,7 @@ fn a_watch_is_set_by_itself_when_its_carrier_was_refused() {
     pair.watch(&GetChildren::new("/a"), 'o', "once");
     let sent = pair.take_requests();
     pair.refuse(&sent[0], ErrorCode::ThrottledOp);
-    pair.answer(&sent[1], &[0; 4]);
+    pair.answer(&sent[1], NO_CHILDREN);
     assert_eq!(pair.take_events(), ["x: Ok", "p: Server(ThrottledOp)", "o: Ok"]);
 
     let sent = pair.expect_request(OpCode::SetWatches);
@@ -49,7 +53,7 @@ fn one_deferred_watch_does_not_make_the_next_link_repeat_older_changes() {
     pair.watch(&GetChildren::new("/a"), 'o', "once");
     let sent = pair.take_requests();
     pair.refuse(&sent[0], ErrorCode::ThrottledOp);
-    pair.answer(&sent[1], &[0; 4]);
+    pair.answer(&sent[1], NO_CHILDREN);
     // The setWatches for the child watch is throttled too, which defers it to the next link.
     let deferred = pair.take_request();
     pair.refuse(&deferred, ErrorCode::ThrottledOp);
@@ -69,7 +73,7 @@ fn all_watches_are_set_by_themselves_when_their_carrier_was_refused() {
     pair.watch(&GetData::new("/a"), 'd', "data");
     let sent = pair.take_requests();
     pair.refuse(&sent[0], ErrorCode::ThrottledOp);
-    pair.answer(&sent[1], &[0; 4]);
+    pair.answer(&sent[1], NO_CHILDREN);
     pair.answer(&sent[2], &data(b""));
     assert_eq!(pair.take_events(), ["p: Server(ThrottledOp)", "l: Ok", "d: Ok"]);
 
@@ -100,7 +104,7 @@ fn a_withdrawn_persistent_watch_is_still_set_for_the_watches_that_depend_on_it()
 
         let sent = pair.take_requests();
         assert_eq!(ops(&sent), [OpCode::AddWatch, OpCode::GetData], "{how}");
-        pair.answer(&sent[0], &[0; 4]);
+        pair.answer(&sent[0], ADD_WATCH_OK);
         pair.answer(&sent[1], &data(b""));
         assert_eq!(pair.take_events(), ["o: Ok"]);
         assert_eq!(pair.take_ops(), [], "nothing is to be set or removed");

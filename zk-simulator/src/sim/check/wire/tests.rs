@@ -17,6 +17,7 @@ use super::{AUTH, Recorder, SET_WATCHES, Wire};
 use crate::server::testing::frame;
 use crate::sim::{oracle::Oracle, report::Violation};
 
+const NO_SESSION: SessionId = SessionId(0);
 const SESSION: SessionId = SessionId(7);
 
 /// A [`Wire`] that observes the successive connections of one client.
@@ -32,13 +33,13 @@ impl Tap {
         Self { wire, link: 0, now: Instant::ORIGIN }
     }
 
-    fn sent(&mut self, bytes: &[u8]) -> Result<(), Violation> {
+    fn client_writes(&mut self, bytes: &[u8]) -> Result<(), Violation> {
         let (mut coverage, mut trace) = Default::default();
         let recorder = Recorder { now: self.now, coverage: &mut coverage, trace: &mut trace };
         self.wire.sent(self.link, bytes, recorder)
     }
 
-    fn read(&mut self, bytes: &[u8]) -> Result<(), Violation> {
+    fn client_reads(&mut self, bytes: &[u8]) -> Result<(), Violation> {
         let (mut coverage, mut trace) = Default::default();
         let recorder = Recorder { now: self.now, coverage: &mut coverage, trace: &mut trace };
         self.wire.read(self.link, bytes, recorder)
@@ -50,23 +51,23 @@ impl Tap {
         self.link += 1;
         self.wire.open(self.link, 1);
         let request = ConnectRequest { session_id: session, last_zxid_seen: Zxid(seen), ..ConnectRequest::default() };
-        self.sent(&frame(|out| out.put(&request)))
+        self.client_writes(&frame(|out| out.put(&request)))
     }
 
     fn accept_session(&mut self) -> Result<(), Violation> {
         let response = ConnectResponse { timeout_ms: 5_000, session_id: SESSION, ..ConnectResponse::default() };
-        self.read(&frame(|out| out.put(&response)))
+        self.client_reads(&frame(|out| out.put(&response)))
     }
 
     fn connected() -> Self {
         let mut tap = Self::new();
-        tap.send_connect_request(SessionId(0), 0).unwrap();
+        tap.send_connect_request(NO_SESSION, 0).unwrap();
         tap.accept_session().unwrap();
         tap
     }
 
     fn request(&mut self, xid: i32, op: OpCode, record: &impl Jute) -> Result<(), Violation> {
-        self.sent(&frame(|out| {
+        self.client_writes(&frame(|out| {
             out.put(&RequestHeader { xid, op });
             out.put(record);
         }))
@@ -79,7 +80,7 @@ impl Tap {
 
     /// Lets the client read a successful `getData` reply with an all-zero `Stat`.
     fn reply(&mut self, xid: i32, zxid: i64) -> Result<(), Violation> {
-        self.read(&frame(|out| {
+        self.client_reads(&frame(|out| {
             out.put(&ReplyHeader { xid, zxid: Zxid(zxid), err: ErrorCode::Ok });
             out.put(&GetDataResponse::default());
         }))
@@ -103,7 +104,7 @@ fn a_connect_request_must_name_the_last_zxid_of_the_replies() {
 #[test]
 fn a_request_before_the_connect_response_is_a_violation() {
     let mut tap = Tap::new();
-    tap.send_connect_request(SessionId(0), 0).unwrap();
+    tap.send_connect_request(NO_SESSION, 0).unwrap();
     assert!(violation_text(tap.get(1)).contains("before its connect request was answered"));
 }
 
@@ -131,7 +132,7 @@ fn restoring_watches_from_a_zxid_that_the_client_has_not_seen_is_a_violation() {
 #[test]
 fn watches_that_were_not_set_on_the_last_connection_may_be_set_from_an_earlier_zxid() {
     let watches = |zxid| SetWatches { relative_zxid: Zxid(zxid), ..SetWatches::default() };
-    for (is_answered, is_valid) in [(false, true), (true, false)] {
+    for is_answered in [false, true] {
         // On the first connection, the client sees zxid 5.
         let mut tap = Tap::connected();
         tap.get(1).unwrap();
@@ -152,7 +153,8 @@ fn watches_that_were_not_set_on_the_last_connection_may_be_set_from_an_earlier_z
         tap.send_connect_request(SESSION, if is_answered { 7 } else { 5 }).unwrap();
         tap.accept_session().unwrap();
 
-        assert_eq!(tap.request(SET_WATCHES, OpCode::SetWatches, &watches(5)).is_ok(), is_valid, "{is_answered}");
+let is_violation = tap.request(SET_WATCHES, OpCode::SetWatches, &watches(5)).is_err();
+assert_eq!(is_violation, is_answered, "{is_answered}");
     }
 }
 
@@ -186,7 +188,7 @@ fn replies_must_agree_with_the_committed_history() {
         let delete = DeleteRequest { path: Some("/a".into()), version: -1 };
         tap.request(1, OpCode::Delete, &delete).unwrap();
         let header = ReplyHeader { xid: 1, zxid: Zxid(zxid), err: ErrorCode::Ok };
-        assert_eq!(tap.read(&frame(|out| out.put(&header))).is_ok(), is_valid, "{zxid}");
+        assert_eq!(tap.client_reads(&frame(|out| out.put(&header))).is_ok(), is_valid, "{zxid}");
     }
 }
 

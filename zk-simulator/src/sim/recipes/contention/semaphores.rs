@@ -93,26 +93,31 @@ struct Hold {
 fn held_and_limit(holds: &[Hold], index: usize, oracle: &Oracle) -> (u32, u32) {
     let requested_after: Vec<Zxid> =
         holds.iter().filter(|hold| hold.index == index).map(|hold| hold.requested_after).collect();
-    let max = SEMAPHORES[index].max.unwrap_or_else(|| {
-        let since = requested_after.iter().min().copied().unwrap_or_default();
-        // Lowering the maximum revokes no lease. So allow the highest maximum since the oldest of
-        // these leases was requested.
-        let counts = oracle.states(LIMIT_NODE, since, oracle.last());
-        let bytes = counts.iter().filter_map(|state| state.and_then(|state| state.data.as_deref()));
-        bytes.filter_map(|bytes| Some(u32::from_be_bytes(bytes.try_into().ok()?))).max().unwrap_or(0)
-    });
+    let oldest_request = requested_after.iter().min().copied().unwrap_or_default();
+    // Lowering the limit revokes no lease, so an earlier, higher limit still counts.
+    let max = SEMAPHORES[index].max.unwrap_or_else(|| highest_limit_since(oldest_request, oracle));
     (u32::try_from(requested_after.len()).unwrap_or(u32::MAX), max)
 }
 
+/// Returns the highest value that `LIMIT_NODE` has had from `since` on.
+fn highest_limit_since(since: Zxid, oracle: &Oracle) -> u32 {
+    let states = oracle.states(LIMIT_NODE, since, oracle.last());
+    let values = states.iter().flatten().filter_map(|state| state.data.as_deref());
+    values.filter_map(|bytes| <[u8; 4]>::try_from(bytes).ok()).map(u32::from_be_bytes).max().unwrap_or(0)
+}
+
 #[derive(Default)]
-struct Holders(Beliefs<Hold>);
+struct Holders {
+beliefs: Beliefs<Hold>,
+}
 
 impl Script for Holders {
     const CHECK: &'static str = "semaphore";
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().change_limit());
-        spawn_contenders(&worker, 3, &[GUARDED], Worker::<Self>::acquire_once);
+        let max_tasks = 3;
+spawn_contenders(&worker, max_tasks, &[GUARDED], Worker::<Self>::acquire_once);
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
@@ -138,11 +143,12 @@ impl Worker<Holders> {
             self.count_if(set.is_ok(), "changed how many there are");
         }
         self.reached(Phase::Settling).await;
-        while !self.has_ended() && client.set_data(LIMIT_NODE, &most).await.is_err() {
-            if client.create(LIMIT_NODE, &most).await.is_ok() {
-                break;
-            }
-        }
+while !self.has_ended() {
+let is_set = client.set_data(LIMIT_NODE, &most).await.is_ok();
+if is_set || client.create(LIMIT_NODE, &most).await.is_ok() {
+break;
+}
+}
         self.wait_for_shutdown().await;
     }
 
@@ -157,12 +163,15 @@ impl Worker<Holders> {
         let semaphore = if stays_in_session { semaphore.stay_in_session() } else { semaphore };
         let requested_after = self.last_committed();
         let count = self.draw_count(spec.max.unwrap_or(MAX_LEASES));
-        let attempt = self.draw_attempt(9, 20);
-        if matches!(attempt, Attempt::Wait(3)) {
-            // `Wait` holds the drawn number, so this happens in one of nine attempts: an operator
-            // deletes a node of the semaphore during the wait.
-            self.spawn(self.task.clone().delete_a_node(500, |_| spec.directories.to_vec()));
-        }
+let choices = 9;
+let max_polls = 20;
+let attempt = self.draw_attempt(choices, max_polls);
+// `Wait` holds the drawn choice, so this is true in one of nine attempts.
+let operator_interferes = matches!(attempt, Attempt::Wait(3));
+if operator_interferes {
+let longest_pause_ms = 500;
+self.spawn(self.task.clone().delete_a_node(longest_pause_ms, |_| spec.directories.to_vec()));
+}
         let call = async {
             match attempt {
                 Attempt::Try => semaphore.try_acquire_many(count).await,
@@ -178,17 +187,32 @@ impl Worker<Holders> {
 
     /// Checks the number of holders, then uses and releases each lease while operators interfere.
     async fn hold(&self, index: usize, requested_after: Zxid, mut leases: Vec<Lease>) {
-        let beliefs = &self.shared.0;
+        let beliefs = &self.shared.beliefs;
         let path = SEMAPHORES[index].path;
         for lease in &leases {
             self.note(|| format!("holds {}", lease.path()));
         }
         let mut held: Vec<_> =
             leases.iter().map(|lease| beliefs.hold(lease.path(), Hold { index, requested_after })).collect();
+self.check_limit(index);
+        while let Some(lease) = leases.pop() {
+self.use_lease(&lease).await;
+            // Drop the belief in this lease before another client can acquire it.
+            held.pop();
+            let by_drop = self.once_in(2);
+            self.release(&[path], lease, by_drop, Lease::release).await;
+        }
+    }
+
+fn check_limit(&self, index: usize) {
+let beliefs = &self.shared.beliefs;
+let path = SEMAPHORES[index].path;
         let (count, max) = self.oracle(|oracle| held_and_limit(&beliefs.with_existing_node(oracle), index, oracle));
         self.count_if(count == max, "got the last one");
         self.ensure(count <= max, "too many", || format!("{count} leases of {path} are held, and there are {max}"));
-        while let Some(lease) = leases.pop() {
+}
+
+async fn use_lease(&self, lease: &Lease) {
             let hold_time = self.millis(0, 3_000);
             // Once faults have ended, holders release at once so that all waiters finish.
             if !self.is_settling() {
@@ -203,10 +227,5 @@ impl Worker<Holders> {
             if let LockStatus::Lost(loss) = lease.status() {
                 self.count_loss(loss);
             }
-            // Drop the belief in this lease before another client can acquire it.
-            held.pop();
-            let by_drop = self.once_in(2);
-            self.release(&[path], lease, by_drop, Lease::release).await;
-        }
-    }
+}
 }

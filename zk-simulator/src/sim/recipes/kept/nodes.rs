@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use zk_proto::{
-    SessionId, path,
+    SessionId, Zxid, path,
     recipes::{Kept, KeptMode, KeptNode, KeptState, OnChange, OnForeign},
 };
 
@@ -85,6 +85,15 @@ struct Node {
     on_change: OnChange,
 }
 
+/// What the coverage counters need to know about the earlier states of a node.
+#[derive(Default)]
+struct StateHistory {
+    /// The path and `czxid` that the node had when it was last present.
+    last_present: Option<(String, Zxid)>,
+    /// Whether the node has been blocked since then.
+    was_blocked: bool,
+}
+
 #[derive(Default)]
 struct Keepers {
     ledger: RefCell<Ledger>,
@@ -124,10 +133,11 @@ impl Script for Keepers {
 
     fn killed(&self, process: u32) {
         self.owners.borrow_mut().retain(|_, (owner, path)| {
-            if owner.number() == process {
+            let is_killed = owner.number() == process;
+if is_killed {
                 self.orphans.borrow_mut().push((path.clone(), owner.client.session()));
             }
-            owner.number() != process
+            !is_killed
         });
     }
 }
@@ -197,13 +207,10 @@ impl Worker<Keepers> {
         self.wait_for_shutdown().await;
     }
 
-    /// Begins to keep a node of a random kind.
-    fn keep(&self, may_share: bool) -> Rc<Entry<Node>> {
-        let mut ledger = self.shared.ledger.borrow_mut();
-        self.count_if(std::mem::take(&mut ledger.replaced), "replaced in one transaction");
-        let number = ledger.number();
+    /// Returns a random kind, a path, and the session of the path's killed keeper, if any.
+    fn choose_node(&self, number: u64, may_share: bool) -> (Kind, String, Option<SessionId>) {
         let policies = [OnForeign::Wait, OnForeign::Wait, OnForeign::Steal, OnForeign::Fail];
-        let (kind, mut path, predecessor) = match self.below(8) {
+        match self.below(8) {
             0 | 1 if may_share => (Kind::Shared(self.choose(&policies)), SHARED.to_owned(), None),
             2 | 3 => (Kind::Sequential, format!("{EPHEMERAL_PARENT}/seq-{number}-"), None),
             4 => (Kind::Persistent, format!("{PERSISTENT_PARENT}/{number}"), None),
@@ -211,7 +218,15 @@ impl Worker<Keepers> {
                 Some((path, session)) => (Kind::Own, path, session),
                 None => (Kind::Own, format!("{EPHEMERAL_PARENT}/own-{number}"), None),
             },
-        };
+        }
+    }
+
+    /// Begins to keep a node of a random kind.
+    fn keep(&self, may_share: bool) -> Rc<Entry<Node>> {
+        let mut ledger = self.shared.ledger.borrow_mut();
+        self.count_if(std::mem::take(&mut ledger.replaced), "replaced in one transaction");
+        let number = ledger.number();
+        let (kind, mut path, predecessor) = self.choose_node(number, may_share);
         let on_change = if self.once_in(3) { OnChange::Accept } else { OnChange::Restore };
         let wanted = format!("first of {number}");
         let mut builder =
@@ -243,46 +258,53 @@ impl Worker<Keepers> {
 
     /// Makes a few random calls on a kept node, and counts its state changes for coverage.
     async fn use_node(&self, node: &Node) {
-        let number = node.number;
-        let kind = node.kind;
-        let kept = &node.kept;
         let mut known = KeptState::Pending;
-        // The path and `czxid` that the node had when it was last present.
-        let mut last = None;
-        let mut was_blocked = false;
+        let mut history = StateHistory::default();
         for round in 0..self.between(0, 8) {
             if self.is_settling() {
                 break;
             }
             match self.below(8) {
-                0 | 1 => {
-                    self.count(if kept.presence().is_none() { "set while away" } else { "set" });
-                    node.wanted.replace(format!("{round} of {number}"));
-                    kept.set_data(&*node.wanted.borrow());
-                }
+                0 | 1 => self.set_new_data(node, format!("{round} of {}", node.number)),
                 2 => self.interfere_as_operator().await,
-                3 if kind == Kind::Own => {
-                    self.count_if(
-                        matches!(self.cancel_within_polls(12, kept.established()).await, Some(Ok(_))),
-                        "established",
-                    );
+                3 if node.kind == Kind::Own => {
+                    let outcome = self.cancel_within_polls(12, node.kept.established()).await;
+                    self.count_if(matches!(outcome, Some(Ok(_))), "established");
                 }
-                4 => kept.retry(),
+                4 => node.kept.retry(),
                 _ => {}
             }
-            let Ok(state) = self.with_random_timeout(4_000, kept.changed(&known)).await else { continue };
-            match &state {
-                KeptState::Present(presence) => {
-                    self.count_if(std::mem::take(&mut was_blocked), "waited until it was free");
-                    let before = last.replace((presence.path.clone(), presence.created));
-                    if let Some((path, _)) = before.filter(|(_, created)| *created != presence.created) {
+            let Ok(state) = self.with_random_timeout(4_000, node.kept.changed(&known)).await else { continue };
+            self.count_state(node, &state, &mut history);
+            known = state;
+        }
+    }
+
+    fn set_new_data(&self, node: &Node, data: String) {
+        self.count(if node.kept.presence().is_none() { "set while away" } else { "set" });
+        node.wanted.replace(data);
+        node.kept.set_data(&*node.wanted.borrow());
+    }
+
+    /// Updates the coverage counters for a new `state` of `node`.
+    fn count_state(&self, node: &Node, state: &KeptState, history: &mut StateHistory) {
+        let kind = node.kind;
+        match state {
+            KeptState::Present(presence) => {
+                self.count_if(history.was_blocked, "waited until it was free");
+                history.was_blocked = false;
+                let path = presence.path.to_string();
+                if let Some((last_path, last_created)) = &history.last_present {
+                    if *last_created != presence.created {
                         self.count("made again");
-                        self.count_if(kind == Kind::Sequential && path == presence.path, "kept its number");
+                        self.count_if(kind == Kind::Sequential && *last_path == path, "kept its number");
                     }
+                }
+                history.last_present = Some((path, presence.created));
                     self.count_if(kind == Kind::Shared(OnForeign::Steal), "stolen");
                 }
                 KeptState::Blocked { .. } => {
-                    was_blocked = true;
+                    history.was_blocked = true;
                     self.count("blocked");
                 }
                 KeptState::Failed(error) => {
@@ -294,9 +316,8 @@ impl Worker<Keepers> {
             }
             // The keeper's own data always ends with the node's number. Other data was accepted
             // from another writer.
-            self.count_if(!kept.data().ends_with(format!(" of {number}").as_bytes()), "accepted");
-            known = state;
-        }
+            let has_own_data = node.kept.data().ends_with(format!(" of {}", node.number).as_bytes());
+self.count_if(!has_own_data, "accepted");
     }
 
     /// Deletes or changes the node of another process, as operators do.
@@ -319,11 +340,15 @@ impl Worker<Keepers> {
                 kept.leave();
                 self.count("left");
             }
-            0 => _ = self.count_if(self.cancel_within_polls(6, kept.remove()).await.is_none(), "removal given up"),
+            0 => {
+let is_cancelled = self.cancel_within_polls(6, kept.remove()).await.is_none();
+self.count_if(is_cancelled, "removal given up");
+}
             1 | 2 => {
                 let root = if kind == Kind::Sequential { EPHEMERAL_PARENT } else { &path };
+let is_removed = self.call_and_count(&[root], "removed", kept.remove()).await;
                 // An operator's write may still arrive, but the keeper does not recreate the node.
-                if self.call_and_count(&[root], "removed", kept.remove()).await && kind == Kind::Persistent {
+                if is_removed && kind == Kind::Persistent {
                     self.require(self.czxid_of(&path).is_none(), || format!("{path} was removed, and is there"));
                 }
             }

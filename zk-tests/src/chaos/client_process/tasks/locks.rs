@@ -64,8 +64,23 @@ async fn check_leftover_nodes(client: &RecordedClient) {
 }
 
 /// Writes to the node `guarded` a few times under the lock at `path`, then releases or drops the
-/// guard. Records until when the guard claims to be valid, and when it reports a loss.
+/// guard.
 async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str, guard: LockGuard, rng: &mut Rng) {
+    let loss = write_while_held(client, path, guarded, &guard, rng).await;
+    if let Some(loss) = loss {
+        // Imitate a holder that ignores the loss, and writes as soon as it can. If the session
+        // lives, it may still hold the lock.
+        if let Some(session) = client.session().await {
+            let is_certainly_lost = session != guard.session() || matches!(loss, Loss::SessionOver | Loss::Removed);
+            write(client, guarded, &guard, is_certainly_lost).await;
+        }
+    }
+    release_or_drop(client, path, guard, rng).await;
+}
+
+/// Writes a few times, and returns why the lock was lost, if it was. Records until when the guard
+/// claims to be valid, and when it reports a loss.
+async fn write_while_held(client: &RecordedClient, path: &str, guarded: &str, guard: &LockGuard, rng: &mut Rng) -> Option<Loss> {
     let token = guard.fencing_token().0;
     let mut loss = None;
     for _ in 0..rng.between(1, 6) {
@@ -77,7 +92,8 @@ async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str
                 until,
             });
         }
-        write(client, guarded, &guard, false).await;
+        let is_certainly_lost = false;
+write(client, guarded, guard, is_certainly_lost).await;
         let pause = rng.millis(5, 250);
         if let Ok(lost) = client.zk.timeout(pause, guard.lost()).await {
             client.record_observation(Observation::LockLost { token, at: now() });
@@ -91,14 +107,11 @@ async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str
     if let LockStatus::Lost(lost) = guard.status() {
         loss = Some(lost);
     }
-    if let Some(loss) = loss {
-        // Imitate a holder that ignores the loss, and writes as soon as it can. If the session
-        // lives, it may still hold the lock.
-        if let Some(session) = client.session().await {
-            let is_certainly_lost = session != guard.session() || matches!(loss, Loss::SessionOver | Loss::Removed);
-            write(client, guarded, &guard, is_certainly_lost).await;
-        }
-    }
+    loss
+}
+
+async fn release_or_drop(client: &RecordedClient, path: &str, guard: LockGuard, rng: &mut Rng) {
+    let token = guard.fencing_token().0;
     let (id, _) = client.next_op();
     let call = Call::Release { lock: path.to_owned(), token };
     let release = async {

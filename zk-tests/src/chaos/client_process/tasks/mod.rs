@@ -27,20 +27,20 @@ pub(super) type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// Returns all work of a client, except that of caches.
 pub(super) fn all(client: &Arc<RecordedClient>, rng: &mut Rng) -> Vec<Task> {
     let mut tasks: Vec<Task> = Vec::new();
-    let mut rng = || Rng::new(rng.number());
+    let mut task_rng = || Rng::new(rng.number());
     for _ in 0..REGISTER_TASKS {
-        tasks.push(Box::pin(registers::read_and_write(client.clone(), rng())));
+        tasks.push(Box::pin(registers::read_and_write(client.clone(), task_rng())));
     }
-    tasks.push(Box::pin(watches::watch_persistently(client.clone(), rng())));
-    tasks.push(Box::pin(watches::watch_once(client.clone(), rng())));
-    tasks.push(Box::pin(nodes::change_tree(client.clone(), rng())));
-    tasks.push(Box::pin(nodes::create_sequential(client.clone(), rng())));
-    tasks.push(Box::pin(nodes::create_ephemerals(client.clone(), rng())));
-    tasks.push(Box::pin(nodes::list_ephemerals(client.clone(), rng())));
-    tasks.push(Box::pin(locks::acquire_and_release(client.clone(), rng())));
-    tasks.push(Box::pin(queues::put(client.clone(), rng())));
-    tasks.push(Box::pin(queues::take(client.clone(), rng())));
-    tasks.push(Box::pin(queues::work(client.clone(), rng())));
+    tasks.push(Box::pin(watches::watch_persistently(client.clone(), task_rng())));
+    tasks.push(Box::pin(watches::watch_once(client.clone(), task_rng())));
+    tasks.push(Box::pin(nodes::change_tree(client.clone(), task_rng())));
+    tasks.push(Box::pin(nodes::create_sequential(client.clone(), task_rng())));
+    tasks.push(Box::pin(nodes::create_ephemerals(client.clone(), task_rng())));
+    tasks.push(Box::pin(nodes::list_ephemerals(client.clone(), task_rng())));
+    tasks.push(Box::pin(locks::acquire_and_release(client.clone(), task_rng())));
+    tasks.push(Box::pin(queues::put(client.clone(), task_rng())));
+    tasks.push(Box::pin(queues::take(client.clone(), task_rng())));
+    tasks.push(Box::pin(queues::work(client.clone(), task_rng())));
     tasks
 }
 
@@ -53,10 +53,12 @@ pub(super) async fn states(client: Arc<RecordedClient>) {
         let client_id = client.client_id;
         if let State::Connected { session, .. } = &state {
             // A new session id means that the previous session has ended.
-            if let Some(before) = last_session.replace(*session).filter(|before| before != session) {
-                client.record_observation(Observation::SessionEnded { client_id, at, session: before.0 });
-            }
-        }
+let previous = last_session.unwrap_or(*session);
+if previous != *session {
+client.record_observation(Observation::SessionEnded { client_id, at, session: previous.0 });
+}
+last_session = Some(*session);
+}
         client.record_observation(Observation::State { client_id, at, state: format!("{state:?}") });
         if client.phase() >= Phase::Exit {
             return;

@@ -46,47 +46,53 @@ async fn count_events(
     rounds: usize,
     rng: &mut Rng,
 ) {
-    // The node's version when counting began, and the number of change events since then. `None`
-    // at first, and after a failed read or a gap in the events.
-    let mut baseline: Option<(i32, i32)> = None;
+    // `None` at first, and after a failed read or a gap in the events.
+    let mut count: Option<EventCount> = None;
     for _ in 0..rounds {
         // The read must reflect every change whose event has arrived before it.
         let before = take_buffered(watcher, path);
         let reading = client.get(session, path).await;
         let after = take_buffered(watcher, path);
+let has_watch_ended = before.is_over || after.is_over;
         let Ok(revision) = reading else {
-            if before.is_over || after.is_over || !client.is_working() {
+            if has_watch_ended || !client.is_working() {
                 return;
             }
-            baseline = None;
+            count = None;
             client.pause(rng.millis(50, 200)).await;
             continue;
         };
         if before.has_gap || after.has_gap {
-            baseline = None;
-        } else if let Some((from, events)) = &mut baseline {
-            let events_before_read = *events + before.changes;
-            *events = events_before_read + after.changes;
+            count = None;
+        } else if let Some(count) = &mut count {
+            let events_before_read = count.events + before.changes;
+            count.events = events_before_read + after.changes;
             client.record_observation(Observation::PersistentWatch {
                 client_id: client.client_id,
                 at: now(),
                 session: session.0,
                 path: path.to_owned(),
                 recursive,
-                from: *from,
+                from: count.since_version,
                 to: revision.version,
                 before: events_before_read,
-                events: *events,
+                events: count.events,
             });
         } else if after.changes == 0 {
             // No event arrived during the read, so every later event is newer than this version.
-            baseline = Some((revision.version, 0));
+            count = Some(EventCount { since_version: revision.version, events: 0 });
         }
-        if before.is_over || after.is_over || !client.is_working() {
+        if has_watch_ended || !client.is_working() {
             return;
         }
         client.pause(rng.millis(20, 300)).await;
     }
+}
+
+/// The number of change events since the node had `since_version`.
+struct EventCount {
+since_version: i32,
+events: i32,
 }
 
 /// The events that a watcher had buffered.
@@ -103,26 +109,24 @@ struct BufferedEvents {
 /// Takes the buffered events of a watcher, without waiting.
 fn take_buffered(watcher: &mut Watcher, path: &str) -> BufferedEvents {
     let mut drained = BufferedEvents::default();
-    loop {
-        match pin!(watcher.next()).poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(Some(Ok(event))) => match event.kind {
-                WatchedEventKind::NodeDataChanged if event.path.as_str() == path => drained.changes += 1,
-                WatchedEventKind::Resync => {
-                    drained.changes = 0;
-                    drained.has_gap = true;
-                }
-                _ => {}
-            },
-            Poll::Ready(Some(Err(_)) | None) => {
-                drained.is_over = true;
-                return drained;
-            }
-            Poll::Pending => return drained,
-        }
-    }
+while let Some(next) = now_or_never(watcher.next()) {
+let Some(Ok(event)) = next else {
+drained.is_over = true;
+break;
+};
+match event.kind {
+WatchedEventKind::NodeDataChanged if event.path.as_str() == path => drained.changes += 1,
+WatchedEventKind::Resync => {
+drained.changes = 0;
+drained.has_gap = true;
+}
+_ => {}
+}
+}
+drained
 }
 
-/// Sets one-shot watches, and checks that they have fired when the watched state has changed.
+/// Sets one-shot watches, and records whether each has fired and whether its node has changed.
 pub(super) async fn watch_once(client: Arc<RecordedClient>, mut rng: Rng) {
     while let Some(session) = client.session().await {
         let (path, kind) = match rng.below(4) {
@@ -142,10 +146,7 @@ pub(super) async fn watch_once(client: Arc<RecordedClient>, mut rng: Rng) {
         let [when_set, when_read] = [when_set, when_read].map(|stat| covered_state(stat, kind));
         // If `exists` has seen a change, the event arrived before its reply, so one poll finds it.
         if event.is_none() {
-            event = match pin!(watcher.changed()).poll(&mut Context::from_waker(Waker::noop())) {
-                Poll::Ready(event) => Some(event),
-                Poll::Pending => None,
-            };
+            event = now_or_never(watcher.changed());
         }
         let fired = match event {
             Some(Ok(WatchedEvent { .. })) => true,
@@ -156,15 +157,12 @@ pub(super) async fn watch_once(client: Arc<RecordedClient>, mut rng: Rng) {
             }
             None => false,
         };
-        let client_id = client.client_id;
-        let session = session.0;
-        let kind = format!("{kind:?}");
         client.record_observation(Observation::OneShotWatch {
-            client_id,
-            at: now(),
-            session,
+client_id: client.client_id,
+at: now(),
+session: session.0,
             path,
-            what: kind,
+            what: format!("{kind:?}"),
             left: when_set,
             read: when_read,
             fired,
@@ -179,6 +177,15 @@ enum WatchKind {
     Data,
     Presence,
     Children,
+}
+
+/// Returns the result of `future` if it is ready at the first poll.
+fn now_or_never<F: Future>(future: F) -> Option<F::Output> {
+    let future = pin!(future);
+    match future.poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => Some(output),
+        Poll::Pending => None,
+    }
 }
 
 /// Sets a watch, and returns the state of the node.

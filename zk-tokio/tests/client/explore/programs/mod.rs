@@ -3,8 +3,7 @@
 //! error of one, but must be safe to call again.
 //!
 //! `explore` reruns a test in virtual time, with a fault injected at each request. `explore_some`
-//! limits the number of runs. The client of `prepare` gets no faults. A sleep of 120 s lets any
-//! fault end and the program recover.
+//! limits the number of runs. The client of `prepare` gets no faults.
 #![expect(dead_code, reason = "the `main` of each example")]
 
 mod outages;
@@ -44,6 +43,9 @@ use zk_testing::tokio::{Cluster, explore};
 use zk_tokio::recipes::{Group, Lock, Put, WorkQueue};
 
 use crate::explore::{Outcome, child_count, explore_some, is_fault, node_text, prepare, retry, sleep_secs};
+
+/// Long enough for any fault to end, and for the program to recover.
+const RECOVERY_SECS: u64 = 120;
 
 #[test]
 fn a_subtree_is_created_and_removed_completely() {
@@ -153,6 +155,8 @@ fn withdrawals_under_a_fenced_lock_do_not_overwrite_each_other() {
         let withdrawn = 100 - node_text(&cluster, "/balance").unwrap_or_default().parse::<i64>()?;
         // The total must be the sum of one possible amount from each call.
         assert!(first_amounts.iter().any(|one| second_amounts.contains(&(withdrawn - one))), "{withdrawn}");
+
+        // The tokens also fence an external resource: it refuses the earlier holder.
         let mut disk = fenced_lock::Disk::default();
         disk.write("later", first_token.max(second_token))?;
         assert!(disk.write("earlier", first_token.min(second_token)).is_err());
@@ -217,11 +221,11 @@ fn live_settings_follow_each_change() {
         let (sender, mut settings) = tokio::sync::watch::channel(Settings::default());
         tokio::spawn(async move { follow(&client, sender).await.unwrap() });
 
-        sleep_secs(120).await;
+        sleep_secs(RECOVERY_SECS).await;
         operator.create("/search/settings", br#"{"requests_per_second": 250}"#).await?;
         settings.wait_for(|settings| settings.requests_per_second == 250).await?;
         operator.set_data("/search/settings", b"invalid").await?;
-        sleep_secs(120).await;
+        sleep_secs(RECOVERY_SECS).await;
         assert_eq!(settings.borrow().requests_per_second, 250);
         operator.delete("/search/settings").await?;
         settings.wait_for(|settings| *settings == Settings::default()).await?;
@@ -247,10 +251,10 @@ fn a_registry_lists_the_instances_that_are_registered() {
             return Ok(());
         };
 
-        sleep_secs(120).await;
+        sleep_secs(RECOVERY_SECS).await;
         assert_eq!(Vec::from_iter(picked(&provider)), ["north", "south"]);
         registration.unregister().await?;
-        sleep_secs(120).await;
+        sleep_secs(RECOVERY_SECS).await;
         assert_eq!(Vec::from_iter(picked(&provider)), ["south"]);
         Ok(())
     });
@@ -268,10 +272,10 @@ fn a_copy_in_another_ensemble_follows_its_source() {
         let tree =
             |cluster: &Cluster| Vec::from_iter(cluster.dump("/app").into_iter().map(|node| (node.path, node.data)));
 
-        sleep_secs(120).await;
+        sleep_secs(RECOVERY_SECS).await;
         assert_eq!(tree(&south), tree(&north));
         writer.set_data("/app/hosts/db", b"10.0.0.8").await?;
-        sleep_secs(120).await;
+        sleep_secs(RECOVERY_SECS).await;
         assert_eq!(tree(&south), tree(&north));
         Ok(())
     });
@@ -292,7 +296,7 @@ fn a_graceful_shutdown_answers_every_request() {
 
         // If a fault outlasts the limits of the shutdown, the node is deleted when its session
         // expires.
-        sleep_secs(120).await;
+        sleep_secs(RECOVERY_SECS).await;
         assert_eq!(child_count(&cluster, "/services/orders"), 0);
         for answered in answers {
             answered.await?;
@@ -333,7 +337,7 @@ fn a_dashboard_sees_its_members_come_and_go() {
         let mut errors = workers.join_all().await.into_iter().filter_map(Result::err);
         assert!(errors.all(|error| is_fault(&error)));
 
-        sleep_secs(120).await;
+        sleep_secs(RECOVERY_SECS).await;
         assert!(members.synced().await?.is_empty());
         Ok(())
     });
