@@ -19,9 +19,7 @@ use zk_proto::{
 pub fn check(data: &[u8]) {
     let wire = Text::from_wire(Bytes::copy_from_slice(data));
     assert_eq!(wire.as_wire(), data, "a text keeps its bytes");
-    if let Some((encoding, text)) = Utf16::detect(data).and_then(|found| Some((found, found.decode(data)?))) {
-        assert_eq!(encoding.mark_bytes + 2 * text.encode_utf16().count(), data.len(), "UTF-16 is decoded whole");
-    }
+    check_utf_16(data);
     let Ok(text) = str::from_utf8(data) else { return };
     assert_eq!(wire.as_str(), text);
     if let Some(parsed) = check_roundtrip::<ConnectString>(text) {
@@ -38,8 +36,15 @@ pub fn check(data: &[u8]) {
     check_roundtrip::<Word>(text);
     check_roundtrip::<Acl>(text);
     if let Ok(list) = Acl::parse_list(text) {
-        assert!((1..=text.split([',', '\r', '\n']).count()).contains(&list.len()), "{text:?}");
+        let max_entries = text.split([',', '\r', '\n']).count();
+        assert!((1..=max_entries).contains(&list.len()), "{text:?}");
     }
+}
+
+fn check_utf_16(data: &[u8]) {
+    let Some(encoding) = Utf16::detect(data) else { return };
+    let Some(text) = encoding.decode(data) else { return };
+    assert_eq!(encoding.mark_bytes + 2 * text.encode_utf16().count(), data.len(), "UTF-16 is decoded whole");
 }
 
 /// Parses `text`, and checks that the value can be printed and parsed again.

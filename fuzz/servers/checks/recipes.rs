@@ -120,8 +120,10 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
     let clock = || SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
     let timeout = Duration::from_secs(1);
     // Besides the recipe, `choice` selects its policy or layout (the node format, such as Curator's
-    // or kazoo's): the high bit picks one of two, `% 3` one of three, and `/ 64` one of four.
+    // or kazoo's).
     let use_alternative = choice >= 0x80;
+    let one_of_three = usize::from(choice % 3);
+    let one_of_four = usize::from(choice / 64);
     match choice % 28 {
         // Locks, elections and barriers.
         0 => {
@@ -157,21 +159,21 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
         }
         // Queues.
         5 => {
-            let layout = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
-            let queue = Queue::new(client, "/r")?.layout(layout[usize::from(choice / 64)]);
+            let layouts = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
+            let queue = Queue::new(client, "/r")?.layout(layouts[one_of_four]);
             queue.peek().await?;
             drop(queue.try_take().await?);
         }
         6 => {
-            let layout = [PriorityLayout::Native, PriorityLayout::Curator, PriorityLayout::Kazoo];
-            let queue = PriorityQueue::new(client, "/r")?.layout(layout[usize::from(choice % 3)]);
+            let layouts = [PriorityLayout::Native, PriorityLayout::Curator, PriorityLayout::Kazoo];
+            let queue = PriorityQueue::new(client, "/r")?.layout(layouts[one_of_three]);
             queue.len().await?;
             drop(queue.try_take().await?);
         }
         7 => drop(DelayQueue::new(client, "/r", clock)?.try_take().await?),
         8 => {
-            let layout = [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator, WorkLayout::CuratorPriority];
-            let queue = WorkQueue::new(client, "/r")?.layout(layout[usize::from(choice / 64)]);
+            let layouts = [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator, WorkLayout::CuratorPriority];
+            let queue = WorkQueue::new(client, "/r")?.layout(layouts[one_of_four]);
             drop(queue.try_take().await?);
         }
         9 => {
@@ -181,8 +183,8 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
         }
         // Membership and shared data.
         10 => {
-            let layout = [GroupLayout::Curator, GroupLayout::KazooParty, GroupLayout::KazooShallowParty];
-            Group::new(client, "/r")?.layout(layout[usize::from(choice % 3)]).members()?.synced().await?;
+            let layouts = [GroupLayout::Curator, GroupLayout::KazooParty, GroupLayout::KazooShallowParty];
+            Group::new(client, "/r")?.layout(layouts[one_of_three]).members()?.synced().await?;
         }
         11 => drop(SharedValue::new(client, "/r", Count)?.ready().await?),
         12 => drop(SharedMap::new(client, "/r", Utf8)?.ready().await?),
@@ -192,8 +194,8 @@ async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Bo
             releases.prune().await?;
         }
         14 => {
-            let layout = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
-            let number = AtomicNumber::new(client, "/r")?.layout(layout[usize::from(choice % 3)]);
+            let layouts = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
+            let number = AtomicNumber::new(client, "/r")?.layout(layouts[one_of_three]);
             number.get().await?;
             _ = number.add(i64::MAX).await?;
             IdAllocator::new(number, NonZeroU32::MIN).take().await?;
@@ -317,33 +319,42 @@ impl ClientAndServer {
     /// Runs one iteration of the event loop. Advances time if there was nothing to do.
     fn run_once(&mut self, cx: &mut Context<'_>) {
         self.sync_link();
-        let mut made_progress = false;
-        if let Some((id, connection)) = self.link {
-            let mut to_server = BytesMut::new();
-            while let Some(transmit) = self.driver.poll_transmit(id, self.now) {
-                to_server.put(transmit);
-            }
-            made_progress |= !to_server.is_empty();
-            self.server.handle_input(connection, &mut to_server, self.now);
-            let mut to_client = BytesMut::new();
-            while let Some(ready) = self.server.poll_ready() {
-                while let Some(bytes) = self.server.poll_transmit(ready) {
-                    if ready == connection {
-                        to_client.extend_from_slice(&bytes);
-                    }
+        let has_moved_bytes = self.exchange_bytes();
+        let has_more_work = self.driver.poll_work(cx, self.now).is_ready();
+        if !has_moved_bytes && !has_more_work {
+            self.advance_to_next_timer();
+        }
+    }
+
+    /// Passes requests to the server, and its output back. Returns whether there were any bytes.
+    fn exchange_bytes(&mut self) -> bool {
+        let Some((id, connection)) = self.link else { return false };
+        let mut to_server = BytesMut::new();
+        while let Some(transmit) = self.driver.poll_transmit(id, self.now) {
+            to_server.put(transmit);
+        }
+        let has_sent = !to_server.is_empty();
+        self.server.handle_input(connection, &mut to_server, self.now);
+
+        let mut to_client = BytesMut::new();
+        while let Some(ready) = self.server.poll_ready() {
+            while let Some(bytes) = self.server.poll_transmit(ready) {
+                if ready == connection {
+                    to_client.extend_from_slice(&bytes);
                 }
             }
-            made_progress |= !to_client.is_empty();
-            self.driver.handle_input(id, &mut to_client, self.now);
         }
-        made_progress |= self.driver.poll_work(cx, self.now).is_ready();
-        if !made_progress {
-            let due = [self.driver.poll_timeout(), self.server.poll_timeout()].into_iter().flatten().min();
-            let earliest = self.now + Duration::from_millis(1);
-            self.now = due.unwrap_or(earliest).max(earliest);
-            self.server.handle_timeout(self.now);
-            self.driver.handle_timeout(self.now);
-        }
+        let has_received = !to_client.is_empty();
+        self.driver.handle_input(id, &mut to_client, self.now);
+        has_sent || has_received
+    }
+
+    fn advance_to_next_timer(&mut self) {
+        let due = [self.driver.poll_timeout(), self.server.poll_timeout()].into_iter().flatten().min();
+        let earliest = self.now + Duration::from_millis(1);
+        self.now = due.unwrap_or(earliest).max(earliest);
+        self.server.handle_timeout(self.now);
+        self.driver.handle_timeout(self.now);
     }
 }
 

@@ -96,14 +96,10 @@ impl Source {
     /// arrives.
     pub(crate) fn arriving_lines(&self, text: impl Read) -> impl Iterator<Item = Result<(usize, String), Failure>> {
         let lines = (1..).zip(split_lines(BufReader::new(text)));
-        lines.map(|(number, line)| {
-            self.text(number, line.map_err(|error| Failure::from(error).about(self.line(number)))?)
+        lines.map(|(number, bytes)| match decode_line(bytes) {
+            Ok(line) => Ok((number, line)),
+            Err(failure) => Err(failure.about(self.line(number))),
         })
-    }
-
-    fn text(&self, number: usize, line: Vec<u8>) -> Result<(usize, String), Failure> {
-        let message = "this is neither UTF-8 nor UTF-16: save the file as UTF-8";
-        Ok((number, String::from_utf8(line).map_err(|_| Failure::new(Exit::Usage, message).about(self.line(number)))?))
     }
 
     /// Describes a line of the source, for messages.
@@ -115,6 +111,11 @@ impl Source {
     pub(crate) fn is_terminal(&self) -> bool {
         self.0.is_none() && io::stdin().is_terminal()
     }
+}
+
+fn decode_line(bytes: io::Result<Vec<u8>>) -> Result<String, Failure> {
+    let message = "this is neither UTF-8 nor UTF-16: save the file as UTF-8";
+    String::from_utf8(bytes?).map_err(|_| Failure::new(Exit::Usage, message))
 }
 
 /// Splits a text at LF, CR LF and CR. Reads nothing beyond the end of the line that it returns.
@@ -129,14 +130,15 @@ fn split_lines(mut text: impl BufRead) -> impl Iterator<Item = io::Result<Vec<u8
         loop {
             let arrived = text.fill_buf()?;
             if arrived.is_empty() {
-                return Ok(Some(line).filter(|line| !line.is_empty()));
+                return Ok(if line.is_empty() { None } else { Some(line) });
             }
             let len = arrived.iter().position(|byte| matches!(byte, b'\r' | b'\n')).unwrap_or(arrived.len());
             line.extend_from_slice(&arrived[..len]);
             TEXT.check(line.len())?;
             last_terminator = arrived.get(len).copied();
-            text.consume(len + usize::from(last_terminator.is_some()));
+            text.consume(len);
             if last_terminator.is_some() {
+                text.consume(1);
                 return Ok(Some(line));
             }
         }
@@ -198,17 +200,21 @@ impl<R: Read> Input<R> {
                 self.odd_byte = Some(*byte);
                 continue;
             };
-            let unit = unit_of([first, *byte]);
-            // A high surrogate waits for the second half of its pair.
-            if let (None, 0xd800..=0xdbff) = (self.high_surrogate, unit) {
-                self.high_surrogate = Some(unit);
-                continue;
-            }
-            let units = self.high_surrogate.take().into_iter().chain([unit]);
-            for character in char::decode_utf16(units) {
-                let character = character.unwrap_or(char::REPLACEMENT_CHARACTER);
-                self.decoded.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
-            }
+            self.push_code_unit(unit_of([first, *byte]));
+        }
+    }
+
+    /// Appends a UTF-16 code unit to `decoded`. A high surrogate waits for the rest of its pair.
+    fn push_code_unit(&mut self, unit: u16) {
+        let is_high_surrogate = matches!(unit, 0xd800..=0xdbff);
+        if is_high_surrogate && self.high_surrogate.is_none() {
+            self.high_surrogate = Some(unit);
+            return;
+        }
+        let units = self.high_surrogate.take().into_iter().chain([unit]);
+        for character in char::decode_utf16(units) {
+            let character = character.unwrap_or(char::REPLACEMENT_CHARACTER);
+            self.decoded.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         }
     }
 }
@@ -270,10 +276,13 @@ mod tests {
     }
 
     #[test]
+    fn utf_32_is_refused() {
+        assert!(Input::new(&b"\xff\xfe\0\0a\0\0\0"[..]).is_err());
+    }
+
+    #[test]
     fn binary_data_passes_unchanged_and_truncated_utf_16_is_an_error() {
         assert_eq!(read(b"caf\xe9\xff"), b"caf\xe9\xff");
-        // UTF-32 is refused.
-        assert!(Input::new(&b"\xff\xfe\0\0a\0\0\0"[..]).is_err());
         // Cut inside a code unit, and inside a surrogate pair.
         for cut in [&b"\xff\xfea\0b"[..], b"\xff\xfea\0\x3d\xd8"] {
             assert!(Input::new(cut).unwrap().read_to_end(&mut Vec::new()).is_err());

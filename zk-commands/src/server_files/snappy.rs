@@ -20,7 +20,7 @@ const BLOCK_LIMIT_BYTES: usize = 64 << 20;
 
 /// The highest ratio of decompressed to compressed size. At best, Snappy encodes 64 bytes in a
 /// back-reference of 3 bytes, and 64 / 3 rounds up to 22.
-const LARGEST_GROWTH: usize = 22;
+const MAX_COMPRESSION_RATIO: usize = 22;
 
 /// Decompresses a stream. The input includes the header.
 pub(super) struct SnappyStream<R> {
@@ -34,39 +34,54 @@ impl<R: Read> SnappyStream<R> {
         Self { input, block: Vec::new(), position: 0 }
     }
 
-    /// Reads the next block. Returns `false` at the end of the stream.
+    /// Reads the next header or block. Returns `false` at the end of the stream.
     fn advance(&mut self) -> io::Result<bool> {
-        let Some(length) = self.read_length()? else { return Ok(false) };
-        // In place of a length, the four bytes may be the start of a header. Skip that header.
-        if length == MAGIC[..4] {
-            let mut rest = [0; HEADER_BYTES - 4];
-            self.input.read_exact(&mut rest)?;
-            return if rest[..4] == MAGIC[4..] { Ok(true) } else { Err(damaged()) };
+        let Some(prefix) = self.read_prefix()? else { return Ok(false) };
+        if prefix == MAGIC[..4] {
+            self.skip_rest_of_header()?;
+        } else {
+            self.read_block(i32::from_be_bytes(prefix))?;
         }
-        let length = usize::try_from(i32::from_be_bytes(length)).ok().filter(|length| *length <= BLOCK_LIMIT_BYTES);
-        let length = length.ok_or_else(damaged)?;
+        Ok(true)
+    }
+
+    fn skip_rest_of_header(&mut self) -> io::Result<()> {
+        let mut rest = [0; HEADER_BYTES - 4];
+        self.input.read_exact(&mut rest)?;
+        if rest.starts_with(&MAGIC[4..]) { Ok(()) } else { Err(damaged()) }
+    }
+
+    /// Reads `length` compressed bytes, and decompresses them into `self.block`.
+    fn read_block(&mut self, length: i32) -> io::Result<()> {
+        let length = usize::try_from(length).map_err(|_| damaged())?;
+        if length > BLOCK_LIMIT_BYTES {
+            return Err(damaged());
+        }
         // Allocates by the received bytes, not by the claimed length.
         let mut compressed = Vec::new();
         self.input.by_ref().take(length as u64).read_to_end(&mut compressed)?;
         if compressed.len() < length {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        match decompress_len(&compressed) {
-            Ok(claimed) if claimed <= length.saturating_mul(LARGEST_GROWTH) => {}
-            _ => return Err(damaged()),
+        let decompressed_length = decompress_len(&compressed).map_err(|_| damaged())?;
+        if decompressed_length > length.saturating_mul(MAX_COMPRESSION_RATIO) {
+            return Err(damaged());
         }
         self.block = Decoder::new().decompress_vec(&compressed).map_err(|_| damaged())?;
         self.position = 0;
-        Ok(true)
+        Ok(())
     }
 
-    /// Reads the four bytes before a block. Returns `None` at the end of the stream.
-    fn read_length(&mut self) -> io::Result<Option<[u8; 4]>> {
-        let mut length = Vec::new();
-        self.input.by_ref().take(4).read_to_end(&mut length)?;
-        match <[u8; 4]>::try_from(length) {
-            Ok(length) => Ok(Some(length)),
-            Err(none) if none.is_empty() => Ok(None),
+    /// Reads four bytes: the length of a block, or the start of a header. Returns `None` at the end
+    /// of the stream.
+    fn read_prefix(&mut self) -> io::Result<Option<[u8; 4]>> {
+        let mut prefix = Vec::new();
+        self.input.by_ref().take(4).read_to_end(&mut prefix)?;
+        if prefix.is_empty() {
+            return Ok(None);
+        }
+        match <[u8; 4]>::try_from(prefix) {
+            Ok(prefix) => Ok(Some(prefix)),
             Err(_) => Err(io::ErrorKind::UnexpectedEof.into()),
         }
     }

@@ -37,7 +37,7 @@ fn background_tasks_do_not_keep_the_session_open() {
         let _keeps_nothing_open = (background.clone(), Client::clone(&background));
         _ = background.delete("/mine").await;
         _ = background.delete("/mine-too").await;
-        poll_fn(|_| Poll::<()>::Pending).await;
+        std::future::pending::<()>().await;
     });
     server.run_until_idle();
     assert_eq!(server.paths(), ["/mine"]);
@@ -59,7 +59,7 @@ fn background_tasks_do_not_keep_the_session_open() {
 #[test]
 fn a_disconnect_ends_the_grace_period() {
     let (mut server, client) = ScriptedServer::connected();
-    client.spawn(|_| poll_fn(|_| Poll::<()>::Pending));
+    client.spawn(|_| std::future::pending::<()>());
     server.run_until_idle();
     let mut read = Task::pending(client.get_data("/a"));
     let mut closed = Task::pending(client.close());
@@ -92,8 +92,10 @@ fn a_disconnected_client_closes_without_a_grace_period() {
         let (mut server, client) = ScriptedServer::connected();
         client.spawn(|background| async move { _ = background.delete("/mine").await });
         server.run_until_idle();
-        // Drops the client here, before the disconnect, if `is_dropped_first` is set.
-        let client = (!is_dropped_first).then_some(client);
+        let mut client = Some(client);
+        if is_dropped_first {
+            drop(client.take());
+        }
         server.run_until_idle();
 
         server.disconnect();
@@ -169,7 +171,7 @@ fn a_background_task_may_use_the_client_while_it_is_dropped() {
     for has_begun in [true, false] {
         client.spawn(|background| async move {
             let _calls_on_drop = CallsOnDrop(background);
-            poll_fn(|_| Poll::<()>::Pending).await;
+            std::future::pending::<()>().await;
         });
         if has_begun {
             server.run_until_idle();

@@ -24,10 +24,14 @@ async fn idle_queue(scene: &Scene) -> Queue {
     Queue::new(&scene.client, "/q").unwrap()
 }
 
+fn inject_at_next_write(scene: &Scene, fault: Fault) {
+    let mut pending = Some(fault);
+    scene.set_fault_filter(move |_, request| if request.op.is_write() { pending.take() } else { None });
+}
+
 /// Lets the server fall silent at the next write, until the client connects again.
 fn stall_at_next_write(scene: &Scene) {
-    let mut fault = Some(Fault::Stall);
-    scene.set_fault_filter(move |_, request| fault.take_if(|_| request.op.is_write()));
+    inject_at_next_write(scene, Fault::Stall);
 }
 
 /// Starts puts, and returns when they are queued or in flight.
@@ -127,7 +131,7 @@ fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
             let before = spawn_puts(&scene, &queue, 100).await;
             let lost = scene.client.metrics().in_flight;
             let client = scene.client.clone();
-            let own = scene.spawn(async move {
+            let plain_write = scene.spawn(async move {
                 let create = Op::create("/own", b"");
                 match kind {
                     "plain" => client.create("/own", b"").await.err(),
@@ -141,8 +145,9 @@ fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
 
             scene.drop_connection().await;
 
-            assert_eq!(own.await, Some(Error::Lost), "{kind}");
-            assert_eq!((count_done(before).await, count_done(behind).await), (100 - lost, 0), "{kind}");
+            assert_eq!(plain_write.await, Some(Error::Lost), "{kind}");
+            assert_eq!(count_done(before).await, 100 - lost, "{kind}");
+            assert_eq!(count_done(behind).await, 0, "{kind}");
             assert_eq!(scene.children("/q").len(), 100 - lost, "{kind}");
             assert_eq!(scene.data("/own"), None, "{kind}");
             assert!(lost < 100);
@@ -236,8 +241,7 @@ fn close_counts_lost_puts_that_it_leaves_no_time_to_retry() {
             let queue = configure(WorkQueue::new(&scene.client, "/q").unwrap());
             assert_eq!(queue.put(b"first").await, Ok(Put::Done));
             scene.settle().await;
-            let mut fault = Some(Fault::Lose(Lost::Request));
-            scene.set_fault_filter(move |_, request| fault.take_if(|_| request.op.is_write()));
+            inject_at_next_write(&scene, Fault::Lose(Lost::Request));
             let mut put = Box::pin(queue.put(b"second"));
             assert_eq!(poll_once(&mut put).await, None);
 

@@ -25,11 +25,13 @@ fn long_path(number: usize) -> String {
 
 /// Returns the peak encoded size of all ephemeral paths while `work` runs.
 async fn peak_bytes(scene: &Scene, work: impl Future<Output = ()>) -> usize {
+    const LENGTH_PREFIX_BYTES: usize = 4;
     scene.limit_replies_per_second(10_000);
     let peak = Cell::new(0);
     let sample = async {
         loop {
-            peak.set(peak.get().max(scene.ephemerals().iter().map(|path| 4 + path.len()).sum()));
+            let bytes: usize = scene.ephemerals().iter().map(|path| LENGTH_PREFIX_BYTES + path.len()).sum();
+            peak.set(peak.get().max(bytes));
             scene.sleep_ms(20).await;
         }
     };

@@ -27,6 +27,14 @@ pub(crate) struct Sample {
 
 /// Returns each distinct record in the vectors, in order, followed by some nested records.
 pub(crate) fn samples() -> Vec<Sample> {
+    let mut samples = top_level_samples();
+    add_nested_samples(&mut samples);
+    let mut seen = BTreeSet::new();
+    samples.retain(|sample| seen.insert((sample.record.name, sample.bytes.clone())));
+    samples
+}
+
+fn top_level_samples() -> Vec<Sample> {
     let mut samples = Vec::new();
     for CapturedFrame { name: vector, body: frame, records } in frames() {
         let mut input = Decoder::new(frame.clone());
@@ -37,6 +45,10 @@ pub(crate) fn samples() -> Vec<Sample> {
             samples.push(Sample { vector: vector.clone(), record, bytes, value });
         }
     }
+    samples
+}
+
+fn add_nested_samples(samples: &mut Vec<Sample>) {
     /// A record type `inner` that occurs only inside others, and its field path in `outer`.
     struct Nested {
         inner: &'static str,
@@ -58,9 +70,6 @@ pub(crate) fn samples() -> Vec<Sample> {
         let record = record_type(inner).expect("every record is in the table");
         samples.push(Sample { vector, record, bytes: encode(record, &value), value });
     }
-    let mut seen = BTreeSet::new();
-    samples.retain(|sample| seen.insert((sample.record.name, sample.bytes.clone())));
-    samples
 }
 
 /// One test vector.

@@ -2,7 +2,6 @@
 
 use std::{
     io::{self, Read, Write},
-    mem,
     sync::Arc,
 };
 
@@ -91,10 +90,11 @@ impl TlsConnection {
     /// Returns the subject of the client's certificate at the first call after the handshake, and
     /// `None` at all other calls.
     pub(super) fn take_subject(&mut self) -> Option<String> {
-        let certificates = self.connection.peer_certificates().filter(|_| !self.connection.is_handshaking())?;
-        if mem::replace(&mut self.is_certificate_reported, true) {
+        if self.connection.is_handshaking() || self.is_certificate_reported {
             return None;
         }
+        let certificates = self.connection.peer_certificates()?;
+        self.is_certificate_reported = true;
         // The client's own certificate is the first, before those of its issuers.
         let certificate = Certificate::from_der(certificates.first()?).ok()?;
         Some(certificate.tbs_certificate.subject.to_string())

@@ -21,6 +21,8 @@ use self::{
     faults::{Fault, Testbed},
 };
 
+const MIN_PERCENT_RIGHT: usize = 95;
+
 /// Runs with the command-line arguments, and returns the exit code.
 pub fn main() -> Result<ExitCode, Box<dyn Error>> {
     if clients::run_if_client_process()? {
@@ -31,21 +33,25 @@ pub fn main() -> Result<ExitCode, Box<dyn Error>> {
     let rounds = numbers.first().copied().unwrap_or(1);
     let ensembles = numbers.get(1).copied().unwrap_or(3);
     let cases = Fault::single_and_pairs();
+    let reported = run_in_parallel(&cases, rounds, ensembles)?;
+    let has_passed = evaluate(&cases, &reported);
+    Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// The faults that were injected, and the cause that one client has reported.
+type Report<'a> = (&'a [Fault], ReportedCause);
+
+/// Runs each case `rounds` times. The cases mostly wait, so several ensembles share them.
+fn run_in_parallel(cases: &[Vec<Fault>], rounds: u32, ensembles: u32) -> io::Result<Vec<Report<'_>>> {
     let reported = Mutex::new(Vec::new());
     let work = Mutex::new((0..rounds).flat_map(|round| cases.iter().map(move |faults| (faults, round))));
-    // The cases mostly wait, so several ensembles run in parallel.
     thread::scope(|scope| {
         let run_cases = || -> io::Result<()> {
             let mut testbed = Testbed::new()?;
             loop {
                 let next = work.lock().unwrap().next();
                 let Some((faults, round)) = next else { return Ok(()) };
-                let mut reported_causes = testbed.run_case(faults, round)?;
-                if reported_causes.is_empty() && !testbed.is_serving() {
-                    eprintln!("{faults:?}: the ensemble has not recovered; repeating the case on a new one");
-                    testbed = Testbed::new()?;
-                    reported_causes = testbed.run_case(faults, round)?;
-                }
+                let reported_causes = run_case_with_retry(&mut testbed, faults, round)?;
                 eprintln!("{faults:?}: {reported_causes:?}");
                 reported.lock().unwrap().extend(reported_causes.into_iter().map(|cause| (&faults[..], cause)));
             }
@@ -53,12 +59,22 @@ pub fn main() -> Result<ExitCode, Box<dyn Error>> {
         let threads: Vec<_> = (0..ensembles).map(|_| scope.spawn(run_cases)).collect();
         threads.into_iter().try_for_each(|thread| thread.join().expect("no ensemble panics"))
     })?;
-    Ok(if evaluate(&cases, &reported.into_inner().unwrap()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(reported.into_inner().unwrap())
+}
+
+fn run_case_with_retry(testbed: &mut Testbed, faults: &[Fault], round: u32) -> io::Result<Vec<ReportedCause>> {
+                let mut reported_causes = testbed.run_case(faults, round)?;
+                if reported_causes.is_empty() && !testbed.is_serving() {
+                    eprintln!("{faults:?}: the ensemble has not recovered; repeating the case on a new one");
+                    *testbed = Testbed::new()?;
+                    reported_causes = testbed.run_case(faults, round)?;
+                }
+    Ok(reported_causes)
 }
 
 /// Prints a summary. Returns whether each case has caused disconnects, and enough of the reported
 /// causes are right.
-fn evaluate(cases: &[Vec<Fault>], reported: &[(&[Fault], ReportedCause)]) -> bool {
+fn evaluate(cases: &[Vec<Fault>], reported: &[Report<'_>]) -> bool {
     let is_right = |faults: &[Fault], cause: &str| faults.iter().any(|fault| fault.causes().contains(&cause));
     let wrong: Vec<_> = reported.iter().filter(|(faults, reported)| !is_right(faults, &reported.cause)).collect();
     let without_reports: Vec<_> =
@@ -69,5 +85,5 @@ fn evaluate(cases: &[Vec<Fault>], reported: &[(&[Fault], ReportedCause)]) -> boo
     let right = reported.len() - wrong.len();
     let wrong_and_certain = wrong.iter().filter(|(_, reported)| reported.is_certain).count();
     println!("{right} of {all} named a cause that was there, {wrong_and_certain} a wrong one with certainty");
-    without_reports.is_empty() && right * 100 >= all * 95 && wrong_and_certain == 0
+    without_reports.is_empty() && right * 100 >= all * MIN_PERCENT_RIGHT && wrong_and_certain == 0
 }

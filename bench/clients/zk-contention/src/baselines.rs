@@ -23,25 +23,30 @@ pub(crate) async fn lock(Worker { client, path, .. }: Worker) -> Result {
         let create = client.create(&prefix, b"").mode(CreateMode::EphemeralSequential);
         let (created, names) = join!(create.into_future(), sorted_children(&client, &path));
         let (own, _) = created?;
-        let mut names = names?;
-        let mut predecessor = None;
-        // Waits until at most one node is ahead of `own`.
-        loop {
-            names.retain(|name| name.as_str() < path::name(&own));
-            let Some(nearest) = names.pop() else { break };
-            if predecessor.is_none() {
-                predecessor = Some(watch(&client, &path, &nearest));
-            }
-            let Some(second) = names.pop() else { break };
-            wait_for_deletion(watch(&client, &path, &second)).await?;
-            names = sorted_children(&client, &path).await?;
-        }
-        if let Some(predecessor) = predecessor {
-            wait_for_deletion(predecessor).await?;
-        }
+        wait_until_first(&client, &path, path::name(&own), names?).await?;
         client.delete(&own).await?;
         count_operations(1);
     }
+}
+
+/// Waits until no node is ahead of `own_name`. `names` are the sorted children of `lock`.
+async fn wait_until_first(client: &Client, lock: &str, own_name: &str, mut names: Vec<String>) -> Result {
+    let mut predecessor_watch = None;
+    // Waits until at most one node is ahead.
+    loop {
+        names.retain(|name| name.as_str() < own_name);
+        let Some(predecessor) = names.pop() else { break };
+        if predecessor_watch.is_none() {
+            predecessor_watch = Some(watch(client, lock, &predecessor));
+        }
+        let Some(two_ahead) = names.pop() else { break };
+        wait_for_deletion(watch(client, lock, &two_ahead)).await?;
+        names = sorted_children(client, lock).await?;
+    }
+    if let Some(predecessor_watch) = predecessor_watch {
+        wait_for_deletion(predecessor_watch).await?;
+    }
+    Ok(())
 }
 
 /// Sends a read that watches a node. Its result is `None` if the node is gone.

@@ -45,28 +45,40 @@ fn node_deleted_failure(session: &Session, path: &str, end: End) -> Failure {
 pub(crate) fn hold(session: &mut Session, path: &str, owner: SessionId, ends_with_input: bool) -> Result<(), Failure> {
     session.output.flush().or_else(Failure::unless_closed_pipe)?;
     if session::is_shared() {
-        SHELL_NODE.with_borrow_mut(|node| _ = node.get_or_insert((path.into(), owner)));
+        if SHELL_NODE.with_borrow(Option::is_none) {
+            SHELL_NODE.set(Some((path.into(), owner)));
+        }
         note(format_args!("zk: {path} is there until this shell ends"));
         return Ok(());
     }
     let until = if ends_with_input { "standard input ends, or Ctrl-C" } else { "Ctrl-C" };
     note(format_args!("zk: {path} is there until {until}"));
     if ends_with_input {
-        let client = session.client.clone();
-        thread::spawn(move || {
-            // An input that cannot be read counts as ended.
-            _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
-            // `close` takes effect without being polled. The loop below then sees the session end.
-            drop(client.close());
-        });
+        close_at_end_of_input(session);
     }
+    print_states_until_end(session, path)
+}
+
+fn close_at_end_of_input(session: &Session) {
+    let client = session.client.clone();
+    thread::spawn(move || {
+        // An input that cannot be read counts as ended.
+        _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
+        // `close` takes effect without being polled.
+        drop(client.close());
+    });
+}
+
+/// Blocks until the session ends. Fails unless the client has closed it.
+fn print_states_until_end(session: &Session, path: &str) -> Result<(), Failure> {
     let mut states = session.client.states();
     let mut is_disconnected = false;
     while let Some(state) = states.next().wait() {
         match state {
             State::Connecting => {}
             State::Connected { .. } => {
-                if std::mem::take(&mut is_disconnected) {
+                if is_disconnected {
+                    is_disconnected = false;
                     let why = session::why_lost(&session.client);
                     note(format_args!("zk: connected again, {path} is there{why}"));
                 }

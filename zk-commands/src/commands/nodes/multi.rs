@@ -210,16 +210,20 @@ fn parse(words: Vec<OsString>) -> Result<Option<Operation>, String> {
     }
     match OperationLine::try_parse_from(words) {
         Ok(line) => Ok(Some(line.operation)),
-        // Keep the first line of clap's message and the indented details below it. The rest is
-        // usage text for a whole command line, which does not apply here.
         Err(error) => {
-            let text = hide_secrets(error).to_string();
-            let first = text.lines().next().unwrap_or_default();
-            let rest: Vec<&str> =
-                text.lines().skip(1).take_while(|line| line.starts_with("  ")).map(str::trim).collect();
-            Err([first.trim_start_matches("error: "), &rest.join(", ")].join(" ").trim_end().to_string())
+            let message = hide_secrets(error).to_string();
+            Err(without_usage_text(&message))
         }
     }
+}
+
+/// Joins the first line of clap's message and the indented details below it. The rest is usage text
+/// for a whole command line, which does not apply here.
+fn without_usage_text(message: &str) -> String {
+    let mut lines = message.lines();
+    let summary = lines.next().unwrap_or_default().trim_start_matches("error: ");
+    let details: Vec<&str> = lines.take_while(|line| line.starts_with("  ")).map(str::trim).collect();
+    format!("{summary} {}", details.join(", ")).trim_end().to_owned()
 }
 
 #[cfg(test)]

@@ -36,18 +36,38 @@ struct TreeSize {
     nodes: u64,
 }
 
+/// Sums up tree sizes during a walk that returns children before their parent.
+#[derive(Default)]
+struct Totals {
+    /// The sum of the finished subtrees at each depth, until their parent arrives and takes it.
+    by_depth: Vec<TreeSize>,
+}
+
+impl Totals {
+    /// Adds a node, and returns the size of the tree whose root it is.
+    fn add_node(&mut self, depth: usize, data_bytes: u64) -> TreeSize {
+        let child_depth = depth + 1;
+        if self.by_depth.len() <= child_depth {
+            self.by_depth.resize(child_depth + 1, TreeSize::default());
+        }
+        let descendants = std::mem::take(&mut self.by_depth[child_depth]);
+        let tree = TreeSize { bytes: data_bytes + descendants.bytes, nodes: 1 + descendants.nodes };
+        self.by_depth[depth].bytes += tree.bytes;
+        self.by_depth[depth].nodes += tree.nodes;
+        tree
+    }
+}
+
 impl Du {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         session::run(options, |session| {
             let mut progress = Progress::of_printing_walk("counting", session, &self.path);
-            // The walk returns children before their parent. `sizes[depth]` sums the finished
-            // subtrees at that depth, until their parent arrives and takes the sum.
-            let mut sizes: Vec<TreeSize> = Vec::new();
+            let mut totals = Totals::default();
             let walk = walk_tree(&session.client, session, &self.path)?.stats_only().children_first();
             for walked in walked_nodes(walk, &self.path) {
                 let (Position { path, depth, .. }, stat) = walked?;
                 progress.step();
-                let own = match stat {
+                let data_bytes = match stat {
                     Ok(stat) => u64::try_from(stat.data_length).unwrap_or_default(),
                     Err(failure) if depth == 0 => return Err(failure),
                     Err(failure) => {
@@ -55,13 +75,7 @@ impl Du {
                         0
                     }
                 };
-                let child_depth = depth + 1;
-                sizes.resize(sizes.len().max(child_depth + 1), TreeSize::default());
-                let below = std::mem::take(&mut sizes[child_depth]);
-                let bytes = own + below.bytes;
-                let nodes = 1 + below.nodes;
-                sizes[depth].bytes += bytes;
-                sizes[depth].nodes += nodes;
+                let TreeSize { bytes, nodes } = totals.add_node(depth, data_bytes);
                 if depth <= self.depth {
                     let value = || json!({ "path": path, "bytes": bytes, "nodes": nodes });
                     session.output.result(value, || format!("{bytes:>10} {nodes:>7} {path}"))?;

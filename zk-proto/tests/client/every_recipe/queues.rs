@@ -16,7 +16,7 @@ impl Scene {
     async fn put(&self, path: &str, put: impl AsyncFn() -> Result<Put, Error>) {
         let before = self.children(path).len();
         let result = self.retry_once(&put).await;
-        assert!(result == Put::Done || result == Put::Unknown && self.is_in_doubt(), "{result:?}");
+        assert!(result == Put::Done || (result == Put::Unknown && self.is_in_doubt()), "{result:?}");
         if result == Put::Unknown && self.children(path).len() == before {
             assert_eq!(self.retry_once(&put).await, Put::Done);
         }
@@ -158,7 +158,8 @@ async fn work_queue(scene: Scene, configure: fn(WorkQueue) -> WorkQueue) {
     let theirs = new(&scene.other);
     scene.put("/a/entries", async || ours.put(b"item").await).await;
 
-    scene.ok_or_injected(scene.retry_once(async || ours.take().await).await.requeue_at_tail().await);
+    let delivery = scene.retry_once(async || ours.take().await).await;
+    scene.ok_or_injected(delivery.requeue_at_tail().await);
     assert_eq!(theirs.len().await, Ok(1));
     let settled = scene.retry_once(async || ours.take().await?.ack().await).await;
     assert!(settled == Settled::Done || scene.is_in_doubt(), "{settled:?}");
@@ -182,12 +183,16 @@ fn a_work_queue_with_receipts() {
             let ours = WorkQueue::new(&scene.client, "/a").unwrap().layout(layout).exact().divert_after(5);
             let put = scene.retry_once(async || ours.put(b"item").await).await;
             if put != Put::Done {
-                return assert!(!scene.can_determine_outcome(), "{put:?}");
+                assert!(!scene.can_determine_outcome(), "{put:?}");
+                return;
             }
-            let requeued =
-                scene.ok_or_injected(scene.retry_once(async || ours.take().await).await.requeue_at_tail().await);
+            let delivery = scene.retry_once(async || ours.take().await).await;
+            let requeued = scene.ok_or_injected(delivery.requeue_at_tail().await);
             let acked = scene.retry_once(async || ours.take().await?.ack().await).await;
-            assert!((requeued, acked) == (Some(Settled::Done), Settled::Done) || !scene.can_determine_outcome());
+            if scene.can_determine_outcome() {
+assert_eq!(requeued, Some(Settled::Done));
+assert_eq!(acked, Settled::Done);
+}
             assert_eq!(scene.retry_once(async || ours.len().await).await, 0);
         });
     }
@@ -212,7 +217,9 @@ fn workers_that_compete() {
         assert_eq!(scene.children("/a/taken").len(), 2);
         // Without faults, the loser must have tried several entries at once. Each of those
         // transactions checks an entry, and creates a claim node and a marker node.
-        assert!(!scene.faults().is_empty() || scene.has_sent(&[Check, Create2, Create2]));
+        if scene.faults().is_empty() {
+assert!(scene.has_sent(&[Check, Create2, Create2]));
+}
     });
 }
 
@@ -243,8 +250,11 @@ fn consumers_that_compete() {
             let mut items = Vec::new();
             for _ in 0..3 {
                 let taken = scene.retry_once(async || queue.take().await).await;
-                assert!(taken.is_certain() || scene.is_in_doubt());
-                items.extend(taken.is_certain().then(|| taken.into_item().data()[0]));
+                if taken.is_certain() {
+items.push(taken.into_item().data()[0]);
+} else {
+assert!(scene.is_in_doubt());
+}
             }
             items
         };

@@ -3,7 +3,7 @@
 
 use super::{
     CaseLabel,
-    kinds::{Followed, Recipe, ViewState},
+    kinds::{Exclusive, Followed, Keeper, Recipe, ViewState, Waiting},
 };
 use crate::{
     prelude::*,
@@ -13,42 +13,52 @@ use crate::{
 pub(super) fn check(recipe: &Recipe) {
     let _label = CaseLabel("withheld events".into());
     match recipe {
-        Recipe::Exclusive(recipe) => on_3_8_and_3_9(async |scene| {
-            (recipe.prepare)(&scene.other).await.unwrap();
-            let rival = (recipe.rival)(&scene.other).await.unwrap();
-            let holder = scene.assert_notices((recipe.take)(&scene.client), async |_| drop(rival)).await.unwrap();
-            assert!(holder.reports_held());
-            scene
-                .assert_notices(holder.wait_for_loss(), async |owner| owner.delete(&holder.node()).await.unwrap())
-                .await;
-        }),
+        Recipe::Exclusive(recipe) => on_3_8_and_3_9(async |scene| notices_release_and_loss(scene, recipe).await),
         Recipe::Followed(recipe) => {
-            for (existing, text) in [("/", None), ("/a", None), ("/a", Some("old"))] {
-                on_3_8_and_3_9(async |scene| follow(scene, recipe, existing, text).await);
+            for (existing_path, initial_text) in [("/", None), ("/a", None), ("/a", Some("old"))] {
+                on_3_8_and_3_9(async |scene| notices_write(scene, recipe, existing_path, initial_text).await);
             }
         }
-        Recipe::Kept(keep) => on_3_8_and_3_9(async |scene| {
-            let keeper = keep(&scene.client);
-            let path = scene.expect_present(&*keeper).await;
-            scene.change_without_events(async |owner| owner.delete(&path).await.unwrap()).await;
-            // Only the kept node has data. Its parents are empty.
-            let has_node = || scene.nodes().iter().any(|path| !scene.data(path).unwrap().is_empty());
-            assert!(!has_node(), "the event was withheld");
-            scene.sleep_ms(DETECTION_MS).await;
-            assert!(has_node());
-        }),
-        Recipe::Waiting(recipe) => on_3_8_and_3_9(async |scene| {
-            (recipe.block)(&scene.other).await.unwrap();
-            let waiter = (recipe.wait)(&scene.client);
-            scene.assert_notices(waiter, async |owner| (recipe.unblock)(owner).await.unwrap()).await.unwrap();
-        }),
+        Recipe::Kept(start) => on_3_8_and_3_9(async |scene| recreates_deleted_node(scene, *start).await),
+        Recipe::Waiting(recipe) => on_3_8_and_3_9(async |scene| notices_unblocking(scene, recipe).await),
         Recipe::Calls(_) | Recipe::Counted { .. } => {}
     }
 }
 
+async fn notices_release_and_loss(scene: &Scene, recipe: &Exclusive) {
+    (recipe.prepare)(&scene.other).await.unwrap();
+    let rival_guard = (recipe.rival)(&scene.other).await.unwrap();
+
+    let acquisition = (recipe.take)(&scene.client);
+    let guard = scene.assert_notices(acquisition, async |_| drop(rival_guard)).await.unwrap();
+    assert!(guard.reports_held());
+
+    let loss = guard.wait_for_loss();
+    scene.assert_notices(loss, async |owner| owner.delete(&guard.node()).await.unwrap()).await;
+}
+
+async fn recreates_deleted_node(scene: &Scene, start_keeper: fn(&Client) -> Box<dyn Keeper>) {
+    let keeper = start_keeper(&scene.client);
+    let path = scene.expect_present(&*keeper).await;
+
+    scene.change_without_events(async |owner| owner.delete(&path).await.unwrap()).await;
+
+    // Only the kept node has data. Its parents are empty.
+    let has_node = || scene.nodes().iter().any(|path| !scene.data(path).unwrap().is_empty());
+    assert!(!has_node(), "the event was withheld");
+    scene.sleep_ms(DETECTION_MS).await;
+    assert!(has_node());
+}
+
+async fn notices_unblocking(scene: &Scene, recipe: &Waiting) {
+    (recipe.block)(&scene.other).await.unwrap();
+    let waiter = (recipe.wait)(&scene.client);
+    scene.assert_notices(waiter, async |owner| (recipe.unblock)(owner).await.unwrap()).await.unwrap();
+}
+
 /// Checks that a view notices a write without events. It starts when the path `existing` exists,
 /// and `text`, if any, has been written.
-async fn follow(scene: &Scene, recipe: &Followed, existing: &str, text: Option<&'static str>) {
+async fn notices_write(scene: &Scene, recipe: &Followed, existing: &str, text: Option<&'static str>) {
     ensure_path(&scene.other, existing, None).await.unwrap();
     if let Some(text) = text {
         (recipe.write)(&scene.other, text).await;

@@ -47,6 +47,23 @@ pub(crate) enum Listener {
     Unreachable,
 }
 
+impl Listener {
+    /// Returns `None` if the connection stays open, and the in-memory server handles `input`.
+    fn text_before_closing(self, input: &[u8]) -> Option<&'static str> {
+        // `srvr` and `isro` are the four-letter words with which the client probes.
+        match (self, input) {
+            (Self::Closing, _) => Some(""),
+            (Self::Responding(text), _) => Some(text),
+            (Self::Behind, b"srvr") => Some("Zxid: 0x0\nMode: standalone\n"),
+            (Self::WithoutQuorum, b"srvr") => Some("This ZooKeeper instance is not currently serving requests\n"),
+            (Self::Behind | Self::WithoutQuorum, _) => Some(""),
+            (Self::ReadOnly, b"isro") => Some("ro"),
+            (_, b"isro") => Some("rw"),
+            _ => None,
+        }
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Socket {
     pub(crate) address: Option<SocketAddr>,
@@ -137,22 +154,10 @@ impl Network {
         for socket in &state.sockets {
             let Socket { address, connection, is_closed_by_server, .. } = &mut *socket.borrow_mut();
             let listener = state.listeners.get(&address.unwrap()).copied().unwrap_or(Listener::Answering);
-            // `Some` is a text to send before closing, and `None` passes the input to the in-memory
-            // server. `srvr` and `isro` are the four-letter words with which the client probes.
-            let final_text = match (listener, &connection.to_server[..]) {
-                (Listener::Silent | Listener::Unreachable, _) | (_, []) => continue,
-                (Listener::Closing, _) => Some(""),
-                (Listener::Responding(text), _) => Some(text),
-                (Listener::Behind, b"srvr") => Some("Zxid: 0x0\nMode: standalone\n"),
-                (Listener::WithoutQuorum, b"srvr") => {
-                    Some("This ZooKeeper instance is not currently serving requests\n")
-                }
-                (Listener::Behind | Listener::WithoutQuorum, _) => Some(""),
-                (Listener::ReadOnly, b"isro") => Some("ro"),
-                (_, b"isro") => Some("rw"),
-                _ => None,
-            };
-            if let Some(text) = final_text {
+            if connection.to_server.is_empty() || matches!(listener, Listener::Silent | Listener::Unreachable) {
+                continue;
+            }
+            if let Some(text) = listener.text_before_closing(&connection.to_server) {
                 connection.to_server.clear();
                 connection.to_client.extend_from_slice(text.as_bytes());
                 *is_closed_by_server = true;
@@ -160,7 +165,10 @@ impl Network {
             }
             is_busy = true;
             let is_handshake = !connection.has_handshake;
-            *is_closed_by_server |= !self.server.borrow_mut().serve(connection, |_| None, now);
+            let stays_open = self.server.borrow_mut().serve(connection, |_| None, now);
+            if !stays_open {
+                *is_closed_by_server = true;
+            }
             if is_handshake && matches!(listener, Listener::ReadOnly) {
                 // Set the `readOnly` flag, which is the last byte of the connect response.
                 *connection.to_client.last_mut().unwrap() = 1;
@@ -192,11 +200,13 @@ impl Io for Network {
 
     async fn resolve(&self, host: &str, _: u16) -> io::Result<Vec<SocketAddr>> {
         self.state().lookups += 1;
-        let found = self.now() + self.state().lookup_time;
-        poll_fn(|_| if self.now() >= found { Poll::Ready(()) } else { Poll::Pending }).await;
+        let resolved_at = self.now() + self.state().lookup_time;
+        poll_fn(|_| if self.now() >= resolved_at { Poll::Ready(()) } else { Poll::Pending }).await;
         let state = &mut *self.state();
         let addresses = state.names.get_mut(host).ok_or_else(|| io::Error::other("no such host"))?;
-        addresses.rotate_left(usize::from(state.rotates_addresses));
+        if state.rotates_addresses {
+            addresses.rotate_left(1);
+        }
         Ok(addresses.clone())
     }
 

@@ -22,18 +22,21 @@ impl Server {
         let is_understood = !is_keeper || packet.scheme.as_deref() == Some("digest");
         let known = &connection.identities;
         let peer = connection.peer.ip();
-        let identities = authenticate(&packet, known, peer, self.options.super_digest.as_deref());
-        let identities = identities.filter(|_| is_understood);
-        let is_refused = identities.is_none();
-        for identity in identities.into_iter().flatten() {
-            if !connection.identities.contains(&identity) {
-                connection.identities.push(identity);
+        match authenticate(&packet, known, peer, self.options.super_digest.as_deref()) {
+            Some(identities) if is_understood => {
+                for identity in identities {
+                    if !connection.identities.contains(&identity) {
+                        connection.identities.push(identity);
+                    }
+                }
+                self.reply(slot, xid, OpCode::Auth, NO_ZXID, ErrorCode::Ok, &Answer::Nothing);
             }
-        }
-        let err = if is_refused { ErrorCode::AuthFailed } else { ErrorCode::Ok };
-        self.reply(slot, xid, OpCode::Auth, NO_ZXID, err, &Answer::Nothing);
-        if is_refused && !is_keeper {
-            self.close_connection(slot);
+            _ => {
+                self.reply(slot, xid, OpCode::Auth, NO_ZXID, ErrorCode::AuthFailed, &Answer::Nothing);
+                if !is_keeper {
+                    self.close_connection(slot);
+                }
+            }
         }
     }
 
@@ -41,11 +44,12 @@ impl Server {
     /// requires.
     pub(super) fn is_authenticated(&self, slot: Slot) -> bool {
         let required = &self.options.required_auth;
-        let has = |scheme: &String| {
-            let connection = self.connections.get(slot);
-            connection.is_some_and(|connection| connection.identities.iter().any(|identity| identity.scheme == scheme))
-        };
-        required.is_empty() || required.iter().any(has)
+        if required.is_empty() {
+            return true;
+        }
+        let Some(connection) = self.connections.get(slot) else { return false };
+        let has_identity = |scheme: &String| connection.identities.iter().any(|identity| identity.scheme == scheme);
+        required.iter().any(has_identity)
     }
 }
 

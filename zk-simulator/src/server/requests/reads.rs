@@ -62,7 +62,7 @@ impl<'a> Reader<'a, '_> {
     /// Carries out a read, or returns `None` if the operation is not a read.
     pub(crate) fn read(&mut self, op: OpCode, body: Bytes) -> Option<Read<'a>> {
         let read = match op {
-            OpCode::GetData | OpCode::Exists | OpCode::GetChildren | OpCode::GetChildren2 => self.watched(op, body),
+            OpCode::GetData | OpCode::Exists | OpCode::GetChildren | OpCode::GetChildren2 => self.read_with_watch_flag(op, body),
             OpCode::GetAcl => decode(body).and_then(|request: GetAclRequest| self.acl(&request)).into(),
             OpCode::GetAllChildrenNumber => {
                 decode(body).and_then(|request: GetAllChildrenNumberRequest| self.descendants(&request)).into()
@@ -78,7 +78,7 @@ impl<'a> Reader<'a, '_> {
 
     /// Carries out a read that can set a watch. All four have the same fields, a path and a watch
     /// flag, so each is decoded as a `GetDataRequest`.
-    fn watched(&mut self, op: OpCode, body: Bytes) -> Read<'a> {
+    fn read_with_watch_flag(&mut self, op: OpCode, body: Bytes) -> Read<'a> {
         let request = match decode(body) {
             Ok(request) => request,
             Err(error) => return Err(error).into(),
@@ -138,14 +138,14 @@ impl<'a> Reader<'a, '_> {
     }
 
     fn acl(&self, request: &GetAclRequest) -> Result<Answer<'a>, ErrorCode> {
-        let node = self.node(&required(request.path.as_ref())?, Perms::READ | Perms::ADMIN)?;
+        let node = self.node(&required_path(request.path.as_ref())?, Perms::READ | Perms::ADMIN)?;
         let shows_hashes = self.options.version.is_keeper() || allows(&node.acl, Perms::ADMIN, self.identities);
         let list = if shows_hashes { node.acl.to_vec() } else { node.acl.iter().map(masked).collect() };
         Ok(Answer::Acl(list, node.stat()))
     }
 
     fn descendants(&self, request: &GetAllChildrenNumberRequest) -> Result<Answer<'a>, ErrorCode> {
-        let path = required(request.path.as_ref())?;
+        let path = required_path(request.path.as_ref())?;
         self.node(&path, Perms::READ)?;
         Ok(Answer::Count(i32::try_from(self.tree.descendants(&path)).unwrap_or(i32::MAX)))
     }
@@ -167,12 +167,8 @@ impl<'a> Reader<'a, '_> {
             Ok(request) => request,
             Err(error) => return Err(error).into(),
         };
-        let is_write = |op: &MultiOp| !matches!(op, MultiOp::GetData(_) | MultiOp::GetChildren(_));
-        let writes = request.entries.iter().filter(|entry| is_write(&entry.body)).count();
-        let is_known = request.entries.iter().all(|entry| is_sub_operation(&entry.body));
-        let mixes_reads_and_writes = writes != 0 && writes != request.entries.len();
         // A request of only writes passes here, and fails at its first entry in the loop.
-        if !is_known || mixes_reads_and_writes {
+        if !is_well_formed(&request) {
             return Err(ErrorCode::MarshallingError).into();
         }
         let mut results = Vec::new();
@@ -187,14 +183,9 @@ impl<'a> Reader<'a, '_> {
                     break;
                 }
             };
-            let path = java::read(path);
-            let result = if op == OpCode::GetData { self.data(&path) } else { self.children(&path, false) };
-            results.push(match result {
-                Ok(answer) => (op, answer),
-                Err(error) if self.options.version.is_keeper() => (op, Answer::BareError(error)),
-                Err(error) => (OpCode::Error, Answer::Error(error)),
-            });
-            estimated_len += results.last().map_or(0, |(_, answer)| answer.estimated_len());
+            let (result_op, answer) = self.multi_entry(op, &java::read(path));
+            estimated_len += answer.estimated_len();
+            results.push((result_op, answer));
             if estimated_len > self.options.output_limit_bytes {
                 // A short request may ask for gigabytes, which no client could receive. On this
                 // error, the caller drops the connection.
@@ -204,8 +195,27 @@ impl<'a> Reader<'a, '_> {
         }
         Read { err, answer: Answer::Multi(results), watch: None }
     }
+
+    /// Carries out one read of a `multiRead`. Returns the opcode and the body of its result.
+    fn multi_entry(&mut self, op: OpCode, path: &str) -> (OpCode, Answer<'a>) {
+        let with_stat = false;
+        let result = if op == OpCode::GetData { self.data(path) } else { self.children(path, with_stat) };
+        match result {
+            Ok(answer) => (op, answer),
+            Err(error) if self.options.version.is_keeper() => (op, Answer::BareError(error)),
+            Err(error) => (OpCode::Error, Answer::Error(error)),
+        }
+    }
 }
 
-fn required(path: Option<&Text>) -> Result<Cow<'_, str>, ErrorCode> {
+/// Returns whether all operations of a multi are known, and either all reads or all writes.
+fn is_well_formed(request: &MultiRequest) -> bool {
+    let ops = || request.entries.iter().map(|entry| &entry.body);
+    let is_read = |op: &MultiOp| matches!(op, MultiOp::GetData(_) | MultiOp::GetChildren(_));
+    let mixes_reads_and_writes = ops().any(is_read) && !ops().all(is_read);
+    ops().all(is_sub_operation) && !mixes_reads_and_writes
+}
+
+fn required_path(path: Option<&Text>) -> Result<Cow<'_, str>, ErrorCode> {
     path.map(java::read).ok_or(ErrorCode::MarshallingError)
 }

@@ -60,9 +60,10 @@ impl Server {
 
     fn notify_watchers(&mut self, watchers: BTreeSet<Slot>, path: &str, event: EventType, acl: &AclList, zxid: Zxid) {
         let zxid = if self.options.version < Version::V3_9 { NO_ZXID } else { zxid };
-        let is_filtered = self.options.version >= Version::V3_8;
+        let checks_acl = self.options.version >= Version::V3_8;
         for slot in watchers {
-            if self.connections.get(slot).is_some() && (!is_filtered || self.may_read(slot, acl)) {
+            let is_withheld = checks_acl && !self.may_read(slot, acl);
+            if self.connections.get(slot).is_some() && !is_withheld {
                 self.send_event(slot, &Text::from(path), event, zxid);
             }
         }
@@ -89,13 +90,18 @@ impl Server {
     /// At the first null list or null path of a one-shot watch, and for persistent watches with
     /// `optimized_watches`. The watches before the error stay set.
     pub(crate) fn set_watches(&mut self, slot: Slot, request: &SetWatches2) -> Result<(), ErrorCode> {
+        self.restore_one_shot_watches(slot, request)?;
+        self.restore_persistent_watches(slot, request)
+    }
+
+    fn restore_one_shot_watches(&mut self, slot: Slot, request: &SetWatches2) -> Result<(), ErrorCode> {
         let since = request.relative_zxid;
         for path in paths(&request.data_watches)? {
             let path = java::read(path?);
-            match self.tree.get(&path).map(|node| node.mzxid > since) {
+            match self.tree.get(&path).map(|node| node.mzxid) {
                 None => self.send_missed_event(slot, &path, EventType::NodeDeleted),
-                Some(true) => self.send_missed_event(slot, &path, EventType::NodeDataChanged),
-                Some(false) => self.watches.add(List::Data, &path, slot, WatchMode::OneShot),
+                Some(mzxid) if mzxid > since => self.send_missed_event(slot, &path, EventType::NodeDataChanged),
+                Some(_) => self.watches.add(List::Data, &path, slot, WatchMode::OneShot),
             }
         }
         for path in paths(&request.exist_watches)? {
@@ -107,12 +113,16 @@ impl Server {
         }
         for path in paths(&request.child_watches)? {
             let path = java::read(path?);
-            match self.tree.get(&path).map(|node| node.pzxid > since) {
+            match self.tree.get(&path).map(|node| node.pzxid) {
                 None => self.send_missed_event(slot, &path, EventType::NodeDeleted),
-                Some(true) => self.send_missed_event(slot, &path, EventType::NodeChildrenChanged),
-                Some(false) => self.watches.add(List::Children, &path, slot, WatchMode::OneShot),
+                Some(pzxid) if pzxid > since => self.send_missed_event(slot, &path, EventType::NodeChildrenChanged),
+                Some(_) => self.watches.add(List::Children, &path, slot, WatchMode::OneShot),
             }
         }
+        Ok(())
+    }
+
+    fn restore_persistent_watches(&mut self, slot: Slot, request: &SetWatches2) -> Result<(), ErrorCode> {
         if self.options.optimized_watches {
             // ZooKeeper's `WatchManagerOptimized` does not support persistent watches.
             for list in [&request.persistent_watches, &request.persistent_recursive_watches] {

@@ -3,8 +3,6 @@
 //!
 //! An unsuccessful `try_acquire` counts as a failed call only if the lock was free.
 //!
-//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
-//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
 //! `contend` runs a closure on several concurrent clients, several times ("turns") on each.
 
 use std::{cell::Cell, pin::pin, time::Duration};
@@ -21,6 +19,12 @@ use crate::run::{Fallible, Run, ensure};
 /// Long enough for all other contenders to finish, even if the server's disk is slow.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The time from the start of the measurement to the run's fault, such as a server restart. It is
+/// chosen so that the fault hits the middle of the work.
+const FAULT_DELAY_MS: usize = 102;
+/// The same for a program whose clients make a single call.
+const SHORT_FAULT_DELAY_MS: usize = 22;
+
 /// Simulates 10 ms of work. `lost` and `changed` are a guard's futures of the same names: `changed`
 /// ends the work early, and `lost` makes it fail.
 pub(super) async fn work_under_guard(run: &Run, lost: impl Future, changed: impl Future) -> Fallible {
@@ -35,7 +39,7 @@ pub(super) async fn work_under_guard(run: &Run, lost: impl Future, changed: impl
 pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
     let lock = Lock::new(client, "/lock")?;
     let is_held = Cell::new(false);
-    run.begin_with_fault_after_ms(102).await;
+    run.begin_with_fault_after_ms(FAULT_DELAY_MS).await;
     let take_turns = async |task: usize| {
         for _ in 0..4 {
             let tried = if task % 2 == 0 { lock.try_acquire().await? } else { None };
@@ -43,7 +47,8 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
                 Some(guard) => guard,
                 None => lock.acquire_timeout(ACQUIRE_TIMEOUT).await?.ok_or("a task has starved")?,
             };
-            ensure(!is_held.replace(true), "two tasks hold the lock")?;
+            ensure(!is_held.get(), "two tasks hold the lock")?;
+            is_held.set(true);
             guard.run(work_under_guard(run, guard.lost(), guard.changed(LockStatus::Held))).await??;
             is_held.set(false);
         }
@@ -55,9 +60,10 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
 /// Calls `try_acquire` on an uncontended lock, each time right after dropping the previous guard.
 pub(super) async fn try_after_drop(run: &Run, client: &Client) -> Fallible {
     let lock = Lock::new(client, "/lock")?;
-    run.begin_with_fault_after_ms(102).await;
+    run.begin_with_fault_after_ms(FAULT_DELAY_MS).await;
     for _ in 0..20 {
-        run.note_call(run.timed(lock.try_acquire()).await?.is_some());
+        let guard = run.timed(lock.try_acquire()).await?;
+        run.note_call(guard.is_some());
     }
     Ok(())
 }
@@ -68,7 +74,7 @@ pub(super) async fn revocation(run: &Run) -> Fallible {
     let administrator = run.client().await?;
     let lock = Lock::new(&administrator, "/lock")?;
     let remaining = Cell::new(clients.len());
-    run.begin_with_fault_after_ms(102).await;
+    run.begin_with_fault_after_ms(FAULT_DELAY_MS).await;
     let hold = async |client| {
         let guard = Lock::new(client, "/lock")?.acquire().await?;
         guard.revoked().await;
@@ -124,7 +130,8 @@ pub(super) async fn multi_lock_tries(run: &Run) -> Fallible {
             Some(guards) => guards,
             None => locks.acquire_timeout(ACQUIRE_TIMEOUT).await?.ok_or("a contender has starved")?,
         };
-        guards.run(work_under_guard(run, guards.lost(), std::future::pending::<()>())).await?
+        let never_changed = std::future::pending::<()>();
+        guards.run(work_under_guard(run, guards.lost(), never_changed)).await?
     })
     .await
 }
@@ -132,7 +139,7 @@ pub(super) async fn multi_lock_tries(run: &Run) -> Fallible {
 /// Twenty clients try at once for one of a hundred free leases.
 pub(super) async fn simultaneous_tries(run: &Run) -> Fallible {
     let clients = run.clients(20).await?;
-    run.begin_with_fault_after_ms(22).await;
+    run.begin_with_fault_after_ms(SHORT_FAULT_DELAY_MS).await;
     let leases =
         run.each(&clients, async |client| Ok(Semaphore::new(client, "/semaphore", 100)?.try_acquire().await?));
     leases.await?.iter().for_each(|lease| run.note_call(lease.is_some()));

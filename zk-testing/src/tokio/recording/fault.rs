@@ -185,19 +185,25 @@ impl Injection {
         if situation.is_closing {
             return self.fault == Fault::Cut && !self.is_after;
         }
-        match (self.fault, self.is_after) {
-            (Fault::Cut | Fault::Expired | Fault::Isolated | Fault::Outage, false) => true,
-            (Fault::Lost | Fault::Throttled, false) | (Fault::Slow, true) => is_request,
-            (Fault::Paused, false) => is_request || situation.is_in_process,
-            (Fault::Slow, false) => self.moment.kind != MomentKind::Idle,
-            (Fault::LateCommit, false) | (Fault::Isolated, true) => situation.is_write,
-            (Fault::Lagging, false) => situation.unseen_changes >= 1,
-            (Fault::Lagging, true) => situation.unseen_changes >= 2,
-            (Fault::Leftover, false) => situation.has_ephemerals,
-            (Fault::Crashed, false) => situation.is_in_process,
-            (Fault::Crashed, true) => situation.is_in_process && situation.is_write,
-            // The other faults have no second variant.
-            (_, true) => false,
+        if self.is_after {
+            return match self.fault {
+                Fault::Slow => is_request,
+                Fault::Isolated => situation.is_write,
+                Fault::Lagging => situation.unseen_changes >= 2,
+                Fault::Crashed => situation.is_in_process && situation.is_write,
+                // The other faults have no second variant.
+                _ => false,
+            };
+        }
+        match self.fault {
+            Fault::Cut | Fault::Expired | Fault::Isolated | Fault::Outage => true,
+            Fault::Lost | Fault::Throttled => is_request,
+            Fault::Paused => is_request || situation.is_in_process,
+            Fault::Slow => self.moment.kind != MomentKind::Idle,
+            Fault::LateCommit => situation.is_write,
+            Fault::Lagging => situation.unseen_changes >= 1,
+            Fault::Leftover => situation.has_ephemerals,
+            Fault::Crashed => situation.is_in_process,
         }
     }
 

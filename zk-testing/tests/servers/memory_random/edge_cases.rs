@@ -41,6 +41,7 @@ fn edge_cases_have_the_same_outcome_as_on_a_real_server() {
 
     paths(&mut servers);
     modes(&mut servers);
+    sequence_numbers_in_a_multi(&mut servers);
     credentials(&mut servers);
     acls(&mut servers);
     handshakes(&mut servers);
@@ -52,6 +53,26 @@ fn edge_cases_have_the_same_outcome_as_on_a_real_server() {
 
 /// Sends every operation with the paths of a new server, and with unusual and invalid ones.
 fn paths(servers: &mut ServerPair) {
+    servers.compare_request(ALICE, OpCode::Create, create_body("/p", CreateMode::Persistent));
+    servers.compare_request(ALICE, OpCode::Create, create_body("/p/e", CreateMode::Ephemeral));
+    for path in sample_paths() {
+        for op in [OpCode::GetData, OpCode::Exists, OpCode::GetChildren, OpCode::GetChildren2] {
+            servers.compare_request(ALICE, op, Body::Read(GetDataRequest { path: path.clone(), watch: true }));
+        }
+        for op in [OpCode::GetAcl, OpCode::GetAllChildrenNumber, OpCode::GetEphemerals, OpCode::Sync] {
+            servers.compare_request(ALICE, op, Body::Path(GetAclRequest { path: path.clone() }));
+        }
+        for mode in [CreateMode::Persistent, CreateMode::PersistentSequential] {
+            let request = CreateRequest { path: path.clone(), ..create("", "", mode) };
+            servers.compare_request(ALICE, OpCode::Create, Body::Create(request));
+        }
+        servers.compare_request(ALICE, OpCode::SetData, Body::SetData(path.clone(), None, Version::Any));
+        servers.compare_request(ALICE, OpCode::SetAcl, Body::SetAcl(path.clone(), Some(Acl::open()), Version::Any));
+        servers.compare_request(ALICE, OpCode::Delete, Body::Versioned(path, Version::Any));
+    }
+}
+
+fn sample_paths() -> Vec<Option<Text>> {
     let initial = ["/", "", "/zookeeper", "/zookeeper/quota", "/zookeeper/config", "/zookeeper/x"];
     let malformed = [" ", "\t/ ", "p", "p/q", "/p/", "//", "//p", "/p//q", "/p/./q", "/p/.", "/p/..", "/./q", "/p\0"];
     let parents = ["/p/q", "/p/q/", "/p/...", "/p/e/q", "/p/e/", "/none/q", "/p"];
@@ -71,23 +92,7 @@ fn paths(servers: &mut ServerPair) {
     paths.extend(not_utf_8.map(|bytes| Some(Text::from_wire(Bytes::from_static(bytes)))));
     paths.push(None);
 
-    servers.compare_request(ALICE, OpCode::Create, create_body("/p", CreateMode::Persistent));
-    servers.compare_request(ALICE, OpCode::Create, create_body("/p/e", CreateMode::Ephemeral));
-    for path in paths {
-        for op in [OpCode::GetData, OpCode::Exists, OpCode::GetChildren, OpCode::GetChildren2] {
-            servers.compare_request(ALICE, op, Body::Read(GetDataRequest { path: path.clone(), watch: true }));
-        }
-        for op in [OpCode::GetAcl, OpCode::GetAllChildrenNumber, OpCode::GetEphemerals, OpCode::Sync] {
-            servers.compare_request(ALICE, op, Body::Path(GetAclRequest { path: path.clone() }));
-        }
-        for mode in [CreateMode::Persistent, CreateMode::PersistentSequential] {
-            let request = CreateRequest { path: path.clone(), ..create("", "", mode) };
-            servers.compare_request(ALICE, OpCode::Create, Body::Create(request));
-        }
-        servers.compare_request(ALICE, OpCode::SetData, Body::SetData(path.clone(), None, Version::Any));
-        servers.compare_request(ALICE, OpCode::SetAcl, Body::SetAcl(path.clone(), Some(Acl::open()), Version::Any));
-        servers.compare_request(ALICE, OpCode::Delete, Body::Versioned(path, Version::Any));
-    }
+    paths
 }
 
 /// Creates nodes with every mode by every operation, alone and in a multi.
@@ -105,7 +110,6 @@ fn modes(servers: &mut ServerPair) {
             creates.push((OpCode::CreateTtl, Body::CreateTtl(request)));
         }
     }
-    let delete = |path| (OpCode::Delete, Body::Versioned(text(path), Version::Any));
     for part in creates {
         for (op, body) in [part.clone(), (OpCode::Multi, Body::Multi(vec![part]))] {
             servers.compare_request(ALICE, op, body);
@@ -113,8 +117,10 @@ fn modes(servers: &mut ServerPair) {
             servers.compare_request(ALICE, OpCode::Multi, Body::Multi(vec![delete("/mode")]));
         }
     }
+}
 
-    // Later operations of a multi see the sequence numbers of earlier ones.
+/// Later operations of a multi see the sequence numbers of earlier ones.
+fn sequence_numbers_in_a_multi(servers: &mut ServerPair) {
     let child = || (OpCode::Create, create_body("/m/x-", CreateMode::PersistentSequential));
     let parts = vec![
         (OpCode::Create, create_body("/m", CreateMode::Persistent)),
@@ -146,6 +152,20 @@ fn credentials(servers: &mut ServerPair) {
 
 /// Creates nodes with valid and invalid ids of each scheme, and reads them as each client.
 fn acls(servers: &mut ServerPair) {
+    for (number, acl) in sample_acls(servers).into_iter().enumerate() {
+        let path = format!("/acl{number}");
+        for client in [ANONYMOUS, ALICE] {
+            let request = CreateRequest { acl: Some(acl.clone()), ..create(&path, "", CreateMode::Persistent) };
+            servers.compare_request(client, OpCode::Create, Body::Create(request));
+        }
+        for client in [ALICE, ANONYMOUS, SUPER_USER] {
+            servers.compare_request(client, OpCode::GetAcl, Body::Path(GetAclRequest { path: text(&path) }));
+            servers.compare_request(client, OpCode::GetData, Body::Read(read_request(&path, false)));
+        }
+    }
+}
+
+fn sample_acls(servers: &ServerPair) -> Vec<Vec<Acl>> {
     let ids: [(&str, &[&str]); 9] = [
         ("world", &["anyone", "someone", ""]),
         ("auth", &["", "ignored"]),
@@ -181,17 +201,7 @@ fn acls(servers: &mut ServerPair) {
         }
     }
 
-    for (number, acl) in acls.into_iter().enumerate() {
-        let path = format!("/acl{number}");
-        for client in [ANONYMOUS, ALICE] {
-            let request = CreateRequest { acl: Some(acl.clone()), ..create(&path, "", CreateMode::Persistent) };
-            servers.compare_request(client, OpCode::Create, Body::Create(request));
-        }
-        for client in [ALICE, ANONYMOUS, SUPER_USER] {
-            servers.compare_request(client, OpCode::GetAcl, Body::Path(GetAclRequest { path: text(&path) }));
-            servers.compare_request(client, OpCode::GetData, Body::Read(read_request(&path, false)));
-        }
-    }
+    acls
 }
 
 /// Asks for timeouts around the server's bounds, and for another version of the protocol.
@@ -271,6 +281,10 @@ fn frames(servers: &mut ServerPair) {
         let [memory, real] = servers.answers_without_session(bytes);
         assert_eq!(memory, real, "{bytes:02x?}");
     }
+}
+
+fn delete(path: &str) -> (OpCode, Body) {
+    (OpCode::Delete, Body::Versioned(text(path), Version::Any))
 }
 
 pub(super) fn create_body(path: &str, mode: CreateMode) -> Body {

@@ -68,6 +68,7 @@ fn sessions_and_nodes_expire_as_on_a_real_server() {
 
 #[test]
 fn four_letter_words_are_answered_as_by_a_real_server() {
+    const CLIENT: usize = 0;
     if zk_testing::ensemble::skip::without_server() {
         return;
     }
@@ -75,26 +76,18 @@ fn four_letter_words_are_answered_as_by_a_real_server() {
     for word in ["wchs", "wchc", "wchp", "dump"] {
         // Repeated lines are removed, because `dump` has one for each expiry time of an earlier
         // connection.
-        compare(&mut servers, word, |text| {
-            let lines = masked_lines(text);
-            let is_first = |index: &usize| !lines[..*index].contains(&lines[*index]);
-            (0..lines.len()).filter(is_first).map(|index| lines[index].clone()).collect()
-        });
+        compare(&mut servers, word, distinct_masked_lines);
     }
 
     let watch = AddWatchRequest { path: text("/e"), mode: AddWatchMode::Persistent };
-    servers.compare_request(0, OpCode::Create, create_body("/e", CreateMode::Ephemeral));
-    servers.compare_request(0, OpCode::GetData, Body::Read(read_request("/e", true)));
-    servers.compare_request(0, OpCode::AddWatch, Body::AddWatch(watch));
-    servers.compare_request(0, OpCode::Exists, Body::Read(read_request("/none", true)));
-    servers.compare_request(0, OpCode::GetChildren, Body::Read(read_request("/", true)));
+    servers.compare_request(CLIENT, OpCode::Create, create_body("/e", CreateMode::Ephemeral));
+    servers.compare_request(CLIENT, OpCode::GetData, Body::Read(read_request("/e", true)));
+    servers.compare_request(CLIENT, OpCode::AddWatch, Body::AddWatch(watch));
+    servers.compare_request(CLIENT, OpCode::Exists, Body::Read(read_request("/none", true)));
+    servers.compare_request(CLIENT, OpCode::GetChildren, Body::Read(read_request("/", true)));
     // Connections and watched paths are in the order of a hash table.
     for word in ["wchc", "wchp", "cons", "stat"] {
-        compare(&mut servers, word, |text| {
-            let mut lines = masked_lines(text);
-            lines.sort_unstable();
-            lines
-        });
+        compare(&mut servers, word, sorted_masked_lines);
     }
     for word in ["ruok", "isro", "wchs", "srvr", "crst", "srst", "dirs", "gtmk"] {
         compare(&mut servers, word, masked_lines);
@@ -102,7 +95,11 @@ fn four_letter_words_are_answered_as_by_a_real_server() {
     // For these words, most values depend on the machine, so mainly the keys are compared.
     compare(&mut servers, "conf", |text| keys(text).collect());
     compare(&mut servers, "envi", |text| keys(text).take(3).collect());
-    compare(&mut servers, "mntr", |text| {
+    compare(&mut servers, "mntr", comparable_metrics);
+}
+
+/// Returns the lines of `mntr` that must match exactly, and the keys of those whose values vary.
+fn comparable_metrics(text: &str) -> Vec<String> {
         let line = |name| text.lines().find(|line| line.starts_with(&format!("zk_{name}\t"))).unwrap_or_default();
         let exact = ["server_state", "znode_count", "ephemerals_count", "watch_count", "global_sessions"];
         let latencies = ["min_latency", "max_latency", "avg_latency"];
@@ -111,7 +108,6 @@ fn four_letter_words_are_answered_as_by_a_real_server() {
         let exact_lines = exact.map(|name| line(name).to_owned());
         let varying_keys = varying.flat_map(|name| keys(line(name)));
         exact_lines.into_iter().chain(varying_keys).collect()
-    });
 }
 
 /// Asserts that both servers answer a word with the same relevant parts.
@@ -123,6 +119,22 @@ fn compare(servers: &mut ServerPair, word: &str, relevant: impl Fn(&str) -> Vec<
 /// Returns the lines with `#` for every number, and without dates and the server's version.
 fn masked_lines(text: &str) -> Vec<String> {
     text.split_inclusive('\n').filter(|line| !line.starts_with("Zookeeper version: ")).map(mask_numbers).collect()
+}
+
+fn distinct_masked_lines(text: &str) -> Vec<String> {
+    let mut distinct = Vec::new();
+    for line in masked_lines(text) {
+        if !distinct.contains(&line) {
+            distinct.push(line);
+        }
+    }
+    distinct
+}
+
+fn sorted_masked_lines(text: &str) -> Vec<String> {
+    let mut lines = masked_lines(text);
+    lines.sort_unstable();
+    lines
 }
 
 /// Replaces each decimal or `0x` number with `#`, and cuts off the date after "expire at".

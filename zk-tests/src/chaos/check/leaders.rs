@@ -25,11 +25,11 @@ impl<'a> Leaders<'a> {
     pub(super) fn of(history: &'a History) -> Self {
         let mut terms = BTreeMap::new();
         for op in history.ops.values() {
-            let Some(acked) = op.acked() else { continue };
+            let Some(acked_at) = op.acked() else { continue };
             for (_, revision) in op.writes() {
-                // The upper half of a zxid is the leader's epoch.
-                let term = terms.entry(revision.mzxid >> 32).or_insert(Term { first_acked: acked, last_begun: 0 });
-                term.first_acked = term.first_acked.min(acked);
+                let epoch = revision.mzxid >> 32;
+                let term = terms.entry(epoch).or_insert(Term { first_acked: acked_at, last_begun: 0 });
+                term.first_acked = term.first_acked.min(acked_at);
                 term.last_begun = term.last_begun.max(op.start_time);
             }
         }
@@ -38,7 +38,8 @@ impl<'a> Leaders<'a> {
 
     /// Returns whether a replaced leader may have answered between these times.
     pub(super) fn is_in_doubt(&self, start: Time, end: Time) -> bool {
-        self.history.in_doubt.iter().any(|(from, to)| *from <= end && start <= *to) || self.was_replaced(start, end)
+        let overlaps_recorded_period = self.history.in_doubt.iter().any(|(from, to)| *from <= end && start <= *to);
+        overlaps_recorded_period || self.was_replaced(start, end)
     }
 
     /// Returns when a session was certainly over on the servers, given when its client `reported`
@@ -49,12 +50,12 @@ impl<'a> Leaders<'a> {
     /// one leader has served for long enough. That is twice the timeout, because servers round
     /// expiry up to their next tick.
     pub(super) fn certain_expiry(&self, reported: Time) -> Option<Time> {
-        let to_expire = 2 * self.history.session_timeout;
-        if !self.was_replaced(reported.saturating_sub(to_expire), reported + to_expire) {
+        let max_expiry_delay = 2 * self.history.session_timeout;
+        if !self.was_replaced(reported.saturating_sub(max_expiry_delay), reported + max_expiry_delay) {
             return Some(reported);
         }
         self.terms.iter().find_map(|term| {
-            let expiry = term.first_acked.max(reported) + to_expire;
+            let expiry = term.first_acked.max(reported) + max_expiry_delay;
             (expiry <= term.last_begun).then_some(expiry)
         })
     }

@@ -7,9 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Violation;
 use crate::chaos::history::{Call, History, NodeRevision, Op, OpId};
 
+/// The writes to one node, by the version that each produced.
+type WritesByVersion<'a> = BTreeMap<i32, &'a Op>;
+
 /// Checks every state of a node that a client has read, and at the end that a known operation wrote
-/// each of its versions.
+/// each of its versions. Returns the number of comparisons.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
+    check_seen_revisions(history, violations) + check_final_versions(history, violations)
+}
+
+/// Checks each revision that a read or a write has returned.
+fn check_seen_revisions(history: &History, violations: &mut Vec<Violation>) -> usize {
     let mut compared = 0;
     // The version at which each write was first seen, and the operation that saw it. The key is
     // path, czxid and writer. A second version means that the write was applied twice.
@@ -28,58 +36,72 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
             }
         }
     }
-    compared + check_final_versions(history, violations)
+    compared
 }
 
 /// Compares the final version of each node with its acknowledged and in-doubt writes.
 fn check_final_versions(history: &History, violations: &mut Vec<Violation>) -> usize {
     let Some(final_state) = &history.final_state else { return 0 };
     let mut compared = 0;
-    let mut acked_by_path: BTreeMap<&str, BTreeMap<i32, &Op>> = BTreeMap::new();
+    let mut acked_by_path: BTreeMap<&str, WritesByVersion<'_>> = BTreeMap::new();
     let mut in_doubt_by_path: BTreeMap<&str, BTreeSet<OpId>> = BTreeMap::new();
     for op in history.ops.values() {
         for (path, revision) in op.writes() {
             acked_by_path.entry(path).or_default().insert(revision.version, op);
         }
         if op.is_in_doubt() {
-            for path in paths(&op.call) {
+            for path in written_paths(&op.call) {
                 in_doubt_by_path.entry(path).or_default().insert(op.id);
             }
         }
     }
-    for (path, revision) in final_state.nodes.iter().filter(|(path, _)| acked_by_path.contains_key(path.as_str())) {
-        let acked = &acked_by_path[path.as_str()];
-        let in_doubt = in_doubt_by_path.get(path.as_str()).map_or(0, BTreeSet::len);
-        if acked.values().any(|op| op.writes().any(|(other, write)| other == path && write.czxid != revision.czxid)) {
-            // The node was recreated, so its versions begin anew.
+    for (path, revision) in &final_state.nodes {
+        let Some(acked) = acked_by_path.get(path.as_str()) else { continue };
+        let mut acked_writes = acked.values().flat_map(|op| op.writes());
+        let was_recreated = acked_writes.any(|(other, write)| other == path && write.czxid != revision.czxid);
+        if was_recreated {
+            // Its versions began anew.
             continue;
         }
         compared += 1;
-        if let Some((version, op)) = acked.last_key_value().filter(|(version, _)| **version > revision.version) {
-            let what = format!("{path} has version {} in the end, and {version} was acknowledged", revision.version);
-            violations.push(Violation::new("lost", what, [*op]));
-        }
-        let other_writer = acked.get(&revision.version).filter(|op| op.id != revision.value);
-        if let Some(op) = other_writer {
-            violations.push(Violation::new(
-                "lost",
-                format!("{path} ends with the data of op {}", revision.value),
-                [*op],
-            ));
-        }
-        // The version counts all applied writes. Each one that was not acknowledged must be in
-        // doubt.
-        let unacknowledged = usize::try_from(revision.version).unwrap_or(0).saturating_sub(acked.len());
-        if unacknowledged > in_doubt {
-            let what = format!(
-                "{path} was set {} times: {} were acknowledged, and {in_doubt} are in doubt",
-                revision.version,
-                acked.len()
-            );
-            violations.push(Violation::new("once", what, acked.last_key_value().map(|(_, op)| *op)));
-        }
+        let in_doubt = in_doubt_by_path.get(path.as_str()).map_or(0, BTreeSet::len);
+        check_no_write_lost(path, *revision, acked, violations);
+        check_no_extra_write(path, revision.version, acked, in_doubt, violations);
     }
     compared
+}
+
+/// Checks that a node's `last` revision neither precedes nor contradicts an acknowledged write.
+fn check_no_write_lost(path: &str, last: NodeRevision, acked: &WritesByVersion<'_>, violations: &mut Vec<Violation>) {
+    if let Some((&version, &op)) = acked.last_key_value() {
+        if version > last.version {
+            let what = format!("{path} has version {} in the end, and {version} was acknowledged", last.version);
+            violations.push(Violation::new("lost", what, [op]));
+        }
+    }
+    let Some(&last_writer) = acked.get(&last.version) else { return };
+    if last_writer.id != last.value {
+        let what = format!("{path} ends with the data of op {}", last.value);
+        violations.push(Violation::new("lost", what, [last_writer]));
+    }
+}
+
+/// Checks that each applied write was acknowledged or is in doubt. The version counts them.
+fn check_no_extra_write(
+    path: &str,
+    final_version: i32,
+    acked: &WritesByVersion<'_>,
+    in_doubt: usize,
+    violations: &mut Vec<Violation>,
+) {
+    let applied = usize::try_from(final_version).unwrap_or(0);
+    if applied > acked.len() + in_doubt {
+        let what = format!(
+            "{path} was set {final_version} times: {} were acknowledged, and {in_doubt} are in doubt",
+            acked.len()
+        );
+        violations.push(Violation::new("once", what, acked.last_key_value().map(|(_, op)| *op)));
+    }
 }
 
 /// Checks a revision that `op` has seen against the record of the operation that wrote its data.
@@ -97,7 +119,7 @@ fn check_value(history: &History, op: &Op, path: &str, revision: NodeRevision, v
     };
     let mut acked_writes = writer.writes().filter(|(other, _)| *other == path);
     let end = op.end.as_ref().map_or(op.start_time, |(end, _)| *end);
-    let what = if !paths(&writer.call).any(|written| written == path) {
+    let what = if !written_paths(&writer.call).any(|written| written == path) {
         "another's reply: it was not written there"
     } else if writer.is_refused() {
         "it was reported as refused"
@@ -112,7 +134,7 @@ fn check_value(history: &History, op: &Op, path: &str, revision: NodeRevision, v
 }
 
 /// Returns the nodes to which an operation writes data.
-fn paths(call: &Call) -> impl Iterator<Item = &str> {
+fn written_paths(call: &Call) -> impl Iterator<Item = &str> {
     let (sets, one) = match call {
         Call::Set(sets) => (sets.as_slice(), None),
         Call::Guarded { path, .. } | Call::Create { path, .. } => (&[][..], Some(path.as_str())),

@@ -27,6 +27,9 @@ use crate::chaos::history::{
 /// The timeout of plain requests.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Exceeds every measured clock offset.
+const UNMEASURED: u64 = u64::MAX;
+
 /// The phases of a client process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
@@ -42,23 +45,23 @@ pub(super) enum Phase {
 /// The current phase, and the tasks that wait for the next one.
 #[derive(Default)]
 pub(super) struct Phases {
-    now: Mutex<Phase>,
+    current: Mutex<Phase>,
     changed: Condvar,
 }
 
 impl Phases {
     pub(super) fn now(&self) -> Phase {
-        *self.now.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn set(&self, phase: Phase) {
-        *self.now.lock().unwrap_or_else(PoisonError::into_inner) = phase;
+        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = phase;
         self.changed.notify_all();
     }
 
     pub(super) fn wait(&self, phase: Phase) {
-        let now = self.now.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(self.changed.wait_while(now, |now| *now < phase));
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(self.changed.wait_while(current, |current| *current < phase));
     }
 }
 
@@ -71,12 +74,12 @@ pub(super) struct Recorder {
 impl Recorder {
     pub(super) fn new(stream: TcpStream, config: &ProcessConfig) -> io::Result<Self> {
         stream.set_nodelay(true)?;
-        let recorder = Self {
-            stream: Mutex::new(stream),
-            // An id consists of the process (16 bits, from 1), its restart count (16 bits) and a
-            // counter (32 bits, from 1), so ids are unique in the whole run.
-            next_op_id: AtomicU64::new((u64::from(config.process) + 1) << 48 | u64::from(config.incarnation) << 32 | 1),
-        };
+        // An id consists of the process (16 bits, from 1), its restart count (16 bits) and a
+        // counter (32 bits, from 1), so ids are unique in the whole run.
+        let process_bits = (u64::from(config.process) + 1) << 48;
+        let restart_bits = u64::from(config.incarnation) << 32;
+        let first_op_id = process_bits | restart_bits | 1;
+        let recorder = Self { stream: Mutex::new(stream), next_op_id: AtomicU64::new(first_op_id) };
         // The first line tells the main process which child this is.
         recorder.write(format!("{}\n", config.process).as_bytes());
         Ok(recorder)
@@ -108,7 +111,7 @@ pub(super) struct RecordedClient {
     recorder: Arc<Recorder>,
     phases: Arc<Phases>,
     /// An upper bound on how far the driver's clock is behind the history's, in nanoseconds: the
-    /// smallest difference measured so far, or `u64::MAX` before the first measurement.
+    /// smallest difference measured so far, or `UNMEASURED` before the first measurement.
     clock_offset: AtomicU64,
 }
 
@@ -128,7 +131,7 @@ impl RecordedClient {
             mean_pause: Duration::from_secs_f64(f64::from(tasks) / f64::from(config.rate.max(1))),
             recorder,
             phases,
-            clock_offset: AtomicU64::new(u64::MAX),
+            clock_offset: AtomicU64::new(UNMEASURED),
         }
     }
 
@@ -204,9 +207,7 @@ impl RecordedClient {
         if let Err(Error::Malformed(error)) = &result {
             self.report_violation(format!("op {id}: {error}"));
         }
-        // Refines the offset for `to_history_time`.
-        let behind = now().saturating_sub(self.zk.driver_time().as_nanos());
-        self.clock_offset.fetch_min(behind, Ordering::Relaxed);
+        self.measure_clock_offset();
         result
     }
 
@@ -302,11 +303,16 @@ impl RecordedClient {
         self.record_observation(Observation::Violation { client_id: self.client_id, at: now(), what });
     }
 
+    fn measure_clock_offset(&self) {
+        let behind = now().saturating_sub(self.zk.driver_time().as_nanos());
+        self.clock_offset.fetch_min(behind, Ordering::Relaxed);
+    }
+
     /// Converts a time of the driver's clock to the history's. The result may be slightly late, but
     /// never early. Returns `None` until an operation has ended and measured the offset.
     pub(super) fn to_history_time(&self, instant: Instant) -> Option<Time> {
         let clock_offset = self.clock_offset.load(Ordering::Relaxed);
-        (clock_offset != u64::MAX).then(|| instant.as_nanos() + clock_offset)
+        (clock_offset != UNMEASURED).then(|| instant.as_nanos() + clock_offset)
     }
 
     pub(super) fn has_ended(&self) -> bool {

@@ -214,6 +214,12 @@ impl State {
 
     /// Passes the client's bytes to the server and queues the replies, through TLS if that is on.
     fn serve(&mut self, now: Instant) {
+        self.receive_from_client();
+        self.server.handle_input(self.connection, &mut self.server_input, now);
+        self.queue_server_output();
+    }
+
+    fn receive_from_client(&mut self) {
         let mut received = &self.to_server[..];
         match &mut self.tls {
             None => self.server_input.put(received),
@@ -226,14 +232,17 @@ impl State {
             }
         }
         self.to_server.clear();
-        self.server.handle_input(self.connection, &mut self.server_input, now);
+    }
+
+    fn queue_server_output(&mut self) {
         while let Some(bytes) = self.server.poll_transmit(self.connection) {
             match &mut self.tls {
                 None => self.to_client.write_all(&bytes).unwrap(),
                 Some(tls) => tls.writer().write_all(&bytes).unwrap(),
             }
         }
-        while let Some(tls) = self.tls.as_mut().filter(|tls| tls.wants_write()) {
+        let Some(tls) = &mut self.tls else { return };
+        while tls.wants_write() {
             tls.write_tls(&mut self.to_client).unwrap();
         }
     }
@@ -250,7 +259,8 @@ impl Write for Network {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.run_concurrent_call();
         let mut state = self.state.borrow_mut();
-        let room = state.conditions.write_bytes.min(state.conditions.pass_bytes - state.to_server.len());
+        let left_in_pass = state.conditions.pass_bytes - state.to_server.len();
+        let room = state.conditions.write_bytes.min(left_in_pass);
         if room == 0 {
             state.was_blocked = true;
             return Err(ErrorKind::WouldBlock.into());

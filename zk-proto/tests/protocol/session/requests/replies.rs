@@ -106,19 +106,6 @@ fn an_error_with_a_body_or_without_a_name_fails_its_request_alone() {
 #[test]
 fn a_multi_reply_needs_a_matching_result_for_each_operation() {
     use OpCode::{Check, Delete, Error, GetChildren};
-    // Encodes a multi reply with one minimal result of each given type.
-    let body = |results: &[OpCode]| {
-        let result = |op: &OpCode| {
-            let rest = match op {
-                Error => record(&ErrorCode::NoNode),
-                GetChildren => record(&0_i32),
-                OpCode::GetData => data(b""),
-                _ => Bytes::new(),
-            };
-            [record(&MultiHeader { op: *op, done: false, err: ErrorCode::Ok }), rest]
-        };
-        results.iter().flat_map(result).chain([record(&MultiHeader::END)]).flatten().collect::<Vec<u8>>()
-    };
     let writes = Multi { ops: vec![Op::Check { path: "/a", version: Version::Any }, Op::delete("/b", None)] };
     let reads = MultiRead {
         ops: vec![ReadOp::GetData(GetData::new("/a")), ReadOp::GetChildren(request::GetChildren::new("/b"))],
@@ -144,10 +131,10 @@ fn a_multi_reply_needs_a_matching_result_for_each_operation() {
     ];
     for Case { write_results, read_results, is_match } in cases {
         let mut pair = Pair::connected();
-        let expected = (!is_match).then_some(DecodeErrorKind::ResultsMismatch);
+        let expected = if is_match { None } else { Some(DecodeErrorKind::ResultsMismatch) };
 
         pair.submit(&writes, 'w');
-        pair.answer_next(&body(write_results));
+        pair.answer_next(&multi_reply(write_results));
         assert_eq!(
             only_reply(&mut pair).decode::<Multi<'_>>().err().map(|error| error.kind),
             expected,
@@ -155,7 +142,7 @@ fn a_multi_reply_needs_a_matching_result_for_each_operation() {
         );
 
         pair.submit(&reads, 'r');
-        pair.answer_next(&body(read_results));
+        pair.answer_next(&multi_reply(read_results));
         assert_eq!(
             only_reply(&mut pair).decode::<MultiRead<'_>>().err().map(|error| error.kind),
             expected,
@@ -272,6 +259,22 @@ fn a_server_that_requires_authentication_ends_the_session() {
     pair.advance(Duration::from_secs(10));
     pair.refuse_next(error);
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 AuthFailed(Required)", "Ended(AuthFailed)"]);
+}
+
+/// Encodes a multi reply with one minimal result of each given type.
+fn multi_reply(results: &[OpCode]) -> Vec<u8> {
+    let mut body: Vec<u8> = Vec::new();
+    for &op in results {
+        body.extend(record(&MultiHeader { op, done: false, err: ErrorCode::Ok }));
+        body.extend(match op {
+            OpCode::Error => record(&ErrorCode::NoNode),
+            OpCode::GetChildren => record(&0_i32),
+            OpCode::GetData => data(b""),
+            _ => Bytes::new(),
+        });
+    }
+    body.extend(record(&MultiHeader::END));
+    body
 }
 
 fn only_reply(pair: &mut Pair) -> Reply {

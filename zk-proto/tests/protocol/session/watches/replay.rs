@@ -7,7 +7,7 @@
 //! server. The session timeout is 30 s unless a test sets another.
 //!
 //! A busy server refuses setWatches with `ThrottledOp`. Those watches are *deferred*: the session
-//! sends them again after a back-off, for which the tests wait 200 ms.
+//! sends them again after a back-off.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +17,8 @@ use crate::size::sized;
 
 /// The default maximum size of a setWatches frame.
 const CHUNK_BYTES: usize = 128 << 10;
+/// Long enough for the session to resend deferred watches.
+const BACK_OFF: Duration = Duration::from_millis(200);
 /// The length field and the request header.
 const HEADER_BYTES: usize = 4 + 8;
 
@@ -120,7 +122,7 @@ fn a_server_that_is_too_busy_to_set_watches_is_asked_again_after_a_pause() {
     pair.submit(&GetData::new("/path/8"), 'a');
     assert_eq!(pair.take_ops(), [], "the replay backs off, and the read waits for it");
 
-    pair.advance(Duration::from_millis(200));
+    pair.advance(BACK_OFF);
 
     let mut second = pair.take_requests();
     assert_eq!(second.pop().map(|request| request.op), Some(OpCode::GetData));
@@ -143,7 +145,7 @@ fn persistent_watches_get_a_resync_each_time_that_a_server_is_too_busy_to_set_th
         let sent = pair.expect_request(OpCode::SetWatches2);
         pair.refuse(&sent, ErrorCode::ThrottledOp);
         assert_eq!(pair.take_events(), ["w: Resync /a"]);
-        pair.advance(Duration::from_millis(200));
+        pair.advance(BACK_OFF);
     }
 
     pair.answer_next(&[]);
@@ -165,7 +167,7 @@ fn a_watch_that_relies_on_a_deferred_persistent_one_catches_up() {
     pair.take_events();
     pair.refuse(&sent[1], ErrorCode::NoNode);
 
-    pair.advance(Duration::from_millis(200));
+    pair.advance(BACK_OFF);
 
     let lists: Vec<_> = pair.take_requests().iter().map(|request| request.watch_paths()).collect();
     assert_eq!(lists.len(), 2);
@@ -208,24 +210,8 @@ fn catch_up_events_precede_the_reply_and_use_up_watches() {
 #[test]
 fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
     for total_bytes in [0, 1, CHUNK_BYTES, sized(512 << 10, 10 << 20)] {
-        // Set data, exist and recursive watches in turn.
         let paths = paths_of_total(total_bytes);
-        let mut pair = NumberedPair::connected_with(without_window());
-        for (index, path) in paths.iter().enumerate() {
-            let index = index as u32;
-            match index % 3 {
-                0 => drop(pair.watch(&GetData::new(path), index, index)),
-                1 => drop(pair.watch(&Exists::new(path), index, index)),
-                _ => drop(pair.watch(&recursive(path), index, index)),
-            }
-        }
-        for request in pair.take_requests() {
-            let missing = request.op == OpCode::Exists;
-            let error = if missing { ErrorCode::NoNode } else { ErrorCode::Ok };
-            pair.zxid += 1;
-            pair.deliver(&reply(request.xid, pair.zxid, error, &[]));
-            pair.take_events();
-        }
+        let mut pair = with_three_kinds_of_watches(&paths);
         let seen = pair.session().last_zxid();
         pair.reconnect();
         // The two other events report the disconnect and the reconnect.
@@ -444,6 +430,27 @@ fn set_watch(pair: &mut Pair, request: &impl Watched, error: ErrorCode) {
     pair.take_events();
 }
 
+/// Returns a session that has set data, exist and recursive watches on `paths`, in turn.
+fn with_three_kinds_of_watches(paths: &[String]) -> NumberedPair {
+        let mut pair = NumberedPair::connected_with(without_window());
+        for (index, path) in paths.iter().enumerate() {
+            let index = index as u32;
+            match index % 3 {
+                0 => drop(pair.watch(&GetData::new(path), index, index)),
+                1 => drop(pair.watch(&Exists::new(path), index, index)),
+                _ => drop(pair.watch(&recursive(path), index, index)),
+            }
+        }
+        for request in pair.take_requests() {
+            let missing = request.op == OpCode::Exists;
+            let error = if missing { ErrorCode::NoNode } else { ErrorCode::Ok };
+            pair.zxid += 1;
+            pair.deliver(&reply(request.xid, pair.zxid, error, &[]));
+            pair.take_events();
+        }
+    pair
+}
+
 /// Returns distinct paths with an encoded length of about `bytes` in all. For 1, returns the root.
 fn paths_of_total(bytes: usize) -> Vec<String> {
     let each = 2000;
@@ -471,7 +478,8 @@ fn replay_frames_shrink_after_a_disconnect() {
 
     // Each unanswered replay makes the frames smaller, until the fourth reaches the minimum size.
     assert!(frames[..4].is_sorted_by(|earlier, later| earlier < later), "{frames:?}");
-    assert_eq!((frames[0], frames[3]), (1, frames[4]), "down to 2 KiB");
+    assert_eq!(frames[0], 1);
+    assert_eq!(frames[3], frames[4], "down to 2 KiB");
 }
 
 #[test]

@@ -19,8 +19,9 @@ const SECRET: &str = "/secret";
 impl Actor {
     /// Makes a random call on the protected node.
     pub(super) async fn protected_call(&self) {
-        // A client with a chroot cannot reach the node.
-        if !self.client.root().is_none() {
+        let has_chroot = !self.client.root().is_none();
+        if has_chroot {
+            // The client cannot reach the node.
             return;
         }
         let mode = self.mode();
@@ -99,8 +100,10 @@ impl Actor {
     /// Checks that `session` has at some time owned each of `paths`. Does nothing if the client's
     /// session has changed since the request.
     pub(super) fn check_ephemerals(&self, session: Option<SessionId>, paths: &[String]) {
-        let session = session.filter(|session| self.client.session() == Some(*session));
         let Some(session) = session else { return };
+        if self.client.session() != Some(session) {
+            return;
+        }
         for path in paths {
             let was_own = self.process.oracle(|oracle| {
                 oracle

@@ -29,6 +29,9 @@ const ROOMS: [(&str, usize); 2] = [("/rooms/two", 2), ("/rooms/three", 3)];
 
 const LAYOUTS: [DoubleBarrierLayout; 2] = [DoubleBarrierLayout::Curator, DoubleBarrierLayout::Kazoo];
 
+/// The most polls that a call gets before it is cancelled.
+const MAX_POLLS: usize = 12;
+
 workload! {
     /// Barriers, single and double.
     pub struct Barriers;
@@ -63,8 +66,9 @@ struct Membership {
 
 impl Membership {
     /// Returns whether the member's node existed after transaction `at`.
-    fn contains(self, at: Zxid) -> bool {
-        self.since <= at && self.until.is_none_or(|until| at < until)
+    fn is_present(self, at: Zxid) -> bool {
+        let has_left = self.until.is_some_and(|until| until <= at);
+        self.since <= at && !has_left
     }
 }
 
@@ -76,6 +80,48 @@ struct Room {
     openings: Vec<Zxid>,
     /// How many of them were checked.
     checked: usize,
+}
+
+impl Room {
+    /// Starts a round, and admits the members that are present.
+    fn open(&mut self, at: Zxid) {
+        self.openings.push(at);
+        for member in self.members.values_mut().filter(|member| member.is_present(at)) {
+            member.is_admitted = true;
+        }
+    }
+
+    fn add_member(&mut self, node: Arc<str>, at: Zxid) {
+        self.members.insert(node, Membership { since: at, until: None, is_admitted: false });
+    }
+
+    /// Admits a latecomer if a member of the current round is still present.
+    fn join_late(&mut self, node: &str, at: Zxid) {
+        let is_occupied = self.members.values().any(|member| member.is_admitted && member.is_present(at));
+        if let Some(latecomer) = self.members.get_mut(node) {
+            latecomer.is_admitted = is_occupied;
+        }
+    }
+
+    fn end_membership(&mut self, node: &str, at: Zxid) {
+        if let Some(member) = self.members.get_mut(node) {
+            member.until = Some(at);
+        }
+    }
+}
+
+/// A point in the committed history at which a room was open.
+struct OpenState {
+    at: Zxid,
+    /// The transaction that had created the `ready` node.
+    opened_by: Zxid,
+}
+
+/// Returns the points from `start` on at which `room` was open, oldest first.
+fn open_states_since(oracle: &Oracle, room: &str, start: Zxid) -> Vec<OpenState> {
+    let ready_path = format!("{room}/ready");
+    let zxids = [start].into_iter().chain(oracle.changes_since(start).iter().map(|change| change.zxid));
+    zxids.filter_map(|at| Some(OpenState { at, opened_by: oracle.node_at(&ready_path, at)?.czxid })).collect()
 }
 
 #[derive(Default)]
@@ -104,23 +150,10 @@ impl Script for Rooms {
         let Some(index) = ROOMS.iter().position(|(room, _)| Some(*room) == parent) else { return Ok(()) };
         let room = &mut self.rooms.borrow_mut()[index];
         match (path::name(&change.path), change.kind) {
-            ("ready", WatchedEventKind::NodeCreated) => {
-                room.openings.push(change.zxid);
-                room.members.values_mut().for_each(|member| member.is_admitted |= member.contains(change.zxid));
-            }
-            // A latecomer tries to join the current round.
-            (_, WatchedEventKind::NodeDataChanged) => {
-                let is_occupied =
-                    room.members.values().any(|member| member.is_admitted && member.contains(change.zxid));
-                room.members.entry(change.path.clone()).and_modify(|member| member.is_admitted = is_occupied);
-            }
-            (_, WatchedEventKind::NodeCreated) => {
-                room.members
-                    .insert(change.path.clone(), Membership { since: change.zxid, until: None, is_admitted: false });
-            }
-            (_, WatchedEventKind::NodeDeleted) => {
-                room.members.entry(change.path.clone()).and_modify(|member| member.until = Some(change.zxid));
-            }
+            ("ready", WatchedEventKind::NodeCreated) => room.open(change.zxid),
+            (_, WatchedEventKind::NodeCreated) => room.add_member(change.path.clone(), change.zxid),
+            (_, WatchedEventKind::NodeDataChanged) => room.join_late(&change.path, change.zxid),
+            (_, WatchedEventKind::NodeDeleted) => room.end_membership(&change.path, change.zxid),
             _ => {}
         }
         Ok(())
@@ -129,7 +162,7 @@ impl Script for Rooms {
     fn check(&self, _: &Oracle) -> Result<(), Violation> {
         for (room, (path, required)) in self.rooms.borrow_mut().iter_mut().zip(ROOMS) {
             for opening in &room.openings[room.checked..] {
-                let present = room.members.values().filter(|member| member.contains(*opening)).count();
+                let present = room.members.values().filter(|member| member.is_present(*opening)).count();
                 ensure(present >= required, Self::CHECK, || format!("{path} is opened for {present} of {required}"))?;
             }
             room.checked = room.openings.len();
@@ -175,7 +208,7 @@ impl Worker<Rooms> {
         let scope = self.scope(&[ROOMS[room].0]);
         let entered = match self.below(6) {
             0 => {
-                let entered = until_phase(self, Phase::Leaving, self.cancel_within_polls(12, barrier.enter())).await?;
+                let entered = until_phase(self, Phase::Leaving, self.cancel_within_polls(MAX_POLLS, barrier.enter())).await?;
                 self.count_if(entered.is_none(), "gave up entering");
                 entered?.map(Some)
             }
@@ -195,22 +228,16 @@ impl Worker<Rooms> {
     /// Checks that the member was admitted, and that the room was open at some time since `began`.
     fn check_entered(&self, room: usize, guard: &DoubleBarrierGuard, began: Zxid) {
         let path = ROOMS[room].0;
-        let members = &self.shared.rooms.borrow()[room].members;
         let own = format!("{path}/{}", guard.name());
-        let ready = format!("{path}/ready");
-        let created = members.get(own.as_str()).map(|member| member.since);
-        // The moments at which the room was open, with the transactions that had opened it.
-        let open: Vec<(Zxid, Zxid)> = self.oracle(|oracle| {
-            let moments = [began].into_iter().chain(oracle.changes_since(began).iter().map(|change| change.zxid));
-            moments.filter_map(|at| Some((at, oracle.node_at(&ready, at)?.czxid))).collect()
-        });
-        // The member is no latecomer if its node is older than an opening.
-        let is_own_round = open.iter().any(|(_, opened)| created < Some(*opened));
-        let is_valid = !open.is_empty() && members.get(own.as_str()).is_some_and(|member| member.is_admitted);
-        self.require(is_valid, || format!("{own} has entered an empty room before its time"));
-        self.count(if is_own_round { "entered" } else { "entered late" });
-        let was_open = open.first().is_some_and(|(at, _)| *at == began);
-        self.count_if(was_open && is_own_round, "entered behind an earlier round");
+        let member = self.shared.rooms.borrow()[room].members.get(own.as_str()).copied();
+        let open_states = self.oracle(|oracle| open_states_since(oracle, path, began));
+        let is_admitted = member.is_some_and(|member| member.is_admitted);
+        self.require(is_admitted && !open_states.is_empty(), || format!("{own} has entered an empty room before its time"));
+
+        let is_latecomer = open_states.iter().all(|state| member.is_some_and(|member| member.since >= state.opened_by));
+        self.count(if is_latecomer { "entered late" } else { "entered" });
+        let was_already_open = open_states.first().is_some_and(|state| state.at == began);
+        self.count_if(was_already_open && !is_latecomer, "entered behind an earlier round");
     }
 
     /// Checks a member whose `enter_timeout` has timed out: the room must not have opened while the
@@ -222,7 +249,10 @@ impl Worker<Rooms> {
         let room = &self.shared.rooms.borrow()[room];
         for (path, member) in room.members.iter().filter(|(_, member)| member.since > began) {
             let owner = self.oracle(|oracle| oracle.node_at(path, member.since).map(|node| node.owner));
-            if let Some(opening) = room.openings.iter().find(|at| owner == Some(session) && member.contains(**at)) {
+            if owner != Some(session) {
+                continue;
+            }
+            if let Some(opening) = room.openings.iter().find(|at| member.is_present(**at)) {
                 self.report_violation(format!(
                     "{path} has withdrawn although it was there when {opening} opened the room"
                 ));
@@ -237,7 +267,10 @@ impl Worker<Rooms> {
                 drop(guard);
                 self.count("left by a drop");
             }
-            1 => _ = self.count_if(self.cancel_within_polls(12, guard.leave()).await.is_none(), "gave up leaving"),
+            1 => {
+                let was_cancelled = self.cancel_within_polls(MAX_POLLS, guard.leave()).await.is_none();
+                self.count_if(was_cancelled, "gave up leaving");
+            }
             _ => {
                 if self.call_and_count(&[room], "left", guard.leave()).await {
                     self.require(self.czxid_of(own).is_none(), || format!("{own} has left and is still there"));

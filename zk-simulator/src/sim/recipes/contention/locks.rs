@@ -76,18 +76,14 @@ impl Worker<Locks> {
     async fn lock_once(&self) {
         let index = self.below(LOCKS.len());
         let path = LOCKS[index];
-        let mut lock = Lock::new(&self.client, path).expect("the path is valid").layout(self.choose(&LAYOUTS));
-        if path == NAMED {
-            lock = lock.node_prefix("worker_").expect("a number can follow it");
-        }
-        if self.number() % 2 == 0 {
-            lock = lock.fast_handover();
-        }
+        let mut lock = self.lock_with_random_layout(path);
         let stays_in_session = self.once_in(5);
         if stays_in_session {
             lock = lock.stay_in_session();
         }
-        let attempt = self.draw_attempt(8, 12);
+        let choices = 8;
+        let max_polls = 12;
+        let attempt = self.draw_attempt(choices, max_polls);
         let mut polls = 0;
         let call = async {
             match attempt {
@@ -114,6 +110,17 @@ impl Worker<Locks> {
         self.hold(guard, path, GUARDED[index]).await;
     }
 
+    fn lock_with_random_layout(&self, path: &str) -> Lock {
+        let mut lock = Lock::new(&self.client, path).expect("the path is valid").layout(self.choose(&LAYOUTS));
+        if path == NAMED {
+            lock = lock.node_prefix("worker_").expect("a number can follow it");
+        }
+        if self.number() % 2 == 0 {
+            lock = lock.fast_handover();
+        }
+        lock
+    }
+
     /// Releases the lock at once. With `fast_handover`, the next waiter then trusts its watches
     /// instead of reading its own node again. Sometimes deletes that waiter's node just before,
     /// which the waiter must notice.
@@ -123,8 +130,10 @@ impl Worker<Locks> {
             let waiters = oracle.children(lock).filter(|node| *node != guard.path());
             waiters.min_by_key(|node| oracle.node(node).map(|node| node.czxid)).map(str::to_owned)
         });
-        if let Some(next) = next.filter(|_| !self.is_settling() && self.once_in(2)) {
-            self.delete_as_operator(&next, "deleted the next waiter").await;
+        if let Some(next) = next {
+            if !self.is_settling() && self.once_in(2) {
+                self.delete_as_operator(&next, "deleted the next waiter").await;
+            }
         }
         let by_drop = false;
         self.release(&[lock], guard, by_drop, LockGuard::release).await;
@@ -135,10 +144,7 @@ impl Worker<Locks> {
         let path = guard.path();
         let token = guard.fencing_token();
         self.note(|| format!("holds {path} with token {token}"));
-        if let Some(created) = self.czxid_of(path) {
-            let is_own = u64::try_from(created.0) == Ok(token.0);
-            self.ensure(is_own, "token", || format!("{path} has token {token}, and was created by {created}"));
-        }
+        self.check_token_is_czxid(&guard);
         let mut known = LockStatus::Held;
         for _ in 0..self.between(1, 4) {
             // Once faults have ended, holders release at once so that all waiters finish.
@@ -149,13 +155,7 @@ impl Worker<Locks> {
                 // An operator deletes the holder's node. Not for `NAMED`: a later node might get
                 // the same name, and the guard's transaction would mistake it for its own.
                 0 if !path.starts_with(NAMED) => _ = self.client.delete(path).await,
-                1 => {
-                    if revoke(&self.client, path).await.is_ok() {
-                        let revoked =
-                            self.client.timeout(Duration::from_secs(3), cancel_on(guard.revoked(), guard.lost()));
-                        self.count_if(matches!(revoked.await, Ok(Some(_))), "revoked");
-                    }
-                }
+                1 => self.revoke_own_lock(&guard).await,
                 _ => self.count_guarded_write(guard.transaction().set_data(guarded, token.to_string(), None).await),
             }
             let Ok(status) = self.with_random_timeout(4_000, guard.changed(known)).await else { continue };
@@ -171,6 +171,23 @@ impl Worker<Locks> {
         }
         let by_drop = !self.once_in(2);
         self.release(&[lock], guard, by_drop, LockGuard::release).await;
+    }
+
+    fn check_token_is_czxid(&self, guard: &LockGuard) {
+        let path = guard.path();
+        let token = guard.fencing_token();
+        if let Some(created) = self.czxid_of(path) {
+            let is_own = u64::try_from(created.0) == Ok(token.0);
+            self.ensure(is_own, "token", || format!("{path} has token {token}, and was created by {created}"));
+        }
+    }
+
+    /// Revokes the lock, and waits for its guard to notice.
+    async fn revoke_own_lock(&self, guard: &LockGuard) {
+        if revoke(&self.client, guard.path()).await.is_ok() {
+            let revoked = self.client.timeout(Duration::from_secs(3), cancel_on(guard.revoked(), guard.lost()));
+            self.count_if(matches!(revoked.await, Ok(Some(_))), "revoked");
+        }
     }
 }
 

@@ -57,26 +57,8 @@ impl ServerPair {
     /// Encodes the connect request for the in-memory server and for the real one, each with that
     /// server's credentials and zxid.
     fn connect_frames(&self, handshake: &Handshake) -> (Vec<u8>, Vec<u8>) {
-        let zero_password = || Secret::from(vec![0; 16]);
-        let session = match &handshake.session {
-            // The number wraps around, because a shrunk sequence of steps may have fewer sessions.
-            RequestedSession::Existing { number, .. } => self.sessions.get(number % self.sessions.len().max(1)),
-            RequestedSession::New(_) | RequestedSession::Unknown(_) => None,
-        };
         let request = |credentials_of: fn(&Session) -> &Credentials, zxid: i64| {
-            let (session_id, passwd) = match (&handshake.session, session.map(credentials_of)) {
-                (RequestedSession::New(passwd), _) => (SessionId(0), passwd.clone().map_or(Secret(None), Secret::from)),
-                (RequestedSession::Unknown(id), _) => (SessionId(*id), zero_password()),
-                (RequestedSession::Existing { has_password: true, .. }, Some(known)) => {
-                    (known.id, known.passwd.clone())
-                }
-                (RequestedSession::Existing { has_password: false, .. }, Some(known)) => {
-                    // A wrong password.
-                    (known.id, Secret::from(vec![1; 16]))
-                }
-                // There is no session to resume yet, so ask for a new one.
-                (RequestedSession::Existing { .. }, None) => (SessionId(0), zero_password()),
-            };
+            let (session_id, passwd) = self.id_and_password(&handshake.session, credentials_of);
             let last_zxid_seen = Zxid(handshake.zxids_ahead.map_or(0, |zxids_ahead| zxid + zxids_ahead));
             let Handshake { protocol_version, timeout_ms, read_only, .. } = *handshake;
             let request =
@@ -87,6 +69,28 @@ impl ServerPair {
         let for_memory = request(|session| &session.memory, zxid);
         let for_real = request(|session| &session.real, self.real_normalizer.server_zxid(zxid));
         (for_memory, for_real)
+    }
+
+    /// Returns the credentials for a connect request. `credentials_of` selects the server.
+    fn id_and_password(
+        &self,
+        requested: &RequestedSession,
+        credentials_of: fn(&Session) -> &Credentials,
+    ) -> (SessionId, Secret) {
+        let zero_password = || Secret::from(vec![0; 16]);
+        let wrong_password = || Secret::from(vec![1; 16]);
+        match requested {
+            RequestedSession::New(passwd) => (SessionId(0), passwd.clone().map_or(Secret(None), Secret::from)),
+            RequestedSession::Unknown(id) => (SessionId(*id), zero_password()),
+            // There is no session to resume yet, so ask for a new one.
+            RequestedSession::Existing { .. } if self.sessions.is_empty() => (SessionId(0), zero_password()),
+            RequestedSession::Existing { number, has_password } => {
+                // The number wraps around: a shrunk sequence of steps may have fewer sessions.
+                let known = credentials_of(&self.sessions[number % self.sessions.len()]);
+                let passwd = if *has_password { known.passwd.clone() } else { wrong_password() };
+                (known.id, passwd)
+            }
+        }
     }
 
     /// Sends bytes instead of a connect request. Returns what the in-memory server and the real one

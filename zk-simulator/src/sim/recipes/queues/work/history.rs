@@ -77,21 +77,16 @@ impl History {
         };
         let parent = path::parent(&change.path);
         let before = Zxid(change.zxid.0 - 1);
-        // The entry that the same transaction has deleted: the item was moved.
-        let mut changed = oracle.deed(change.zxid).into_iter().flat_map(|deed| &deed.paths);
-        let moved_from = changed.find(|path| {
-            oracle.node_at(path, before).is_some()
-                && oracle.node_at(path, change.zxid).is_none()
-                && paths.iter().any(|paths| path::parent(path) == Some(&paths.entries))
-        });
-        if paths.iter().any(|paths| parent == Some(&paths.dead_letters)) {
+        let moved_from = entry_deleted_by(change.zxid, work, oracle);
+        let is_dead_letter = paths.iter().any(|queue| parent == Some(&queue.dead_letters));
+        let is_entry = paths.iter().any(|queue| parent == Some(&queue.entries));
+        if is_dead_letter {
             item.was_diverted = true;
-            let claims = moved_from.and_then(|path| oracle.node_at(path, before)).map(|entry| entry.version);
+            let claims = moved_from.as_deref().and_then(|path| oracle.node_at(path, before)).map(|entry| entry.version);
             let max_claims = max_claims.map_or(0, |most| i32::try_from(most).unwrap_or(0));
-            ensure(claims > Some(max_claims), "diverted", || {
-                format!("{} is there after {claims:?} claims", change.path)
-            })?;
-        } else if moved_from.is_none() && paths.iter().any(|paths| parent == Some(&paths.entries)) {
+            let has_too_many_claims = claims.is_some_and(|claims| claims > max_claims);
+            ensure(has_too_many_claims, "diverted", || format!("{} is there after {claims:?} claims", change.path))?;
+        } else if is_entry && moved_from.is_none() {
             item.puts += 1;
             ensure(item.puts <= 1 || item.may_duplicate, "put twice", || {
                 format!("{} has been put before", change.path)
@@ -108,16 +103,19 @@ impl History {
         let before = Zxid(change.zxid.0 - 1);
         let entry = format!("{}/{}", paths.entries, path::name(&change.path));
         let is_entry = self.items.contains_key(&item_text(oracle.data_at(&entry, before)));
-        let Some(deed) = oracle.deed(change.zxid).filter(|_| is_entry) else { return Ok(()) };
+        if !is_entry {
+            return Ok(());
+        }
+        let Some(transaction) = oracle.deed(change.zxid) else { return Ok(()) };
         let claim_path = paths.claim(&change.path);
         let owner = oracle.node_at(&claim_path, before).map(|claim| claim.owner);
         // After an operator has deleted a claim, its former holder may mistake the next worker's
         // claim for its own. Only counted claims prevent that.
         let is_operators_delete = self.operator_deletes.contains(&*change.path)
-            || work.max_claims.is_none() && self.operator_deletes.contains(&claim_path);
-        let is_valid = owner == Some(deed.session) || is_operators_delete;
+            || (work.max_claims.is_none() && self.operator_deletes.contains(&claim_path));
+        let is_valid = owner == Some(transaction.session) || is_operators_delete;
         ensure(is_valid, "without a claim", || {
-            format!("{} deletes {}, claimed by {owner:?}", deed.session, change.path)
+            format!("{} deletes {}, claimed by {owner:?}", transaction.session, change.path)
         })
     }
 
@@ -127,8 +125,8 @@ impl History {
             let queue = paths.queue;
             let entries = oracle.children(&paths.entries).map(|path| (item_text(oracle.data(path)), path));
             let entries: BTreeMap<_, _> = entries.filter(|(text, _)| self.items.contains_key(text)).collect();
-            let take = work.clients.takes.all().into_iter().find(|take| take.value == queue);
-            if let (Some(take), Some((text, path))) = (take, entries.first_key_value()) {
+            let waiting_take = work.clients.takes.all().into_iter().find(|take| take.value == queue);
+            if let (Some(take), Some((text, path))) = (waiting_take, entries.first_key_value()) {
                 return Err(take.violation("liveness", format!("waits at {queue}, where {text} is: {path}")));
             }
             let claims = oracle.children(&paths.claims).filter(|claim| path::name(claim) != FOREIGN_CHILD);
@@ -144,6 +142,17 @@ impl History {
     }
 }
 
+/// Returns the path of the entry that transaction `zxid` has deleted, if any.
+fn entry_deleted_by(zxid: Zxid, work: &Work, oracle: &Oracle) -> Option<String> {
+    let before = Zxid(zxid.0 - 1);
+    let transaction = oracle.deed(zxid)?;
+    let entry: &str = transaction.paths.iter().find(|path| {
+        let is_deleted = oracle.node_at(path, before).is_some() && oracle.node_at(path, zxid).is_none();
+        is_deleted && work.paths.iter().any(|queue| path::parent(path) == Some(&queue.entries))
+    })?;
+    Some(entry.to_owned())
+}
+
 impl Worker<Work> {
     /// Returns the path and `czxid` of each entry that existed at transaction `seen`, and has been
     /// unclaimed ever since.
@@ -155,7 +164,8 @@ impl Worker<Work> {
                 let is_entry = history.items.contains_key(&item_text(oracle.data(entry)));
                 let has_existed = oracle.states(entry, seen, oracle.last()).iter().all(Option::is_some);
                 let claims = oracle.states(&paths.claim(entry), seen, oracle.last());
-                (is_entry && has_existed && claims.iter().all(Option::is_none)).then(|| (entry.to_owned(), node.czxid))
+                let was_never_claimed = claims.iter().all(Option::is_none);
+                (is_entry && has_existed && was_never_claimed).then(|| (entry.to_owned(), node.czxid))
             };
             oracle.children(&paths.entries).filter_map(if_free).collect()
         })
@@ -193,41 +203,64 @@ impl Worker<Work> {
     /// Records a delivery, and checks that no other worker holds or has finished the same item.
     pub(super) fn check_delivery(&self, paths: &QueuePaths, delivery: &Delivery) {
         self.count("delivered");
+        self.count_if(self.was_created_with_marker(delivery.claim()), "claimed with a marker");
+        // The worker may have lost its session without having learned of that yet.
+        if self.oracle(|oracle| oracle.is_alive(delivery.session())) {
+            self.check_not_acked_before(delivery);
+            self.check_no_other_holder(delivery);
+        }
+        self.record_delivered_item(paths, delivery.item());
+    }
+
+    /// Returns whether the transaction that created `claim` also changed a `marker-` node.
+    fn was_created_with_marker(&self, claim: &str) -> bool {
+        self.oracle(|oracle| {
+            let transaction = oracle.node(claim).and_then(|node| oracle.deed(node.czxid));
+            transaction.is_some_and(|transaction| transaction.paths.iter().any(|path| path.contains("/marker-")))
+        })
+    }
+
+    fn check_not_acked_before(&self, delivery: &Delivery) {
+        let history = self.shared.history.borrow();
         let entry = delivery.item().path();
-        let claim = delivery.claim();
-        let session = delivery.session();
-        let has_marker = self.oracle(|oracle| {
-            let deed = oracle.node(claim).and_then(|node| oracle.deed(node.czxid));
-            deed.is_some_and(|deed| deed.paths.iter().any(|path| path.contains("/marker-")))
-        });
-        self.count_if(has_marker, "claimed with a marker");
-        let mut history = self.shared.history.borrow_mut();
-        // Either worker may have lost its session without having learned of that yet.
-        let is_alive = |session| self.oracle(|oracle| oracle.is_alive(session));
+        let is_counted = delivery.count().is_some();
         // An acknowledged entry must not be delivered again, with two exceptions. First, if an
         // operator deleted an uncounted claim, its former holder can still acknowledge the entry
         // while this worker claims it.
-        let is_fenced = delivery.count().is_some() || !history.operator_deletes.contains(claim);
+        let former_holder_can_ack = !is_counted && history.operator_deletes.contains(delivery.claim());
         // Second, with counted claims, a new entry that reuses a name may get the data of the old
         // one. The worker then holds the new entry.
         let is_new_entry =
-            delivery.count().is_some() && self.czxid_of(entry).is_some_and(|id| id != delivery.item().id());
+            is_counted && self.czxid_of(entry).is_some_and(|id| id != delivery.item().id());
         let is_acked = history.acked.contains(&(entry.to_owned(), delivery.item().id()));
-        if is_acked && is_fenced && !is_new_entry && is_alive(session) {
+        if is_acked && !former_holder_can_ack && !is_new_entry {
             self.fail("delivered again", format!("{entry} was acked"));
         }
-        // No other live worker may hold the entry, unless an operator has deleted its claim.
-        let other = self.shared.held.all().into_iter().filter(|_| is_alive(session)).find(|other| {
+    }
+
+    /// Checks that no other live worker holds the entry, unless an operator has deleted its claim.
+    fn check_no_other_holder(&self, delivery: &Delivery) {
+        let entry = delivery.item().path();
+        let session = delivery.session();
+        let is_alive = |session| self.oracle(|oracle| oracle.is_alive(session));
+        let other = self.shared.held.all().into_iter().find(|other| {
             other.item().path() == entry && is_alive(other.session()) && !matches!(other.status(), LockStatus::Lost(_))
         });
-        if other.is_some_and(|other| !history.operator_deletes.contains(other.claim())) {
+        let Some(other) = other else { return };
+        if !self.shared.history.borrow().operator_deletes.contains(other.claim()) {
             self.fail("two claims", format!("{entry} is held by two live sessions, one of them {session}"));
         }
-        // The item must be one that was put into this queue.
-        let text = item_text(&delivery.item().data());
+    }
+
+    /// Marks an item as delivered. It must be one that was put into this queue.
+    fn record_delivered_item(&self, paths: &QueuePaths, item: &Item) {
+        let mut history = self.shared.history.borrow_mut();
+        let entry = item.path();
+        let text = item_text(&item.data());
         match history.items.get_mut(&text) {
-            Some(item) if item.queue == paths.queue && (item.id.is_none() || item.id == delivery.item().key()) => {
-                self.count_if(std::mem::replace(&mut item.was_delivered, true), "delivered again");
+            Some(record) if record.queue == paths.queue && (record.id.is_none() || record.id == item.key()) => {
+                self.count_if(record.was_delivered, "delivered again");
+                record.was_delivered = true;
             }
             _ => self.fail("content", format!("{entry} has {text:?}, which no process has put there")),
         }
