@@ -306,10 +306,11 @@ pub struct Exchange {
 
 impl<'a> Arbitrary<'a> for Conversation {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
+        const MAX_EXCHANGES: usize = 1000;
         let connect_request = u.arbitrary()?;
         let connect_response = u.arbitrary()?;
         let mut exchanges = Vec::new();
-        while !u.is_empty() && exchanges.len() < 1000 {
+        while !u.is_empty() && exchanges.len() < MAX_EXCHANGES {
             let request = AnyRequest::arbitrary(u)?;
             if request.validate().is_ok() {
                 let xid = i32::try_from(exchanges.len()).unwrap_or(i32::MAX - 1) + 1;
@@ -326,7 +327,8 @@ impl Exchange {
         let events = if u.ratio(1, 8)? { u.arbitrary()? } else { Vec::new() };
         let err = if u.ratio(1, 8)? { u.arbitrary()? } else { ErrorCode::Ok };
         let mut reply = BytesMut::new();
-        if let Some(record) = op.response_record().and_then(record_type).filter(|_| err == ErrorCode::Ok) {
+        let record_name = if err == ErrorCode::Ok { op.response_record() } else { None };
+        if let Some(record) = record_name.and_then(record_type) {
             let value = record.arbitrary(u)?;
             record.encode(&value, &mut Encoder::new(&mut reply)).map_err(|_| arbitrary::Error::IncorrectFormat)?;
         }

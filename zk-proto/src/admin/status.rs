@@ -78,12 +78,13 @@ impl Status {
         let version = VERSION_PREFIXES.iter().find_map(|prefix| first.strip_prefix(prefix))?.to_string();
         let mut status = Self { version, ..Self::default() };
         for line in lines {
-            match line.split_once(':') {
-                _ if line.starts_with("READ-ONLY mode") => status.is_read_only = true,
-                _ if line.starts_with(' ') => status.connections_in_short.extend(connection::parse(line)),
+            if line.starts_with("READ-ONLY mode") {
+                status.is_read_only = true;
+            } else if line.starts_with(' ') {
+                status.connections_in_short.extend(connection::parse(line));
+            } else if let Some((name, value)) = line.split_once(':') {
                 // Older releases of ClickHouse Keeper write `Sent : 1`.
-                Some((name, value)) => status.set_field(name.trim_end(), value.trim()),
-                None => {}
+                status.set_field(name.trim_end(), value.trim());
             }
         }
         Some(status)

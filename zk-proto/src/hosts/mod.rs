@@ -110,8 +110,7 @@ impl Server {
     /// Returns whether both have the same name and port. Ignores the case of ASCII letters, the
     /// attempt and the security.
     pub fn same_place(&self, other: &Self) -> bool {
-        let is_same_kind = self.port == other.port && self.is_service == other.is_service;
-        is_same_kind && self.host.eq_ignore_ascii_case(&other.host)
+        self.port == other.port && self.is_service == other.is_service && self.host.eq_ignore_ascii_case(&other.host)
     }
 }
 

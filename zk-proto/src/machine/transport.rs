@@ -2,7 +2,7 @@
 //!
 //! A *turn* is one call of `Pump::turn`.
 
-use core::{mem, time::Duration};
+use core::time::Duration;
 use std::{
     borrow::Cow,
     io::{self, ErrorKind, IoSlice, Read, Write},
@@ -66,23 +66,50 @@ impl<S: Read + Write> Transport<S> {
         has_work: &mut bool,
     ) -> io::Result<()> {
         if !self.is_open {
-            // An empty write fails if the stream is not connected yet.
-            match self.stream.write(&[]) {
-                Ok(_) => {
-                    self.is_open = true;
-                    machine.handle_connected(self.link, now);
-                }
-                Err(error) if is_would_block(&error) || error.kind() == ErrorKind::NotConnected => return Ok(()),
-                Err(error) => return Err(error),
+            if !self.check_connected()? {
+                return Ok(());
             }
+            self.is_open = true;
+            machine.handle_connected(self.link, now);
         }
-        // First pass in the frames that were left over when the machine stopped taking input.
-        if machine.wants_input() && (self.is_stalled || !self.input.is_empty()) {
-            let before = self.input.len();
-            machine.handle_input(self.link, &mut self.input, now);
-            *has_work |= self.is_stalled || self.input.len() != before;
-            self.is_stalled = false;
+        *has_work |= self.pass_on_leftovers(machine, now);
+        self.read_available(machine, now, has_work)?;
+        if *has_work && !machine.wants_input() {
+            self.is_stalled = true;
         }
+        if self.input.is_empty() {
+            // An idle link keeps no memory.
+            self.input = BytesMut::new();
+        }
+        Ok(())
+    }
+
+/// Returns whether the stream has finished connecting. An empty write fails until then.
+fn check_connected(&mut self) -> io::Result<bool> {
+    match self.stream.write(&[]) {
+        Ok(_) => Ok(true),
+        Err(error) if is_would_block(&error) || error.kind() == ErrorKind::NotConnected => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+    /// Passes in the frames that were left over when the machine stopped taking input. Returns
+    /// whether the machine may have processed any.
+    fn pass_on_leftovers<M: Machine + ?Sized>(&mut self, machine: &mut M, now: Instant) -> bool {
+        let was_stalled = self.is_stalled;
+        let may_have_leftovers = was_stalled || !self.input.is_empty();
+        if !machine.wants_input() || !may_have_leftovers {
+            return false;
+        }
+        let bytes_before = self.input.len();
+        machine.handle_input(self.link, &mut self.input, now);
+        self.is_stalled = false;
+        was_stalled || self.input.len() != bytes_before
+    }
+
+    /// Reads until the stream would block, the machine stops taking input, or the turn's limit is
+    /// reached. Sets `has_work` if it has read anything.
+    fn read_available<M: Machine + ?Sized>(&mut self, machine: &mut M, now: Instant, has_work: &mut bool) -> io::Result<()> {
         let mut buffer = [0; READ_BYTES];
         // After a pause, read past the usual limit to empty the socket. Reads that do not fill
         // `buffer` are new input rather than that backlog, so the usual limit still applies to
@@ -97,7 +124,9 @@ impl<S: Read + Write> Transport<S> {
             match self.stream.read(&mut buffer) {
                 Ok(0) => return Err(io::Error::new(ErrorKind::UnexpectedEof, "connection closed")),
                 Ok(count) => {
-                    short_reads += usize::from(count < READ_BYTES);
+                    if count < READ_BYTES {
+                        short_reads += 1;
+                    }
                     self.pass_on(machine, &buffer[..count], now);
                     *has_work = true;
                 }
@@ -105,11 +134,6 @@ impl<S: Read + Write> Transport<S> {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
-        }
-        self.is_stalled |= *has_work && !machine.wants_input();
-        if self.input.is_empty() {
-            // An idle link keeps no memory.
-            drop(mem::take(&mut self.input));
         }
         Ok(())
     }

@@ -106,9 +106,11 @@ impl<T, W: Clone> Machine for Session<T, W> {
     }
 
     fn link_deadline(&self, link: LinkId) -> Option<Instant> {
-        let probe = self.probe.as_ref().filter(|probe| probe.id == link);
-        let opening = self.phase.opening_deadline().filter(|_| self.phase.is(link));
-        probe.map(|probe| probe.deadline).or(opening)
+        match &self.probe {
+            Some(probe) if probe.id == link => Some(probe.deadline),
+            _ if self.phase.is(link) => self.phase.opening_deadline(),
+            _ => None,
+        }
     }
 
     #[inline]
@@ -127,7 +129,9 @@ impl<T, W: Clone> Machine for Session<T, W> {
 
     fn handle_servers(&mut self, servers: Servers, now: Instant) {
         self.advance_time(now);
-        if self.service.is_none() || servers.service().is_some() || self.config.servers.is_same_set(&servers) {
+        let uses_srv_records = self.service.is_some();
+        let is_unresolved = servers.service().is_some();
+        if !uses_srv_records || is_unresolved || self.config.servers.is_same_set(&servers) {
             return;
         }
         if self.phase.attempt().is_some_and(|attempt| attempt.server.is_service()) {

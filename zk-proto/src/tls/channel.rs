@@ -106,11 +106,13 @@ impl Channel {
     ) -> Result<(), ChannelError> {
         // First complete the ciphertext that an earlier call has left in `incoming`.
         while !self.incoming.is_empty() && !input.is_empty() {
-            // Copy only the rest of the first record. If that record is already complete, rustls is
-            // waiting for more records of the same message, so copy all of `input`.
-            let missing_bytes = missing_bytes(&self.incoming).unwrap_or(input.len()).min(input.len());
-            self.incoming.extend_from_slice(&input[..missing_bytes]);
-            input.advance(missing_bytes);
+            let bytes_to_copy = match missing_bytes(&self.incoming) {
+                Some(rest_of_record) => rest_of_record.min(input.len()),
+                // rustls is waiting for more records of the same message.
+                None => input.len(),
+            };
+            self.incoming.extend_from_slice(&input[..bytes_to_copy]);
+            input.advance(bytes_to_copy);
             self.process_or_queue_alert(consume)?;
         }
         let mut result = Ok(());
@@ -152,7 +154,7 @@ impl Channel {
             let ciphertext_bytes = incoming.len();
             let status = connection.process_tls_records(incoming);
             let mut discard = status.discard;
-            let is_done = match status.state {
+            let needs_input = match status.state {
                 Err(error @ rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType)) if !*is_established => {
                     return Err(ChannelError::NotTls(error));
                 }
@@ -187,7 +189,7 @@ impl Channel {
                 }
             };
             incoming.advance(discard);
-            if is_done {
+            if needs_input {
                 return Ok(());
             }
         }

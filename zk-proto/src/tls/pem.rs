@@ -109,10 +109,10 @@ pub(super) fn read<T: PemObject>(text: &[u8], kind: Kind) -> Result<Vec<T>, Stri
         if object.is_encrypted_key() {
             return Err(ENCRYPTED.into());
         }
-        let read = decode(object.label.unwrap_or_default(), &object.compact_body());
-        found.push(read.ok_or_else(|| {
-            format!("it contains {} that is damaged (number {})", object.description, found.len() + 1)
-        })?);
+        let Some(decoded) = decode(object.label.unwrap_or_default(), &object.compact_body()) else {
+            return Err(format!("it contains {} that is damaged (number {})", object.description, found.len() + 1));
+        };
+        found.push(decoded);
     }
     if found.is_empty() { Err(describe_missing(kind, &text, &objects)) } else { Ok(found) }
 }
@@ -249,30 +249,37 @@ fn utf16_to_ascii(text: &[u8]) -> Cow<'_, [u8]> {
 /// Finds the objects in a text.
 fn split(mut text: &[u8]) -> Result<Vec<Object<'_>>, String> {
     let mut objects = Vec::new();
-    while let Some(begin) = find(text, BEGIN) {
-        let rest = &text[begin + BEGIN.len()..];
-        let truncated = || format!("object number {} has no end: the text is truncated", objects.len() + 1);
-        let label_end = find(rest, DASHES).ok_or_else(truncated)?;
-        let label = &rest[..label_end];
-        let rest = &rest[label_end + DASHES.len()..];
-        let body_end = find(rest, END).ok_or_else(truncated)?;
-        let body = &rest[..body_end];
-        let rest = &rest[body_end + END.len()..];
-        // The `END` marker must have the same label as the `BEGIN` marker.
-        let end = find(rest, DASHES)
-            .filter(|end| without_whitespace(&rest[..*end]) == without_whitespace(label))
-            .ok_or_else(truncated)?;
-
-        let compact = without_whitespace(label);
-        let known = LABELS.iter().find(|known| known.compact.as_bytes() == compact);
-        objects.push(Object {
-            label: known.map(|known| known.canonical),
-            description: known.map_or("something else", |known| known.description),
-            body,
-        });
-        text = &rest[end + DASHES.len()..];
+    while let Some((_comment, after_begin)) = split_once(text, BEGIN) {
+        let Some((object, rest)) = parse_object(after_begin) else {
+            return Err(format!("object number {} has no end: the text is truncated", objects.len() + 1));
+        };
+        objects.push(object);
+        text = rest;
     }
     Ok(objects)
+}
+
+/// Parses the text after `-----BEGIN`. Returns the object and the remaining text, or `None` if
+/// there is no matching `END` marker.
+fn parse_object(text: &[u8]) -> Option<(Object<'_>, &[u8])> {
+    let (begin_label, rest) = split_once(text, DASHES)?;
+    let (body, rest) = split_once(rest, END)?;
+    let (end_label, rest) = split_once(rest, DASHES)?;
+    let label = without_whitespace(begin_label);
+    if without_whitespace(end_label) != label {
+        return None;
+    }
+    let object = match LABELS.iter().find(|known| known.compact.as_bytes() == label) {
+        Some(known) => Object { label: Some(known.canonical), description: known.description, body },
+        None => Object { label: None, description: "something else", body },
+    };
+    Some((object, rest))
+}
+
+/// Returns the text before and after the first `delimiter`.
+fn split_once<'a>(text: &'a [u8], delimiter: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
+    let start = find(text, delimiter)?;
+    Some((&text[..start], &text[start + delimiter.len()..]))
 }
 
 /// Returns a label without white space, some of which may have been lost already.

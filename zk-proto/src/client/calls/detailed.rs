@@ -124,7 +124,7 @@ impl Subject {
         let call = call.into_future();
         async move {
             call.await.map_err(|error| {
-                let no_connection = matches!(error, Error::TimedOut { .. }).then(|| client.no_connection()).flatten();
+                let no_connection = if matches!(error, Error::TimedOut { .. }) { client.no_connection() } else { None };
                 CallError { no_connection: no_connection.map(Box::new), ..self.failed(error) }
             })
         }
@@ -132,13 +132,16 @@ impl Subject {
 
     /// Adds the operation and the path to `error`.
     pub(super) fn failed(self, error: Error) -> CallError {
-        // The entry of `nodes` to report: the refused operation of a `multi`, none if a `multi`
-        // failed as a whole, and the first entry for any other request.
-        let index = match &error {
-            Error::Multi(failure) if self.operation == OpCode::Multi => Some(failure.index),
-            _ => (self.operation != OpCode::Multi).then_some(0),
+        let failed_node = match (self.operation, &error) {
+            (OpCode::Multi, Error::Multi(failure)) => self.nodes.into_iter().nth(failure.index),
+            // The `multi` failed as a whole.
+            (OpCode::Multi, _) => None,
+            _ => self.nodes.into_iter().next(),
         };
-        let (operation, path) = index.and_then(|index| self.nodes.into_iter().nth(index)).unzip();
-        CallError { operation: operation.unwrap_or(self.operation), path, root: self.root, error, no_connection: None }
+        let (operation, path) = match failed_node {
+            Some((operation, path)) => (operation, Some(path)),
+            None => (self.operation, None),
+        };
+        CallError { operation, path, root: self.root, error, no_connection: None }
     }
 }

@@ -91,8 +91,11 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
         let Stage::Dialing { dial, lookup_error, .. } = &mut self.stage else { return Poll::Pending };
         match ready!(Pin::new(dial).poll(cx)) {
             Ok(dialled) => {
-                // The address counts as silent until the server has sent something.
-                dialled.silent.into_iter().chain([dialled.address]).for_each(|address| silent.note(address, now));
+                for address in dialled.silent {
+                    silent.note(address, now);
+                }
+                // The connected address also counts as silent, until the server has sent something.
+                silent.note(dialled.address, now);
                 Poll::Ready(Some((dialled.stream, dialled.address)))
             }
             Err(error) => {
@@ -136,7 +139,9 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
                 // Do this even if the read ended with an error: a server closes the connection
                 // right after it has answered a four-letter word.
                 if open.has_answered {
-                    open.unconfirmed_address.take().into_iter().for_each(|address| silent.forget(address));
+                    if let Some(address) = open.unconfirmed_address.take() {
+                        silent.forget(address);
+                    }
                 }
                 received.unwrap_or_else(|error| self.fail(machine, &error, now))
             }
@@ -163,8 +168,10 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
     /// Never returns true twice in a row, or a steady stream of replies would starve the writes.
     pub(super) fn should_yield(&mut self) -> bool {
         let Stage::Open(open) = &mut self.stage else { return false };
-        open.has_yielded = core::mem::take(&mut open.had_large_read) && !open.has_yielded;
-        open.has_yielded
+        let should_yield = open.had_large_read && !open.has_yielded;
+        open.had_large_read = false;
+        open.has_yielded = should_yield;
+        should_yield
     }
 
     /// Shrinks the read buffer if little has arrived since the driver's timer last fired.
@@ -231,7 +238,8 @@ impl<S> Open<S> {
                 self.is_stalled = true;
                 return Ok(false);
             }
-            if core::mem::take(&mut self.is_stalled) {
+            if self.is_stalled {
+                self.is_stalled = false;
                 machine.handle_input(link, &mut self.input, now);
                 continue;
             }

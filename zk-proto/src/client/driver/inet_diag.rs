@@ -86,21 +86,29 @@ fn parse(answer: &[u8]) -> Option<Delivery> {
     if u16_at(answer, MESSAGE_TYPE_OFFSET)? != SOCK_DIAG_BY_FAMILY {
         return None;
     }
-    let (reply, mut attributes) = answer.get(HEADER_BYTES..)?.split_at_checked(REPLY_BYTES)?;
-    // Each attribute has a header of four bytes: its total length and its type, both `u16`.
-    let last_acknowledged = loop {
-        let length = usize::from(u16_at(attributes, 0)?);
-        if u16_at(attributes, 2)? == INET_DIAG_INFO {
-            break u32_at(attributes.get(4..length)?, LAST_ACK_OFFSET)?;
-        }
-        // The next attribute begins at a multiple of four.
-        attributes = attributes.get(length.max(4).next_multiple_of(4)..)?;
-    };
+    let (reply, attributes) = answer.get(HEADER_BYTES..)?.split_at_checked(REPLY_BYTES)?;
+    let tcp_info = find_attribute(attributes, INET_DIAG_INFO)?;
+    let last_ack_millis = u32_at(tcp_info, LAST_ACK_OFFSET)?;
     Some(Delivery {
         unacknowledged: u32_at(reply, UNACKNOWLEDGED_OFFSET)?,
         retransmissions: reply[RETRANSMISSIONS_OFFSET].into(),
-        last_acknowledged: Duration::from_millis(last_acknowledged.into()),
+        last_acknowledged: Duration::from_millis(last_ack_millis.into()),
     })
+}
+
+/// Returns the payload of the first attribute of this type.
+fn find_attribute(mut attributes: &[u8], wanted_type: u16) -> Option<&[u8]> {
+    const ATTRIBUTE_HEADER_BYTES: usize = 4;
+    const ALIGNMENT: usize = 4;
+    loop {
+        let total_length = usize::from(u16_at(attributes, 0)?);
+        let attribute_type = u16_at(attributes, 2)?;
+        if attribute_type == wanted_type {
+            return attributes.get(ATTRIBUTE_HEADER_BYTES..total_length);
+        }
+        let next_offset = total_length.max(ATTRIBUTE_HEADER_BYTES).next_multiple_of(ALIGNMENT);
+        attributes = attributes.get(next_offset..)?;
+    }
 }
 
 fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {

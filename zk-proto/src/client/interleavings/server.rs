@@ -1,4 +1,4 @@
-//! A server of a few lines: a node's data is its path, and a write fires every watch on its node.
+//! A minimal server for tests: a node's data is its path, and a write fires every watch on its node.
 
 use bytes::{Bytes, BytesMut};
 
@@ -10,7 +10,7 @@ use crate::{
         ConnectResponse, GetDataRequest, GetDataResponse, MultiEntry, MultiHeader, MultiOp, MultiRequest,
         MultiResponse, MultiResult, ReplyHeader, RequestHeader, SetDataRequest, SetDataResponse, Stat, WatcherEvent,
     },
-    wire::{Decoder, Encoder, Jute, Secret},
+    wire::{Decoder, Encoder, Jute, Secret, Text},
 };
 
 const WATCH_EVENT_XID: i32 = -1;
@@ -68,32 +68,18 @@ impl Server {
                     if watch {
                         watched.push(path.clone());
                     }
-                    let data = path.map(|path| path.as_wire().clone());
-                    self.reply(connection, &header, &GetDataResponse { data, stat: Stat::default() });
+                    self.reply(connection, &header, &read_node(path));
                 }
                 OpCode::MultiRead => {
                     let MultiRequest { entries, .. } = request.get().unwrap();
                     // Each read counts as a request. One of them was counted above.
                     self.answered += entries.len() - 1;
-                    let read = |entry: MultiEntry<MultiOp>| {
-                        let MultiOp::GetData(GetDataRequest { path, .. }) = entry.body else { panic!("{entry:?}") };
-                        let data = path.map(|path| path.as_wire().clone());
-                        let body = MultiResult::GetData(GetDataResponse { data, stat: Stat::default() });
-                        MultiEntry { header: MultiHeader { err: ErrorCode::Ok, ..entry.header }, body }
-                    };
-                    let entries = entries.into_iter().map(read).collect();
+                    let entries = entries.into_iter().map(answer_batched_read).collect();
                     self.reply(connection, &header, &MultiResponse { entries, end: MultiHeader::END });
                 }
                 OpCode::SetData => {
                     let SetDataRequest { path, .. } = request.get().unwrap();
-                    for _ in watched.iter().filter(|watched| **watched == path) {
-                        let path = path.clone();
-                        let event_type = EventType::NodeDataChanged;
-                        let event = WatcherEvent { event_type, state: KeeperState::SyncConnected, path };
-                        let header = ReplyHeader { xid: WATCH_EVENT_XID, zxid: Zxid(self.zxid), err: ErrorCode::Ok };
-                        connection.send(&encode(&[&header, &event]));
-                    }
-                    watched.retain(|watched| *watched != path);
+                    self.fire_watches(connection, &mut watched, path);
                     self.reply(connection, &header, &SetDataResponse { stat: Stat::default() });
                 }
                 OpCode::CloseSession => {
@@ -105,6 +91,18 @@ impl Server {
         }
     }
 
+    /// Sends an event for each watch on `path`, and removes those watches.
+    fn fire_watches(&self, connection: &Connection, watched: &mut Vec<Option<Text>>, path: Option<Text>) {
+                    for _ in watched.iter().filter(|watched| **watched == path) {
+                        let path = path.clone();
+                        let event_type = EventType::NodeDataChanged;
+                        let event = WatcherEvent { event_type, state: KeeperState::SyncConnected, path };
+                        let header = ReplyHeader { xid: WATCH_EVENT_XID, zxid: Zxid(self.zxid), err: ErrorCode::Ok };
+                        connection.send(&encode(&[&header, &event]));
+                    }
+                    watched.retain(|watched| *watched != path);
+    }
+
     fn reply_header(&self, request: &RequestHeader) -> ReplyHeader {
         ReplyHeader { xid: request.xid, zxid: Zxid(self.zxid), err: ErrorCode::Ok }
     }
@@ -112,6 +110,18 @@ impl Server {
     fn reply(&self, connection: &Connection, request: &RequestHeader, body: &dyn Record) {
         connection.send(&encode(&[&self.reply_header(request), body]));
     }
+}
+
+/// Returns a node whose data is its path.
+fn read_node(path: Option<Text>) -> GetDataResponse {
+    GetDataResponse { data: path.map(|path| path.as_wire().clone()), stat: Stat::default() }
+}
+
+/// Answers one `getData` of a `multiRead`.
+fn answer_batched_read(entry: MultiEntry<MultiOp>) -> MultiEntry<MultiResult> {
+    let MultiOp::GetData(GetDataRequest { path, .. }) = entry.body else { panic!("{entry:?}") };
+    let body = MultiResult::GetData(read_node(path));
+    MultiEntry { header: MultiHeader { err: ErrorCode::Ok, ..entry.header }, body }
 }
 
 /// A value that can be encoded into a frame. Unlike `Jute`, this trait can be used with `dyn`.

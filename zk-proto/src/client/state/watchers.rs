@@ -99,13 +99,11 @@ struct Queue {
 impl EventBuffer {
     /// Returns the empty buffer for the watch that a request sets.
     pub(crate) fn for_request<R: Watched>(request: &R) -> Self {
-        Self(request.kind().is_persistent().then(|| {
-            Box::new(BufferedEvents::Queue(Queue {
-                path: Text::from(request.path()),
-                events: VecDeque::new(),
-                is_limited: true,
-            }))
-        }))
+        if !request.kind().is_persistent() {
+            return Self(None);
+        }
+        let queue = Queue { path: Text::from(request.path()), events: VecDeque::new(), is_limited: true };
+        Self(Some(Box::new(BufferedEvents::Queue(queue))))
     }
 
     fn pop(&mut self) -> Option<WatchedEvent> {
@@ -128,9 +126,10 @@ impl Queue {
         if self.is_limited && self.events.len() >= limit.max(1) {
             self.events.clear();
             let path = self.path.clone();
-            return self.events.push_back(WatchedEvent { kind: WatchedEventKind::Resync, path, zxid: None });
+            self.events.push_back(WatchedEvent { kind: WatchedEventKind::Resync, path, zxid: None });
+        } else {
+            self.events.push_back(event);
         }
-        self.events.push_back(event);
     }
 }
 
@@ -200,8 +199,8 @@ impl Watchers {
     /// Lets a watcher have any number of unread events.
     #[cfg(feature = "recipes")]
     pub(crate) fn lift_limit(&mut self, key: Key) {
-        if let Some(BufferedEvents::Queue(queue)) = self.activate(key).and_then(|active| active.events.0.as_deref_mut())
-        {
+        let Some(active) = self.activate(key) else { return };
+        if let Some(BufferedEvents::Queue(queue)) = active.events.0.as_deref_mut() {
             queue.is_limited = false;
         }
     }

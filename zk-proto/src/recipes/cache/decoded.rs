@@ -37,27 +37,38 @@ impl<T: Clone> Decoded<T> {
         decode: impl Fn(&str, &CachedNode, Option<&T>) -> Option<T>,
     ) -> Values<T> {
         let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = latest.as_ref().map(|latest| &latest.values);
-        // The names that differ from the previous view. `None` if there is no previous view, or
-        // there were too many changes to remember; the map is then rebuilt from all children.
-        let changed = latest.as_ref().and_then(|latest| cache.changes(&latest.view, view));
-        let mut values = match (known, &changed) {
-            (Some(known), Some(_)) => known.clone(),
-            _ => Values::default(),
-        };
-        let mut update = |name: &str, node: Option<&Arc<CachedNode>>| {
-            let former = known.and_then(|known| known.get_key_value(name));
-            match node.and_then(|node| decode(name, node, former.map(|(_, value)| value))) {
-                Some(value) => values.insert(former.map_or_else(|| name.into(), |(name, _)| name.clone()), value),
-                None => _ = values.remove(name),
+        let previous = latest.as_ref().map(|latest| &latest.values);
+        // Returns a child's entry for the new map. Reuses the previous map's key, if there is one.
+        let decode_entry = |name: &str, node: &CachedNode| -> Option<(Arc<str>, T)> {
+            match previous.and_then(|previous| previous.get_key_value(name)) {
+                Some((key, old_value)) => decode(name, node, Some(old_value)).map(|value| (key.clone(), value)),
+                None => decode(name, node, None).map(|value| (name.into(), value)),
             }
         };
-        match &changed {
-            Some(names) => names.iter().for_each(|name| update(name, view.get(name))),
-            None => view.iter().for_each(|(name, node)| update(name, Some(node))),
-        }
-        // A caller may pass an old view, which must not replace a newer one.
-        if latest.as_ref().is_none_or(|latest| !latest.view.is_newer_than(view)) {
+
+        let changed_names = latest.as_ref().and_then(|latest| cache.changes(&latest.view, view));
+        let values = if let (Some(previous), Some(changed_names)) = (previous, &changed_names) {
+            let mut updated = previous.clone();
+            for name in changed_names {
+                match view.get(name).and_then(|node| decode_entry(name, node)) {
+                    Some((key, value)) => updated.insert(key, value),
+                    None => _ = updated.remove(name),
+                }
+            }
+            updated
+        } else {
+            // There is no previous view, or there were too many changes to remember.
+            let mut rebuilt = Values::<T>::default();
+            for (name, node) in view.iter() {
+                if let Some((key, value)) = decode_entry(name, node) {
+                    rebuilt.insert(key, value);
+                }
+            }
+            rebuilt
+        };
+
+        let is_view_outdated = latest.as_ref().is_some_and(|latest| latest.view.is_newer_than(view));
+        if !is_view_outdated {
             *latest = Some(Latest { view: view.clone(), values: values.clone() });
         }
         values

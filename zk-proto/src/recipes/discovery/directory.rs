@@ -53,7 +53,7 @@ impl DiscoveredInstance {
     }
 
     pub(super) fn is_node(&self, node: &str, created: Zxid) -> bool {
-        (self.node.as_str(), self.created) == (node, created)
+        self.node == node && self.created == created
     }
 
     #[cfg(test)]
@@ -80,7 +80,7 @@ struct Node {
 
 impl Node {
     /// Decodes a node, unless it has not changed since `known`.
-    fn read(name: &str, node: &CachedNode, known: Option<&Arc<Self>>) -> Arc<Self> {
+    fn decode(name: &str, node: &CachedNode, known: Option<&Arc<Self>>) -> Arc<Self> {
         let revision = Revision::of(&node.stat);
         if let Some(same) = known.filter(|known| known.revision == revision) {
             return same.clone();
@@ -137,7 +137,7 @@ impl ServiceDirectory {
 
     fn view(&self, children: ChildrenView) -> ServiceView {
         let nodes =
-            self.decoded.values(&self.cache, &children, |name, node, known| Some(Node::read(name, node, known)));
+            self.decoded.values(&self.cache, &children, |name, node, known| Some(Node::decode(name, node, known)));
         ServiceView { nodes, unreadable: Arc::default(), children }
     }
 }
@@ -180,11 +180,16 @@ impl ServiceView {
     /// An instance that the client may no longer read stays in the view as it was last read.
     pub fn unreadable(&self) -> &BTreeMap<Arc<str>, InstanceError> {
         self.unreadable.get_or_init(|| {
-            let errors = self.nodes.iter().filter_map(|(name, node)| Some((name, node.read.as_ref().err()?)));
-            let undecodable = errors.map(|(name, error)| (self.children.path(name).into(), error.clone()));
-            let refused =
-                self.children.errors().map(|(path, error)| (path.into(), InstanceError::Refused(error.clone())));
-            undecodable.chain(refused).collect()
+            let mut errors = BTreeMap::<Arc<str>, InstanceError>::new();
+            for (name, node) in self.nodes.iter() {
+                if let Err(error) = &node.read {
+                    errors.insert(self.children.path(name).into(), error.clone());
+                }
+            }
+            for (path, error) in self.children.errors() {
+                errors.insert(path.into(), InstanceError::Refused(error.clone()));
+            }
+            errors
         })
     }
 

@@ -60,31 +60,30 @@ impl FromStr for UriSpec {
 
     fn from_str(text: &str) -> Result<Self, UriSpecError> {
         let mut parts = Vec::new();
-        let mut rest = text;
-        let mut at = 0;
+        let mut part_start = 0;
         let mut is_variable = false;
-        while let Some(brace) = rest.find(['{', '}']) {
-            add(&mut parts, &rest[..brace], is_variable);
-            is_variable = match (rest.as_bytes()[brace], is_variable) {
-                (b'{', false) => true,
-                (b'{', true) => return Err(UriSpecError::Nested { at: at + brace }),
-                (_, true) => false,
-                (_, false) => return Err(UriSpecError::NotOpen { at: at + brace }),
-            };
-            rest = &rest[brace + 1..];
-            at += brace + 1;
+        for (at, brace) in text.match_indices(['{', '}']) {
+            add_part(&mut parts, &text[part_start..at], is_variable);
+            match brace {
+                "{" if is_variable => return Err(UriSpecError::Nested { at }),
+                "}" if !is_variable => return Err(UriSpecError::NotOpen { at }),
+                _ => is_variable = !is_variable,
+            }
+            part_start = at + 1;
         }
-        add(&mut parts, rest, is_variable);
+        add_part(&mut parts, &text[part_start..], is_variable);
         if is_variable { Err(UriSpecError::NotClosed) } else { Ok(Self { parts }) }
     }
 }
 
 /// Adds a part, unless it is empty. Merges adjacent text parts, as in `a{}b`, so that printing the
 /// template and parsing it again gives the same parts.
-fn add(parts: &mut Vec<UriPart>, text: &str, variable: bool) {
+fn add_part(parts: &mut Vec<UriPart>, text: &str, variable: bool) {
     let value = if variable { text.trim() } else { text };
+    if value.is_empty() {
+        return;
+    }
     match parts.last_mut() {
-        _ if value.is_empty() => {}
         Some(last) if !variable && !last.variable => last.value.push_str(value),
         _ => parts.push(UriPart { value: value.to_string(), variable }),
     }
@@ -98,14 +97,12 @@ impl fmt::Display for UriSpec {
                 continue;
             }
             // Escape literal braces, which a text part from another client's JSON may contain.
-            for piece in part.value.split_inclusive(['{', '}']) {
-                let text = piece.trim_end_matches(['{', '}']);
-                f.write_str(text)?;
-                f.write_str(match &piece[text.len()..] {
-                    "{" => "{[}",
-                    "}" => "{]}",
-                    _ => "",
-                })?;
+            for character in part.value.chars() {
+                match character {
+                    '{' => f.write_str("{[}")?,
+                    '}' => f.write_str("{]}")?,
+                    _ => write!(f, "{character}")?,
+                }
             }
         }
         Ok(())

@@ -127,11 +127,12 @@ impl<A: Future + Unpin, B: Future + Unpin> Future for Race<A, B> {
 pub(crate) async fn select_all<F: Future>(futures: impl IntoIterator<Item = F>) -> F::Output {
     let mut futures: Vec<_> = futures.into_iter().map(Box::pin).collect();
     poll_fn(|cx| {
-        let first = futures.iter_mut().find_map(|future| match future.as_mut().poll(cx) {
-            Poll::Ready(output) => Some(output),
-            Poll::Pending => None,
-        });
-        first.map_or(Poll::Pending, Poll::Ready)
+        for future in &mut futures {
+            if let Poll::Ready(output) = future.as_mut().poll(cx) {
+                return Poll::Ready(output);
+            }
+        }
+        Poll::Pending
     })
     .await
 }

@@ -111,7 +111,7 @@ impl LateName {
     pub(crate) fn new(client: &Client, stem: &str, format: NameFormat) -> Self {
         let session = client.session();
         let provisional = format(stem, Guid::new(client, session.unwrap_or(SessionId(0))));
-        let fixed = session.map_or_else(OnceLock::new, |_| provisional.clone().into());
+        let fixed = if session.is_some() { OnceLock::from(provisional.clone()) } else { OnceLock::new() };
         Self { stem: stem.to_string(), format, provisional, fixed: Arc::new(fixed) }
     }
 

@@ -68,6 +68,8 @@ impl WriteBudget {
             *credit = (allowed + spacers * AVERAGE_BYTES).saturating_sub(bytes).min(TRANSACTION_BYTES) as u32;
             spacers
         });
-        (0..spacers).for_each(|_| self.client.multi().check(CONFIG_NODE, None).send().detach());
+        for _ in 0..spacers {
+            self.client.multi().check(CONFIG_NODE, None).send().detach();
+        }
     }
 }

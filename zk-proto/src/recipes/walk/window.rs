@@ -42,6 +42,7 @@ enum Item {
 pub(super) struct Read {
     pub(super) path: String,
     pub(super) depth: usize,
+    /// Whether the node is the last of its siblings.
     pub(super) is_last: bool,
     pub(super) outcome: Result<Contents, Error>,
 }
@@ -75,17 +76,17 @@ impl Window {
             if !entry.is_complete() {
                 return None;
             }
-            if let Some(children) = self.take_children(key, replies) {
-                // The children go in front of the node or take its place. In the first case, they
-                // have to be read before anything can be returned.
-                if self.children_first {
+            match self.take_children(key, replies) {
+                // The children have to be read before anything can be returned.
+                Some(children) if self.children_first => {
                     self.queue.push_front(children);
                     return None;
                 }
-                self.queue.pop_front();
-                self.queue.push_front(children);
-            } else {
-                self.queue.pop_front();
+                // The children take the node's place.
+                Some(children) => self.queue[0] = children,
+                None => {
+                    self.queue.pop_front();
+                }
             }
             self.yielded += 1;
             let entry = replies.remove(key);
@@ -99,43 +100,46 @@ impl Window {
     /// Requests nodes at the front of the queue that were not requested yet, and returns how many.
     pub(super) fn request_ahead(&mut self, replies: &mut Replies) -> usize {
         self.yielded = 0;
-        // Scan the queue from its head. `front` collects the requested nodes, and is put back at
-        // the end.
-        let mut front = Vec::new();
+        // Requested nodes move from the queue to `scanned`, and are put back after the loop.
+        let mut scanned = Vec::new();
         let mut requested = 0;
-        let room = replies.room();
-        while front.len() < MAX_NODES_AHEAD {
-            match self.queue.pop_front() {
-                Some(Item::Node(key)) => {
-                    // If the node's child list has arrived, scan the children next. With
-                    // `children_first`, the node itself goes back behind them.
-                    let children = self.take_children(key, replies);
-                    if self.children_first && children.is_some() {
+        let max_requests = replies.room();
+        while scanned.len() < MAX_NODES_AHEAD {
+            let Some(item) = self.queue.pop_front() else { break };
+            match item {
+                // If the node's child list has arrived, scan the children next.
+                Item::Node(key) => match self.take_children(key, replies) {
+                    Some(children) if self.children_first => {
                         self.queue.push_front(Item::Node(key));
-                    } else {
-                        front.push(Item::Node(key));
-                    }
-                    if let Some(children) = children {
                         self.queue.push_front(children);
                     }
-                }
-                Some(Item::Siblings { mut paths, depth }) => {
+                    Some(children) => {
+                        scanned.push(Item::Node(key));
+                        self.queue.push_front(children);
+                    }
+                    None => scanned.push(Item::Node(key)),
+                },
+                Item::Siblings { mut paths, depth } => {
                     // Always request the very next node, or the walk would stall.
-                    let has_room = front.is_empty() || (requested < room && replies.bytes() < MAX_BYTES_AHEAD);
-                    let next = if has_room { paths.next() } else { None };
+                    let has_room = scanned.is_empty() || (requested < max_requests && replies.bytes() < MAX_BYTES_AHEAD);
+                    if !has_room {
+                        self.queue.push_front(Item::Siblings { paths, depth });
+                        break;
+                    }
+                    let Some(path) = paths.next() else { break };
                     let is_last = paths.len() == 0;
                     if !is_last {
                         self.queue.push_front(Item::Siblings { paths, depth });
                     }
-                    let Some(path) = next else { break };
-                    front.push(Item::Node(replies.request(path, depth, is_last)));
+                    scanned.push(Item::Node(replies.request(path, depth, is_last)));
                     requested += 1;
                 }
-                None => break,
             }
         }
         replies.request_acls();
-        front.into_iter().rev().for_each(|item| self.queue.push_front(item));
+        for item in scanned.into_iter().rev() {
+            self.queue.push_front(item);
+        }
         requested
     }
 

@@ -4,7 +4,10 @@ use core::time::Duration;
 
 use crate::Config;
 
-/// The minimum for the longest attempts: a dead name server delays a lookup by 5 s.
+/// The time that each server gets even if there are many, unless the session timeout is too short.
+const MIN_SHARE: Duration = Duration::from_secs(1);
+
+/// The minimum timeout in every fourth round: a dead name server delays a lookup by 5 s.
 const LONG_ATTEMPT: Duration = Duration::from_secs(5);
 
 /// How long a server that has accepted the connection may be silent if its name has other
@@ -20,12 +23,12 @@ const MAX_DOUBLINGS: u32 = 10;
 /// Every second round gives twice the time, and every fourth round four times, for slow servers.
 /// The other rounds stay short, so that dead servers do not delay the connection to one that has
 /// recovered.
-pub(super) fn link_timeout(config: &Config, timeout: Duration, servers: usize, rounds: usize) -> Duration {
+pub(super) fn link_timeout(config: &Config, session_timeout: Duration, servers: usize, rounds: usize) -> Duration {
     // After leaving a silent server, a session has a third of its timeout left. So one attempt gets
     // at most a quarter, in case the next server accepts and is silent too.
-    let share = timeout / u32::try_from(servers).unwrap_or(u32::MAX).max(4);
-    // With many servers, still allow 1 s, within that quarter.
-    let share = share.max(Duration::from_secs(1).min(timeout / 4));
+    let max_share = session_timeout / 4;
+    let equal_share = session_timeout / u32::try_from(servers.max(1)).unwrap_or(u32::MAX);
+    let share = equal_share.max(MIN_SHARE).min(max_share);
     let default = match rounds % 4 {
         0 | 2 => share,
         1 => share * 2,
@@ -49,10 +52,12 @@ pub(super) fn is_longest_round(rounds: usize) -> bool {
 /// many addresses. The time doubles each time that all of them were tried. `None` if there is no
 /// other address.
 pub(super) fn address_timeout(addresses: usize, dials: u32) -> Option<Duration> {
-    let addresses = u32::try_from(addresses).unwrap_or(u32::MAX);
-    // `dials` includes the current attempt.
-    let rounds = dials.saturating_sub(1).checked_div(addresses)?;
-    (addresses > 1).then(|| ADDRESS_TIMEOUT * (1 << rounds.min(MAX_DOUBLINGS)))
+    if addresses <= 1 {
+        return None;
+    }
+    let earlier_dials = dials.saturating_sub(1);
+    let completed_rounds = earlier_dials / u32::try_from(addresses).unwrap_or(u32::MAX);
+    Some(ADDRESS_TIMEOUT * (1 << completed_rounds.min(MAX_DOUBLINGS)))
 }
 
 #[cfg(test)]

@@ -108,8 +108,8 @@ impl Gate {
         if is_repeatable(entry) {
             return true;
         }
-        self.awaited = self.trial.map(|trial| trial.id);
-        if self.awaited.is_some() {
+        if let Some(trial) = self.trial {
+            self.awaited = Some(trial.id);
             return false;
         }
         self.write = Some(sent);
@@ -140,7 +140,8 @@ impl Gate {
         if !self.unproven.overlaps(sent.later) {
             return true;
         }
-        let is_admitted = self.admit_trial(sent, false);
+        let is_write = false;
+        let is_admitted = self.admit_trial(sent, is_write);
         if is_admitted {
             // Its reads may have to be sent again one by one, before everything behind them.
             self.awaited = Some(last);
@@ -152,8 +153,11 @@ impl Gate {
     /// is a write itself, it also waits for a trial of another operation.
     fn admit_trial(&mut self, sent: Sent, is_write: bool) -> bool {
         let needs_other_op = |other: &Sent| other.later != sent.later;
-        let trial = self.trial.filter(|trial| is_write && needs_other_op(trial));
-        self.awaited = self.write.filter(needs_other_op).or(trial).map(|other| other.id);
+        self.awaited = match (self.write, self.trial) {
+            (Some(write), _) if needs_other_op(&write) => Some(write.id),
+            (_, Some(trial)) if is_write && needs_other_op(&trial) => Some(trial.id),
+            _ => None,
+        };
         if self.awaited.is_some() {
             return false;
         }

@@ -52,7 +52,8 @@ impl<T, W: Clone> Session<T, W> {
             }
             ErrorCode::Ok => {
                 if is_trial {
-                    ready.gate.prove(first.later, &ready.in_flight);
+                    let required_ops = first.later;
+                    ready.gate.prove(required_ops, &ready.in_flight);
                 }
             }
             // Each read would get this error on its own.
@@ -61,8 +62,9 @@ impl<T, W: Clone> Session<T, W> {
             | ErrorCode::SessionMoved
             | ErrorCode::SessionClosedRequireSaslAuth => {}
             _ => {
-                // After a failed trial, stop bundling on this connection.
-                ready.bundles_reads &= !is_trial;
+                if is_trial {
+                    ready.bundles_reads = false;
+                }
                 self.bundling.note_lost_bundle();
                 if is_last_in_flight {
                     self.queue_again(first, later_reads);
@@ -93,7 +95,8 @@ impl<T, W: Clone> Session<T, W> {
             // The reply is malformed. Stop bundling, and resend the remaining reads if possible.
             if let (None, Phase::Ready(ready)) = (&result, &mut self.phase) {
                 ready.bundles_reads = false;
-                if ready.in_flight.len() == later_reads {
+                let is_last_in_flight = ready.in_flight.len() == later_reads;
+                if is_last_in_flight {
                     self.queue_again(read, later_reads);
                     return Ok(());
                 }
@@ -107,8 +110,11 @@ impl<T, W: Clone> Session<T, W> {
                 self.report_too_large(abandoned, bytes);
             }
             self.complete(read, &ReplyHeader { err, ..*header }, zxid_before, body)?;
+            if later_reads == 0 {
+                break;
+            }
             // After a protocol error, the link and the requests in flight are gone.
-            if let (Phase::Ready(ready), 1..) = (&mut self.phase, later_reads) {
+            if let Phase::Ready(ready) = &mut self.phase {
                 next = ready.in_flight.pop_front();
             }
         }
@@ -142,15 +148,16 @@ impl<T, W: Clone> Session<T, W> {
 /// Returns the result of a read: that of an equal one before it, or the next one of the reply.
 #[inline(always)]
 fn result_of<T>(read: &Entry<T>, results: &mut Vec<ReadResult>, reply: &mut Bytes) -> Option<ReadResult> {
-    if results.len() <= usize::from(read.result) {
+    let result_index = usize::from(read.result);
+    if results.len() <= result_index {
         results.push(take_result(reply, read.op)?);
     }
-    results.get(usize::from(read.result)).cloned()
+    results.get(result_index).cloned()
 }
 
 /// Takes the next result from the reply to a `multiRead`. Returns `None` when there is none.
 #[inline(always)]
-fn take_result(reply: &mut Bytes, read: OpCode) -> Option<ReadResult> {
+fn take_result(reply: &mut Bytes, expected_op: OpCode) -> Option<ReadResult> {
     const HEAD_BYTES: usize = MultiHeader::MIN_BYTES;
     // A result begins with a `MultiHeader`: the operation (4 bytes), `done` (1) and the error (4).
     let op = OpCode::from(int_at(reply, 0)?);
@@ -165,12 +172,11 @@ fn take_result(reply: &mut Bytes, read: OpCode) -> Option<ReadResult> {
             reply.advance(HEAD_BYTES + 4);
             return Some((err, Bytes::new()));
         }
-        _ if op != read => return None,
-        // ClickHouse Keeper writes a failed read so: its own operation, the error, and no body.
+        _ if op != expected_op => return None,
+        // ClickHouse Keeper writes a failed read as its own operation, the error, and no body.
         _ if err != ErrorCode::Ok => HEAD_BYTES,
         OpCode::GetData => buffer_end(reply, HEAD_BYTES)?.checked_add(Stat::MIN_BYTES)?,
-        // `getChildren`: a count, and that many names.
-        _ => (0..int_at(reply, HEAD_BYTES)?).try_fold(HEAD_BYTES + 4, |end, _| buffer_end(reply, end))?,
+        _ => child_list_end(reply, HEAD_BYTES)?,
     };
     if end > reply.len() {
         return None;
@@ -179,10 +185,24 @@ fn take_result(reply: &mut Bytes, read: OpCode) -> Option<ReadResult> {
     Some((err, reply.split_to(end - HEAD_BYTES)))
 }
 
+/// Returns where a child list ends that begins at `start`: a count, and that many names.
+#[inline]
+fn child_list_end(reply: &[u8], start: usize) -> Option<usize> {
+    let count = int_at(reply, start)?;
+    let mut end = start + 4;
+    for _ in 0..count {
+        end = buffer_end(reply, end)?;
+    }
+    Some(end)
+}
+
 /// Returns where a buffer or string ends that begins at `start`.
 fn buffer_end(reply: &[u8], start: usize) -> Option<usize> {
-    // A length of -1 means null, and counts as 0. Anything lower is invalid.
-    let len = usize::try_from(int_at(reply, start)?.checked_add(1)?).ok()?.saturating_sub(1);
+    const NULL_LENGTH: i32 = -1;
+    let len = match int_at(reply, start)? {
+        NULL_LENGTH => 0,
+        len => usize::try_from(len).ok()?,
+    };
     start.checked_add(4)?.checked_add(len)
 }
 

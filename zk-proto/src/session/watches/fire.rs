@@ -40,16 +40,17 @@ impl<W: Clone> Registry<W> {
         self.events_have_zxid |= zxid.is_some();
         // If `notify_parent` derived a `NodeChildrenChanged` from the previous event, this is its
         // path. Persistent watches must not get the server's own event for that change as well.
-        let list_notified = self.list_notified.take();
+        let notified_parent = self.list_notified.take();
         let removal = self.paths.find(server_path).and_then(|path| {
             if !may_be_replayed {
                 self.paths.get_mut(path).on_server &= !fired_lists(kind);
             }
-            let notifies_persistent = self.notifies_followers(kind, path, zxid, list_notified == Some(path));
-            let receives = |watch: &Watch<W>| {
+            let was_derived = notified_parent == Some(path);
+            let notifies_persistent = self.notifies_followers(kind, path, zxid, was_derived);
+            let gets_event = |watch: &Watch<W>| {
                 receives(watch.kind, kind) && (notifies_persistent || watch.kind != WatchKind::Persistent)
             };
-            self.notify_path(kind, (path, server_path), zxid, receives, &mut notify)
+            self.notify_path(kind, path, server_path, zxid, gets_event, &mut notify)
         });
         // A child watch on a descendant may cause a `NodeChildrenChanged` event. Recursive watches
         // do not get those.
@@ -60,7 +61,8 @@ impl<W: Clone> Registry<W> {
             WatchedEventKind::NodeCreated | WatchedEventKind::NodeDeleted => path::parent(server_path),
             _ => None,
         };
-        [removal, parent.and_then(|parent| self.notify_parent(parent, zxid, notify))]
+        let parent_removal = parent.and_then(|parent| self.notify_parent(parent, zxid, notify));
+        [removal, parent_removal]
     }
 
     /// Passes an event to the recursive watches on the path and on its ancestors.
@@ -114,7 +116,7 @@ impl<W: Clone> Registry<W> {
         if !server_notifies_persistent {
             self.note_list_notified(path);
         }
-        self.notify_path(kind, (path, &Text::from(server_path)), zxid, receives, &mut notify)
+        self.notify_path(kind, path, &Text::from(server_path), zxid, receives, &mut notify)
     }
 
     /// Passes an event to the set watches of a path that `receives` selects, and drops the one-shot
@@ -124,7 +126,8 @@ impl<W: Clone> Registry<W> {
     fn notify_path(
         &mut self,
         kind: WatchedEventKind,
-        (path, server_path): (PathKey, &Text),
+        path: PathKey,
+        server_path: &Text,
         zxid: Option<Zxid>,
         receives: impl Fn(&Watch<W>) -> bool,
         notify: &mut impl FnMut(W, WatchedEvent),

@@ -85,8 +85,8 @@ impl<W: Clone> Registry<W> {
     /// changes up to `known`.
     pub(super) fn follow_if_replaced(&mut self, path: PathKey, known: Zxid) {
         let is_replaced = !self.modes_apart && self.paths.get(path).on_server & List::Recursive.bit() != 0;
-        let is_wanted = |watch: &Watch<W>| (watch.kind, watch.stage) == (WatchKind::Persistent, Stage::Set);
-        if !is_replaced || self.followed.contains_key(&path) || !self.groups(path).any(is_wanted) {
+        let is_active_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent && watch.stage == Stage::Set;
+        if !is_replaced || self.followed.contains_key(&path) || !self.groups(path).any(is_active_persistent) {
             return;
         }
         self.last_list_generation = self.last_list_generation.wrapping_add(1);
@@ -113,7 +113,7 @@ impl<W: Clone> Registry<W> {
         id: ListId,
         outcome: Result<Stat, ErrorCode>,
         last_zxid: Zxid,
-        mut notify: impl FnMut(W, WatchedEvent),
+        notify: impl FnMut(W, WatchedEvent),
     ) -> Option<(Arc<str>, Zxid)> {
         let followed = self.followed.get_mut(&id.path).filter(|followed| followed.generation == id.generation)?;
         let (since, is_missed) = match outcome {
@@ -148,20 +148,25 @@ impl<W: Clone> Registry<W> {
         record.on_server |= List::Child.bit();
         let server_path: Arc<str> = self.paths.text(id.path).into();
         if is_missed {
-            let text = Text::from(&*server_path);
-            let is_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent;
-            self.slots.fire(&mut self.paths.get_mut(id.path).watches, is_persistent, |watch| {
-                let kind = WatchedEventKind::NodeChildrenChanged;
-                notify(watch.handle.clone(), WatchedEvent { kind, path: watch.path_of(&text), zxid: None });
-            });
+            self.report_missed_change(id.path, &server_path, notify);
         }
         Some((server_path, since))
     }
 
+    /// Emits a `NodeChildrenChanged` to the persistent watches on a path.
+    fn report_missed_change(&mut self, path: PathKey, server_path: &str, mut notify: impl FnMut(W, WatchedEvent)) {
+            let text = Text::from(server_path);
+            let is_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent;
+            self.slots.fire(&mut self.paths.get_mut(path).watches, is_persistent, |watch| {
+                let kind = WatchedEventKind::NodeChildrenChanged;
+                notify(watch.handle.clone(), WatchedEvent { kind, path: watch.path_of(&text), zxid: None });
+            });
+    }
+
     /// Notes that the watch on the list is set, unless it has fired already.
     pub(in crate::session) fn list_was_set(&mut self, id: ListId) {
-        let followed = self.followed.get_mut(&id.path).filter(|followed| followed.generation == id.generation);
-        if let Some(followed) = followed.filter(|followed| followed.step == ChildWatch::Setting) {
+        let Some(followed) = self.followed.get_mut(&id.path) else { return };
+        if followed.generation == id.generation && followed.step == ChildWatch::Setting {
             followed.step = ChildWatch::Set;
         }
     }
@@ -185,14 +190,17 @@ impl<W: Clone> Registry<W> {
             self.followed.remove(&path);
             // If this server normally sends a zxid, an event without one comes from setting the
             // one-shot watch, and reports a past change. The persistent watch has already got that.
-            return !is_children_changed || zxid.is_some() || !self.events_have_zxid;
+            let is_past_change = is_children_changed && zxid.is_none() && self.events_have_zxid;
+            return !is_past_change;
         }
         let Some(followed) = self.followed.get_mut(&path) else { return !was_notified };
         match kind {
             WatchedEventKind::NodeChildrenChanged => {
                 // Unless the watch is `Set`, the reply to `exists` decides whether an event is due.
                 let is_unreported = followed.step == ChildWatch::Set && !was_notified;
-                followed.reported = followed.reported.wrapping_add(i32::from(is_unreported));
+                if is_unreported {
+                    followed.reported = followed.reported.wrapping_add(1);
+                }
                 self.schedule_exists(path);
                 is_unreported
             }
@@ -224,7 +232,8 @@ impl<W: Clone> Registry<W> {
     }
 
     fn schedule_exists(&mut self, path: PathKey) {
-        if let Some(followed) = self.followed.get_mut(&path).filter(|followed| followed.step != ChildWatch::Reading) {
+        let Some(followed) = self.followed.get_mut(&path) else { return };
+        if followed.step != ChildWatch::Reading {
             followed.step = ChildWatch::Reading;
             self.lists_to_read.push(ListId { path, generation: followed.generation });
         }

@@ -4,13 +4,13 @@
 use super::{slots::tests::VISITS, *};
 use crate::session::WatchedEventKind;
 
-fn add(registry: &mut Registry<()>, kind: WatchKind) -> WatchId {
+fn add_unconfirmed(registry: &mut Registry<()>, kind: WatchKind) -> WatchId {
     let (mode, found) = registry.wire_mode(kind, "/a");
     registry.add_pending(kind, mode, ("/a", found), &Chroot::default(), ())
 }
 
-fn set(registry: &mut Registry<()>, kind: WatchKind) -> WatchId {
-    let id = add(registry, kind);
+fn add_confirmed(registry: &mut Registry<()>, kind: WatchKind) -> WatchId {
+    let id = add_unconfirmed(registry, kind);
     registry.confirm(id, kind, Zxid(1));
     id
 }
@@ -18,7 +18,9 @@ fn set(registry: &mut Registry<()>, kind: WatchKind) -> WatchId {
 /// Returns how many watches get the event.
 fn fire(registry: &mut Registry<()>, kind: WatchedEventKind) -> usize {
     let mut count = 0;
-    registry.fire(kind, &Text::from("/a"), None, false, |(), _| count += 1);
+    let zxid = None;
+    let may_be_replayed = false;
+    registry.fire(kind, &Text::from("/a"), zxid, may_be_replayed, |(), _| count += 1);
     count
 }
 
@@ -40,8 +42,10 @@ fn setting_and_dropping_a_watch_costs_the_same_beside_any_number_of_others() {
     for stride in [1, 77, 1_999] {
         assert_linear(|registry, count| {
             let kinds = WatchKind::ALL.into_iter().cycle().take(count);
-            let ids: Vec<_> = kinds.map(|kind| set(registry, kind)).collect();
-            (0..count).for_each(|place| drop(registry.give_up(ids[place * stride % count])));
+            let ids: Vec<_> = kinds.map(|kind| add_confirmed(registry, kind)).collect();
+            for step in 0..count {
+                _ = registry.give_up(ids[step * stride % count]);
+            }
         });
     }
 }
@@ -49,9 +53,13 @@ fn setting_and_dropping_a_watch_costs_the_same_beside_any_number_of_others() {
 #[test]
 fn dropping_a_watch_before_its_reply_costs_the_same_beside_any_number_of_others() {
     assert_linear(|registry, count| {
-        let ids: Vec<_> = (0..count).map(|_| add(registry, WatchKind::Data)).collect();
-        ids.iter().rev().for_each(|id| drop(registry.give_up(*id)));
-        ids.iter().for_each(|id| drop(registry.confirm(*id, WatchKind::Data, Zxid(1))));
+        let ids: Vec<_> = (0..count).map(|_| add_unconfirmed(registry, WatchKind::Data)).collect();
+        for id in ids.iter().rev() {
+            _ = registry.give_up(*id);
+        }
+        for id in ids {
+            registry.confirm(id, WatchKind::Data, Zxid(1));
+        }
     });
 }
 
@@ -59,8 +67,8 @@ fn dropping_a_watch_before_its_reply_costs_the_same_beside_any_number_of_others(
 fn an_event_costs_nothing_for_watches_that_do_not_get_it() {
     assert_linear(|registry, count| {
         for _ in 0..count {
-            set(registry, WatchKind::Child);
-            set(registry, WatchKind::Data);
+            add_confirmed(registry, WatchKind::Child);
+            add_confirmed(registry, WatchKind::Data);
             assert_eq!(fire(registry, WatchedEventKind::NodeDataChanged), 1);
         }
         assert_eq!(fire(registry, WatchedEventKind::NodeChildrenChanged), count);

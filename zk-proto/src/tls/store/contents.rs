@@ -80,7 +80,11 @@ impl Contents {
     /// A CA keeps its name when it gets a new key or certificate, so several certificates may have
     /// the issuer's name. Prefers one whose key signed `der`, and then the one that expires last.
     fn issuer_of(&self, der: &[u8], provider: &CryptoProvider) -> Option<&CertificateDer<'static>> {
-        let issued = Certificate::parse(der).ok().filter(|issued| issued.issuer != issued.subject)?;
+        let issued = Certificate::parse(der).ok()?;
+        let is_self_signed = issued.issuer == issued.subject;
+        if is_self_signed {
+            return None;
+        }
         let all = self.certificates.iter().filter_map(|stored| Some((Certificate::parse(&stored.der).ok()?, stored)));
         let named = all.filter(|(candidate, _)| candidate.subject == issued.issuer).take(MAX_CANDIDATES);
         let best = named.max_by_key(|(issuer, _)| (issued.is_signed_by(issuer, provider), issuer.not_after().ok()));

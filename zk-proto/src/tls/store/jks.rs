@@ -35,7 +35,8 @@ pub(super) fn read(store: &[u8], password: Option<&str>) -> Result<Contents, Fai
         return Err(Failure::Unsupported(format!("version {version} of JKS")));
     }
     let mut contents = Contents::default();
-    for index in 0..rest.try_get_u32()? {
+    let entry_count = rest.try_get_u32()?;
+    for index in 0..entry_count {
         let kind = rest.try_get_u32()?;
         let alias = String::from_utf8_lossy(text(&mut rest)?);
         let _created = rest.try_get_u64()?;
@@ -44,7 +45,8 @@ pub(super) fn read(store: &[u8], password: Option<&str>) -> Result<Contents, Fai
                 // JKS has no key ids, so the entry's index links the key to its certificates.
                 let id = Some(index.to_be_bytes().to_vec());
                 let der = blob(&mut rest)?.to_vec();
-                for _ in 0..rest.try_get_u32()? {
+                let chain_length = rest.try_get_u32()?;
+                for _ in 0..chain_length {
                     let der = certificate(&mut rest, version)?.into();
                     contents.certificates.push(StoredCertificate { der, key_id: id.clone(), is_trusted: false });
                 }

@@ -250,7 +250,8 @@ impl Engine {
 
     /// Restores the watches after a connect or reconnect, which leads to a new round.
     fn handle_connected(&mut self, session: SessionId) {
-        let is_new_session = self.session.replace(session) != Some(session);
+        let is_new_session = self.session != Some(session);
+        self.session = Some(session);
         self.is_connected = true;
         self.backoff.reset();
         self.connection_number += 1;
@@ -293,10 +294,12 @@ impl Engine {
     /// forcing the removal would leave the view without both the old and the new node for the whole
     /// outage.
     fn update_removal_timer(&mut self) {
-        // The id of the delayed batch, if there is one. Each new batch gets a new timer.
-        let waiting = self.shared.with(|state| state.mirror.waiting_removals()).filter(|_| self.is_connected);
-        if waiting != self.removal_timer.as_ref().map(|(batch, _)| *batch) {
-            self.removal_timer = waiting.map(|batch| (batch, self.client.sleep(REMOVAL_TIMEOUT)));
+        let delayed_batch = self.shared.with(|state| state.mirror.waiting_removals());
+        let timed_batch = self.removal_timer.as_ref().map(|(batch, _)| *batch);
+        if !self.is_connected {
+            self.removal_timer = None;
+        } else if delayed_batch != timed_batch {
+            self.removal_timer = delayed_batch.map(|batch| (batch, self.client.sleep(REMOVAL_TIMEOUT)));
         }
     }
 

@@ -198,8 +198,9 @@ fn apply_reply(reply: Reply, mirror: &mut Mirror, watch: &mut Watch) {
             watches.remove(&removed);
         }
     }
+    let Some(watcher) = watcher else { return };
     // Keep the watch only for a cached node, or to learn when the missing root is created.
-    if let Some(watcher) = watcher.filter(|_| read_kind == ReadKind::Presence || mirror.knows(&path)) {
+    if read_kind == ReadKind::Presence || mirror.knows(&path) {
         watches.insert(path, read_kind, watcher);
     }
 }

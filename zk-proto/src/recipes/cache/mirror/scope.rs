@@ -28,14 +28,15 @@ impl Scope {
 
     /// Returns whether callers see this node.
     pub(crate) fn shows(&self, path: &str) -> bool {
-        (self.shows_root || path != &*self.root) && self.accept.as_ref().is_none_or(|accept| accept(path))
+        let is_hidden_root = !self.shows_root && path == &*self.root;
+        !is_hidden_root && passes(self.accept.as_ref(), path)
     }
 
     /// Returns whether the children of a node belong to the scope, given that the node is below the
     /// root or is the root.
     pub(crate) fn descends(&self, path: &str) -> bool {
-        (self.depth == usize::MAX || self.level(path).is_some_and(|level| level < self.depth))
-            && self.descend.as_ref().is_none_or(|descend| descend(path))
+        let is_within_depth = self.depth == usize::MAX || self.level(path).is_some_and(|level| level < self.depth);
+        is_within_depth && passes(self.descend.as_ref(), path)
     }
 
     /// Returns whether a node belongs to the scope, given that its parent does.
@@ -60,6 +61,13 @@ impl Scope {
             below if below.starts_with('/') => Some(below.matches('/').count()),
             _ => None,
         }
+    }
+}
+
+fn passes(filter: Option<&Filter>, path: &str) -> bool {
+    match filter {
+        Some(filter) => filter(path),
+        None => true,
     }
 }
 

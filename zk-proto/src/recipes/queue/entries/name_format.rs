@@ -63,15 +63,15 @@ pub(crate) struct Entry<'a> {
 impl NameFormat {
     /// Returns the name of a new entry, to which the server appends the number.
     pub(crate) fn prefix(self, label: Label<'_>, guid: &str) -> String {
-        let rank = |default| label.rank().unwrap_or(default);
+        let rank_or = |default| label.rank().unwrap_or(default);
         match self {
             Self::Native => format!("e-{guid}-"),
-            Self::NativePriority => format!("e-{}-{guid}-", format_priority(rank(0))),
+            Self::NativePriority => format!("e-{}-{guid}-", format_priority(rank_or(0))),
             Self::Simple => "qn-".to_string(),
-            Self::Kazoo => format!("entry-{:03}-", rank(KAZOO_DEFAULT_PRIORITY).clamp(0, 999)),
+            Self::Kazoo => format!("entry-{:03}-", rank_or(KAZOO_DEFAULT_PRIORITY).clamp(0, 999)),
             Self::Curator => "queue-".to_string(),
-            Self::CuratorPriority => format!("queue-{}", format_priority(rank(0))),
-            Self::Delay => format!("queue-|{:08X}|", rank(0).max(0)),
+            Self::CuratorPriority => format!("queue-{}", format_priority(rank_or(0))),
+            Self::Delay => format!("queue-|{:08X}|", rank_or(0).max(0)),
             Self::Id => match label {
                 Label::Id(id) => format!("queue-|{}|", escape_id(id)),
                 Label::Nothing | Label::Rank(_) => "queue-||".to_string(),
@@ -124,8 +124,10 @@ impl NameFormat {
             Self::Simple => (Label::Nothing, name.strip_prefix("qn-")?),
             Self::Kazoo => {
                 let (priority, number) = name.strip_prefix("entry-")?.split_once('-')?;
-                let is_number = priority.bytes().all(|byte| byte.is_ascii_digit());
-                (Label::Rank(priority.parse().ok().filter(|_| is_number)?), number)
+                if !priority.bytes().all(|byte| byte.is_ascii_digit()) {
+                    return None;
+                }
+                (Label::Rank(priority.parse().ok()?), number)
             }
             Self::Curator => (Label::Nothing, name.strip_prefix("queue-")?),
             Self::CuratorPriority => {
@@ -184,29 +186,35 @@ pub(crate) fn escape_id(id: &str) -> Cow<'_, str> {
 /// complement. For example, −1 is `0FFFFFFFF`, and 5 is `100000005`.
 fn format_priority(priority: i64) -> String {
     let priority = i32::try_from(priority).unwrap_or(if priority < 0 { i32::MIN } else { i32::MAX });
-    format!("{}{priority:08X}", u8::from(priority >= 0))
+    format!("{}{priority:08X}", sign_digit(priority))
 }
 
 /// Parses a priority in the notation of [`format_priority`].
 fn parse_priority(text: &str) -> Option<i64> {
     let (sign, digits) = text.split_at_checked(1)?;
-    let number = u32::try_from(parse_hex(digits)?).ok().filter(|_| digits.len() == PRIORITY_LENGTH - 1)?;
-    let priority = i32::from_be_bytes(number.to_be_bytes());
-    let is_consistent = sign == if priority < 0 { "0" } else { "1" };
-    is_consistent.then_some(i64::from(priority))
+    if text.len() != PRIORITY_LENGTH {
+        return None;
+    }
+    let twos_complement = u32::try_from(parse_hex(digits)?).ok()?;
+    let priority = i32::from_be_bytes(twos_complement.to_be_bytes());
+    (sign == sign_digit(priority)).then_some(i64::from(priority))
+}
+
+fn sign_digit(priority: i32) -> &'static str {
+    if priority < 0 { "0" } else { "1" }
 }
 
 fn parse_hex(text: &str) -> Option<i64> {
     // `from_str_radix` alone would also accept a sign.
     let is_hex = text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    i64::from_str_radix(text, 16).ok().filter(|_| is_hex)
+    if is_hex { i64::from_str_radix(text, 16).ok() } else { None }
 }
 
 /// Returns the text after a UUID and a dash.
 fn strip_guid(text: &str) -> Option<&str> {
     let (guid, rest) = text.split_at_checked(GUID_LENGTH)?;
     let is_guid = guid.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
-    rest.strip_prefix('-').filter(|_| is_guid)
+    if is_guid { rest.strip_prefix('-') } else { None }
 }
 
 #[cfg(test)]

@@ -15,12 +15,14 @@ use crate::{
 /// Adds operations to `multi` that advance the sequence counter by `numbers`. For each number, they
 /// create and delete the node `temporary_child`, which no client ever sees.
 pub(crate) fn skip_numbers<'a, T>(
-    multi: Call<'a, Multi<'a>, T>,
+    mut multi: Call<'a, Multi<'a>, T>,
     temporary_child: &'a str,
     numbers: usize,
 ) -> Call<'a, Multi<'a>, T> {
-    (0..numbers)
-        .fold(multi, |multi, _| multi.create_with(Create2::new(temporary_child, b"")).delete(temporary_child, None))
+    for _ in 0..numbers {
+        multi = multi.create_with(Create2::new(temporary_child, b"")).delete(temporary_child, None);
+    }
+    multi
 }
 
 /// Returns whether the sequence counter of `parent` is exhausted, or will be after `more` further

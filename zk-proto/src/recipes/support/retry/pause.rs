@@ -86,7 +86,8 @@ pub(crate) fn after_throttling(client: &Client) -> Sleep {
 pub(crate) fn jittered(client: &Client, delay: Duration) -> Duration {
     let mut random = [0; 8];
     client.fill_random(&mut random);
-    delay - part(delay / 2, u64::from_be_bytes(random))
+    let jitter = part(delay / 2, u64::from_be_bytes(random));
+    delay - jitter
 }
 
 #[cfg(test)]
