@@ -127,17 +127,19 @@ impl Failure {
     /// Adds why the client's connection or session was lost, if that caused the failure. While
     /// there is no connection, that also explains a timeout.
     pub(crate) fn explain_loss(mut self, client: &Client) -> Self {
-        if let Self::Details(details) = &mut self {
-            let is_outage = matches!(client.state(), State::Suspended { .. } | State::PresumedLost);
-            // If `server` is set, the failure has already been explained, possibly with another
-            // client: some commands use two.
-            let is_timeout = is_outage && details.exit == Exit::Connection && details.server.is_none();
-            if std::mem::take(&mut details.is_caused_by_loss) || is_timeout {
-                if let Some(report) = client.last_loss().filter(|_| !details.is_explained) {
-                    details.is_explained = true;
-                    details.message = format!("{} ({report})", details.message);
-                }
-            }
+        let Self::Details(details) = &mut self else { return self };
+        let is_outage = matches!(client.state(), State::Suspended { .. } | State::PresumedLost);
+        // If `server` is set, the failure has already been explained, possibly with another client:
+        // some commands use two.
+        let is_timeout_in_outage = is_outage && details.exit == Exit::Connection && details.server.is_none();
+        let needs_cause = details.is_caused_by_loss || is_timeout_in_outage;
+        details.is_caused_by_loss = false;
+        if !needs_cause || details.is_explained {
+            return self;
+        }
+        if let Some(cause) = client.last_loss() {
+            details.is_explained = true;
+            details.message = format!("{} ({cause})", details.message);
         }
         self
     }
@@ -182,7 +184,7 @@ impl Failure {
     /// confused with the exit code of a child process.
     pub(crate) fn with_zk_failed_code(mut self) -> Self {
         if let Self::Details(details) = &mut self {
-            if details.exit <= Exit::Connection && details.exit != Exit::Usage {
+            if matches!(details.exit, Exit::Other | Exit::NoNode | Exit::Conflict | Exit::NoAuth | Exit::Connection) {
                 details.exit = Exit::ZkFailed;
             }
         }

@@ -142,12 +142,12 @@ fn candidates() -> Vec<Candidate> {
         zookeeper_async.variant("zookeeper-async-ct", "ct").single_threaded(),
         zookeeper_async.variant("zookeeper-async-mt", "mt"),
         Candidate::rust("zookeeper", Speed::Medium, BASIC_WITHOUT_REWATCH),
-        Candidate::new("c", c(), Speed::Medium, BASIC),
+        Candidate::new("c", build_c_client(), Speed::Medium, BASIC),
         Candidate::new("java", java("Client", &[]), Speed::Medium, EXTENDED),
         curator.variant("curator", "curator-cache"),
         curator.variant("curator-warm", "curator-cache-warm"),
         curator.variant("curator-tree-cache", "tree-cache"),
-        Candidate::new("kazoo", kazoo(), Speed::Slow, BASIC_AND_TREE),
+        Candidate::new("kazoo", find_kazoo(), Speed::Slow, BASIC_AND_TREE),
     ]
 }
 
@@ -206,7 +206,7 @@ pub(crate) fn rust(binary: &str) -> Result<Vec<String>, String> {
 }
 
 /// Builds the C client, and returns its command.
-fn c() -> Result<Vec<String>, String> {
+fn build_c_client() -> Result<Vec<String>, String> {
     let program = binaries().join("client-c");
     let source = sources().join("c/client.c");
     run_build(
@@ -249,7 +249,7 @@ pub(crate) fn java(class: &str, libraries: &[&str]) -> Result<Vec<String>, Strin
 }
 
 /// Returns the command of the Python client, if kazoo is installed.
-fn kazoo() -> Result<Vec<String>, String> {
+fn find_kazoo() -> Result<Vec<String>, String> {
     let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/foreign/bin/python");
     let python = if python.exists() { python } else { PathBuf::from("python3") };
     run_build(Command::new(&python).args(["-c", "import kazoo"]))

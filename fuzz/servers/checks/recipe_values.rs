@@ -85,12 +85,11 @@ async fn check_queue(client: &Client, parts: &Parts, assert_read: AssertRead<'_>
 
 async fn check_priority_queue(client: &Client, parts: &Parts, assert_read: AssertRead<'_>) -> Result<(), Error> {
     let Parts { data, number, layout, .. } = parts;
-    let (layout, range) = [
-        (PriorityLayout::Native, i32::MIN..=i32::MAX),
-        (PriorityLayout::Curator, i32::MIN..=i32::MAX),
-        (PriorityLayout::Kazoo, 0..=999),
-    ][usize::from(layout % 3)]
-    .clone();
+    let (layout, range) = match layout % 3 {
+        0 => (PriorityLayout::Native, i32::MIN..=i32::MAX),
+        1 => (PriorityLayout::Curator, i32::MIN..=i32::MAX),
+        _ => (PriorityLayout::Kazoo, 0..=999),
+    };
     let queue = PriorityQueue::new(client, "/r")?.layout(layout);
     // The two halves of `number` are the priorities of two items.
     let [first, second] = [*number as i32, (*number >> 32) as i32];

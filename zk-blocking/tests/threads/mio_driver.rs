@@ -14,6 +14,8 @@ use crate::prelude::*;
 #[expect(dead_code, reason = "the tests call what `main` calls")]
 mod own_loop;
 
+const WAKER_TOKEN: Token = Token(0);
+
 /// A loop that only serves a client.
 struct Loop {
     poll: Poll,
@@ -25,10 +27,11 @@ impl Loop {
     fn start() -> (TestServer, Self, Client) {
         let server = TestServer::start().unwrap();
         let poll = Poll::new().unwrap();
-        let waker = mio_waker(Arc::new(mio::Waker::new(poll.registry(), Token(0)).unwrap()));
+        let waker = mio_waker(Arc::new(mio::Waker::new(poll.registry(), WAKER_TOKEN).unwrap()));
         let builder = zk_blocking::builder(&server.connect_string()).unwrap();
         let (client, driver) = builder.session_timeout(Duration::from_secs(60)).build(Blocking.seed());
-        let driver = MioDriver::new(driver, poll.registry(), 10..20, waker.clone()).unwrap();
+        let driver_tokens = 10..20;
+        let driver = MioDriver::new(driver, poll.registry(), driver_tokens, waker.clone()).unwrap();
         (server, Self { poll, waker, driver }, client)
     }
 
@@ -40,8 +43,8 @@ impl Loop {
             let mut events = Events::with_capacity(8);
             self.poll.poll(&mut events, self.driver.timeout()).unwrap();
             for event in &events {
-                // Every event belongs to the driver, except those of the waker's token 0.
-                assert_eq!(self.driver.handle(event), event.token() != Token(0));
+                let belongs_to_driver = event.token() != WAKER_TOKEN;
+                assert_eq!(self.driver.handle(event), belongs_to_driver);
             }
         }
         end

@@ -15,20 +15,25 @@ use crate::{
     session::Session,
 };
 
-/// Maps the server path of each known node to whether its ACL restricts reading.
+/// Decides which new nodes are private.
 #[derive(Default)]
-pub(crate) struct PrivateNodes(HashMap<String, bool>);
+pub(crate) struct PrivateNodes {
+    /// Whether the ACL of each known node restricts reading, by server path.
+    restricts_reading: HashMap<String, bool>,
+}
 
 impl PrivateNodes {
     /// Reads the ACLs of the existing ancestors of `new_paths`.
     pub(crate) fn above<'a>(session: &Session, new_paths: impl Iterator<Item = &'a str>) -> Result<Self, Failure> {
-        let above: BTreeSet<_> = new_paths.flat_map(|path| path::ancestors(path).skip(1)).collect();
+        let ancestors: BTreeSet<_> = new_paths.flat_map(|path| path::ancestors(path).skip(1)).collect();
         let Session { without_chroot: client, request_timeout, .. } = session;
         let mut nodes = Self::default();
-        for (path, read) in pipelined(above, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
+        for (path, read) in pipelined(ancestors, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
             match read {
                 Ok((acl, _)) => nodes.record_acl(path, &acl),
-                Err(Error::Server(ErrorCode::NoAuth)) => _ = nodes.0.insert(path.to_owned(), true),
+                Err(Error::Server(ErrorCode::NoAuth)) => {
+                    nodes.restricts_reading.insert(path.to_owned(), true);
+                }
                 // The write reports an invalid path.
                 Err(Error::Server(ErrorCode::NoNode) | Error::Invalid(_)) => {}
                 Err(error) => return Err(ReadError(error)).about(path),
@@ -38,13 +43,15 @@ impl PrivateNodes {
     }
 
     pub(crate) fn record_acl(&mut self, path: &str, acl: &[Acl]) {
-        self.0.insert(path.to_owned(), !acl.is_empty() && !grants_anyone(acl, Perms::READ));
+        let is_world_readable = acl.is_empty() || grants_anyone(acl, Perms::READ);
+        self.restricts_reading.insert(path.to_owned(), !is_world_readable);
     }
 
     /// Returns whether a new node at `path` is private.
     pub(crate) fn includes(&self, path: &str) -> bool {
-        let nearest = path::ancestors(path).skip(1).find_map(|above| self.0.get(above));
-        zk_settings::is_secret_of_kafka(path) || nearest == Some(&true)
+        let nearest = path::ancestors(path).skip(1).find_map(|ancestor| self.restricts_reading.get(ancestor));
+        let is_below_restricted_node = nearest.copied().unwrap_or(false);
+        zk_settings::is_secret_of_kafka(path) || is_below_restricted_node
     }
 }
 

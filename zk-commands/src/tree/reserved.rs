@@ -5,7 +5,7 @@ use zk_proto::{Chroot, Zxid};
 
 use super::rebase::relative_path;
 use crate::{
-    failure::{About, Failure},
+    failure::{About, Failure, ReadError},
     session::Session,
 };
 
@@ -18,7 +18,8 @@ pub(crate) fn is_keeper(session: &Session) -> Result<bool, Failure> {
     match session.read(session.without_chroot.exists(KEEPER)) {
         // Keeper's built-in node has `czxid` 0, unlike a `/keeper` that a client has created.
         Ok(stat) => Ok(stat.is_some_and(|stat| stat.czxid == Zxid(0))),
-        Err(error) if error.0.code().is_some() => Ok(false),
+        // The server has replied with an error code.
+        Err(ReadError(error)) if error.code().is_some() => Ok(false),
         Err(error) => Err(session.add_context(error.into())),
     }
 }
@@ -35,8 +36,8 @@ impl Reserved {
     pub(crate) fn in_tree(session: &Session, root: &str) -> Result<Self, Failure> {
         let chroot = session.client.root().clone();
         let on_server = chroot.to_server(root);
-        let is_keeper =
-            (on_server == "/" || relative_path(&on_server, KEEPER).is_some()) && is_keeper(session).about(root)?;
+        let overlaps_keeper_tree = on_server == "/" || relative_path(&on_server, KEEPER).is_some();
+        let is_keeper = overlaps_keeper_tree && is_keeper(session).about(root)?;
         Ok(Self { chroot, is_keeper })
     }
 

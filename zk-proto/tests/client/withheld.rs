@@ -341,14 +341,14 @@ fn a_cache_repeats_throttled_reads_with_back_off_and_is_stale_meanwhile() {
 
 /// Counts the `exists` requests during `millis`. Asserts that the only other requests are pings,
 /// and `syncs` syncs.
-async fn checks_in(millis: u64, syncs: usize, scene: &Scene) -> u64 {
+async fn checks_in(millis: u64, syncs: u64, scene: &Scene) -> u64 {
     scene.sleep_ms(MOMENT_MS).await;
     let before = scene.requests().len();
     scene.sleep_ms(millis).await;
     let requests = scene.requests().split_off(before);
     let (checks, others): (Vec<_>, Vec<_>) =
         requests.iter().map(|request| request.op).partition(|op| *op == OpCode::Exists);
-    assert_eq!(others, vec![OpCode::Sync; syncs]);
+    assert_eq!(others, vec![OpCode::Sync; usize::try_from(syncs).unwrap()]);
     checks.len() as u64
 }
 
@@ -387,16 +387,18 @@ fn an_idle_client_sends_few_requests_whatever_it_holds_and_watches() {
         run_on(Version::V3_9, defaults().session_timeout(Duration::from_secs(timeout_secs)), async |scene| {
             let _caches = if has_caches { Some(watch_many(scene).await) } else { None };
             let _guards = hold_locks(scene, locks).await;
-            let pings = scene.client.metrics().heartbeats.count();
+            let pings_before = scene.client.metrics().heartbeats.count();
+            let timeouts = 20;
+            let syncs_per_timeout = if locks > 0 { 8 } else { 0 };
+            let idle_pings_per_timeout = 4;
 
-            // 20 session timeouts. In each, a holder sends 8 syncs, and an idle client would send 4
-            // pings.
-            let checks = checks_in(timeout_secs * 20_000, if locks > 0 { 20 * 8 } else { 0 }, scene).await;
+            let checks = checks_in(timeouts * timeout_secs * 1_000, timeouts * syncs_per_timeout, scene).await;
 
-            let requests = checks + scene.client.metrics().heartbeats.count() - pings;
+            let pings = scene.client.metrics().heartbeats.count() - pings_before;
+            let requests = checks + pings;
             // Checks replace pings, so the total is at most 1.5 times that of a client without
             // recipes.
-            let heartbeats = 20 * 4;
+            let heartbeats = timeouts * idle_pings_per_timeout;
             let max_requests = if has_caches { heartbeats * 3 / 2 } else { heartbeats * 5 / 4 };
             assert!(checks >= heartbeats && requests <= max_requests, "{checks} of {requests} with {locks} locks");
         });
@@ -452,7 +454,8 @@ fn the_recheck_interval_is_configurable_with_a_lower_bound() {
             let _caches = watch_many(scene).await;
             scene.sleep_ms(8_000).await;
 
-            let checks = checks_in(10_000, 0, scene).await;
+            let syncs = 0;
+            let checks = checks_in(10_000, syncs, scene).await;
 
             assert!(expected.contains(&checks), "{checks} with {interval:?}");
         });

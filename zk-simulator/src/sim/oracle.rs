@@ -180,11 +180,11 @@ impl Oracle {
     /// absence.
     pub fn states(&self, path: &str, from: Zxid, to: Zxid) -> Vec<Option<&NodeState>> {
         let Some(states) = self.nodes.get(path) else { return vec![None] };
-        let first = states.partition_point(|(since, _)| *since <= from);
-        let after = states.partition_point(|(since, _)| *since <= to);
-        // The state at `from` is the result of the last change up to then.
-        let before = if first == 0 { vec![None] } else { vec![states[first - 1].1.as_ref()] };
-        before.into_iter().chain(states[first..after.max(first)].iter().map(|(_, state)| state.as_ref())).collect()
+        let first_later = states.partition_point(|(since, _)| *since <= from);
+        let later = states[first_later..].iter().take_while(|(since, _)| *since <= to);
+        let mut found = vec![self.node_at(path, from)];
+        found.extend(later.map(|(_, state)| state.as_ref()));
+        found
     }
 
     /// Returns the paths of all nodes.
@@ -257,13 +257,22 @@ impl Oracle {
     /// Records a change, and the watch events for it that servers withhold from clients.
     fn note_change(&mut self, zxid: Zxid, path: &Arc<str>, kind: WatchedEventKind) {
         // A creation or deletion also triggers the child watches of the parent.
-        let parent = path::parent(path).filter(|_| kind != WatchedEventKind::NodeDataChanged);
-        let hidden = parent.into_iter().chain([&**path]).filter_map(|path| self.hidden.get(path));
-        self.withheld.extend(hidden.map(|path| (zxid, path.clone())));
+        if kind != WatchedEventKind::NodeDataChanged {
+            if let Some(parent) = path::parent(path) {
+                self.withhold_if_hidden(zxid, parent);
+            }
+        }
+        self.withhold_if_hidden(zxid, path);
         if kind == WatchedEventKind::NodeDeleted {
             self.set_hidden(path, false);
         }
         self.changes.push(Change { zxid, path: path.clone(), kind });
+    }
+
+    fn withhold_if_hidden(&mut self, zxid: Zxid, path: &str) {
+        if let Some(path) = self.hidden.get(path) {
+            self.withheld.push((zxid, path.clone()));
+        }
     }
 
     /// Applies a transaction.
@@ -282,51 +291,49 @@ impl Oracle {
         if *is_late {
             self.late.insert(zxid);
         }
-        let mut deed = Deed { session, is_effective: !effects.is_empty(), paths: BTreeSet::new() };
         for effect in effects {
             match effect {
-                Effect::Began { timeout_ms } => {
-                    let life = Life { began: zxid, timeout_ms: *timeout_ms, ended: None, ephemerals: BTreeSet::new() };
-                    if self.sessions.insert(session, life).is_some() {
-                        return Err(violation(zxid, format!("session {session} begins again")));
-                    }
-                }
-                Effect::Ended => match self.sessions.get_mut(&session) {
-                    Some(life) if life.ended.is_none() => life.ended = Some((zxid, *at)),
-                    Some(_) | None => {
-                        return Err(violation(zxid, format!("session {session} ends without being there")));
-                    }
-                },
-                Effect::Created { path, data, owner } => {
-                    deed.paths.insert(path.clone());
-                    self.create(zxid, path, data.clone(), *owner)?;
-                }
-                Effect::Deleted { path } => {
-                    deed.paths.insert(path.clone());
-                    self.delete(zxid, path)?;
-                }
-                Effect::DataSet { path, data, version } => {
-                    deed.paths.insert(path.clone());
-                    self.set_data(zxid, path, data.clone(), *version)?;
-                }
-                Effect::AclSet { path, version } => {
-                    deed.paths.insert(path.clone());
-                    let mut state = self.existing_node(zxid, path)?;
-                    state.aversion = state.aversion.wrapping_add(1);
-                    if state.aversion != *version {
-                        return Err(violation(zxid, format!("{path} gets ACL version {version}")));
-                    }
-                    self.push_state(zxid, path, Some(state));
-                }
+                Effect::Began { timeout_ms } => self.begin_session(zxid, session, *timeout_ms)?,
+                Effect::Ended => self.end_session(zxid, session, *at)?,
+                Effect::Created { path, data, owner } => self.create(zxid, path, data.clone(), *owner)?,
+                Effect::Deleted { path } => self.delete(zxid, path)?,
+                Effect::DataSet { path, data, version } => self.set_data(zxid, path, data.clone(), *version)?,
+                Effect::AclSet { path, version } => self.set_acl(zxid, path, *version)?,
             }
         }
-        self.deeds.insert(zxid, deed);
-        // The transaction that ends a session must delete all its ephemeral nodes.
-        let just_ended = self.sessions.get(&session).filter(|life| life.ended.is_some_and(|(ended, _)| ended == zxid));
-        match just_ended.and_then(|life| life.ephemerals.first()) {
-            Some(left) => Err(violation(zxid, format!("{left} outlives its session {session}"))),
-            None => Ok(()),
+        let paths = effects.iter().filter_map(changed_path).cloned().collect();
+        self.deeds.insert(zxid, Deed { session, is_effective: !effects.is_empty(), paths });
+        self.check_ephemerals_deleted(zxid, session)
+    }
+
+    /// Checks that a transaction that has ended a session has deleted all its ephemeral nodes.
+    fn check_ephemerals_deleted(&self, zxid: Zxid, session: SessionId) -> Result<(), Violation> {
+        let Some(life) = self.sessions.get(&session) else { return Ok(()) };
+        let has_just_ended = life.ended.is_some_and(|(ended, _)| ended == zxid);
+        match life.ephemerals.first() {
+            Some(left) if has_just_ended => Err(violation(zxid, format!("{left} outlives its session {session}"))),
+            Some(_) | None => Ok(()),
         }
+    }
+
+    fn begin_session(&mut self, zxid: Zxid, session: SessionId, timeout_ms: i32) -> Result<(), Violation> {
+        let life = Life { began: zxid, timeout_ms, ended: None, ephemerals: BTreeSet::new() };
+        if self.sessions.insert(session, life).is_some() {
+            return Err(violation(zxid, format!("session {session} begins again")));
+        }
+        Ok(())
+    }
+
+    fn end_session(&mut self, zxid: Zxid, session: SessionId, at: Instant) -> Result<(), Violation> {
+        let Some(life) = self.live_session_mut(session) else {
+            return Err(violation(zxid, format!("session {session} ends without being there")));
+        };
+        life.ended = Some((zxid, at));
+        Ok(())
+    }
+
+    fn live_session_mut(&mut self, session: SessionId) -> Option<&mut Life> {
+        self.sessions.get_mut(&session).filter(|life| life.ended.is_none())
     }
 
     fn create(
@@ -342,12 +349,10 @@ impl Oracle {
         let parent: Arc<str> = path::parent(path).unwrap_or("/").into();
         let mut parent_state = self.existing_node(zxid, &parent)?;
         if let Some(owner) = owner {
-            match self.sessions.get_mut(&owner) {
-                Some(life) if life.ended.is_none() => _ = life.ephemerals.insert(path.clone()),
-                Some(_) | None => {
-                    return Err(violation(zxid, format!("{path} is created by session {owner}, which is not there")));
-                }
-            }
+            let Some(life) = self.live_session_mut(owner) else {
+                return Err(violation(zxid, format!("{path} is created by session {owner}, which is not there")));
+            };
+            life.ephemerals.insert(path.clone());
         }
         parent_state.cversion = parent_state.cversion.wrapping_add(1);
         parent_state.children += 1;
@@ -407,6 +412,16 @@ impl Oracle {
         Ok(())
     }
 
+    fn set_acl(&mut self, zxid: Zxid, path: &Arc<str>, version: i32) -> Result<(), Violation> {
+        let mut state = self.existing_node(zxid, path)?;
+        state.aversion = state.aversion.wrapping_add(1);
+        if state.aversion != version {
+            return Err(violation(zxid, format!("{path} gets ACL version {version}")));
+        }
+        self.push_state(zxid, path, Some(state));
+        Ok(())
+    }
+
     fn index_payload(&mut self, zxid: Zxid, data: Option<&Bytes>) {
         if let Some(data) = data.filter(|data| !data.is_empty()) {
             self.payloads.entry(data.clone()).or_default().push(zxid);
@@ -424,6 +439,13 @@ impl Oracle {
             Some((last, old)) if *last == zxid => *old = state,
             Some(_) | None => states.push((zxid, state)),
         }
+    }
+}
+
+fn changed_path(effect: &Effect) -> Option<&Arc<str>> {
+    match effect {
+        Effect::Created { path, .. } | Effect::Deleted { path } | Effect::DataSet { path, .. } | Effect::AclSet { path, .. } => Some(path),
+        Effect::Began { .. } | Effect::Ended => None,
     }
 }
 

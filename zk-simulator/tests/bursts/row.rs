@@ -61,8 +61,9 @@ impl Row {
     }
 
     fn check_growth(&self, size: Size, expected: Growth) -> Fallible {
-        let without_stall = self.measure(size, false)?;
-        let with_stall = self.measure(size, true)?;
+        let measure = |has_stall| self.measure(size, has_stall);
+        let without_stall = measure(false)?;
+        let with_stall = measure(true)?;
         let measured = without_stall.max(with_stall);
         if measured != expected {
             return Err(format!("expected {expected:?} at {} calls, measured {measured:?}", size.calls).into());

@@ -50,7 +50,8 @@ impl Table {
                 continue;
             };
             for ((column, slack), (now, before)) in COLUMNS.iter().zip(costs.iter().zip(stored)) {
-                if *now > before + before / 4 + slack {
+                let allowed = before + before / 4 + slack;
+                if *now > allowed {
                     found.push(format!("{key}: {column} rose from {before} to {now}"));
                 }
             }

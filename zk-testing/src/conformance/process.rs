@@ -149,7 +149,7 @@ async fn hold_session(context: &TestContext, servers: &str, timeout: Duration) {
     let (_, mut watched) = client.exists("/watched").watch().await.unwrap();
     let (_, mut asked) = client.exists("/ask").watch().await.unwrap();
     let asking = client.clone();
-    let states = async {
+    let print_states = async {
         let mut states = client.states();
         // Ends the line that the test harness has begun.
         println!();
@@ -174,7 +174,7 @@ async fn hold_session(context: &TestContext, servers: &str, timeout: Duration) {
             println!("session {}", asking.session().unwrap_or_default());
         }
     });
-    states.await;
+    print_states.await;
 }
 
 /// The resources that clients use in their process.
@@ -189,12 +189,12 @@ impl ResourceCounts {
     /// Counts the resources, as listed in `/proc` on Linux.
     fn now(context: &TestContext) -> Self {
         let descriptors = std::fs::read_dir("/proc/self/fd").expect("Linux has /proc");
-        let is_socket = |entry: io::Result<std::fs::DirEntry>| {
-            let target = entry.and_then(|entry| std::fs::read_link(entry.path()));
+        let is_socket = |entry: &std::fs::DirEntry| {
+            let target = std::fs::read_link(entry.path());
             target.is_ok_and(|target| target.to_string_lossy().starts_with("socket:"))
         };
         Self {
-            sockets: descriptors.map(is_socket).filter(|is_socket| *is_socket).count(),
+            sockets: descriptors.flatten().filter(is_socket).count(),
             threads: std::fs::read_dir("/proc/self/task").expect("Linux has /proc").count(),
             tasks: context.tasks(),
         }

@@ -91,22 +91,34 @@ impl Elect {
             let id = self.id.as_deref().unwrap_or_default();
             let candidacy = latch.layout(layout).on_suspend(on_suspend).data(id.as_bytes()).campaign();
             loop {
-                let term = self.wait_for_term(&candidacy)?;
-                let held_node = HeldNode { path: &self.path, node: term.path(), token: term.fencing_token() };
-                let term_ended = announce_term_and_wait_for_end(&session.client, &self.path, &candidacy, &term);
-                let ending = self.run.run(options, &session.client, &held_node, term_ended)?;
-                // Steps down, so that the next candidate leads. The exception is a term that is
-                // still lost: if a disconnect has only interrupted it, it resumes on reconnect.
-                if !matches!(ending, Ending::Lost(_)) || candidacy.is_leading() {
-                    candidacy.relinquish(&term);
-                }
-                let may_repeat = matches!(ending, Ending::Exited(0) | Ending::Lost(_));
-                if !self.again || !may_repeat || child::forwarded().is_some() {
+                let ending = self.run_one_term(options, &session.client, &candidacy)?;
+                if !self.should_campaign_again(&ending) {
                     // A `Failure` passes on any exit code of the command, including 0.
                     return Err(ending.into_failure(&self.path));
                 }
             }
         })
+    }
+
+    /// Waits to be elected, runs the command, and steps down so that the next candidate leads.
+    fn run_one_term(&self, options: &Options, client: &Client, candidacy: &Candidate) -> Result<Ending, Failure> {
+        let term = self.wait_for_term(candidacy)?;
+        let held_node = HeldNode { path: &self.path, node: term.path(), token: term.fencing_token() };
+        let term_ended = announce_term_and_wait_for_end(client, &self.path, candidacy, &term);
+        let ending = self.run.run(options, client, &held_node, term_ended)?;
+
+        let is_still_lost = matches!(ending, Ending::Lost(_)) && !candidacy.is_leading();
+        if is_still_lost {
+            // Do not step down: a term that a disconnect has only interrupted resumes on reconnect.
+            return Ok(ending);
+        }
+        candidacy.relinquish(&term);
+        Ok(ending)
+    }
+
+    fn should_campaign_again(&self, ending: &Ending) -> bool {
+        let was_interrupted = child::forwarded().is_some();
+        self.again && !was_interrupted && matches!(ending, Ending::Exited(0) | Ending::Lost(_))
     }
 
     fn wait_for_term(&self, candidacy: &Candidate) -> Result<Term, Failure> {

@@ -61,7 +61,8 @@ impl Quota {
                 hard_bytes: byte_limit(self.hard_bytes),
             };
             if self.delete {
-                return if quota.remove()? { Ok(()) } else { Err(no_quota(&self.path)) };
+                let had_quota = quota.remove()?;
+                return if had_quota { Ok(()) } else { Err(no_quota(&self.path)) };
             }
             if wanted == StatsTrack::NONE {
                 return self.print(session, &quota);

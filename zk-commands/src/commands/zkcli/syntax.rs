@@ -1,6 +1,6 @@
 //! The syntax of zkCli's commands, as in ZooKeeper's package `org.apache.zookeeper.cli`.
 
-use std::{ffi::OsString, ops::RangeInclusive};
+use std::{ffi::{OsStr, OsString}, ops::RangeInclusive};
 
 use crate::failure::Failure;
 
@@ -163,19 +163,24 @@ impl Syntax {
         let mut line = Line { name: self.name, options: Vec::new(), arguments: Vec::new() };
         let mut words = words.iter();
         while let Some(word) = words.next() {
-            let option = word.to_str().and_then(|word| word.strip_prefix('-'));
-            // A lone `-` and negative numbers are arguments, as is everything after `--`.
-            match option.filter(|name| !name.is_empty() && name.parse::<f64>().is_err()) {
-                None => line.arguments.push(word.clone()),
-                // The word is `--`, with its first dash stripped.
-                Some("-") => line.arguments.extend(words.by_ref().cloned()),
-                Some(name) => {
-                    let known = self.options.split(' ').find(|known| known.trim_end_matches('=') == name)?;
-                    let value = if known.ends_with('=') { words.next()?.to_str()? } else { "" };
-                    line.options.push((known.trim_end_matches('='), value.to_string()));
-                }
+            if word == "--" {
+                line.arguments.extend(words.by_ref().cloned());
+            } else if let Some(name) = option_name(word) {
+                let known = self.options.split(' ').find(|known| known.trim_end_matches('=') == name)?;
+                let takes_value = known.ends_with('=');
+                let value = if takes_value { words.next()?.to_str()? } else { "" };
+                line.options.push((known.trim_end_matches('='), value.to_string()));
+            } else {
+                line.arguments.push(word.clone());
             }
         }
         self.arguments.contains(&line.arguments.len()).then_some(line)
     }
+}
+
+/// Returns an option's name, without its dash. A lone `-` and negative numbers are not options.
+fn option_name(word: &OsStr) -> Option<&str> {
+    let name = word.to_str()?.strip_prefix('-')?;
+    let is_number = name.parse::<f64>().is_ok();
+    if name.is_empty() || is_number { None } else { Some(name) }
 }

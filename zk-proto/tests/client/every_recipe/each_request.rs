@@ -62,14 +62,14 @@ pub(super) fn each_request<F: Future<Output = ()>>(
     // A quick run tests every 23rd sampled plan, and a full run all. The stride is prime so that it
     // does not keep hitting the same kind of fault.
     let mut sample_counter = (0..sized(23, 1)).cycle();
-    let mut sample = |plan| {
+    let mut run_if_sampled = |plan| {
         if sample_counter.next() == Some(0) {
             run(plan);
         }
     };
     for (position, request) in requests.iter().enumerate() {
         for fault in losses(request.op.is_write()).iter().copied().map(Fault::Lose).chain(refusals(request)) {
-            sample(vec![(position, fault)]);
+            run_if_sampled(vec![(position, fault)]);
         }
         if !request.op.is_write() {
             continue;
@@ -80,7 +80,7 @@ pub(super) fn each_request<F: Future<Output = ()>>(
         let after_loss = requests_with_loss.iter().enumerate().skip(position + 1);
         for (later_position, later_request) in after_loss.take(REFUSALS_AFTER_LOSS) {
             for fault in refusals(later_request) {
-                sample(vec![loss, (later_position, fault)]);
+                run_if_sampled(vec![loss, (later_position, fault)]);
             }
         }
     }
@@ -96,19 +96,8 @@ fn run_plan<F: Future<Output = ()>>(
     let checked = async |scene: Scene| {
         let planned = plan.len();
         let session = scene.client.session();
-        if let [(_, Fault::Lose(Lost::ReplyOfLateCommit))] = plan[..] {
-            // This fault makes the server answer reads from an earlier state.
-            scene.server().keep_history();
-        }
-        let (stalled, stall) = smol::channel::bounded(1);
-        scene.set_fault_filter(move |position, _| {
-            let (_, fault) = plan.iter().find(|(at, _)| *at == position)?;
-            if let Fault::Lose(Lost::RequestInStall) = fault {
-                stalled.try_send(()).unwrap();
-            }
-            Some(*fault)
-        });
-        let _stall = scene.spawn(end_stall(scene.clone(), stall));
+        let stall_begun = inject_faults(&scene, plan);
+        let _stall_timer = scene.spawn(end_stall(scene.clone(), stall_begun));
 
         script(scene.clone()).await;
         scene.settle().await;
@@ -119,7 +108,8 @@ fn run_plan<F: Future<Output = ()>>(
         }
 
         assert_eq!(scene.faults().len(), planned, "every planned fault was injected");
-        assert_eq!(scene.client.session() != session, scene.has_expired());
+        let has_new_session = scene.client.session() != session;
+        assert_eq!(has_new_session, scene.has_expired());
         assert_eq!(scene.ephemerals(), [""; 0], "nodes are left");
         assert_eq!(scene.client.metrics().undeleted_nodes, 0);
         scene.requests()
@@ -128,6 +118,23 @@ fn run_plan<F: Future<Output = ()>>(
         |builder| builder.recheck_interval(interval).link_timeout(STALL / 3).late_write_wait(STALL + SECOND),
         checked,
     )
+}
+
+/// Makes the scene inject the faults of `plan`. Returns a channel that reports when a stall begins.
+fn inject_faults(scene: &Scene, plan: Vec<(usize, Fault)>) -> smol::channel::Receiver<()> {
+    if let [(_, Fault::Lose(Lost::ReplyOfLateCommit))] = plan[..] {
+        // This fault makes the server answer reads from an earlier state.
+        scene.server().keep_history();
+    }
+    let (report_stall, stall_begun) = smol::channel::bounded(1);
+    scene.set_fault_filter(move |position, _| {
+        let (_, fault) = plan.iter().find(|(at, _)| *at == position)?;
+        if let Fault::Lose(Lost::RequestInStall) = fault {
+            report_stall.try_send(()).unwrap();
+        }
+        Some(*fault)
+    });
+    stall_begun
 }
 
 /// Waits until a stall has `begun`, and ends it after `STALL`.
@@ -164,12 +171,16 @@ fn node_refusals(op: OpCode) -> &'static [ErrorCode] {
 
 /// Extracts the client error from a recipe's error.
 fn client_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
-    match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
-        (Some(EpochError::Client(error)), _, _)
-        | (_, Some(NumberError::Client(error)), _)
-        | (_, _, Some(SemaphoreError::Client(error))) => Some(error),
-        _ => error.downcast_ref(),
+    if let Some(EpochError::Client(error)) = error.downcast_ref() {
+        return Some(error);
     }
+    if let Some(NumberError::Client(error)) = error.downcast_ref() {
+        return Some(error);
+    }
+    if let Some(SemaphoreError::Client(error)) = error.downcast_ref() {
+        return Some(error);
+    }
+    error.downcast_ref()
 }
 
 impl Scene {

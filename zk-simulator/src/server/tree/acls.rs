@@ -21,8 +21,8 @@ pub(crate) fn allows(list: &[Acl], wanted: Perms, identities: &[Identity]) -> bo
     }
     list.iter().filter(|acl| acl.perms.0 & wanted.0 != 0).any(|acl| {
         let (scheme, id) = scheme_and_id(&acl.id);
-        scheme == "world" && id == "anyone"
-            || identities.iter().any(|identity| identities::matches(identity, scheme, id))
+        let is_for_anyone = scheme == "world" && id == "anyone";
+        is_for_anyone || identities.iter().any(|identity| identities::matches(identity, scheme, id))
     })
 }
 
@@ -45,12 +45,11 @@ pub(crate) fn checked(list: Option<&[Acl]>, identities: &[Identity], options: &O
         match &*scheme {
             "world" if id()? == "anyone" => stored.push(Acl::new(acl.perms, "world", "anyone")),
             "auth" => {
-                let before = stored.len();
-                let authenticated = identities.iter().filter(|identity| identity.is_authenticated());
-                stored.extend(authenticated.map(|identity| entry(acl.perms, identity.scheme, &identity.id)));
-                if stored.len() == before {
+                let entries = expand_auth(acl.perms, identities);
+                if entries.is_empty() {
                     return Err(ErrorCode::InvalidAcl);
                 }
+                stored.extend(entries);
             }
             // Servers without SASL do not know the scheme.
             "sasl" if options.sasl_users.is_empty() => return Err(ErrorCode::InvalidAcl),
@@ -77,10 +76,7 @@ fn checked_by_keeper(list: &[Acl], identities: &[Identity], version: Version) ->
     let mut stored = Vec::new();
     for acl in list {
         match scheme_and_id(&acl.id) {
-            ("auth", _) => {
-                let authenticated = identities.iter().filter(|identity| identity.is_authenticated());
-                stored.extend(authenticated.map(|identity| entry(acl.perms, identity.scheme, &identity.id)));
-            }
+            ("auth", _) => stored.extend(expand_auth(acl.perms, identities)),
             ("digest", id) if id.matches(':').count() != 1 => return Err(ErrorCode::InvalidAcl),
             ("digest", _) | ("world", "anyone") => stored.push(acl.clone()),
             _ => {}
@@ -96,6 +92,12 @@ fn checked_by_keeper(list: &[Acl], identities: &[Identity], version: Version) ->
         stored.clear();
     }
     Ok(stored)
+}
+
+/// Returns the entries that replace an `auth` entry: one for each authenticated identity.
+fn expand_auth(perms: Perms, identities: &[Identity]) -> Vec<Acl> {
+    let authenticated = identities.iter().filter(|identity| identity.is_authenticated());
+    authenticated.map(|identity| entry(perms, identity.scheme, &identity.id)).collect()
 }
 
 /// Returns the entries without duplicates, in order.

@@ -48,6 +48,8 @@ pub(crate) use pipe::Close;
 /// limits it. Other processes count from 1.
 pub(crate) const OPERATOR: u32 = 0;
 
+const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
 /// An event that is due at a certain time.
 #[derive(Debug)]
 pub(crate) enum SimEvent {
@@ -173,7 +175,7 @@ pub(crate) struct Net {
     dials: BTreeMap<u32, Dial>,
     timers: BTreeMap<u32, Timer>,
     /// The last id that was given to a connection, a dial or a timer.
-    next: u32,
+    last_id: u32,
 }
 
 impl Net {
@@ -203,7 +205,7 @@ impl Net {
             rng,
             dials: BTreeMap::new(),
             timers: BTreeMap::new(),
-            next: 0,
+            last_id: 0,
         }
     }
 
@@ -231,8 +233,8 @@ impl Net {
     }
 
     fn next_id(&mut self) -> u32 {
-        self.next += 1;
-        self.next
+        self.last_id += 1;
+        self.last_id
     }
 
     /// Waits until a simulated time.
@@ -251,22 +253,30 @@ impl Net {
 
     /// Wakes the task of a timer, unless the timer was cancelled or set to another deadline.
     pub(crate) fn fire_timer(&mut self, timer: u32) {
-        let now = self.now;
-        if let Some(timer) = self.timers.get_mut(&timer).filter(|timer| timer.deadline == Some(now)) {
-            timer.deadline = None;
-            timer.waker.take().into_iter().for_each(Waker::wake);
+        let Some(timer) = self.timers.get_mut(&timer) else { return };
+        if timer.deadline != Some(self.now) {
+            return;
+        }
+        timer.deadline = None;
+        if let Some(waker) = timer.waker.take() {
+            waker.wake();
         }
     }
 
     /// Returns whether a process was paused at some time since `since`.
     pub(crate) fn has_paused_since(&self, process: u32, since: Instant) -> bool {
-        self.resumed.get(&process).is_some_and(|resumed| resumed.is_none_or(|resumed| resumed >= since))
+        let Some(last_pause) = self.resumed.get(&process) else { return false };
+        match last_pause {
+            Some(resumed_at) => *resumed_at >= since,
+            // The process is still paused.
+            None => true,
+        }
     }
 
     /// Checks that clients leave silent servers, and schedules the next check.
     pub(crate) fn check_silence(&mut self) {
         let checked = self.wire.check_silence(self.now, |process, since| self.has_paused_since(process, since));
         self.report(checked);
-        self.event_queue.add(self.now + Duration::from_millis(500), SimEvent::CheckSilence);
+        self.event_queue.add(self.now + SILENCE_CHECK_INTERVAL, SimEvent::CheckSilence);
     }
 }

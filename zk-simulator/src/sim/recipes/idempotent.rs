@@ -50,7 +50,8 @@ impl Worker<IdempotentWrites> {
             nodes += 1;
             self.write_until_error(&format!("{ROOT}/{}-{task}-{nodes}", self.number())).await;
         };
-        self.repeat_then_wait(500, write_next).await;
+        let max_pause_ms = 500;
+        self.repeat_then_wait(max_pause_ms, write_next).await;
     }
 
     async fn write_until_error(&self, path: &str) {
@@ -64,11 +65,11 @@ impl Worker<IdempotentWrites> {
             };
             let Ok(written) = self.write_and_check(path, step).await else { return self.count("failed") };
             stat = written;
-            let returned = self.last_committed();
+            let zxid_at_return = self.last_committed();
             if !self.sleep_up_to(300).await {
                 return;
             }
-            self.check_unchanged(path, returned);
+            self.check_unchanged(path, zxid_at_return);
         }
     }
 
@@ -77,7 +78,7 @@ impl Worker<IdempotentWrites> {
         let _call = self.track_call(format!("for {step:?} of {path}"));
         let scope = self.scope(&[path]);
         let data = format!("{:?}", self.now());
-        let before = self.last_committed();
+        let zxid_at_call = self.last_committed();
         let disconnects = self.client.metrics().links_lost;
 
         let result = self.write(path, step, data.as_bytes()).await;
@@ -90,7 +91,7 @@ impl Worker<IdempotentWrites> {
                 self.count_if(self.client.metrics().links_lost > disconnects, "succeeded across a reconnect");
             }
             Err(error) if error.is_certainly_not_applied() => {
-                self.check_unchanged(path, before);
+                self.check_unchanged(path, zxid_at_call);
                 // `check_error` rejects throttling, which recipes retry. An idempotent write may
                 // report it for its first attempt, as a plain call does.
                 if !self.is_refusal_in(&scope, error) {

@@ -52,6 +52,7 @@ pub(super) struct Simulation {
     ensemble: Ensemble,
     executor: Executor,
     rng: Rng,
+    /// Makes servers reject requests for a while, through overload, a quota or an ACL.
     refusals: Refusals,
     application: Box<dyn Application>,
     /// The phase of the run, and other state that all processes share.
@@ -90,25 +91,14 @@ impl Simulation {
         let mut net = Net::new(conditions, config.trace, rng.fork());
         let capacity = draw_capacity(is_load_test, seed);
         net.capacity = capacity;
-        // The oracle, which records the committed history, starts with the servers' initial nodes.
-        net.wire.oracle = Oracle::new(events_have_zxid);
-        for path in ensemble.paths() {
-            if let Some(node) = ensemble.node(&path) {
-                net.wire.oracle.add_initial_node(&path, node.data, &node.stat);
-            }
-        }
-        // Schedule the first events. `config.trouble` is how long faults happen.
+        net.wire.oracle = initial_oracle(&ensemble, events_have_zxid);
+
         let clients = rng.between(*config.clients.start(), *config.clients.end());
-        for _ in 0..clients {
-            let at = Instant::ORIGIN + rng.millis(0, 3_000);
-            net.event_queue.add(at, SimEvent::Start);
-        }
-        net.event_queue.add(Instant::ORIGIN + rng.millis(500, 5_000), SimEvent::NextFault);
-        net.event_queue.add(Instant::ORIGIN, SimEvent::CheckSilence);
-        net.event_queue.add(Instant::ORIGIN + config.trouble, SimEvent::Heal);
+        let faults_end_at = Instant::ORIGIN + config.trouble;
+        schedule_first_events(&mut net, clients, faults_end_at, &mut rng);
         let mut refusals = Refusals::new(seed);
-        if let Some(pause) = refusals.pause() {
-            net.event_queue.add(Instant::ORIGIN + pause, SimEvent::NextRefusal);
+        if let Some(delay) = refusals.pause() {
+            net.event_queue.add(Instant::ORIGIN + delay, SimEvent::NextRefusal);
         }
         net.note(|| format!("seed {seed}: {servers} servers, {clients} clients, {capacity:?}"));
         Self {
@@ -159,30 +149,41 @@ impl Simulation {
     /// Goes through each [`Phase`]: injects faults, lets the clients settle, and ends all
     /// processes.
     fn run_phases(&mut self) -> Result<(), Violation> {
-        self.run_until(Instant::ORIGIN + self.config.trouble + RECOVERY_LIMIT)?;
+        let faults_end_at = Instant::ORIGIN + self.config.trouble;
+        self.run_until(faults_end_at + RECOVERY_LIMIT)?;
         self.run_until_idle()?;
         let settled_at = self.now();
-        let end = settled_at + LEFTOVER_SESSION_LIMIT;
         self.check_at_rest()?;
+
+        self.shut_down_processes(settled_at + CLOSE_LIMIT)?;
+        self.run_until(settled_at + LEFTOVER_SESSION_LIMIT)?;
+        self.check_at_end()
+    }
+
+    /// Tells all processes to exit. Each client that is connected now must have closed its session
+    /// by `deadline`.
+    fn shut_down_processes(&mut self, deadline: Instant) -> Result<(), Violation> {
         self.net.borrow_mut().note(|| "all processes must leave".to_owned());
-        // Each client that is connected now must close its session when it leaves.
-        let mut connected: Vec<(u32, SessionId)> = self
-            .processes()
-            .into_iter()
-            .filter_map(|process| {
-                let inspection = self.inspect(process)?;
-                matches!(inspection.state, State::Connected { .. }).then_some((process, inspection.session?))
-            })
-            .collect();
+        let mut connected = self.connected_sessions();
         self.common.enter(Phase::Leaving);
-        self.run_until(settled_at + CLOSE_LIMIT)?;
+        self.run_until(deadline)?;
         // A delayed handshake on an abandoned connection may have moved the session. The server
         // that then gets the close request breaks the connection instead, and the session lives
         // until it expires.
         connected.retain(|(_, session)| !self.ensemble.has_moved(*session));
-        sessions::check_closed(&connected, &self.net.borrow().wire.oracle)?;
-        self.run_until(end)?;
-        self.check_at_end()
+        sessions::check_closed(&connected, &self.net.borrow().wire.oracle)
+    }
+
+    /// Returns each process whose client is connected, with its session.
+    fn connected_sessions(&self) -> Vec<(u32, SessionId)> {
+        let mut connected = Vec::new();
+        for process in self.processes() {
+            let Some(client) = self.inspect(process) else { continue };
+            if let (State::Connected { .. }, Some(session)) = (&client.state, client.session) {
+                connected.push((process, session));
+            }
+        }
+        connected
     }
 
     /// Advances the time by up to a second, until all clients are idle. This lets their periodic
@@ -199,8 +200,9 @@ impl Simulation {
     fn run_until(&mut self, end: Instant) -> Result<(), Violation> {
         loop {
             self.run_tasks()?;
-            let next =
-                [self.net.borrow().event_queue.next_at(), self.ensemble.poll_timeout()].into_iter().flatten().min();
+            let next_event_at = self.net.borrow().event_queue.next_at();
+            let next_server_timeout = self.ensemble.poll_timeout();
+            let next = [next_event_at, next_server_timeout].into_iter().flatten().min();
             let Some(next) = next.filter(|next| *next <= end) else {
                 self.net.borrow_mut().advance_to(end);
                 return Ok(());
@@ -239,12 +241,33 @@ impl Simulation {
     }
 }
 
+/// Creates the record of the committed history, starting with the servers' initial nodes.
+fn initial_oracle(ensemble: &Ensemble, events_have_zxid: bool) -> Oracle {
+    let mut oracle = Oracle::new(events_have_zxid);
+    for path in ensemble.paths() {
+        if let Some(node) = ensemble.node(&path) {
+            oracle.add_initial_node(&path, node.data, &node.stat);
+        }
+    }
+    oracle
+}
+
+/// Schedules the start of each client, the first fault and check, and the end of all faults.
+fn schedule_first_events(net: &mut Net, clients: usize, faults_end_at: Instant, rng: &mut Rng) {
+    for _ in 0..clients {
+        net.event_queue.add(Instant::ORIGIN + rng.millis(0, 3_000), SimEvent::Start);
+    }
+    net.event_queue.add(Instant::ORIGIN + rng.millis(500, 5_000), SimEvent::NextFault);
+    net.event_queue.add(Instant::ORIGIN, SimEvent::CheckSilence);
+    net.event_queue.add(faults_end_at, SimEvent::Heal);
+}
+
 /// Draws how fast connections and servers are. Without a limit, many frames arrive at once, which
 /// clients must handle too.
 fn draw_capacity(is_load_test: bool, seed: u64) -> Option<Capacity> {
     // A separate generator, so that these draws do not affect the others of the run.
     let rng = &mut Rng::new(seed).fork().fork();
-    if is_load_test { Some(Capacity::slow(rng)) } else { rng.once_in(2).then(|| Capacity::fast(rng)) }
+    if is_load_test { Some(Capacity::slow(rng)) } else if rng.once_in(2) { Some(Capacity::fast(rng)) } else { None }
 }
 
 /// Draws the properties of the ensemble.

@@ -295,13 +295,7 @@ impl Explorer {
             Some(name) => Some(parse(&name)),
             None => self.only.clone(),
         };
-        if type_name::<F::Output>().starts_with("core::result::Result<core::result::Result<") {
-            // Unlike `eprintln!`, this shows also when the test passes.
-            _ = writeln!(
-                io::stderr(),
-                "explore: the test returns a Result in a Result, whose error is ignored: add `?`"
-            );
-        }
+        warn_if_nested_result::<F::Output>();
         panics::install_hook();
         let mut exploration = Exploration {
             options: self,
@@ -320,6 +314,17 @@ impl Explorer {
             None => exploration.run_all()?,
         }
         Ok(exploration.summary)
+    }
+}
+
+/// Warns if a test returns a `Result` in a `Result`, because only the outer one can fail a run.
+fn warn_if_nested_result<T>() {
+    if type_name::<T>().starts_with("core::result::Result<core::result::Result<") {
+        // Unlike `eprintln!`, this shows also when the test passes.
+        _ = writeln!(
+            io::stderr(),
+            "explore: the test returns a Result in a Result, whose error is ignored: add `?`"
+        );
     }
 }
 
@@ -380,19 +385,23 @@ impl Exploration<'_, '_> {
         if let Some(name) = &first.clientless_process {
             return Err(Failure::without_client(name));
         }
-        let first = self.baseline(first);
-        if first.next_faults.is_empty() {
+        let fault_free = self.baseline(first);
+        if fault_free.next_faults.is_empty() {
             return Err(Failure::all_left_out());
         }
         // The run without faults is repeated at the end, to check that the test is repeatable. With
         // a budget of two runs, the second is better spent on a fault.
-        let repeats = self.options.budget.is_none_or(|budget| budget > 2);
+        let repeats = match self.options.budget {
+            Some(budget) => budget > 2,
+            None => true,
+        };
         self.total += usize::from(repeats);
-        let singles = self.run_with_one_more_fault(std::slice::from_ref(&first), self.options.has_pairs)?;
+        let singles = self.run_with_one_more_fault(std::slice::from_ref(&fault_free), self.options.has_pairs)?;
         // Runs the pairs. `singles` is empty unless pairs are enabled.
-        self.run_with_one_more_fault(&singles, false)?;
+        let keep_baselines = false;
+        self.run_with_one_more_fault(&singles, keep_baselines)?;
         if repeats {
-            self.check(Plan::default(), Some(&first))?;
+            self.check(Plan::default(), Some(&fault_free))?;
         }
         Ok(())
     }

@@ -130,6 +130,18 @@ struct ClientLog {
     last_request: Option<Duration>,
 }
 
+impl ClientLog {
+    fn has_started(&self) -> bool {
+        self.moments[MomentKind::Start as usize] > 0
+    }
+
+    /// Counts a moment, and returns its number among those of its kind, from 1.
+    fn count_moment(&mut self, kind: MomentKind) -> usize {
+        self.moments[kind as usize] += 1;
+        self.moments[kind as usize]
+    }
+}
+
 impl Recording {
     pub(super) fn new(plan: Plan, has_outages: bool, moment_limit: usize, prints_panics: bool) -> Arc<Self> {
         Arc::new(Self {
@@ -235,10 +247,11 @@ impl Recording {
     /// later ones.
     pub(super) fn start(&self, client: usize, situation: Situation) -> Option<Injection> {
         let mut log = self.log();
-        if !self.records_starts || log.client_mut(client).moments[MomentKind::Start as usize] > 0 {
+        if !self.records_starts || log.client_mut(client).has_started() {
             return None;
         }
-        self.add_moment(&mut log, client, MomentKind::Start, situation, Description::of("connect"))?.1
+        let (_, fault) = self.add_moment(&mut log, client, MomentKind::Start, situation, Description::of("connect"))?;
+        fault
     }
 
     /// Adds a note for the server's answer to a reconnect. For a client in a simulated process,
@@ -246,7 +259,8 @@ impl Recording {
     pub(super) fn handshake(&self, client: usize, outcome: &str) {
         let mut log = self.log();
         let client_log = log.client_mut(client);
-        let is_reconnect = mem::replace(&mut client_log.has_connected, true);
+        let is_reconnect = client_log.has_connected;
+        client_log.has_connected = true;
         if is_reconnect || client_log.process.is_some() {
             self.add_note(&mut log, client, if is_reconnect { "reconnect" } else { "connect" }, outcome);
         }
@@ -276,7 +290,11 @@ impl Recording {
             OpCode::Auth | OpCode::Sasl => return None,
             OpCode::Ping => {
                 // Only the first heartbeat that is later than a request begins an idle period.
-                last_request.take_if(|at| *at < self.elapsed())?;
+                let begins_idle_period = last_request.is_some_and(|at| at < self.elapsed());
+                if !begins_idle_period {
+                    return None;
+                }
+                *last_request = None;
                 (MomentKind::Idle, Description::of("idle"))
             }
             _ => {
@@ -294,7 +312,8 @@ impl Recording {
 
     /// Records a watch event. Returns its fault.
     pub(super) fn event(&self, client: usize, situation: Situation, frame: Decoder) -> Option<Injection> {
-        self.add_moment(&mut self.log(), client, MomentKind::Event, situation, describe::event(frame))?.1
+        let (_, fault) = self.add_moment(&mut self.log(), client, MomentKind::Event, situation, describe::event(frame))?;
+        fault
     }
 
     pub(super) fn reply(&self, step: StepId, op: OpCode, frame: Decoder, is_lost: bool) {
@@ -326,17 +345,16 @@ impl Recording {
         if !is_waiting && !is_preparing {
             log.counted_moments += 1;
         }
-        let number = &mut log.client_mut(client).moments[kind as usize];
-        *number += 1;
-        let moment = Some(Moment { client, kind, number: *number });
-        let fault = self
-            .plan
-            .0
-            .iter()
-            .copied()
-            .find(|planned| Some(planned.moment) == moment && planned.is_applicable(situation));
-        let step = Step { at: self.elapsed(), client, moment, situation, fault, what, outcome: String::new() };
+        let number = log.client_mut(client).count_moment(kind);
+        let moment = Moment { client, kind, number };
+        let fault = self.planned_fault(moment, situation);
+        let step = Step { at: self.elapsed(), client, moment: Some(moment), situation, fault, what, outcome: String::new() };
         Some((self.push(log, step)?, fault))
+    }
+
+    fn planned_fault(&self, moment: Moment, situation: Situation) -> Option<Injection> {
+        let injections = &self.plan.0;
+        injections.iter().copied().find(|planned| planned.moment == moment && planned.is_applicable(situation))
     }
 
     /// Appends a step, unless the run has failed or now exceeds a limit.

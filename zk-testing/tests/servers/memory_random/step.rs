@@ -199,14 +199,18 @@ impl Body {
     /// null path, a null in an ACL, or a TTL mode without a TTL. For a while, later requests then
     /// see the earlier operations of the multi as applied.
     pub(crate) fn may_fail_midway(&self) -> bool {
-        let has_no_nulls =
-            |acl: &Option<Vec<Acl>>| acl.as_ref().is_some_and(|acl| acl.iter().all(|acl| acl.id.id.is_some()));
-        let may_fail = |part: &Self| {
-            part.has_null_path()
-                || matches!(part, Self::Create(request) if !has_no_nulls(&request.acl) || request.mode.has_ttl())
-                || matches!(part, Self::CreateTtl(request) if !has_no_nulls(&request.acl))
+        let Self::Multi(parts) = self else { return false };
+        let has_null = |acl: &Option<Vec<Acl>>| match acl {
+            Some(entries) => entries.iter().any(|entry| entry.id.id.is_none()),
+            None => true,
         };
-        matches!(self, Self::Multi(parts) if parts.iter().any(|(_, part)| may_fail(part)))
+        let may_fail = |part: &Self| match part {
+            _ if part.has_null_path() => true,
+            Self::Create(request) => has_null(&request.acl) || request.mode.has_ttl(),
+            Self::CreateTtl(request) => has_null(&request.acl),
+            _ => false,
+        };
+        parts.iter().any(|(_, part)| may_fail(part))
     }
 
     /// Returns whether this is a `createContainer` with an ephemeral mode. A real server creates a

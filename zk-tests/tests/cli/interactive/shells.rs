@@ -88,10 +88,29 @@ fn commands(help: &str) -> Vec<&str> {
     names
 }
 
+/// Returns the arguments of a documented command line, changed so that it touches no real server:
+/// addresses become `closed_port`, and system folders move below `empty_folder`.
+fn isolated_arguments(line: &str, closed_port: &str, empty_folder: &str) -> Vec<String> {
+    const SERVER_OPTIONS: [&str; 3] = ["-s", "--servers", "--other"];
+    const SYSTEM_FOLDERS: [&str; 4] = ["/etc/", "/opt/", "/usr/", "/var/"];
+    const SHELL_SYNTAX: [&str; 3] = ["#", ">", "|"];
+    let mut arguments = Vec::new();
+    let mut previous_word = "";
+    for word in line.split_whitespace().skip(1).take_while(|word| !SHELL_SYNTAX.contains(word)) {
+        if SERVER_OPTIONS.contains(&previous_word) {
+            arguments.push(closed_port.to_owned());
+        } else if SYSTEM_FOLDERS.iter().any(|folder| word.starts_with(folder)) {
+            arguments.push(format!("{empty_folder}{word}"));
+        } else {
+            arguments.push(word.to_owned());
+        }
+        previous_word = word;
+    }
+    arguments
+}
+
 #[test]
 fn the_tour_in_the_docs_consists_of_command_lines() {
-    /// Folders that may hold a real server's files. The test redirects them to an empty folder.
-    const HOST_FOLDERS: [&str; 4] = ["/etc/", "/opt/", "/usr/", "/var/"];
     let docs = docs();
     let root = folder("tour-root");
     let closed = ClosedPort::new();
@@ -99,15 +118,7 @@ fn the_tour_in_the_docs_consists_of_command_lines() {
     let zk = Zk::on(&nowhere);
     let lines: Vec<&str> = docs.lines().filter(|line| line.starts_with("zk ")).collect();
     for line in &lines {
-        let words = line.split_whitespace().skip(1).take_while(|word| !["#", ">", "|"].contains(word));
-        // Replace each server address with the closed port, so that no real server is contacted.
-        let is_server_option = |previous_word: &str| ["-s", "--servers", "--other"].contains(&previous_word);
-        let mut previous_word = "";
-        let words = words.map(|word| match std::mem::replace(&mut previous_word, word) {
-            option if is_server_option(option) => nowhere.clone(),
-            _ if HOST_FOLDERS.iter().any(|folder| word.starts_with(folder)) => format!("{}{word}", root.display()),
-            _ => word.to_owned(),
-        });
+        let words = isolated_arguments(line, &nowhere, &root.display().to_string());
         // There is no server, and the files do not exist, but each command line must be valid.
         let output = zk.command(&["--timeout", "1ms"]).args(words).current_dir(&root).output().unwrap();
         let outcome = Outcome::of(output);

@@ -99,7 +99,8 @@ async fn a_waiting_producer_finds_room_although_an_acl_hid_the_event() {
 
 #[test]
 fn a_producer_waits_through_any_fault() {
-    explore_some(usize::MAX, async |cluster: Cluster| -> Outcome {
+    let max_runs = usize::MAX;
+    explore_some(max_runs, async |cluster: Cluster| -> Outcome {
         let queue = filled(&cluster.reliable().connect().await?, 30).await;
         let producer = limited(&cluster.connect().await?, 30).put_again();
         let put = tokio::spawn(async move { producer.put(b"x").await });

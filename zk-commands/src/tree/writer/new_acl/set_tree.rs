@@ -82,6 +82,7 @@ impl TreeUpdate<'_> {
     fn set_subtree(&mut self, top_path: &str, top: Top) -> Result<(), Failure> {
         let new_acl = self.new_acl;
         let failures = &new_acl.session.failures;
+        let is_denied = |failure: &Failure| failure.code() == Exit::NoAuth as u8;
         let mut in_flight = Window::new();
         for walked in walked_nodes(self.start_walk(top_path)?, top_path) {
             let (Position { path, depth, .. }, read) = walked?;
@@ -94,11 +95,7 @@ impl TreeUpdate<'_> {
             }
             let old_stat = match read {
                 Ok(stat) => Some(stat),
-                Err(failure)
-                    if failure.code() == Exit::NoAuth as u8 && new_acl.should_change_unreadable_node(&path) =>
-                {
-                    None
-                }
+                Err(failure) if is_denied(&failure) && new_acl.should_change_unreadable_node(&path) => None,
                 Err(failure) => {
                     failures.report(failure);
                     continue;
@@ -118,7 +115,8 @@ impl TreeUpdate<'_> {
     fn start_walk(&self, top_path: &str) -> Result<TreeWalk<Stat>, Failure> {
         let session = self.new_acl.session;
         let walk = walk_tree(&session.client, session, top_path)?.stats_only();
-        Ok(walk.filter(Reserved::in_tree(session, top_path)?.filter()).children_first())
+        let is_not_reserved = Reserved::in_tree(session, top_path)?.filter();
+        Ok(walk.filter(is_not_reserved).children_first())
     }
 
     /// Counts or reports a node. Fails if the error should end the whole command.
@@ -131,7 +129,8 @@ impl TreeUpdate<'_> {
         match result {
             Ok(stat) => {
                 self.done.add_one();
-                if node.old_stat.is_none() && stat.num_children > 0 {
+                let has_unvisited_children = node.old_stat.is_none() && stat.num_children > 0;
+                if has_unvisited_children {
                     self.parents_to_revisit.push(node.path);
                 }
             }

@@ -48,9 +48,10 @@ fn a_steady_stream_of_replies_does_not_replace_the_ping() {
     for request in pair.take_requests() {
         pair.advance(SECOND);
         pair.answer(&request, &data(b""));
-        let pinged = pair.take_ops();
-        pings += pinged.len();
-        (0..pinged.len()).for_each(|_| pair.pong());
+        for _ping in pair.take_ops() {
+            pings += 1;
+            pair.pong();
+        }
     }
 
     // The session sent no request for 30 s, so it pinged at 8, 16 and 24 s.

@@ -101,22 +101,41 @@ impl Client<'_> {
         self.session.handle_timeout(self.now);
     }
 
+    /// Advances until the session wants a new connection. Returns its link, without answering it.
+    fn wait_for_dial(&mut self) -> LinkId {
+        loop {
+            while self.session.poll_event().is_some() {}
+            match self.session.wants() {
+                Wants::Link { id, .. } if self.link != Some(id) => {
+                    self.link = Some(id);
+                    return id;
+                }
+                _ => self.step(None),
+            }
+        }
+    }
+
     fn dial(&mut self, link: LinkId, server: &Server, is_back: bool) {
-        let behavior = self.outage.behavior(server);
-        if behavior == Behavior::Unreachable {
-            return;
+        match self.outage.behavior(server) {
+            Behavior::Unreachable => {}
+            Behavior::Silent => self.accept(link),
+            Behavior::Refuses if is_back => {
+                self.accept(link);
+                self.answer_handshake(link);
+            }
+            Behavior::Refuses => self.session.handle_disconnected(link, self.now),
         }
-        if behavior == Behavior::Refuses && !is_back {
-            return self.session.handle_disconnected(link, self.now);
-        }
+    }
+
+    fn accept(&mut self, link: LinkId) {
         self.session.handle_connected(link, self.now);
         assert!(self.session.poll_transmit(link, self.now).is_some(), "the session sends a connect request");
-        // The outage is over, so this server answers. A `Silent` server never does.
-        if behavior == Behavior::Refuses {
-            let timeout_ms = i32::try_from(self.outage.timeout.as_millis()).unwrap();
-            let handshake = Handshake { timeout_ms, ..Handshake::default() }.frame();
-            self.session.handle_input(link, &mut BytesMut::from(&handshake[..]), self.now);
-        }
+    }
+
+    fn answer_handshake(&mut self, link: LinkId) {
+        let timeout_ms = i32::try_from(self.outage.timeout.as_millis()).unwrap();
+        let handshake = Handshake { timeout_ms, ..Handshake::default() }.frame();
+        self.session.handle_input(link, &mut BytesMut::from(&handshake[..]), self.now);
     }
 }
 
@@ -175,24 +194,15 @@ fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
     for refused in 0..8 {
         let mut client = outage.connected(refused);
         client.session.handle_disconnected(client.link.expect("it is connected"), client.now);
-        let mut dials = 0;
-        let mut hangs_since = client.now;
-        // Refuse the first `refused` dials, let the next one hang, and stop at the dial after that.
-        while dials < refused + 2 {
-            while client.session.poll_event().is_some() {}
-            match client.session.wants() {
-                Wants::Link { id, .. } if client.link != Some(id) => {
-                    client.link = Some(id);
-                    dials += 1;
-                    match dials {
-                        dials if dials <= refused => client.session.handle_disconnected(id, client.now),
-                        dials if dials == refused + 1 => hangs_since = client.now,
-                        _ => {}
-                    }
-                }
-                _ => client.step(None),
-            }
+        for _ in 0..refused {
+            let link = client.wait_for_dial();
+            client.session.handle_disconnected(link, client.now);
         }
+
+        let _hanging = client.wait_for_dial();
+        let hangs_since = client.now;
+        let _replacement = client.wait_for_dial();
+
         let hung = client.now.saturating_since(hangs_since);
         assert!(hung <= Duration::from_secs(10), "after {refused} refused connections, one hung for {hung:?}");
     }

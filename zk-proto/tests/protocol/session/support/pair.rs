@@ -133,7 +133,8 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
     pub(crate) fn with_session<R: Debug>(&mut self, call: impl Fn(&mut Session<T, W>) -> R) -> R {
         let left = call(&mut self.whole);
         let right = call(&mut self.bytewise);
-        self.assert_same(&left, &right);
+        self.assert_same_state();
+        self.assert_same_result(&left, &right);
         left
     }
 
@@ -313,8 +314,7 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
             wire.bytewise_input.extend_from_slice(byte);
             self.bytewise.handle_input(link, &mut wire.bytewise_input, now);
         }
-        // The empty call only compares the state of the two sessions.
-        self.with_session(|_| ());
+        self.assert_same_state();
         self.tick();
     }
 
@@ -455,8 +455,8 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
         self.connect(&Handshake::refused());
     }
 
-    /// Asserts that both sessions have given the same result.
-    fn assert_same<R: Debug>(&self, left: &R, right: &R) {
+    /// Asserts that both sessions are in the same state.
+    fn assert_same_state(&self) {
         let view = |session: &Session<T, W>| {
             (
                 (session.wants(), session.wants_probe(), session.wants_input(), session.poll_timeout()),
@@ -465,6 +465,9 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
             )
         };
         assert_eq!(view(&self.whole), view(&self.bytewise), "at one byte a read, seed {}", self.seed);
+    }
+
+    fn assert_same_result<R: Debug>(&self, left: &R, right: &R) {
         let left = format!("{left:?}");
         let right = format!("{right:?}");
         assert_eq!(left, right, "at one byte a read, seed {}", self.seed);

@@ -78,8 +78,8 @@ impl Script for Registrations {
     }
 
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
-        let is_below = path::parent(&change.path).and_then(path::parent) == Some(BASE);
-        let is_instance = is_below && path::name(&change.path) != GARBAGE;
+        let is_in_service = path::parent(&change.path).and_then(path::parent) == Some(BASE);
+        let is_instance = is_in_service && path::name(&change.path) != GARBAGE;
         if is_instance { self.ledger.borrow_mut().check(change, oracle) } else { Ok(()) }
     }
 
@@ -106,9 +106,12 @@ fn check_registered(entry: &Entry<Registered>, oracle: &Oracle) -> Result<String
     let session = entry.task.client.session().unwrap_or_default();
     if let KeptState::Present(presence) = &state {
         let is_permanent = wanted.service_type == ServiceType::Permanent;
-        let node = oracle.node(&presence.path).filter(|node| is_permanent || node.owner == session);
-        let is_same = ServiceInstance::from_json(oracle.data(&presence.path)).is_ok_and(|found| found == *wanted);
-        if is_same && node.is_some_and(|node| node.czxid == presence.created) {
+        let is_own_node = oracle.node(&presence.path).is_some_and(|node| {
+            let has_right_owner = is_permanent || node.owner == session;
+            has_right_owner && node.czxid == presence.created
+        });
+        let has_wanted_data = ServiceInstance::from_json(oracle.data(&presence.path)).is_ok_and(|found| found == *wanted);
+        if is_own_node && has_wanted_data {
             return Ok(presence.path.to_string());
         }
     }
@@ -134,7 +137,8 @@ fn check_directory(oracle: &Oracle, path: &str, directory: &ServiceDirectory) ->
     }
     for (path, error) in view.unreadable() {
         let data = oracle.node(path).map(|node| node.data.clone().unwrap_or_default());
-        if data.as_ref().and_then(|data| ServiceInstance::from_json(data).err()).as_ref() != Some(error) {
+        let parse_error = data.as_ref().and_then(|data| ServiceInstance::from_json(data).err());
+        if parse_error.as_ref() != Some(error) {
             return Err(format!("{path} is said to be wrong: {error}, and is {data:?}"));
         }
     }
@@ -180,16 +184,22 @@ impl Worker<Registrations> {
                     self.require(usable == 0, || format!("none of {usable} is picked of {view:?}"));
                 }
             }
-            // Now and then creates the unreadable node, or deletes it if it exists.
-            let garbage = format!("{BASE}/{service}/{GARBAGE}");
-            if self.once_in(10) && self.client.create(&garbage, b"{").await.is_err() {
-                _ = self.client.delete(&garbage).await;
+            if self.once_in(10) {
+                self.toggle_garbage(service).await;
             }
             if !self.sleep(self.millis(10, 1_500)).await {
                 break;
             }
         }
         self.wait_for_shutdown().await;
+    }
+
+    /// Creates the unreadable node of a service, or deletes it if it exists.
+    async fn toggle_garbage(&self, service: &str) {
+        let garbage = format!("{BASE}/{service}/{GARBAGE}");
+        if self.client.create(&garbage, b"{").await.is_err() {
+            _ = self.client.delete(&garbage).await;
+        }
     }
 
     /// Registers one instance after the other.
@@ -209,22 +219,28 @@ impl Worker<Registrations> {
             if stays_until_shutdown {
                 return;
             }
-            // A permanent instance outlives its session, so always wait until it is unregistered.
-            let exit = self.choose(if service_type == ServiceType::Permanent { &[Exit::Wait] } else { &EXITS });
-            let root = match service_type {
-                ServiceType::DynamicSequential => path::parent(&path).unwrap_or(BASE),
-                _ => &path,
-            };
-            let counters = ["dropped", "unregistered"];
-            let max_polls = 6;
-            if self.give_up(&[root], registration, exit, max_polls, counters, ServiceRegistration::unregister).await {
-                self.require(self.czxid_of(&path).is_none(), || format!("{id} was unregistered, and is there"));
-            }
+            self.end_registration(registration, service_type, &path, &id).await;
             if !self.sleep_up_to(700).await {
                 return;
             }
         }
         self.wait_for_shutdown().await;
+    }
+
+    /// Drops or unregisters a registration, at random. An unregistered node must be gone.
+    async fn end_registration(&self, registration: ServiceRegistration, service_type: ServiceType, path: &str, id: &str) {
+        // A permanent instance outlives its session, so always wait until it is unregistered.
+        let exit = self.choose(if service_type == ServiceType::Permanent { &[Exit::Wait] } else { &EXITS });
+        let root = match service_type {
+            ServiceType::DynamicSequential => path::parent(path).unwrap_or(BASE),
+            _ => path,
+        };
+        let counters = ["dropped", "unregistered"];
+        let max_polls = 6;
+        let was_unregistered = self.give_up(&[root], registration, exit, max_polls, counters, ServiceRegistration::unregister).await;
+        if was_unregistered {
+            self.require(self.czxid_of(path).is_none(), || format!("{id} was unregistered, and is there"));
+        }
     }
 
     fn register(&self) -> Rc<Entry<Registered>> {

@@ -150,7 +150,6 @@ pub async fn a_whole_chroot_is_followed_from_its_root(context: TestContext) {
 /// converge on the real tree, and its events must add up to its view.
 pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestContext) {
     const EDITS: usize = 400;
-    const NAMES: [&str; 3] = ["a", "b", "c"];
     let line = context.line();
     let client = context.connect(&line.through).await;
     let other = context.client().await;
@@ -162,29 +161,12 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
     let mut model: BTreeMap<String, String> = BTreeMap::new();
     let mut rng = Rng::new(7);
     for edit in 0..EDITS {
-        let mut path = "/root".to_owned();
-        for _ in 0..rng.between(0, 3) {
-            path = format!("{path}/{}", rng.choose(&NAMES));
-        }
-        let data = edit.to_string();
-        // On success, the node's new data, or `None` if it was deleted.
-        let outcome = match rng.below(3) {
-            0 => other.create(&path, data.as_bytes()).await.map(|_| Some(data)),
-            1 => other.set_data(&path, data.as_bytes()).await.map(|_| Some(data)),
-            _ => other.delete(&path).await.map(|()| None),
-        };
-        match outcome {
-            Ok(Some(data)) => _ = model.insert(path, data),
-            Ok(None) => _ = model.remove(&path),
-            // A random edit is often impossible, for example because the parent is missing.
-            Err(Error::Server(_)) => {}
-            Err(error) => panic!("{error}"),
-        }
+        edit_random_node(&other, &mut rng, &mut model, edit.to_string()).await;
         if rng.once_in(60) {
             line.proxy.cut();
         }
-        // Compares after every 20th edit, and after the last.
-        if edit % 20 > 0 && edit + 1 < EDITS {
+        let is_checkpoint = edit % 20 == 0 || edit + 1 == EDITS;
+        if !is_checkpoint {
             continue;
         }
         let matches_model = |view: &CacheView| {
@@ -201,6 +183,28 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
     }
     // The edits have built a tree that is not trivial.
     assert!(model.len() > 3, "{model:?}");
+}
+
+/// Tries to create, set or delete a random node at or below `/root`, and updates `model` to match.
+async fn edit_random_node(client: &Client, rng: &mut Rng, model: &mut BTreeMap<String, String>, data: String) {
+    const NAMES: [&str; 3] = ["a", "b", "c"];
+    let mut path = "/root".to_owned();
+    for _ in 0..rng.between(0, 3) {
+        path = format!("{path}/{}", rng.choose(&NAMES));
+    }
+    // On success, the node's new data, or `None` if it was deleted.
+    let outcome = match rng.below(3) {
+        0 => client.create(&path, data.as_bytes()).await.map(|_| Some(data)),
+        1 => client.set_data(&path, data.as_bytes()).await.map(|_| Some(data)),
+        _ => client.delete(&path).await.map(|()| None),
+    };
+    match outcome {
+        Ok(Some(data)) => _ = model.insert(path, data),
+        Ok(None) => _ = model.remove(&path),
+        // A random edit is often impossible, for example because the parent is missing.
+        Err(Error::Server(_)) => {}
+        Err(error) => panic!("{error}"),
+    }
 }
 
 /// Applies an event to a copy of the tree, and asserts that both agree on the node's previous

@@ -166,8 +166,8 @@ pub async fn the_identities_of_a_connection_are_listed(context: TestContext) {
 
     let infos = client.who_am_i().await.unwrap();
 
-    let of_ip = infos.iter().find(|info| info.auth_scheme.as_deref() == Some("ip"));
-    assert_eq!(of_ip.and_then(|info| info.user.as_deref()), Some("127.0.0.1"));
+    let ip_identity = infos.iter().find(|info| info.auth_scheme.as_deref() == Some("ip"));
+    assert_eq!(ip_identity.and_then(|info| info.user.as_deref()), Some("127.0.0.1"));
 }
 
 /// All zxids and times in the `Stat` of a new node are those of its creation.

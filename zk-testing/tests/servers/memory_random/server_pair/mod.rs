@@ -69,6 +69,21 @@ struct Client {
     last_xid: i32,
 }
 
+impl Client {
+    /// Takes the next expected lines, as long as they are unordered frames of `step`.
+    fn take_unordered_lines(&mut self, step: usize) -> Vec<String> {
+        let mut lines = Vec::new();
+        while let Some(Expected::Frame { line, unordered_in_step, .. }) = self.expected.front() {
+            if *unordered_in_step != Some(step) {
+                break;
+            }
+            lines.push(line.clone());
+            self.expected.pop_front();
+        }
+        lines
+    }
+}
+
 struct OpenConnection {
     /// The connection to the in-memory server.
     memory_id: ConnectionId,
@@ -122,12 +137,12 @@ impl Difference {
     /// Summarizes the difference without xids, zxids and data, so that it can be recognized in a
     /// shrunk sequence of steps.
     pub(crate) fn kind(&self) -> String {
-        // A reply is formatted as `reply <xid> <zxid> <error> …`. Keep the first word and the
-        // error.
         let outcome = |line: &str| {
             let words: Vec<_> = line.split(' ').collect();
-            let error = words.get(3).filter(|_| words[0] == "reply");
-            format!("{} {}", words[0], error.copied().unwrap_or_default())
+            match words[..] {
+                ["reply", _xid, _zxid, error, ..] => format!("reply {error}"),
+                _ => format!("{} ", words[0]),
+            }
         };
         format!("{:?}: {} or {}", self.op, outcome(&self.memory), outcome(&self.real))
     }
@@ -273,8 +288,8 @@ impl ServerPair {
             framed(&frame)
         };
         let for_memory = frame(0);
-        // `server_zxid(0)` is how far the zxids of the real server are ahead.
-        let for_real = frame(self.real_normalizer.server_zxid(0));
+        let real_zxids_ahead = self.real_normalizer.server_zxid(0);
+        let for_real = frame(real_zxids_ahead);
         let watches = if may_fire_watches(op) { self.memory.watches() } else { Vec::new() };
         self.send(client, &for_memory, &for_real);
         self.coverage.count_request(op, damage);
@@ -295,6 +310,9 @@ impl ServerPair {
     /// request that `client` has just sent; without one, `client` is ignored. Returns the watch
     /// events, each with its recipient.
     fn collect_expected(&mut self, client: usize, call: Option<(OpCode, &Body)>) -> Vec<(usize, Frame)> {
+        // The events for the ephemeral nodes of a closed session come in no defined order.
+        let is_closing = matches!(call, Some((OpCode::CloseSession, _)));
+        let unordered_in_step = is_closing.then_some(self.steps);
         let mut events = Vec::new();
         while let Some(connection) = self.memory.poll_ready() {
             let owns_connection =
@@ -307,20 +325,13 @@ impl ServerPair {
             let mut output = self.memory_output(connection);
             while let Some(frame) = split_frame(&mut output, FRAME_LIMIT).expect("a server sends no huge frames") {
                 let frame = Frame::parse(frame);
-                let op = call.map(|(op, _)| op).filter(|_| frame.header.xid != EVENT_XID && recipient == client);
-                let line = self.memory_normalizer.line(&frame, op);
-                // The events for the ephemeral nodes of a closed session come in no defined order.
-                let is_closing = matches!(call, Some((OpCode::CloseSession, _)));
-                let unordered_in_step = (is_closing && op.is_none()).then_some(self.steps);
-                self.clients[recipient].expected.push_back(Expected::Frame { line, op, unordered_in_step });
-                match (op, call) {
-                    (Some(_), Some((op, body))) => {
-                        self.coverage.count_reply(op, body, &frame);
-                        if op == OpCode::Auth && frame.header.err == ErrorCode::Ok {
-                            self.record_auth(client, body);
-                        }
+                let is_reply = frame.header.xid != EVENT_XID && recipient == client;
+                match call {
+                    Some((op, body)) if is_reply => self.expect_reply(client, op, body, &frame),
+                    _ => {
+                        self.expect_event(recipient, &frame, unordered_in_step);
+                        events.push((recipient, frame));
                     }
-                    _ => events.push((recipient, frame)),
                 }
             }
             if self.memory.wants_close(connection) {
@@ -329,6 +340,20 @@ impl ServerPair {
             }
         }
         events
+    }
+
+    fn expect_reply(&mut self, client: usize, op: OpCode, request: &Body, reply: &Frame) {
+        let line = self.memory_normalizer.line(reply, Some(op));
+        self.clients[client].expected.push_back(Expected::Frame { line, op: Some(op), unordered_in_step: None });
+        self.coverage.count_reply(op, request, reply);
+        if op == OpCode::Auth && reply.header.err == ErrorCode::Ok {
+            self.record_auth(client, request);
+        }
+    }
+
+    fn expect_event(&mut self, client: usize, event: &Frame, unordered_in_step: Option<usize>) {
+        let line = self.memory_normalizer.line(event, None);
+        self.clients[client].expected.push_back(Expected::Frame { line, op: None, unordered_in_step });
     }
 
     fn memory_output(&mut self, connection: ConnectionId) -> BytesMut {
@@ -387,16 +412,7 @@ impl ServerPair {
                 }
                 Expected::Frame { line, unordered_in_step: Some(step), .. } => {
                     let mut lines = vec![line];
-                    while let Some(Expected::Frame { unordered_in_step: Some(other), .. }) =
-                        self.clients[client].expected.front()
-                    {
-                        if *other != step {
-                            break;
-                        }
-                        if let Some(Expected::Frame { line, .. }) = self.clients[client].expected.pop_front() {
-                            lines.push(line);
-                        }
-                    }
+                    lines.extend(self.clients[client].take_unordered_lines(step));
                     let mut found: Vec<_> = lines.iter().map(|_| self.next_line(client, None)).collect();
                     lines.sort();
                     found.sort();
