@@ -93,7 +93,9 @@ impl NodeLedger {
             self.released = Released::Anywhere;
         }
         let known = self.places.entry(place).or_insert(created.clone());
-        *known = *created.start().min(known.start())..=*created.end().max(known.end());
+        let first = *created.start().min(known.start());
+        let last = *created.end().max(known.end());
+        *known = first..=last;
         if self.places.len() > MAX_PLACES {
             let oldest = self.places.iter().min_by_key(|(_, created)| created.end()).map(|(place, _)| place.clone());
             if let Some(place) = oldest {
@@ -113,7 +115,10 @@ impl NodeLedger {
     /// no orphans, or the servers cannot list them.
     pub(super) fn task(&self, shared: Weak<Shared>) -> Option<BoxedTask> {
         let may_have_orphans = !matches!(self.released, Released::Nowhere);
-        let start = self.after_reconnect.filter(|_| may_have_orphans && !self.is_unsupported)?;
+        if !may_have_orphans || self.is_unsupported {
+            return None;
+        }
+        let start = self.after_reconnect?;
         Some(Box::pin(async move {
             if let Some(shared) = shared.upgrade() {
                 start(Background::for_recipes(shared)).await;

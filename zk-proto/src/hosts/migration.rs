@@ -41,12 +41,17 @@ impl Lists {
         let n = self.old as f64;
         let m = self.new as f64;
         let k = self.kept as f64;
-        match (current, self.new > self.old) {
-            (Some(index), true) if rng.unit() < n / m => Decision::Stay(index),
-            (Some(_), true) | (None, true) => Decision::Move { odds_of_added: 1.0 },
-            (Some(index), false) => Decision::Stay(index),
+        let has_grown = self.new > self.old;
+        if has_grown {
+            return match current {
+                Some(index) if rng.unit() < n / m => Decision::Stay(index),
+                _ => Decision::Move { odds_of_added: 1.0 },
+            };
+        }
+        match current {
+            Some(index) => Decision::Stay(index),
             // The client's own server was removed, so `k < n`, and the divisor is not 0.
-            (None, false) => Decision::Move { odds_of_added: 1.0 - k * (n - m) / (m * (n - k)) },
+            None => Decision::Move { odds_of_added: 1.0 - k * (n - m) / (m * (n - k)) },
         }
     }
 }

@@ -260,7 +260,10 @@ impl TlsBuilder {
 
     /// Builds a configuration from the files that [`read`](Self::read) has returned.
     pub(super) fn config(&self, files: &LoadedFiles) -> Result<ClientConfig, TlsError> {
-        let provider = self.provider.clone().map_or_else(default_provider, Ok)?;
+        let provider = match &self.provider {
+            Some(provider) => provider.clone(),
+            None => default_provider()?,
+        };
         let verifier = self.verifier(files, &provider)?;
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let config = config.dangerous().with_custom_certificate_verifier(verifier);
@@ -325,13 +328,7 @@ impl TlsBuilder {
                 trusted.push(root);
             }
         }
-        // A file of roots may be a bundle that also contains revocation lists.
-        let bundles = self.roots.iter().map(Roots::input);
-        let bundles = bundles.filter(|input| pem::contains(input.contents(files), Kind::RevocationList));
-        let mut lists = Vec::new();
-        for list in self.crls.iter().chain(bundles) {
-            lists.extend(list.pem::<CertificateRevocationListDer<'static>>(files, Kind::RevocationList)?);
-        }
+        let lists = self.load_revocation_lists(files)?;
         if !lists.is_empty() {
             // Checking revocation needs a certificate's issuer, so none can be trusted directly.
             trusted.clear();
@@ -350,6 +347,17 @@ impl TlsBuilder {
             verifier.webpki = Some(webpki.map_err(|error| TlsError::Other(error.into()))?);
         }
         Ok(Arc::new(verifier))
+    }
+
+    fn load_revocation_lists(&self, files: &LoadedFiles) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+        // A file of roots may be a bundle that also contains revocation lists.
+        let bundles = self.roots.iter().map(Roots::input);
+        let bundles = bundles.filter(|input| pem::contains(input.contents(files), Kind::RevocationList));
+        let mut lists = Vec::new();
+        for list in self.crls.iter().chain(bundles) {
+            lists.extend(list.pem::<CertificateRevocationListDer<'static>>(files, Kind::RevocationList)?);
+        }
+        Ok(lists)
     }
 
     #[cfg(feature = "tls-platform")]

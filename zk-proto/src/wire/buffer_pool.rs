@@ -69,9 +69,12 @@ impl BufferPool {
                 let next = self.take(4 + bytes);
                 self.use_as_input(next, input);
             }
-        } else if core::mem::take(&mut self.was_cleared) && input.capacity() >= LARGE_BYTES {
+        } else if self.was_cleared {
+            self.was_cleared = false;
             // Finish the work of `clear`, which has no access to `input`.
-            *input = BytesMut::new();
+            if input.capacity() >= LARGE_BYTES {
+                *input = BytesMut::new();
+            }
         }
     }
 
@@ -102,7 +105,7 @@ impl BufferPool {
     /// Returns the size of the pool's buffer that `part` is a slice of, if there is one.
     pub(crate) fn bytes_around(&self, part: &[u8]) -> Option<usize> {
         let address = part.as_ptr().addr();
-        let kept = self.buffers.iter().map(|large| Extent { end: end(&large.buffer), bytes: large.bytes });
+        let kept = self.buffers.iter().map(|large| Extent { end: end_address(&large.buffer), bytes: large.bytes });
         let mut places = self.current.into_iter().chain(kept);
         places.find(|place| address < place.end && place.end - address <= place.bytes).map(|place| place.bytes)
     }
@@ -115,20 +118,23 @@ impl BufferPool {
     /// Replaces `input` with `large`, so that further reads go there.
     fn use_as_input(&mut self, large: PooledBuffer, input: &mut BytesMut) {
         *input = large.buffer;
-        self.current = Some(Extent { end: end(input), bytes: large.bytes });
+        self.current = Some(Extent { end: end_address(input), bytes: large.bytes });
         self.was_cleared = false;
     }
 
     /// Returns whether `buffer` is `self.current`, or what remains of it.
     fn is_current(&self, buffer: &BytesMut) -> bool {
-        self.current.as_ref().is_some_and(|current| current.end == end(buffer))
+        self.current.as_ref().is_some_and(|current| current.end == end_address(buffer))
     }
 
     /// Returns `buffer` to the pool if it is `self.current`, and drops it otherwise. Evicts the
     /// oldest buffers beyond `KEPT_BYTES`.
     fn keep(&mut self, mut buffer: BytesMut) {
         let is_current = self.is_current(&buffer);
-        let Some(Extent { bytes, .. }) = self.current.take().filter(|_| is_current) else { return };
+        let Some(Extent { bytes, .. }) = self.current.take() else { return };
+        if !is_current {
+            return;
+        }
         buffer.clear();
         self.buffers.push_back(PooledBuffer { buffer, bytes });
         while self.buffers.iter().map(|large| large.bytes).sum::<usize>() > KEPT_BYTES {
@@ -149,7 +155,7 @@ impl BufferPool {
     }
 }
 
-fn end(buffer: &BytesMut) -> usize {
+fn end_address(buffer: &BytesMut) -> usize {
     buffer.as_ptr().addr() + buffer.capacity()
 }
 

@@ -51,7 +51,9 @@ impl<D: Dialer> Connections<D> {
     ) -> (bool, Option<Instant>) {
         let (mut is_busy, lookup_deadline) =
             if self.names.is_busy() { self.resolve(machine, cx, now) } else { (false, None) };
-        is_busy |= self.service.is_some() && self.poll_service(machine, cx, now);
+        if self.service.is_some() {
+            is_busy |= self.poll_service(machine, cx, now);
+        }
         (is_busy, lookup_deadline)
     }
 
@@ -90,6 +92,18 @@ impl<D: Dialer> Connections<D> {
         now: Instant,
         on_new_link: impl FnOnce(&mut M),
     ) -> Result<bool, End> {
+        let is_opening_link = self.replace_link(machine, now, on_new_link)?;
+        let is_opening_probe = self.replace_probe(machine, now);
+        Ok(is_opening_link || is_opening_probe)
+    }
+
+    /// Closes or replaces the link if it is not the wanted one. Returns whether it opens a new one.
+    fn replace_link<M: Machine>(
+        &mut self,
+        machine: &mut M,
+        now: Instant,
+        on_new_link: impl FnOnce(&mut M),
+    ) -> Result<bool, End> {
         let mut is_opening = false;
         // Save the link's unfinished dial before the link is replaced.
         let unanswered =
@@ -109,20 +123,25 @@ impl<D: Dialer> Connections<D> {
         // If that dial was just abandoned, mark the addresses that it has tried as silent. The next
         // dial then begins with those that it did not get to.
         if let Some((dialled, order)) = unanswered {
-            if self.link.as_ref().is_none_or(|connection| connection.link != dialled) {
+            let is_still_dialling = self.link.as_ref().is_some_and(|connection| connection.link == dialled);
+            if !is_still_dialling {
                 self.silent.note_dial(&order, now);
             }
         }
-        match machine.wants_probe() {
-            None => self.probe = None,
-            Some((id, server)) => {
-                if replace_unless_current(&mut self.probe, id, &server) {
-                    self.look_up(&server, now);
-                    is_opening = true;
-                }
-            }
-        }
         Ok(is_opening)
+    }
+
+    /// As `replace_link`, for the probe.
+    fn replace_probe<M: Machine>(&mut self, machine: &M, now: Instant) -> bool {
+        let Some((id, server)) = machine.wants_probe() else {
+            self.probe = None;
+            return false;
+        };
+        let is_opening = replace_unless_current(&mut self.probe, id, &server);
+        if is_opening {
+            self.look_up(&server, now);
+        }
+        is_opening
     }
 
     /// Looks up the addresses of a server that is to be dialled, or the servers of a service.

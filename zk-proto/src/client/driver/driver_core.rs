@@ -125,9 +125,10 @@ impl Machine for DriverCore {
                 inner.session.handle_input(link, input, now);
                 // The session stops when its event queue is full. Empty the queue, so that it can
                 // go on with the rest of the input.
-                let is_full = !inner.session.wants_input();
+                let was_full = !inner.session.wants_input();
                 inner.distribute_events(wakes);
-                if !is_full || !inner.session.wants_input() {
+                let can_resume = was_full && inner.session.wants_input();
+                if !can_resume {
                     break;
                 }
             }

@@ -44,17 +44,20 @@ impl<F: Future<Output = io::Result<Servers>> + Unpin> Service<F> {
     }
 
     /// Begins a lookup, unless one for the same service is in progress.
-    pub(super) fn look_up(&mut self, service: &Server, look_up: impl FnOnce() -> F) {
+    pub(super) fn look_up(&mut self, service: &Server, start_lookup: impl FnOnce() -> F) {
         if !self.service.same_place(service) {
             *self = Self::new(service);
         }
-        self.lookup.get_or_insert_with(look_up);
+        if self.lookup.is_none() {
+            self.lookup = Some(start_lookup());
+        }
     }
 
     /// Makes a lookup due if the records are too old for a dial. The dial does not wait for it.
     pub(super) fn handle_dial(&mut self, now: Instant) {
         // `due` is `REFRESH` after the last lookup, so this tests for an age of `REFRESH_FOR_DIAL`.
-        if self.due <= now + (REFRESH - REFRESH_FOR_DIAL) {
+        let are_records_too_old = self.due <= now + (REFRESH - REFRESH_FOR_DIAL);
+        if are_records_too_old {
             self.due = now;
         }
     }

@@ -97,7 +97,7 @@ impl Requests {
 }
 
 impl ClientState {
-    /// Queues a request. `small` is the maximum node size from `Client::with_small_nodes`, which
+    /// Queues a request. `max_node_bytes` is the limit from `Client::with_small_nodes`, which
     /// allows the session to batch reads.
     #[inline(always)]
     pub(crate) fn submit<R: Request>(
@@ -105,7 +105,7 @@ impl ClientState {
         by: RefKind,
         request: &R,
         submission: Submission<R>,
-        small: Option<usize>,
+        max_node_bytes: Option<usize>,
         options: SubmitOptions,
         wakes: &mut DeferredWakes,
     ) -> Result<Key, SubmitErrorKind> {
@@ -114,21 +114,20 @@ impl ClientState {
         // caller's own `Request` may panic.
         let Self { session, requests, watchers, .. } = self;
         let tag = Tag(requests.0.next_key());
-        let (request, watcher) = match submission {
-            Submission::Plain => (
-                session
-                    .submit_small(request, small.unwrap_or(usize::MAX), tag, options)
-                    .map_err(|refused| refused.reason)?,
-                None,
-            ),
+        let (request_id, watcher) = match submission {
+            Submission::Plain => {
+                let max_bytes = max_node_bytes.unwrap_or(usize::MAX);
+                let request_id = session.submit_small(request, max_bytes, tag, options).map_err(|refused| refused.reason)?;
+                (request_id, None)
+            }
             Submission::Watched { submit, events } => {
                 let events = events(request);
                 let watch_tag = WatchTag(watchers.next_key());
-                let ids = submit(session, request, tag, watch_tag, options).map_err(|refused| refused.reason)?;
-                (ids.0, Some(watchers.insert(events, ids.1)))
+                let (request_id, watch_id) = submit(session, request, tag, watch_tag, options).map_err(|refused| refused.reason)?;
+                (request_id, Some(watchers.insert(events, watch_id)))
             }
         };
-        let key = requests.0.insert(Slot::waiting(Some(request), watcher));
+        let key = requests.0.insert(Slot::waiting(Some(request_id), watcher));
         self.wake_driver(wakes);
         Ok(key)
     }

@@ -168,25 +168,8 @@ impl Timers {
     /// Starts the new timers and fires those that are due.
     pub(crate) fn handle(&mut self, now: Instant, wakes: &mut DeferredWakes) {
         let Some(table) = &mut self.0 else { return };
-        for key in table.unstarted.drain(..) {
-            let Some(timer) = table.slots.get_mut(key) else { continue };
-            let When::In(duration) = timer.when else { continue };
-            timer.when = When::At(now + duration);
-            table.running.insert((now + duration, key));
-        }
-        while let Some((at, key)) = table.running.first().copied() {
-            if at > now {
-                break;
-            }
-            table.running.remove(&(at, key));
-            if let Some(timer) = table.slots.get_mut(key) {
-                timer.when = When::Fired;
-                wakes.wake(timer.waker.take());
-                let turn = timer.turn.take();
-                let share = timer.share.take();
-                table.end_turn(turn, share);
-            }
-        }
+        table.start_unstarted(now);
+        table.fire_due(now, wakes);
     }
 
     /// Wakes all waiting tasks, because the client has ended and their timers will never fire.
@@ -197,6 +180,31 @@ impl Timers {
 }
 
 impl Table {
+    fn start_unstarted(&mut self, now: Instant) {
+        for key in self.unstarted.drain(..) {
+            let Some(timer) = self.slots.get_mut(key) else { continue };
+            let When::In(duration) = timer.when else { continue };
+            timer.when = When::At(now + duration);
+            self.running.insert((now + duration, key));
+        }
+    }
+
+    fn fire_due(&mut self, now: Instant, wakes: &mut DeferredWakes) {
+        while let Some((at, key)) = self.running.first().copied() {
+            if at > now {
+                break;
+            }
+            self.running.remove(&(at, key));
+            if let Some(timer) = self.slots.get_mut(key) {
+                timer.when = When::Fired;
+                wakes.wake(timer.waker.take());
+                let turn = timer.turn.take();
+                let share = timer.share.take();
+                self.end_turn(turn, share);
+            }
+        }
+    }
+
     /// Starts the timer whose turn it is, unless it runs.
     fn start_turn(&mut self) {
         let Some((_, &key)) = self.turns.first_key_value() else { return };

@@ -43,25 +43,31 @@ impl Quarantine {
     pub(super) fn handle_answer(&mut self, client: &Client, pending: &PendingRead, answer: &Answer) {
         let PendingRead { path, read_kind, .. } = pending;
         if let Answer::Refused(error @ Error::LostRepeatedly { .. }) = answer {
-            let earlier = self.0.remove(path).filter(|costly| costly.read_kind == *read_kind);
-            let (mut backoff, least_size) =
-                earlier.map_or((Backoff::COSTLY, None), |costly| (costly.backoff, costly.least_size));
-            let now = client.driver_time();
-            let until = now + jittered(client, backoff.count(now));
-            self.0.insert(
-                path.clone(),
-                CostlyRead { read_kind: *read_kind, error: error.clone(), backoff, until, least_size },
-            );
+            self.begin_or_prolong(client, pending, error);
             return;
         }
-        let is_over = self.0.get(path).is_some_and(|costly| match answer {
+        let Some(costly) = self.0.get(path) else { return };
+        let is_over = match answer {
             Answer::Absent => true,
             Answer::Node(_) | Answer::Children(..) | Answer::Present => costly.read_kind == *read_kind,
             Answer::Refused(_) | Answer::Lost => false,
-        });
+        };
         if is_over {
             self.0.remove(path);
         }
+    }
+
+    /// Quarantines a read for the next step of its back-off.
+    fn begin_or_prolong(&mut self, client: &Client, pending: &PendingRead, error: &Error) {
+        let read_kind = pending.read_kind;
+        let (mut backoff, least_size) = match self.0.remove(&pending.path) {
+            Some(earlier) if earlier.read_kind == read_kind => (earlier.backoff, earlier.least_size),
+            _ => (Backoff::COSTLY, None),
+        };
+        let now = client.driver_time();
+        let delay = backoff.count(now);
+        let until = now + jittered(client, delay);
+        self.0.insert(pending.path.clone(), CostlyRead { read_kind, error: error.clone(), backoff, until, least_size });
     }
 
     /// Converts a probe's answer into an answer to the read that the probe replaced. Returns
@@ -79,7 +85,8 @@ impl Quarantine {
         };
         let size = if costly.read_kind == ReadKind::Children { node.stat.num_children } else { node.stat.data_length };
         // The first probe only records the size, for later probes to compare with.
-        let has_shrunk = size < *costly.least_size.get_or_insert(size);
+        let least_size = *costly.least_size.get_or_insert(size);
+        let has_shrunk = size < least_size;
         if has_shrunk {
             costly.least_size = Some(size);
             // End the back-off, by moving its deadline into the past.

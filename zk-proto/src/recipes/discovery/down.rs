@@ -36,7 +36,7 @@ impl Errors {
     /// Notes an error, and forgets the outdated errors of all instances.
     pub(super) fn note(&mut self, instance: Identity, now: Instant, policy: &DownPolicy) {
         self.0.retain(|_, errors| {
-            errors.retain(|at| counts(*at, now, policy));
+            errors.retain(|at| is_within_window(*at, now, policy));
             !errors.is_empty()
         });
         let errors = self.0.entry(instance).or_default();
@@ -54,13 +54,12 @@ impl Errors {
 
     /// Returns whether an instance counts as down.
     pub(super) fn is_down(&self, instance: &Identity, now: Instant, policy: &DownPolicy) -> bool {
-        let errors = self.0.get(instance).into_iter().flatten().filter(|at| counts(**at, now, policy)).count();
+        let errors = self.0.get(instance).into_iter().flatten().filter(|at| is_within_window(**at, now, policy)).count();
         errors >= policy.errors.max(1)
     }
 }
 
-/// Returns whether an error that occurred at `at` is still within the policy's window.
-fn counts(at: Instant, now: Instant, policy: &DownPolicy) -> bool {
+fn is_within_window(at: Instant, now: Instant, policy: &DownPolicy) -> bool {
     now.saturating_since(at) < policy.window
 }
 

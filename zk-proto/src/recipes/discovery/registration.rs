@@ -75,8 +75,8 @@ impl ServiceRegistration {
         if data != wanted.data {
             // Data that is not an instance stays on the server until the next update, but is
             // ignored here.
-            if let Ok(now) = ServiceInstance::from_json(&data) {
-                wanted.replace(now);
+            if let Ok(accepted) = ServiceInstance::from_json(&data) {
+                wanted.replace(accepted);
             }
             wanted.data = data;
         }

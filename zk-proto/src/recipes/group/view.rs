@@ -109,30 +109,32 @@ impl Members {
         };
         let members = self.listed.values(&self.cache, &children, decode);
 
-        // Update the index from the changed nodes, or rebuild it if those are not known.
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
-        let changed = latest.as_ref().and_then(|latest| self.cache.changes(&latest.children, &children));
-        let by_id = match (&*latest, changed) {
-            (Some(latest), Some(changed)) => {
-                let mut by_id = latest.by_id.clone();
-                for name in changed {
-                    if let Some(old) = latest.members.get(&name) {
-                        by_id.remove(old);
-                    }
-                    if let Some(new) = members.get(&name) {
-                        by_id.insert(new);
-                    }
-                }
-                by_id
-            }
-            _ => MembersById::new(members.values()),
-        };
+        let updated_index = latest.as_ref().and_then(|latest| self.updated_index(latest, &children, &members));
+        let by_id = updated_index.unwrap_or_else(|| MembersById::new(members.values()));
         let view = GroupView { members, by_id, children };
         // Another thread may have stored a newer view meanwhile.
-        if latest.as_ref().is_none_or(|latest| !latest.children.is_newer_than(&view.children)) {
+        let is_superseded = latest.as_ref().is_some_and(|latest| latest.children.is_newer_than(&view.children));
+        if !is_superseded {
             *latest = Some(view.clone());
         }
         view
+    }
+
+    /// Derives the index of `members` from that of `previous`. Returns `None` if the cache no
+    /// longer knows which nodes have changed in between.
+    fn updated_index(&self, previous: &GroupView, children: &ChildrenView, members: &Values<Arc<Member>>) -> Option<MembersById> {
+        let changed = self.cache.changes(&previous.children, children)?;
+        let mut by_id = previous.by_id.clone();
+        for name in changed {
+            if let Some(old) = previous.members.get(&name) {
+                by_id.remove(old);
+            }
+            if let Some(new) = members.get(&name) {
+                by_id.insert(new);
+            }
+        }
+        Some(by_id)
     }
 
     /// Like [`read`](Self::read), but adds this process's memberships that are not listed yet.

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The partitions that are offered and not yet taken, with their names.
-type Ready = VecDeque<(Arc<str>, Acquired)>;
+type OfferedPartitions = VecDeque<(Arc<str>, Acquired)>;
 
 /// The state of one member. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ pub(super) struct SharedStatus {
     published: Observable<Published>,
     /// Partitions that were acquired, and that [`Share::next`](super::Share::next) has not returned
     /// yet, oldest first. A partition that is released and acquired again goes to the back.
-    ready: Arc<Mutex<Ready>>,
+    ready: Arc<Mutex<OfferedPartitions>>,
 }
 
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ impl SharedStatus {
         (publisher, Self { published: Observable::clone(&published), ready: Arc::default() })
     }
 
-    fn ready(&self) -> MutexGuard<'_, Ready> {
+    fn ready(&self) -> MutexGuard<'_, OfferedPartitions> {
         self.ready.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -80,9 +80,11 @@ impl SharedStatus {
     /// Waits until the state differs from `known`. Fails if the member has ended without such a
     /// change.
     pub(super) async fn changed(&self, known: &ShareState) -> Result<ShareState, EndReason> {
-        let outcome = |published: &Published| match published.end {
-            _ if published.state != *known => Some(Ok(published.state.clone())),
-            end => end.map(Err),
+        let outcome = |published: &Published| {
+            if published.state != *known {
+                return Some(Ok(published.state.clone()));
+            }
+            published.end.map(Err)
         };
         self.published.find(outcome).await
     }
@@ -99,9 +101,11 @@ impl SharedStatus {
     /// Waits until the member should no longer have the partition. Returns `None` if it was
     /// reassigned, and otherwise why the member has ended.
     pub(super) async fn unwanted(&self, partition: &str) -> Option<EndReason> {
-        self.published
-            .find(|published| (published.end.is_some() || !published.wants(partition)).then_some(published.end))
-            .await
+        let outcome = |published: &Published| {
+            let is_wanted = published.end.is_none() && published.wants(partition);
+            if is_wanted { None } else { Some(published.end) }
+        };
+        self.published.find(outcome).await
     }
 
     pub(super) async fn ended(&self) -> EndReason {

@@ -36,17 +36,17 @@ impl Store {
     pub(super) async fn wait_for_room(&self) -> Result<bool, Error> {
         let Some((limit, when_full)) = self.limit else { return Ok(true) };
         let counts_by_stat = when_full == WhenFull::Wait && limit > SHORT_LIST;
-        let has_room = async {
+        let check_room = async {
             if counts_by_stat {
                 self.shows_room(self.stat().await?, limit).await
             } else {
                 self.has_fewer_entries_than(limit).await
             }
         };
-        match self.client.limit_call(has_room).await {
+        match self.client.limit_call(check_room).await {
             Ok(false) if when_full == WhenFull::Wait => {}
             Err(Error::TimedOut { .. }) => return Err(TIMED_OUT_UNAPPLIED),
-            has_room => return has_room,
+            result => return result,
         }
         // The queue is full, and the caller wants to wait.
         loop {
@@ -113,17 +113,21 @@ impl Store {
     /// that depends on the foreign children and their cached count is out of date.
     async fn shows_room(&self, stat: Option<Stat>, limit: usize) -> Result<bool, Error> {
         let children = num_children(stat);
-        let Some(Stat { pzxid, .. }) = stat.filter(|_| children >= limit) else { return Ok(true) };
-        let remembered = || self.foreign_count.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(Stat { pzxid, .. }) = stat else { return Ok(true) };
+        if children < limit {
+            return Ok(true);
+        }
+        let cached_count = || self.foreign_count.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.client.driver_time();
         // Reuse the cached count if no child has changed since (same `pzxid`), or if it is recent.
-        let known = remembered()
+        let reusable = cached_count()
             .filter(|known| known.pzxid == pzxid || now.saturating_since(known.counted_at) < RECOUNT_INTERVAL);
-        if let Some(known) = known {
-            return Ok(children.saturating_sub(known.children) < limit);
+        if let Some(foreign) = reusable {
+            let entries = children.saturating_sub(foreign.children);
+            return Ok(entries < limit);
         }
         let counts = self.count_children(children).await?;
-        *remembered() = Some(ForeignCount { children: counts.foreign, pzxid, counted_at: now });
+        *cached_count() = Some(ForeignCount { children: counts.foreign, pzxid, counted_at: now });
         Ok(counts.entries < limit)
     }
 }

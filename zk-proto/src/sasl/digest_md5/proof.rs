@@ -36,15 +36,14 @@ impl Proof<'_> {
         self.proof(b":")
     }
 
-    /// Computes the RFC's `response-value`. `session` is its `H(A1)`, `purpose` its `H(A2)`, and
-    /// `role` the prefix of `A2`.
-    fn proof(&self, role: &[u8]) -> [u8; 32] {
+    /// Computes the RFC's `response-value`.
+    fn proof(&self, a2_prefix: &[u8]) -> [u8; 32] {
         let mut secret: [u8; 16] = hash(&[self.user, b":", self.realm, b":", self.password]);
-        let session = hash(&[&secret, b":", self.nonce, b":", self.cnonce]);
+        let a1_hash = hash(&[&secret, b":", self.nonce, b":", self.cnonce]);
         secret.zeroize();
-        let purpose = hash(&[role, self.uri]);
+        let a2_hash = hash(&[a2_prefix, self.uri]);
         let parts: [&[u8]; 9] =
-            [&hex(&session), b":", self.nonce, b":", self.nonce_count, b":", self.cnonce, b":auth:", &hex(&purpose)];
+            [&hex(&a1_hash), b":", self.nonce, b":", self.nonce_count, b":", self.cnonce, b":auth:", &hex(&a2_hash)];
         hex(&hash(&parts))
     }
 }

@@ -304,8 +304,10 @@ impl<T> Phase<T> {
     pub(in crate::session) fn opening_deadline(&self) -> Option<Instant> {
         let attempt = self.attempt()?;
         let has_answered = matches!(self, Self::Sasl { .. } | Self::Auth { .. });
-        let answer_by = attempt.answer_by.filter(|_| !has_answered);
-        Some(answer_by.map_or(attempt.deadline, |answer_by| answer_by.min(attempt.deadline)))
+        match attempt.answer_by {
+            Some(answer_by) if !has_answered => Some(answer_by.min(attempt.deadline)),
+            _ => Some(attempt.deadline),
+        }
     }
 
     /// Returns the number of addresses of the server's name, if the attempt has got as far as

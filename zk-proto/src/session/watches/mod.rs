@@ -220,11 +220,13 @@ impl<W: Clone> Registry<W> {
 
     /// Returns how to request a watch on a path that has watches of these `kinds` on the server.
     fn wire_mode_beside(&self, kinds: u8, kind: WatchKind) -> WireMode {
-        match (can_carry(kinds, kind) && !self.without_persistent, kind) {
-            (false, _) => WireMode::AsRequested,
-            (true, WatchKind::Persistent) if self.modes_apart => WireMode::AsRequested,
-            (true, WatchKind::Persistent) => WireMode::Recursive,
-            (true, _) => WireMode::WithoutFlag,
+        if !can_carry(kinds, kind) || self.without_persistent {
+            return WireMode::AsRequested;
+        }
+        match kind {
+            WatchKind::Persistent if self.modes_apart => WireMode::AsRequested,
+            WatchKind::Persistent => WireMode::Recursive,
+            _ => WireMode::WithoutFlag,
         }
     }
 
@@ -244,37 +246,27 @@ impl<W: Clone> Registry<W> {
         });
         let record = self.paths.get_mut(path);
         let has_carrier = can_carry(persistent_kinds(record.on_server), kind);
-        // The list that the request has put the path on. A carried one-shot watch was requested
-        // without a watch flag, so it is on none.
-        let list = (!carried || kind.is_persistent()).then(|| List::of(requested));
-        record.on_server |= list.map_or(0, List::bit);
-        let mut missing = None;
-        if kind.is_persistent() && (is_used || !modes_apart) {
-            // From now on, this watch carries the others of its path. On servers before 3.9, it has
-            // replaced them.
-            let has_replaced_children = list == Some(List::Recursive) && !modes_apart;
-            // This changes only watches that are set. The request of a pending one is already
-            // encoded. `None` leaves a `carried` flag as it is.
-            self.slots.set_carried(&mut record.watches, |kind| match kind {
-                WatchKind::Child if has_replaced_children => Some(false),
-                _ => can_carry(bit(requested), kind).then_some(true),
-            });
-            let is_set_child_watch = |watch: &Watch<W>| (watch.kind, watch.stage) == (WatchKind::Child, Stage::Set);
-            if has_replaced_children && self.groups(path).any(is_set_child_watch) {
-                missing = Some(WatchKind::Child);
+        // A carried one-shot watch was requested without a watch flag, so it is on no list.
+        if !carried || kind.is_persistent() {
+            record.on_server |= List::of(requested).bit();
+        }
+        let mut missing_kind = None;
+        if kind.is_persistent() {
+            // A confirmed persistent watch proves that the server supports them.
+            self.without_persistent = false;
+            if is_used || !modes_apart {
+                missing_kind = self.start_carrying(path, requested);
             }
-        }
-        // A confirmed persistent watch proves that the server supports them.
-        self.without_persistent &= !kind.is_persistent();
-        // If the carrier of this one-shot watch is gone, the watch needs its own server entry.
-        if is_used && !kind.is_persistent() && carried && !has_carrier && !self.has_pending_carrier(path, kind) {
+        } else if is_used && carried && !has_carrier && !self.has_pending_carrier(path, kind) {
+            // The carrier of this one-shot watch is gone, so the watch needs its own server entry.
             self.change(id, path, |watch| watch.carried = false);
-            missing = Some(kind);
+            missing_kind = Some(kind);
         }
-        let missing = missing.map(|kind| {
-            self.paths.get_mut(path).on_server |= List::of(kind).bit();
-            (Arc::from(self.paths.text(path)), kind)
-        });
+        let mut missing = None;
+        if let Some(missing_kind) = missing_kind {
+            self.paths.get_mut(path).on_server |= List::of(missing_kind).bit();
+            missing = Some((Arc::from(self.paths.text(path)), missing_kind));
+        }
         if kind.is_persistent() {
             self.follow_if_replaced(path, last_zxid);
         }
@@ -284,6 +276,23 @@ impl<W: Clone> Registry<W> {
         // The caller dropped the watch before the reply.
         self.remove(id, path);
         Confirmed { removal: self.release_unused(path), missing }
+    }
+
+    /// Lets a persistent watch that was requested as `carrier` carry the other watches of its path.
+    /// On servers before 3.9, it has replaced them. Returns the kind of a replaced watch that it
+    /// cannot carry, and that must be set again.
+    fn start_carrying(&mut self, path: PathKey, carrier: WatchKind) -> Option<WatchKind> {
+        let has_replaced_children = List::of(carrier) == List::Recursive && !self.modes_apart;
+        // This changes only watches that are set. The request of a pending one is already encoded.
+        // `None` leaves a `carried` flag as it is.
+        self.slots.set_carried(&mut self.paths.get_mut(path).watches, |kind| match kind {
+            WatchKind::Child if has_replaced_children => Some(false),
+            _ if can_carry(bit(carrier), kind) => Some(true),
+            _ => None,
+        });
+        let is_set_child_watch = |watch: &Watch<W>| watch.kind == WatchKind::Child && watch.stage == Stage::Set;
+        let lacks_child_watch = has_replaced_children && self.groups(path).any(is_set_child_watch);
+        lacks_child_watch.then_some(WatchKind::Child)
     }
 
     /// Returns whether an unanswered request sets a watch that can carry one of `kind`. Abandoned
@@ -428,7 +437,9 @@ impl<W: Clone> Registry<W> {
             self.paths.forget(path);
             self.followed.remove(&path);
             // Another path may get the same key.
-            self.list_notified = self.list_notified.filter(|notified| *notified != path);
+            if self.list_notified == Some(path) {
+                self.list_notified = None;
+            }
         }
     }
 
@@ -449,24 +460,31 @@ impl<W: Clone> Registry<W> {
         removal
     }
 
-    /// Finds a watch of a path on the server that no watcher uses. Returns its type, and the
-    /// lists that it is on.
-    fn unused_on_server(&self, path: PathKey) -> Option<(WatcherType, u8)> {
+    /// Returns the server's lists that the watches of a path use, as bits.
+    fn used_lists(&self, path: PathKey) -> u8 {
         let record = self.paths.get(path);
+        let has_separate_persistent = self.modes_apart && record.on_server & List::Persistent.bit() != 0;
         let mut used = if self.followed.contains_key(&path) { List::Child.bit() } else { 0 };
         for watch in self.slots.groups(record.watches) {
             used |= List::of(watch.kind).bit();
             // A carried watch also uses the lists of its possible carriers.
-            used |= match (watch.carried, watch.kind) {
-                (false, _) => 0,
-                (true, WatchKind::Persistent) if self.modes_apart && record.on_server & List::Persistent.bit() != 0 => {
-                    0
-                }
-                (true, WatchKind::Persistent) => List::Recursive.bit(),
-                (true, WatchKind::Child) => List::Persistent.bit(),
-                (true, _) => PERSISTENT_LISTS,
-            };
+            if watch.carried {
+                used |= match watch.kind {
+                    WatchKind::Persistent if has_separate_persistent => 0,
+                    WatchKind::Persistent => List::Recursive.bit(),
+                    WatchKind::Child => List::Persistent.bit(),
+                    _ => PERSISTENT_LISTS,
+                };
+            }
         }
+        used
+    }
+
+    /// Finds a watch of a path on the server that no watcher uses. Returns its type, and the
+    /// lists that it is on.
+    fn unused_on_server(&self, path: PathKey) -> Option<(WatcherType, u8)> {
+        let record = self.paths.get(path);
+        let used = self.used_lists(path);
         let on_server = record.on_server | record.left_over;
         let unused = on_server & !used;
         let if_unused = |list: List| (unused & list.bit() != 0).then_some((list.watcher_type(), list.bit()));
@@ -478,7 +496,8 @@ impl<W: Clone> Registry<W> {
             // Before 3.9, removing a watch by type would remove the persistent watches too, so wait
             // until the path has no watcher. The exception is a child watch beside a recursive one:
             // the server keeps a recursive watch among its data watches, which are not affected.
-            if_unused(List::Child).filter(|_| (on_server | used) & List::Persistent.bit() == 0)
+            let is_only_recursive = (on_server | used) & List::Persistent.bit() == 0;
+            if is_only_recursive { if_unused(List::Child) } else { None }
         } else {
             List::ALL.into_iter().find_map(if_unused)
         }

@@ -90,7 +90,8 @@ impl Paths {
         let record = Record { start, len, watches: Chain::EMPTY, on_server: 0, left_over: 0, is_taken: true };
         let number = match self.records.get_mut(self.free as usize) {
             Some(free) => {
-                let number = core::mem::replace(&mut self.free, free.start);
+                let number = self.free;
+                self.free = free.start;
                 *free = record;
                 number
             }

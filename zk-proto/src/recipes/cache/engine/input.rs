@@ -99,13 +99,13 @@ impl Engine {
 
     /// Polls the remaining timers, once no event or reply is waiting. Clears an expired timer.
     fn poll_timers(&mut self, cx: &mut Context<'_>) -> Poll<Input> {
-        if self.retry_timer.take_if(|timer| is_ready(timer, cx)).is_some() {
+        if clear_if_ready(&mut self.retry_timer, cx) {
             return Poll::Ready(Input::BackoffOver);
         }
-        if self.early_retry.take_if(|request| is_ready(request, cx)).is_some() {
+        if clear_if_ready(&mut self.early_retry, cx) {
             return Poll::Ready(Input::EarlyRetryRequested);
         }
-        if self.throttle_pause.take_if(|timer| is_ready(timer, cx)).is_some() {
+        if clear_if_ready(&mut self.throttle_pause, cx) {
             return Poll::Ready(Input::ThrottlePauseOver);
         }
         let is_noise_over = |reason: &mut FallbackReason| match reason {
@@ -140,6 +140,11 @@ impl Engine {
 /// Polls a timer or another future, and returns whether it has completed.
 fn is_ready(future: &mut (impl Future + Unpin), cx: &mut Context<'_>) -> bool {
     Pin::new(future).poll(cx).is_ready()
+}
+
+/// Polls the future in `slot`, if there is one. Removes it and returns true if it has completed.
+fn clear_if_ready(slot: &mut Option<impl Future + Unpin>, cx: &mut Context<'_>) -> bool {
+    slot.take_if(|future| is_ready(future, cx)).is_some()
 }
 
 /// Drains the recursive watch's queue, which has no size limit. Returns `None` if it was empty.

@@ -47,6 +47,12 @@ pub(super) enum Expected {
     Deleted,
 }
 
+impl Expected {
+    fn needs_request(self) -> bool {
+        self != Self::Deleted
+    }
+}
+
 /// The reads that are due or in flight. Each is in flight at most once at a time.
 pub(super) struct PendingReads {
     slots: Vec<Option<State>>,
@@ -146,7 +152,8 @@ impl PendingReads {
 
     /// Queues a read, or marks it as dirty if it is in flight. `may_add` makes it an addition.
     pub(super) fn add(&mut self, path: Arc<str>, read_kind: ReadKind, expected: Expected, may_add: bool) {
-        let Some((index, state)) = self.enqueue(path, read_kind, false, |_| true) else { return };
+        let is_required = false;
+        let Some((index, state)) = self.enqueue(path, read_kind, is_required, always_outdated) else { return };
         // Move a queued deletion to the end of the queue. Deletions are queued children first, but
         // if the nodes have been recreated, the parent has to be read first.
         let was_deleted = state.expected == Expected::Deleted;
@@ -156,7 +163,8 @@ impl PendingReads {
             self.due.push_back(index);
         }
         if may_add {
-            self.count_addition(index, false);
+            let is_awaited = false;
+            self.count_addition(index, is_awaited);
         }
     }
 
@@ -181,13 +189,15 @@ impl PendingReads {
             self.additions.remove(&mut state.ticket);
         }
         if may_add {
-            self.count_addition(pending.index, false);
+            let is_awaited = false;
+            self.count_addition(pending.index, is_awaited);
         }
     }
 
     /// Queues a read on which the current round depends.
     pub(super) fn require(&mut self, path: Arc<str>, read_kind: ReadKind, expected: Expected) {
-        if let Some((_, state)) = self.enqueue(path, read_kind, true, |_| true) {
+        let is_required = true;
+        if let Some((_, state)) = self.enqueue(path, read_kind, is_required, always_outdated) {
             state.expected = expected;
         }
     }
@@ -205,8 +215,11 @@ impl PendingReads {
 
     /// Returns whether the current round requires a read of the data or the child list of `path`.
     fn requires(&self, path: &str) -> bool {
-        let find = |read_kind| self.slots[self.find(self.hash(path), path, read_kind)? as usize].as_ref();
-        [ReadKind::Node, ReadKind::Children].into_iter().filter_map(find).any(|state| state.is_required)
+        let state_of = |read_kind| {
+            let index = self.find(self.hash(path), path, read_kind)?;
+            self.slots[index as usize].as_ref()
+        };
+        [ReadKind::Node, ReadKind::Children].into_iter().filter_map(state_of).any(|state| state.is_required)
     }
 
     /// Finds or creates the entry of a read, and queues it. If it is in flight, marks it as dirty
@@ -274,9 +287,9 @@ impl PendingReads {
         self.find(self.hash(path), path, read_kind).is_some()
     }
 
-    /// Takes the next read to send. With `needs_request`, it asks the server even about a node that
+    /// Takes the next read to send. With `force_request`, it asks the server even about a node that
     /// an event has reported as deleted.
-    pub(super) fn next(&mut self, needs_request: bool) -> Option<PendingRead> {
+    pub(super) fn next(&mut self, force_request: bool) -> Option<PendingRead> {
         let (index, state) = loop {
             let index = self.due.pop_front()?;
             match self.slots[index as usize].as_mut()? {
@@ -285,12 +298,14 @@ impl PendingReads {
             }
         };
         let expected = match std::mem::take(&mut state.expected) {
-            Expected::Deleted if needs_request => Expected::Anything,
+            Expected::Deleted if force_request => Expected::Anything,
             expected => expected,
         };
         state.is_due = false;
         state.flight = Some(InFlight { round: self.round, is_dirty: false, is_required: false, is_awaited: false });
-        self.in_flight += usize::from(expected != Expected::Deleted);
+        if expected.needs_request() {
+            self.in_flight += 1;
+        }
         Some(PendingRead { path: state.path.clone(), read_kind: state.read_kind, expected, index })
     }
 
@@ -306,7 +321,9 @@ impl PendingReads {
         flight.is_required = state.is_required
             || self.requires(&pending.path)
             || path::parent(&pending.path).is_some_and(|parent| self.requires(parent));
-        self.in_flight -= usize::from(pending.expected != Expected::Deleted);
+        if pending.expected.needs_request() {
+            self.in_flight -= 1;
+        }
         Some(flight)
     }
 
@@ -315,7 +332,8 @@ impl PendingReads {
     pub(super) fn finish(&mut self, pending: PendingRead, is_valid: bool, must_resend: bool) {
         let index = pending.index;
         let Some(state) = &mut self.slots[index as usize] else { return };
-        if is_valid && std::mem::take(&mut state.is_required) {
+        if is_valid && state.is_required {
+            state.is_required = false;
             self.required -= 1;
         }
         if must_resend && !state.is_due {
@@ -330,6 +348,10 @@ impl PendingReads {
             *self = Self { round: self.round, additions: self.additions, ..Self::new(self.hash_key) };
         }
     }
+}
+
+fn always_outdated(_: &InFlight) -> bool {
+    true
 }
 
 impl fmt::Debug for PendingReads {

@@ -151,25 +151,38 @@ impl Reader {
             if let Some(event) = self.end_pass(sync_state) {
                 return Some(event);
             }
-            let changed = std::mem::take(&mut self.changed);
-            let mut pass = self.publish_removals(mirror, &changed);
-            // `changed` is sorted by path, so parents are added before their children.
-            pass.extend(changed.into_iter().filter_map(|path| self.publish_node(mirror, path)));
-            self.state_of_pass = Some(sync_state);
-            self.pass = pass.into_iter();
+            self.begin_pass(mirror, sync_state);
         }
         let Some(mut event) = self.pass.next() else { return self.end_pass(sync_state) };
         if let CacheEvent::Added { path, node } | CacheEvent::Updated { path, node, .. } = &mut event {
-            // The node's data may have been set again since the pass began: report the newest data.
-            // A recreated node (another `czxid`) must wait for the next pass, because it needs a
-            // `Removed` first.
-            let newest = self.changed.get(path).and_then(|path| mirror.get(path));
-            if let Some(newest) = newest.filter(|newest| newest.stat.czxid == node.stat.czxid) {
-                *node = newest.clone();
-                self.published.insert(path.clone(), newest.clone());
-            }
+            self.refresh_node(mirror, path, node);
         }
         Some(event)
+    }
+
+    /// Computes the node events for the paths that have changed.
+    fn begin_pass(&mut self, mirror: &Mirror, sync_state: SyncState) {
+        let changed = std::mem::take(&mut self.changed);
+        let mut pass = self.publish_removals(mirror, &changed);
+        // `changed` is sorted by path, so parents are added before their children.
+        pass.extend(changed.into_iter().filter_map(|path| self.publish_node(mirror, path)));
+        self.state_of_pass = Some(sync_state);
+        self.pass = pass.into_iter();
+    }
+
+    /// Replaces `node` with its newest state, if its data was set again since the pass began.
+    fn refresh_node(&mut self, mirror: &Mirror, path: &Arc<str>, node: &mut Arc<CachedNode>) {
+        if !self.changed.contains(path) {
+            return;
+        }
+        let Some(newest) = mirror.get(path) else { return };
+        // A recreated node must wait for the next pass, because it needs a `Removed` first.
+        let is_recreated = newest.stat.czxid != node.stat.czxid;
+        if is_recreated {
+            return;
+        }
+        *node = newest.clone();
+        self.published.insert(path.clone(), newest.clone());
     }
 
     /// Removes the deleted and recreated nodes from `published`, and returns their `Removed`
@@ -178,7 +191,8 @@ impl Reader {
         let mut events = Vec::new();
         for path in changed.iter().rev() {
             let Some(published) = self.published.get(path) else { continue };
-            if mirror.get(path).is_some_and(|now| now.stat.czxid == published.stat.czxid) {
+            let still_exists = mirror.get(path).is_some_and(|cached| cached.stat.czxid == published.stat.czxid);
+            if still_exists {
                 continue;
             }
             // Children must be removed before their parent, so remove every published descendant
@@ -203,17 +217,17 @@ impl Reader {
     }
 
     /// Ends the current pass, and returns `Synced` or `Stale` if the status differs from the last
-    /// one reported. `now` is the cache's current status.
+    /// one reported.
     ///
     /// `Synced` requires that the cache was synced when the pass began, because the pass contains
     /// only the changes known at that time. It also requires that the cache is not stale now.
-    fn end_pass(&mut self, now: SyncState) -> Option<CacheEvent> {
+    fn end_pass(&mut self, current: SyncState) -> Option<CacheEvent> {
         let at_start = self.state_of_pass.take()?;
-        let sync_state = if now == SyncState::Stale { now } else { at_start };
+        let sync_state = if current == SyncState::Stale { current } else { at_start };
         let has_changed = match (self.sync_state, sync_state) {
             // Every cache is stale during its initial load, which needs no event.
             (None, SyncState::Stale) => false,
-            (published, now) => published != Some(now),
+            (reported, _) => reported != Some(sync_state),
         };
         if !has_changed {
             return None;

@@ -88,6 +88,15 @@ struct KeptList {
     is_used: bool,
 }
 
+/// Whether a kept list is still usable after its pending events were applied.
+enum Freshness {
+    Current,
+    /// An event has invalidated the list, or its watch has ended.
+    Outdated,
+    /// The watch has ended because the server does not support recursive watches.
+    WatchUnsupported,
+}
+
 /// An entry's name with its sort key. Keys sort in the order in which entries are taken.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct EntryKey {
@@ -136,8 +145,11 @@ impl Chosen {
     /// Returns whether another entry now comes before this one. Also returns true if the kept list
     /// is empty, or was dropped or replaced, so that the caller chooses again.
     pub(crate) fn is_overtaken(&self) -> bool {
-        let is_overtaken =
-            |list: &mut KeptList| list.generation != self.generation || list.entries.first() < self.key.as_ref();
+        let is_overtaken = |list: &mut KeptList| {
+            let Some(first) = list.entries.first() else { return true };
+            let is_replaced = list.generation != self.generation;
+            is_replaced || self.key.as_ref().is_some_and(|chosen| first < chosen)
+        };
         self.backlog.with_list(is_overtaken).unwrap_or(true)
     }
 
@@ -197,6 +209,22 @@ impl KeptList {
         from_first.take_while(|(found, _)| **found == *id).map(|(_, key)| key.name.clone()).collect()
     }
 
+    /// Drains the watcher, until an event invalidates the list.
+    fn apply_pending_events(&mut self, cx: &mut Context<'_>) -> Freshness {
+        loop {
+            let event = match Pin::new(&mut self.watcher).poll_next(cx) {
+                Poll::Pending => return Freshness::Current,
+                Poll::Ready(Some(Ok(event))) => event,
+                Poll::Ready(Some(Err(WatchEnd::Unsupported))) => return Freshness::WatchUnsupported,
+                Poll::Ready(_) => return Freshness::Outdated,
+            };
+            let is_complete = self.apply(&event);
+            if !is_complete {
+                return Freshness::Outdated;
+            }
+        }
+    }
+
     /// Applies an event, and returns whether the list is still complete.
     fn apply(&mut self, event: &WatchedEvent) -> bool {
         let is_the_queue = *event.path == *self.path;
@@ -213,7 +241,10 @@ impl KeptList {
                 let Some(entry) = self.name_format.entry(path::name(&event.path)) else { return true };
                 let key = self.key_of(&entry);
                 if event.kind == WatchedEventKind::NodeCreated {
-                    self.arrivals += u64::from(self.insert(key));
+                    let is_new = self.insert(key);
+                    if is_new {
+                        self.arrivals += 1;
+                    }
                 } else {
                     self.remove(&key);
                 }
@@ -249,33 +280,16 @@ impl Backlog {
             let mut state = self.lock();
             let list = state.list.as_mut()?;
             let waker = Waker::from(self.waiters.clone());
-            let mut cx = Context::from_waker(&waker);
-            // Drain the watcher. The list is outdated if an event invalidates it or the watch ends.
-            let mut is_unsupported = false;
-            let is_current = loop {
-                match Pin::new(&mut list.watcher).poll_next(&mut cx) {
-                    Poll::Pending => break true,
-                    Poll::Ready(Some(Ok(event))) => {
-                        let is_complete = list.apply(&event);
-                        if !is_complete {
-                            break false;
-                        }
-                    }
-                    Poll::Ready(Some(Err(WatchEnd::Unsupported))) => {
-                        is_unsupported = true;
-                        break false;
-                    }
-                    Poll::Ready(_) => break false,
+            match list.apply_pending_events(&mut Context::from_waker(&waker)) {
+                Freshness::Current => {
+                    list.is_used = true;
+                    (Some(use_list(list)), None)
                 }
-            };
-            if is_current {
-                list.is_used = true;
-                (Some(use_list(list)), None)
-            } else {
-                if is_unsupported {
+                Freshness::Outdated => (None, state.list.take()),
+                Freshness::WatchUnsupported => {
                     state.session_without_recursive_watches = Some(list.session);
+                    (None, state.list.take())
                 }
-                (None, state.list.take())
             }
         };
         if outdated.is_some() {
@@ -319,21 +333,23 @@ impl Backlog {
         poll_fn(|cx| {
             wait.register(cx);
             match self.with_list(|list| list.arrivals) {
-                Some(now) if now == arrivals => Poll::Pending,
+                Some(count) if count == arrivals => Poll::Pending,
                 Some(_) | None => Poll::Ready(()),
             }
         })
         .await;
     }
 
-    /// Drops the kept list if `now`, the `Stat` of the queue's node, shows changes that no event
+    /// Drops the kept list if the current `Stat` of the queue's node shows changes that no event
     /// has reported. Servers withhold the events of entries that the client may not read.
-    fn drop_list_if_outdated(&self, now: Option<Stat>) {
+    fn drop_list_if_outdated(&self, stat: Option<Stat>) {
         let Some(was_used) = self.lock().list.as_ref().map(|list| list.is_used) else { return };
         let is_complete = self.with_list(|list| {
             // `with_list` has marked the list as used, but this check must not keep it alive.
             list.is_used = was_used;
-            now.is_some_and(|now| now.cversion.wrapping_sub(list.reported_cversion) <= 0)
+            let Some(stat) = stat else { return false };
+            let unreported_changes = stat.cversion.wrapping_sub(list.reported_cversion);
+            unreported_changes <= 0
         });
         if is_complete == Some(false) {
             self.drop_kept_list();
@@ -345,7 +361,8 @@ impl Backlog {
     fn keep_only_if_used(&self) -> bool {
         let unused = {
             let mut state = self.lock();
-            if state.list.as_mut().is_some_and(|list| std::mem::take(&mut list.is_used)) {
+            if let Some(list) = state.list.as_mut().filter(|list| list.is_used) {
+                list.is_used = false;
                 return true;
             }
             state.has_background_task = false;
