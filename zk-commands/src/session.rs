@@ -190,7 +190,8 @@ pub(crate) fn run_with(
     work: impl FnOnce(&mut Session) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let servers = parse(&options.servers())?;
-    if let Some((shared, builder)) = SHELL_SESSION.with_borrow(Clone::clone).filter(|_| !options.needs_own_session()) {
+    let shell_session = if options.needs_own_session() { None } else { SHELL_SESSION.with_borrow(Clone::clone) };
+    if let Some((shared, builder)) = shell_session {
         let (_, outcome) = run_in(options, shared, builder, &servers.root, work);
         return outcome;
     }
@@ -307,10 +308,12 @@ pub(crate) fn builder(options: &Options, servers: &ConnectString, on_expiry: OnE
     let mut settings = options.settings()?;
     let requires_tls = |server: &&Server| server.security == Security::Tls;
     let only_tls = servers.iter().all(|server| requires_tls(&server));
-    if let Some(server) = servers.iter().find(requires_tls).filter(|_| !settings.tls.is_enabled() && only_tls) {
+    if only_tls && !settings.tls.is_enabled() {
+        if let Some(server) = servers.iter().find(requires_tls) {
         let message = "this server requires TLS, and zk is not configured for it: add --tls, which trusts \
                        the platform's authorities, or --tls-ca FILE";
         return Err(Failure::new(Exit::Connection, message).about(server));
+        }
     }
     // Without the chroot, because some commands also need the nodes above it.
     settings.servers = Some(ConnectString::new(servers.clone(), Chroot::default()));

@@ -167,7 +167,8 @@ fn after_context_step(context: ClientCtx, answer: Option<Buf>) -> Result<(Step, 
 fn finish(mut context: ClientCtx, token: &[u8]) -> Result<(Step, Stage), Failure> {
     let offer = context.unwrap(token).map_err(|error| Failure::Library("the offer of security layers", error))?;
     let choice = choose_layer(&offer).map_err(Failure::Other)?;
-    let wrapped = context.wrap(false, &choice).map_err(|error| Failure::Library("the choice of a layer", error))?;
+    let encrypt = false;
+    let wrapped = context.wrap(encrypt, &choice).map_err(|error| Failure::Library("the choice of a layer", error))?;
     // The server ends with a null token.
     Ok((Step::SendLast(Bytes::copy_from_slice(&wrapped)), Stage::Done))
 }
@@ -208,8 +209,7 @@ const NO_LAYER: u8 = 1;
 /// The server offers a set of security layers and its maximum message size (RFC 4752, 3.1).
 /// ZooKeeper never signs or encrypts later messages, so the client always chooses no layer.
 fn choose_layer(offer: &[u8]) -> Result<[u8; 4], &'static str> {
-    let [layers, ..] =
-        *<&[u8; 4]>::try_from(offer).map_err(|_| "the server's offer of security layers is malformed")?;
+    let &[layers, _, _, _] = offer else { return Err("the server's offer of security layers is malformed") };
     if layers & NO_LAYER == 0 {
         return Err("the server requires signing or encryption, which ZooKeeper's protocol does not support");
     }

@@ -6,7 +6,7 @@ use std::env;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use zk_proto::mistakes::{MISTAKES, set, was_reached};
+use zk_proto::mistakes::{self, MISTAKES, was_reached};
 use zk_simulator::sim::{Config, Workload, run, workload};
 
 /// The number of seeds within which an injected bug must be found.
@@ -46,11 +46,11 @@ impl Outcome {
 }
 
 fn search_for(mistake: &'static str, workload: &dyn Workload) -> Outcome {
-    set(Some(mistake));
+    mistakes::set(Some(mistake));
     let config = Config::default();
     let caught = (0..SEEDS).find_map(|seed| Some((seed, run(seed, &config, workload).err()?.to_string())));
     let was_reached = was_reached();
-    set(None);
+    mistakes::set(None);
     let is_found_in_ci = caught.as_ref().is_some_and(|(seed, _)| *seed < runs_in_ci(workload));
     Outcome { mistake, was_reached, caught, is_found_in_ci }
 }
@@ -71,9 +71,8 @@ fn selected() -> Vec<(&'static str, &'static dyn Workload)> {
     MISTAKES.iter().filter(|(name, _)| is_selected(name)).flat_map(of_workload).collect()
 }
 
-#[test]
-fn the_simulator_finds_every_mistake() {
-    let mistakes = selected();
+/// Searches for the bugs on all cores, and prints each outcome.
+fn search_in_parallel(mistakes: &[(&'static str, &'static dyn Workload)]) -> Vec<Outcome> {
     let next = AtomicUsize::new(0);
     let work = || {
         let mut outcomes = Vec::new();
@@ -89,10 +88,16 @@ fn the_simulator_finds_every_mistake() {
         outcomes
     };
     let threads = thread::available_parallelism().map_or(2, usize::from);
-    let outcomes: Vec<Outcome> = thread::scope(|scope| {
+    thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
         workers.into_iter().flat_map(|worker| worker.join().expect("a worker does not panic")).collect()
-    });
+    })
+}
+
+#[test]
+fn the_simulator_finds_every_mistake() {
+    let mistakes = selected();
+    let outcomes = search_in_parallel(&mistakes);
 
     let missed_by_ci = outcomes.iter().filter(|outcome| !outcome.is_found_in_ci);
     eprintln!("not found by the runs of CI: {:#?}", missed_by_ci.map(|outcome| outcome.mistake).collect::<Vec<_>>());
@@ -109,7 +114,7 @@ fn the_simulator_finds_every_mistake() {
 fn a_mistake_changes_the_digest_of_a_run_that_still_passes() {
     let locks = workload("locks").expect("there is such a workload");
     let digest = |seed, mistake| {
-        set(mistake);
+        mistakes::set(mistake);
         run(seed, &Config::default(), locks).ok().map(|report| report.digest)
     };
     let mistake = Some("liveness: takes only handshakes as proof that the session lives");

@@ -28,33 +28,8 @@ impl Completer for ShellCompleter {
 
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
         let (start, prefix) = last_word(&line[..pos]);
-        let mut root_command = (self.syntax)();
-        root_command.build();
-        let mut command = &root_command;
-        let mut words = line[..start].split_whitespace().filter(|word| *word != "zk").peekable();
-        let is_shell_only =
-            |word: &&str| SHELL_COMMANDS.contains(word) || zkcli::exclusive_names().any(|name| name == *word);
-        // clap does not know these commands, so their arguments are completed as paths.
-        let has_shell_only_command = words.next_if(is_shell_only).is_some();
-        // Skip `help`, and descend to the subcommand that has been typed so far.
-        words.next_if_eq(&"help");
-        while let Some(next) = words.peek().and_then(|word| command.find_subcommand(word)) {
-            command = next;
-            words.next();
-        }
-        let found = if has_shell_only_command {
-            self.nodes(prefix)
-        } else if let Some(values) = words.last().and_then(|word| values(command, word)) {
-            values
-        } else if prefix.starts_with('-') {
-            options(command)
-        } else if command.has_subcommands() {
-            let own = SHELL_COMMANDS.iter().filter(|_| command.get_name() == root_command.get_name());
-            subcommand_names(command).chain(own.map(ToString::to_string)).collect()
-        } else {
-            self.nodes(prefix)
-        };
-        let mut found: Vec<String> = found.into_iter().filter(|word| word.starts_with(prefix)).collect();
+        let mut found = self.possible_words(&line[..start], prefix);
+        found.retain(|word| word.starts_with(prefix));
         // Offer zkCli's commands only as a last resort, so that `ge` still becomes `get`.
         if found.is_empty() && start == 0 {
             found.extend(zkcli::exclusive_names().filter(|name| name.starts_with(prefix)).map(String::from));
@@ -69,6 +44,39 @@ impl Completer for ShellCompleter {
 }
 
 impl ShellCompleter {
+    /// Returns the words that may follow `preceding_text`. Not all of them begin with `prefix`.
+    fn possible_words(&self, preceding_text: &str, prefix: &str) -> Vec<String> {
+        let mut words = preceding_text.split_whitespace().filter(|word| *word != "zk").peekable();
+        // clap does not know these commands, so their arguments are completed as paths.
+        if words.peek().copied().is_some_and(is_shell_only_command) {
+            return self.nodes(prefix);
+        }
+
+        // Skip `help`, and descend to the subcommand that has been typed so far.
+        words.next_if_eq(&"help");
+        let mut root_command = (self.syntax)();
+        root_command.build();
+        let mut command = &root_command;
+        while let Some(subcommand) = words.peek().and_then(|word| command.find_subcommand(word)) {
+            command = subcommand;
+            words.next();
+        }
+
+        if let Some(values) = words.last().and_then(|word| option_values(command, word)) {
+            values
+        } else if prefix.starts_with('-') {
+            options(command)
+        } else if command.has_subcommands() {
+            let mut names: Vec<String> = subcommand_names(command).collect();
+            if command.get_name() == root_command.get_name() {
+                names.extend(SHELL_COMMANDS.map(String::from));
+            }
+            names
+        } else {
+            self.nodes(prefix)
+        }
+    }
+
     /// Returns the nodes that complete a path. They are relative if the path is.
     fn nodes(&self, prefix: &str) -> Vec<String> {
         let (typed, name) = prefix.split_at(prefix.rfind('/').map_or(0, |slash| slash + 1));
@@ -91,6 +99,10 @@ fn final_insertion(word: &str) -> String {
     quoted.strip_suffix(['"', '\'']).unwrap_or(&quoted).to_string()
 }
 
+fn is_shell_only_command(word: &str) -> bool {
+    SHELL_COMMANDS.contains(&word) || zkcli::exclusive_names().any(|name| name == word)
+}
+
 fn subcommand_names(command: &Command) -> impl Iterator<Item = String> + use<'_> {
     let shown = command.get_subcommands().filter(|command| !command.is_hide_set());
     shown.map(|command| command.get_name().to_string()).filter(|name| name != "shell")
@@ -102,7 +114,7 @@ fn options(command: &Command) -> Vec<String> {
 }
 
 /// Returns the possible values of the option `word`, or `None` unless it takes a value.
-fn values(command: &Command, word: &str) -> Option<Vec<String>> {
+fn option_values(command: &Command, word: &str) -> Option<Vec<String>> {
     let name = word.strip_prefix("--")?;
     let option = command.get_arguments().find(|option| option.get_long() == Some(name))?;
     let values = option.get_possible_values();

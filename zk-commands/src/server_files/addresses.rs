@@ -40,10 +40,11 @@ impl Addresses {
     ///   /10.0.0.7:40370`
     /// * `session=0x1 user=… ip=10.0.0.7 operation=delete znode=/a result=success`, with tabs
     fn add_line(&mut self, line: &str) {
-        let Some(session) = session(line) else { return };
+        let Some(session) = find_session_id(line) else { return };
         let words = || line.split([' ', '\t', ',']);
-        let client = words().find_map(|word| word.strip_prefix('/').filter(|word| word.contains(':')));
-        let Some(address) = words().find_map(|word| word.strip_prefix("ip=")).or(client) else { return };
+        let socket_address = words().find_map(|word| word.strip_prefix('/').filter(|word| word.contains(':')));
+        let audit_log_ip = words().find_map(|word| word.strip_prefix("ip="));
+        let Some(address) = audit_log_ip.or(socket_address) else { return };
         let known = self.0.entry(session).or_default();
         if !address.is_empty() && !known.iter().any(|known| known == address) {
             known.push(address.to_string());
@@ -52,7 +53,7 @@ impl Addresses {
 }
 
 /// Returns the first session id in a line.
-fn session(line: &str) -> Option<SessionId> {
+fn find_session_id(line: &str) -> Option<SessionId> {
     let mut rest = line;
     while let Some((_, after)) = rest.split_once("session") {
         let number = after.strip_prefix("id").unwrap_or(after).trim_start_matches([' ', ':', '=']);

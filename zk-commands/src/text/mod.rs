@@ -38,7 +38,10 @@ pub(crate) fn size(text: &str) -> Result<usize, String> {
         "m" | "M" => 1 << 20,
         _ => return Err(EXPECTED.into()),
     };
-    let number: usize = digits.parse().ok().filter(|_| !digits.starts_with('+')).ok_or(EXPECTED)?;
+    if digits.starts_with('+') {
+        return Err(EXPECTED.into());
+    }
+    let number: usize = digits.parse().map_err(|_| EXPECTED)?;
     // The length of a frame is an `i32`.
     number.checked_mul(unit).filter(|size| i32::try_from(*size).is_ok()).ok_or_else(|| "the size is too large".into())
 }

@@ -52,12 +52,7 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
     violations.extend(found);
     violations.sort();
     violations.dedup();
-    for (guarantee, compared) in &checked {
-        println!("{compared:>9} checks that {guarantee}");
-    }
-    for of_guarantee in violations.chunk_by(|one, other| one.guarantee == other.guarantee) {
-        of_guarantee.iter().take(MAX_PRINTED_VIOLATIONS).for_each(|violation| println!("VIOLATION {violation}"));
-    }
+    print_checks_and_violations(&checked, &violations);
     let faults = schedule.periods();
     println!(
         "seed {}: {} operations, {} faults, {} violations",
@@ -74,12 +69,29 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
         return Ok(false);
     }
     outcome?;
-    // A guarantee without a single check makes the run inconclusive. The guarantee about `sync` is
-    // exempt: it cannot be checked during leader changes, which may take up the whole run.
-    match checked.iter().find(|(guarantee, compared)| *compared == 0 && !guarantee.contains("sync")) {
-        Some((guarantee, _)) => Err(io::Error::other(format!("the run was too short to check that {guarantee}"))),
-        None => Ok(true),
+    ensure_conclusive(&checked)?;
+    Ok(true)
+}
+
+fn print_checks_and_violations(checked: &[(&str, usize)], violations: &[Violation]) {
+    for (guarantee, compared) in checked {
+        println!("{compared:>9} checks that {guarantee}");
     }
+    for of_guarantee in violations.chunk_by(|one, other| one.guarantee == other.guarantee) {
+        of_guarantee.iter().take(MAX_PRINTED_VIOLATIONS).for_each(|violation| println!("VIOLATION {violation}"));
+    }
+}
+
+/// Fails if a guarantee was not checked even once.
+fn ensure_conclusive(checked: &[(&str, usize)]) -> io::Result<()> {
+    for &(guarantee, compared) in checked {
+        // `sync` cannot be checked during leader changes, which may take up the whole run.
+        let is_exempt = guarantee.contains("sync");
+        if compared == 0 && !is_exempt {
+            return Err(io::Error::other(format!("the run was too short to check that {guarantee}")));
+        }
+    }
+    Ok(())
 }
 
 /// Lets the clients work under faults until the time is up, and then finish.
@@ -97,11 +109,12 @@ fn run_clients(
         // Signals twice: when the processes have started, and when the client faults have ended.
         let (progress_sender, progress) = mpsc::channel();
         let client_faults = scope.spawn(move || {
-            let outcome = (0..testbed.processes.len()).try_for_each(|process| testbed.start(process));
+            let mut outcome = (0..testbed.processes.len()).try_for_each(|process| testbed.start(process));
             _ = progress_sender.send(());
-            // `^ 1` gives the client faults another seed than the server faults.
-            let cause_faults = || schedule.cause_client_faults(testbed, plan.session_timeout, plan.seed ^ 1);
-            let outcome = outcome.and_then(|()| if plan.has_client_faults { cause_faults() } else { Ok(()) });
+            if outcome.is_ok() && plan.has_client_faults {
+                // `^ 1` gives the client faults another seed than the server faults.
+                outcome = schedule.cause_client_faults(testbed, plan.session_timeout, plan.seed ^ 1);
+            }
             let outcome = schedule.record_outcome(outcome);
             _ = progress_sender.send(());
             _ = done.recv();
@@ -110,8 +123,8 @@ fn run_clients(
         // Begins at the first signal, when the client processes have started.
         let server_faults = scope.spawn(move || {
             _ = progress.recv();
-            let cause_faults = || schedule.cause_server_faults(testbed, plan.seed);
-            let outcome = schedule.record_outcome(if plan.has_server_faults { cause_faults() } else { Ok(()) });
+            let outcome = if plan.has_server_faults { schedule.cause_server_faults(testbed, plan.seed) } else { Ok(()) };
+            let outcome = schedule.record_outcome(outcome);
             // Waits until the other thread causes no more faults.
             _ = progress.recv();
             outcome
@@ -154,11 +167,7 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
                 testbed.processes[process].adapter.name()
             );
             let history = testbed.collector.history();
-            // List the operations that hang. The history numbers processes from 1.
-            let number = u32::try_from(process + 1).unwrap_or(0);
-            let is_since_last_restart = |op: &&Op| op.incarnation() == latest_incarnation(&history.ops, number);
-            let unfinished = history.ops.values().filter(|op| op.end.is_none() && op.process() == number);
-            violations.push(Violation::new("liveness", what, unfinished.filter(is_since_last_restart).take(20)));
+            violations.push(Violation::new("liveness", what, hanging_ops(&history, process).take(20)));
         }
     }
     // Ephemeral nodes of killed processes stay until their sessions expire.
@@ -171,6 +180,14 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
     final_state.ephemerals = admin.wait_until_childless(EPHEMERALS, Instant::now() + timeout)?;
     testbed.collector.history().final_state = Some(final_state);
     Ok(())
+}
+
+/// Returns the operations that a client process has begun since its last start, and not finished.
+fn hanging_ops(history: &History, process_index: usize) -> impl Iterator<Item = &Op> {
+    // The history numbers processes from 1.
+    let process = u32::try_from(process_index + 1).unwrap_or(0);
+    let incarnation = latest_incarnation(&history.ops, process);
+    history.ops.values().filter(move |op| op.end.is_none() && op.process() == process && op.incarnation() == incarnation)
 }
 
 /// Returns how often a client process was started again.

@@ -68,7 +68,8 @@ impl FaultSchedule {
     fn wait(&self, span: Duration) -> bool {
         let has_ended = self.has_ended.lock().unwrap_or_else(PoisonError::into_inner);
         let waited = self.changed.wait_timeout_while(has_ended, span, |has_ended| !*has_ended);
-        !*waited.unwrap_or_else(PoisonError::into_inner).0
+        let (has_ended, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        !*has_ended
     }
 
     /// Causes a fault, and records and prints its period.
@@ -90,7 +91,9 @@ impl FaultSchedule {
             self.record(fault, "servers", || {
                 let outcome = cause_server_faults(testbed, fault, &mut rng, |span| _ = self.wait(span));
                 // If the fault's own steps failed, restore the servers instead of giving up.
-                outcome.or_else(|_| testbed.restore_servers(ELECTION_TIMEOUT))?;
+                if outcome.is_err() {
+                    testbed.restore_servers(ELECTION_TIMEOUT)?;
+                }
                 // Wait for a quorum in any case. This also restarts servers that exited by
                 // themselves, for instance because they had no quorum.
                 testbed.restore_servers(ELECTION_TIMEOUT)

@@ -41,28 +41,9 @@ impl Testbed {
         let builder = if cfg!(target_os = "linux") { builder.proxied_peers() } else { builder };
         let ensemble = builder.start_ensemble(plan.servers)?;
         let collector = Collector::start(plan.adapters.len())?;
-        let process = |(index, adapter): (usize, &Adapter)| {
-            let proxies: Vec<_> =
-                ensemble.servers().iter().map(|server| Proxy::start(server.address())).collect::<io::Result<_>>()?;
-            let servers: Vec<_> = proxies.iter().map(Proxy::connect_string).collect();
-            let index = u32::try_from(index).map_err(io::Error::other)?;
-            let config = ProcessConfig {
-                address: collector.address(),
-                process: index,
-                incarnation: 0,
-                adapter: *adapter,
-                servers: servers.join(","),
-                session_timeout: plan.session_timeout,
-                seed: plan.seed,
-                clients: plan.clients,
-                rate: plan.rate / u32::try_from(plan.adapters.len()).map_err(io::Error::other)?,
-                mistake: plan.mistake.clone(),
-            };
-            let child = Mutex::new(None);
-            let incarnation = AtomicU32::new(0);
-            Ok(ClientProcess { adapter: *adapter, proxies, config, child, incarnation })
-        };
-        let processes = plan.adapters.iter().enumerate().map(process).collect::<io::Result<_>>()?;
+        let processes = (0..plan.adapters.len())
+            .map(|index| ClientProcess::new(plan, index, &ensemble, &collector))
+            .collect::<io::Result<_>>()?;
         Ok(Self { ensemble, processes, collector })
     }
 
@@ -94,8 +75,11 @@ impl Testbed {
             child.kill()?;
             child.wait()?;
         }
-        let is_read = self.collector.wait_disconnected(index, PROCESS_TIMEOUT);
-        is_read.then_some(()).ok_or_else(|| io::Error::other("the records of a killed process do not end"))
+        if self.collector.wait_disconnected(index, PROCESS_TIMEOUT) {
+            Ok(())
+        } else {
+            Err(io::Error::other("the records of a killed process do not end"))
+        }
     }
 
     /// Repairs the network, and continues paused processes.
@@ -136,10 +120,10 @@ impl Testbed {
         let mut killed = Vec::new();
         for process in &self.processes {
             let Some(mut child) = process.child().take() else { continue };
-            while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {
+            while is_running(&mut child) && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(20));
             }
-            if matches!(child.try_wait(), Ok(None)) {
+            if is_running(&mut child) {
                 killed.push(process.adapter.name());
             }
             _ = child.kill();
@@ -161,6 +145,30 @@ impl Drop for Testbed {
 }
 
 impl ClientProcess {
+    /// Configures the plan's process number `index`, and starts its proxies.
+    fn new(plan: &Plan, index: usize, ensemble: &Ensemble, collector: &Collector) -> io::Result<Self> {
+        let adapter = plan.adapters[index];
+        let proxies: Vec<_> =
+            ensemble.servers().iter().map(|server| Proxy::start(server.address())).collect::<io::Result<_>>()?;
+        let servers: Vec<_> = proxies.iter().map(Proxy::connect_string).collect();
+        let index = u32::try_from(index).map_err(io::Error::other)?;
+        let config = ProcessConfig {
+            address: collector.address(),
+            process: index,
+            incarnation: 0,
+            adapter,
+            servers: servers.join(","),
+            session_timeout: plan.session_timeout,
+            seed: plan.seed,
+            clients: plan.clients,
+            rate: plan.rate / u32::try_from(plan.adapters.len()).map_err(io::Error::other)?,
+            mistake: plan.mistake.clone(),
+        };
+        let child = Mutex::new(None);
+        let incarnation = AtomicU32::new(0);
+        Ok(Self { adapter, proxies, config, child, incarnation })
+    }
+
     /// Pauses the process: all its clients, with their clocks and timers.
     pub(crate) fn pause(&self) {
         self.signal(Signal::STOP);
@@ -174,7 +182,7 @@ impl ClientProcess {
 
     /// Returns whether the process has ended by itself.
     pub(crate) fn has_ended(&self) -> bool {
-        self.child().as_mut().is_some_and(|child| !matches!(child.try_wait(), Ok(None)))
+        self.child().as_mut().is_some_and(|child| !is_running(child))
     }
 
     fn signal(&self, signal: Signal) {
@@ -188,4 +196,8 @@ impl ClientProcess {
     fn child(&self) -> MutexGuard<'_, Option<Child>> {
         self.child.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn is_running(child: &mut Child) -> bool {
+    matches!(child.try_wait(), Ok(None))
 }

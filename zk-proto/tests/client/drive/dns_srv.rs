@@ -26,9 +26,16 @@ fn start_with_records(servers: &str) -> DrivenClient {
     driven
 }
 
+/// Advances the time in steps of 100 ms.
+fn advance_secs(driven: &mut DrivenClient, seconds: u32) {
+    for _ in 0..seconds * 10 {
+        driven.advance(Duration::from_millis(100));
+    }
+}
+
 /// Lets a minute pass, in which the records are looked up again.
 fn wait_for_refresh(driven: &mut DrivenClient) {
-    (0..610).for_each(|_| driven.advance(Duration::from_millis(100)));
+    advance_secs(driven, 61);
 }
 
 #[test]
@@ -63,7 +70,9 @@ fn records_that_are_gone_change_nothing() {
     // The lookup fails if the name is gone, and otherwise returns no records.
     for is_name_gone in [true, false] {
         set_records(&driven, "");
-        driven.net.state().services.retain(|_, _| !is_name_gone);
+        if is_name_gone {
+            driven.net.state().services.clear();
+        }
         wait_for_refresh(&mut driven);
         assert!(driven.is_connected());
         assert_eq!(driven.client.servers().to_string(), "h1:1");
@@ -75,11 +84,11 @@ fn records_that_are_gone_change_nothing() {
 #[test]
 fn records_are_looked_up_until_there_are_any() {
     let mut driven = DrivenClient::new(three_hosts(), config());
-    (0..50).for_each(|_| driven.advance(Duration::from_millis(100)));
+    advance_secs(&mut driven, 5);
     assert!(!driven.is_connected());
 
     set_records(&driven, "h3:1");
-    (0..100).for_each(|_| driven.advance(Duration::from_millis(100)));
+    advance_secs(&mut driven, 10);
 
     assert!(driven.is_connected());
     assert_eq!(driven.net.dialled(), ["10.0.0.3:1"]);
@@ -104,7 +113,7 @@ fn records_are_looked_up_again_while_their_servers_cannot_be_reached() {
     let mut driven = start_with_records("gone:1");
 
     set_records(&driven, "h3:1");
-    (0..80).for_each(|_| driven.advance(Duration::from_millis(100)));
+    advance_secs(&mut driven, 8);
 
     assert!(driven.is_connected());
 }

@@ -13,7 +13,8 @@ impl Scene {
     /// Checks that a write was applied, or that its reply was lost.
     fn expect_applied<T>(&self, outcome: Outcome<T>) {
         let outcome = outcome.map(|_| ());
-        assert!(outcome == Outcome::Applied(()) || outcome == Outcome::Unknown && self.is_in_doubt(), "{outcome:?}");
+        let was_reply_lost = outcome == Outcome::Unknown && self.is_in_doubt();
+        assert!(outcome == Outcome::Applied(()) || was_reply_lost, "{outcome:?}");
     }
 
     /// As `expect_applied`, but first waits for a write that a stalled server still holds.
@@ -62,7 +63,9 @@ fn additions_that_share_a_write() {
 
         let total = scene.retry_once(async || number.get().await).await;
         for (delta, outcome) in [(1, one), (2, two)] {
-            assert!(outcome.applied().is_none_or(|counted| counted.after - counted.before == delta));
+            if let Some(counted) = outcome.applied() {
+                assert_eq!(counted.after - counted.before, delta);
+            }
             // The deltas 1 and 2 are distinct bits, so `total & delta` shows whether this one was
             // added.
             assert!(total & delta != 0 || outcome == Outcome::Unknown, "{total}, {outcome:?}");

@@ -1,8 +1,8 @@
 //! The first message of a connection: a four-letter word, or a connect request that creates or
 //! resumes a session.
 //!
-//! The `read_only` parameters are the optional flag of the connect request. If the client omits it
-//! (`None`), the response omits it too. `self.read_only` is the server's own mode.
+//! `read_only_flag` is the optional flag of the connect request. If the client omits it (`None`),
+//! the response omits it too.
 
 use std::time::Duration;
 
@@ -86,7 +86,7 @@ impl Server {
     }
 
     /// Creates a session. A member of an ensemble (`self.replica`) first has to ask its leader.
-    fn start_session(&mut self, slot: Slot, read_only: Option<bool>, timeout_ms: i32) {
+    fn start_session(&mut self, slot: Slot, read_only_flag: Option<bool>, timeout_ms: i32) {
         let is_local = match self.read_only {
             None => false,
             Some(ReadOnly::LocalSessions) => true,
@@ -97,45 +97,51 @@ impl Server {
             self.sessions.add_local(session, timeout_ms);
         } else if self.replica.is_some() {
             let request = Request::Begin { timeout_ms };
-            return self.request_session(slot, session, timeout_ms, read_only, request);
+            return self.request_session(slot, session, timeout_ms, read_only_flag, request);
         } else {
             // Creating a session cannot fail.
             _ = self.apply_txn(self.decide_begin(session, timeout_ms));
         }
-        self.bind(slot, session, read_only, timeout_ms);
+        self.bind(slot, session, read_only_flag, timeout_ms);
     }
 
     fn handle_resume_request(&mut self, slot: Slot, request: &ConnectRequest, timeout_ms: i32) {
         let id = request.session_id;
-        let session = self.sessions.get(id).map(|session| (session.connection, session.is_local));
-        let may_be_local = session.map_or(self.may_be_local(id), |(_, is_local)| is_local);
+        let session = self.sessions.get(id);
+        let is_known = session.is_some();
+        let other_connection = session.and_then(|session| session.connection);
+        let may_be_local = match session {
+            Some(session) => session.is_local,
+            None => self.may_be_local(id),
+        };
         // A read-only server has no leader to ask, so it can resume only its local sessions.
         if self.read_only.is_some() && !may_be_local {
             return self.close_connection(slot);
         }
         // Real servers close the session's other connection first, even if the password turns out
         // to be wrong.
-        if let Some(other) = session.and_then(|(connection, _)| connection) {
+        if let Some(other) = other_connection {
             self.drop_connection(other);
         }
         let is_password_right = request.passwd.as_bytes() == java::password(id.0);
-        if is_password_right && self.replica.is_some() && self.read_only.is_none() {
+        let must_ask_leader = self.replica.is_some() && self.read_only.is_none();
+        if is_password_right && must_ask_leader {
             return self.request_session(slot, id, timeout_ms, request.read_only, Request::Resume { timeout_ms });
         }
-        if session.is_none() || !is_password_right {
+        if !is_known || !is_password_right {
             return self.refuse_session(slot, request.read_only);
         }
         self.bind(slot, id, request.read_only, timeout_ms);
     }
 
     /// Tells the client that its session has expired, by a zero timeout and id, and disconnects.
-    pub(crate) fn refuse_session(&mut self, slot: Slot, read_only: Option<bool>) {
-        self.send_connect_response(slot, read_only, 0, SessionId(0));
+    pub(crate) fn refuse_session(&mut self, slot: Slot, read_only_flag: Option<bool>) {
+        self.send_connect_response(slot, read_only_flag, 0, SessionId(0));
         self.close_connection(slot);
     }
 
     /// Binds a connection to a session that has no other connection here.
-    pub(crate) fn bind(&mut self, slot: Slot, id: SessionId, read_only: Option<bool>, timeout_ms: i32) {
+    pub(crate) fn bind(&mut self, slot: Slot, id: SessionId, read_only_flag: Option<bool>, timeout_ms: i32) {
         // In an ensemble, the leader has already touched the session.
         if self.replica.is_none() || self.read_only.is_some() {
             self.touch(id, timeout_ms);
@@ -148,10 +154,10 @@ impl Server {
             connection.phase = Phase::Open { session: id, timeout_ms };
         }
         self.connections.set_deadline(slot, None);
-        self.send_connect_response(slot, read_only, timeout_ms, id);
+        self.send_connect_response(slot, read_only_flag, timeout_ms, id);
     }
 
-    fn send_connect_response(&mut self, slot: Slot, read_only: Option<bool>, timeout_ms: i32, id: SessionId) {
+    fn send_connect_response(&mut self, slot: Slot, read_only_flag: Option<bool>, timeout_ms: i32, id: SessionId) {
         let passwd = if id == SessionId(0) || self.options.version.is_keeper() {
             [0; PASSWORD_BYTES]
         } else {
@@ -162,7 +168,7 @@ impl Server {
             timeout_ms,
             session_id: id,
             passwd: Secret::from(passwd.to_vec()),
-            read_only: read_only.map(|_| self.read_only.is_some()),
+            read_only: read_only_flag.map(|_| self.read_only.is_some()),
         };
         self.statistics.sent += 1;
         self.connections.send(slot, self.options.output_limit_bytes, |out| out.put(&response));

@@ -215,7 +215,10 @@ impl<'a> Preparation<'a> {
     fn create(&self, create: &Create) -> Result<Change, ErrorCode> {
         self.check_mode(create)?;
         let mut path = non_null_path(create.path.as_ref())?.into_owned();
-        let parent = parent(&path).filter(|_| !path.contains('\0')).ok_or(ErrorCode::BadArguments)?;
+        if path.contains('\0') {
+            return Err(ErrorCode::BadArguments);
+        }
+        let parent = parent(&path).ok_or(ErrorCode::BadArguments)?;
         let acl = acls::checked(create.acl.as_deref(), self.identities, self.options);
         self.refuse_invalid_acl_early(&acl)?;
         let parent_node = self.facts(parent)?;
@@ -264,18 +267,20 @@ impl<'a> Preparation<'a> {
         if create.mode.has_ttl() && !self.options.extended_types {
             return Err(ErrorCode::Unimplemented);
         }
-        let is_valid = match (create.kind, create.mode.has_ttl()) {
-            (Kind::Ttl, true) => (1..=MAX_TTL_MS).contains(&create.ttl),
-            (Kind::Ttl, false) | (_, true) => false,
-            (_, false) => true,
+        let is_valid = match create.kind {
+            Kind::Ttl => create.mode.has_ttl() && (1..=MAX_TTL_MS).contains(&create.ttl),
+            Kind::Plain | Kind::WithStat | Kind::Container => !create.mode.has_ttl(),
         };
         if is_valid { Ok(()) } else { Err(ErrorCode::BadArguments) }
     }
 
     fn delete(&self, request: &DeleteRequest) -> Result<Change, ErrorCode> {
         let path = non_null_path(request.path.as_ref())?;
-        let parent = parent(&path).filter(|_| !path.contains('\0') && !is_special(&path, self.options.version));
-        let parent_node = self.facts(parent.ok_or(ErrorCode::BadArguments)?)?;
+        if path.contains('\0') || is_special(&path, self.options.version) {
+            return Err(ErrorCode::BadArguments);
+        }
+        let parent = parent(&path).ok_or(ErrorCode::BadArguments)?;
+        let parent_node = self.facts(parent)?;
         self.check_permission(&parent_node, Perms::DELETE)?;
         let node = self.facts(&path)?;
         next_version(node.version, request.version)?;
@@ -312,8 +317,8 @@ impl<'a> Preparation<'a> {
         next_version(node.version, request.version).map(|_| Change::Check)
     }
 
-    fn check_quota(&self, path: &str, bytes: i64, count: i64) -> Result<(), ErrorCode> {
-        let is_exceeded = self.options.enforce_quota && self.tree.exceeds_quota(path, bytes, count);
+    fn check_quota(&self, path: &str, added_bytes: i64, added_nodes: i64) -> Result<(), ErrorCode> {
+        let is_exceeded = self.options.enforce_quota && self.tree.exceeds_quota(path, added_bytes, added_nodes);
         if is_exceeded { Err(ErrorCode::QuotaExceeded) } else { Ok(()) }
     }
 }

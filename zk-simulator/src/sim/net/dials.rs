@@ -87,11 +87,11 @@ impl Net {
     /// Returns `None` if the dial was cancelled, or reaches no server. The latter is refused here.
     pub(crate) fn dialled(&mut self, id: u32) -> Option<(u32, usize)> {
         let dial = self.dials.get(&id)?;
-        if dial.server.is_none() {
+        let Some(server) = dial.server else {
             self.answer_dial(id, None);
             return None;
-        }
-        Some((dial.process, dial.server?))
+        };
+        Some((dial.process, server))
     }
 
     /// Ends a dial. `endpoint` is the server's side of the new connection; `None` refuses the dial.

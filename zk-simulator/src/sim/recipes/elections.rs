@@ -143,44 +143,50 @@ impl Script for Participants {
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        for (index, election) in ELECTIONS.iter().enumerate() {
-            let violation = |what: String| Err(Violation::new(Self::CHECK, format!("{}: {what}", election.path)));
-            let queue: Vec<&str> = oracle.children(election.path).collect();
-            let first = queue.iter().copied().min_by_key(|path| oracle.node(path).map(|node| node.czxid));
-            let mut candidates = 0;
-            let mut leading = Vec::new();
-            for Participant { process, role, .. } in self.remaining.borrow().iter().filter(|it| it.election == index) {
-                match role {
-                    Role::Candidate(candidate) => match candidate.leadership() {
-                        Leadership::Over => {}
-                        Leadership::Leading(term) => {
-                            candidates += 1;
-                            leading.push(term.path().to_owned());
-                        }
-                        Leadership::Refused(error) => return violation(format!("P{process} is refused: {error}")),
-                        _ => candidates += 1,
-                    },
-                    Role::Observer(observation) => match observation.now() {
-                        Observed::Over => {}
-                        Observed::Leader(leader)
-                            if Some(leader.path.as_str()) == first && leader.data == oracle.data(&leader.path) => {}
-                        Observed::Nobody if first.is_none() => {}
-                        seen => return violation(format!("P{process} sees {seen:?}, the first is {first:?}")),
-                    },
-                }
-            }
-            if queue.len() != candidates {
-                return violation(format!("{candidates} stand, and the nodes are {queue:?}"));
-            }
-            if leading != first.as_slice() {
-                return violation(format!("the first is {first:?}, and these lead: {leading:?}"));
-            }
-        }
-        Ok(())
+        (0..ELECTIONS.len()).try_for_each(|index| self.check_election_at_rest(index, oracle))
     }
 
     fn killed(&self, process: u32) {
         self.remaining.borrow_mut().retain(|participant| participant.process != process);
+    }
+}
+
+impl Participants {
+    /// Checks that each candidate has one node, that only the first leads, and observers agree.
+    fn check_election_at_rest(&self, index: usize, oracle: &Oracle) -> Result<(), Violation> {
+        let election = &ELECTIONS[index];
+        let violation = |what: String| Err(Violation::new(Self::CHECK, format!("{}: {what}", election.path)));
+        let queue: Vec<&str> = oracle.children(election.path).collect();
+        let first = queue.iter().copied().min_by_key(|path| oracle.node(path).map(|node| node.czxid));
+        let mut candidates = 0;
+        let mut leading = Vec::new();
+        for Participant { process, role, .. } in self.remaining.borrow().iter().filter(|it| it.election == index) {
+            match role {
+                Role::Candidate(candidate) => match candidate.leadership() {
+                    Leadership::Over => {}
+                    Leadership::Leading(term) => {
+                        candidates += 1;
+                        leading.push(term.path().to_owned());
+                    }
+                    Leadership::Refused(error) => return violation(format!("P{process} is refused: {error}")),
+                    _ => candidates += 1,
+                },
+                Role::Observer(observation) => match observation.now() {
+                    Observed::Over => {}
+                    Observed::Leader(leader)
+                        if Some(leader.path.as_str()) == first && leader.data == oracle.data(&leader.path) => {}
+                    Observed::Nobody if first.is_none() => {}
+                    seen => return violation(format!("P{process} sees {seen:?}, the first is {first:?}")),
+                },
+            }
+        }
+        if queue.len() != candidates {
+            return violation(format!("{candidates} stand, and the nodes are {queue:?}"));
+        }
+        if leading != first.as_slice() {
+            return violation(format!("the first is {first:?}, and these lead: {leading:?}"));
+        }
+        Ok(())
     }
 }
 
@@ -199,10 +205,10 @@ impl Worker<Participants> {
             let observation = self.observe(self.below(ELECTIONS.len()));
             let mut known = observation.now();
             for _ in 0..self.between(1, 8) {
-                if let Ok(now) = self.with_random_timeout(4_000, observation.changed(&known)).await {
-                    self.count_if(matches!(now, Observed::Leader(_)), "observed a leader");
-                    self.count_if(matches!(now, Observed::Nobody), "observed nobody");
-                    known = now;
+                if let Ok(current) = self.with_random_timeout(4_000, observation.changed(&known)).await {
+                    self.count_if(matches!(current, Observed::Leader(_)), "observed a leader");
+                    self.count_if(matches!(current, Observed::Nobody), "observed nobody");
+                    known = current;
                 }
             }
         }
@@ -281,24 +287,24 @@ impl Worker<Participants> {
             if self.is_settling() {
                 return;
             }
-            if let Ok(now) = self.with_random_timeout(6_000, campaign.candidate.changed(&known)).await {
-                self.check_transition(campaign, &known, &now, &mut newest);
-                known = now;
+            if let Ok(current) = self.with_random_timeout(6_000, campaign.candidate.changed(&known)).await {
+                self.check_transition(campaign, &known, &current, &mut newest);
+                known = current;
             }
             self.check_policy(campaign).await;
             match &known {
-                Leadership::Leading(term) => self.act(campaign, term).await,
+                Leadership::Leading(term) => self.act_as_leader(campaign, term).await,
                 Leadership::Over => return,
                 _ => {}
             }
         }
     }
 
-    /// Checks the change from `known` to `now`: gains and losses of leadership must alternate, and
+    /// Checks the change from `known` to `current`: gains and losses of leadership must alternate, and
     /// fencing tokens must grow. Keeps the candidate's latest term in `newest`.
-    fn check_transition(&self, campaign: &Campaign, known: &Leadership, now: &Leadership, newest: &mut Option<Term>) {
-        let violation = |what: &str| self.fail("alternation", format!("{what}: {known:?}, then {now:?}"));
-        match now {
+    fn check_transition(&self, campaign: &Campaign, known: &Leadership, current: &Leadership, newest: &mut Option<Term>) {
+        let violation = |what: &str| self.fail("alternation", format!("{what}: {known:?}, then {current:?}"));
+        match current {
             Leadership::Leading(term) => {
                 if known.is_leading() {
                     violation("gains what it has");
@@ -310,10 +316,8 @@ impl Worker<Participants> {
                     }
                     Some(_) | None => self.count("leads"),
                 }
-                if self
-                    .czxid_of(term.path())
-                    .is_some_and(|created| u64::try_from(created.0) != Ok(term.fencing_token().0))
-                {
+                let Some(czxid) = self.czxid_of(term.path()) else { return };
+                if u64::try_from(czxid.0) != Ok(term.fencing_token().0) {
                     violation("the token is not that of the node");
                 }
             }
@@ -344,7 +348,10 @@ impl Worker<Participants> {
         if matches!(state, State::Connected { read_only: false, .. }) || !candidate.is_leading() {
             return;
         }
-        let may_have_expired = self.client.valid_until().is_none_or(|until| until < self.client.driver_time());
+        let may_have_expired = match self.client.valid_until() {
+            Some(valid_until) => valid_until < self.client.driver_time(),
+            None => true,
+        };
         let may_lead = match on_suspend {
             OnSuspend::UntilPresumedLost => !may_have_expired,
             OnSuspend::UntilExpired => true,
@@ -357,21 +364,13 @@ impl Worker<Participants> {
     }
 
     /// Does one random thing that leaders do, or interferes as operators do.
-    async fn act(&self, campaign: &Campaign, term: &Term) {
+    async fn act_as_leader(&self, campaign: &Campaign, term: &Term) {
         let election = &ELECTIONS[campaign.election];
         let candidate = &campaign.candidate;
         match self.below(14) {
             0 => _ = self.client.delete(term.path()).await,
-            1 => wipe(&self.client, election.path).await,
-            2 => {
-                // Writes to another candidate's node. A client that waits for that node must keep
-                // waiting.
-                let Ok(all) = candidate.participants().await else { return };
-                self.count("participants");
-                if let Some(other) = all.get(self.below(all.len())) {
-                    _ = self.client.set_data(&other.path, b"meddled with").await;
-                }
-            }
+            1 => delete_election(&self.client, election.path).await,
+            2 => self.write_to_random_participant(candidate).await,
             3 | 4 => candidate.relinquish(term),
             5 => _ = self.count_if(candidate.proclaim(term, b"proclaimed").await.is_ok(), "proclaimed"),
             6 | 7 => match candidate.epoch(term, election.epoch).await {
@@ -386,12 +385,21 @@ impl Worker<Participants> {
         }
     }
 
+    /// Writes to a candidate's node. A client that waits for that node must keep waiting.
+    async fn write_to_random_participant(&self, candidate: &Candidate) {
+        let Ok(all) = candidate.participants().await else { return };
+        self.count("participants");
+        if let Some(other) = all.get(self.below(all.len())) {
+            _ = self.client.set_data(&other.path, b"meddled with").await;
+        }
+    }
+
     /// Leads for one piece of work at a time.
     async fn lead(&self, campaign: &Campaign) {
         for _ in 0..self.between(1, 4) {
             let length = self.millis(0, 3_000);
             let work = async |term: Term| {
-                self.act(campaign, &term).await;
+                self.act_as_leader(campaign, &term).await;
                 self.sleep(length).await;
             };
             match self.client.timeout(self.millis(1, 9_000), campaign.candidate.lead(work)).await {
@@ -409,9 +417,9 @@ impl Worker<Participants> {
 }
 
 /// Deletes an election with all its candidates.
-async fn wipe(client: &Client, path: &str) {
+async fn delete_election(client: &Client, path: &str) {
     let Ok((names, _)) = client.get_children(path).await else { return };
     let nodes: Vec<String> = names.iter().map(|name| format!("{path}/{name}")).collect();
-    let wipe = nodes.iter().fold(client.multi(), |wipe, node| wipe.delete(node, None));
-    _ = wipe.delete(path, None).await;
+    let multi = nodes.iter().fold(client.multi(), |multi, node| multi.delete(node, None));
+    _ = multi.delete(path, None).await;
 }

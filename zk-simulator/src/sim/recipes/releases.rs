@@ -123,24 +123,38 @@ impl Script for Publications {
         if !change.path.starts_with(PATH) {
             return Ok(());
         }
-        if let Some(name) = change.path.strip_prefix(RELEASES).and_then(|name| name.strip_prefix('/')) {
-            let is_leaving = oracle.data_at(&change.path, change.zxid).starts_with(b"leaving");
-            let is_wrong = is_leaving && oracle.node_at(&format!("{WRITING}/{name}"), change.zxid).is_some();
-            ensure(!is_wrong, Self::CHECK, || format!("{name} is marked for deletion while a client writes it"))?;
-        }
-        let Some(name) = current(oracle, oracle.last()) else { return Ok(()) };
-        if let Some(version) = (&*change.path == CURRENT).then(|| published(oracle, &name)).flatten() {
-            // A publication that was reported as failed must not become current. The exception is a
-            // write that a stalled server delivers late: if the pointer was recreated since the
-            // report, it may have the expected version again.
-            let created = oracle.node_at(CURRENT, change.zxid).map(|node| node.czxid);
-            let meets_new_pointer =
-                |reported| oracle.is_late(change.zxid) && created > Some(reported) && created < Some(change.zxid);
-            let has_failed = self.failed.borrow().get(&version.publication).is_some_and(|at| !meets_new_pointer(*at));
-            ensure(!has_failed, Self::CHECK, || format!("{version:?} was not published, and is current"))?;
+        check_deletion_mark(change, oracle)?;
+        let Some(name) = current_release_at(oracle, oracle.last()) else { return Ok(()) };
+        if &*change.path == CURRENT {
+            self.check_not_reported_as_failed(oracle, &name, change.zxid)?;
         }
         if self.damaged.borrow().contains(&name) { Ok(()) } else { check_current(oracle, &name) }
     }
+}
+
+impl Publications {
+    /// Checks that the release that became current at `switched_at` was not reported as failed.
+    fn check_not_reported_as_failed(&self, oracle: &Oracle, name: &str, switched_at: Zxid) -> Result<(), Violation> {
+        let Some(version) = version_of(oracle, name) else { return Ok(()) };
+        let Some(reported_at) = self.failed.borrow().get(&version.publication).copied() else { return Ok(()) };
+        // The exception is a write that a stalled server delivers late: if the pointer was
+        // recreated since the report, it may have the expected version again.
+        let pointer = oracle.node_at(CURRENT, switched_at);
+        let was_recreated = pointer.is_some_and(|node| reported_at < node.czxid && node.czxid < switched_at);
+        let is_allowed = oracle.is_late(switched_at) && was_recreated;
+        ensure(is_allowed, Self::CHECK, || format!("{version:?} was not published, and is current"))
+    }
+}
+
+/// Checks that `change` does not mark a release for deletion while a client writes it.
+fn check_deletion_mark(change: &Change, oracle: &Oracle) -> Result<(), Violation> {
+    let Some(name) = change.path.strip_prefix(RELEASES).and_then(|rest| rest.strip_prefix('/')) else { return Ok(()) };
+    let is_marked = oracle.data_at(&change.path, change.zxid).starts_with(b"leaving");
+    if !is_marked {
+        return Ok(());
+    }
+    let is_being_written = oracle.node_at(&format!("{WRITING}/{name}"), change.zxid).is_some();
+    ensure(!is_being_written, Publications::CHECK, || format!("{name} is marked for deletion while a client writes it"))
 }
 
 /// Checks that the current release is complete, and from one publication.
@@ -148,13 +162,17 @@ fn check_current(oracle: &Oracle, name: &str) -> Result<(), Violation> {
     let release = format!("{RELEASES}/{name}");
     let state = String::from_utf8_lossy(oracle.data(&release));
     let found: Vec<_> = oracle.children(&release).map(|path| parse_version(oracle.data(path))).collect();
-    let first = found.first().copied().flatten().filter(|first| setting_count(first.number) == found.len() as u64);
-    let is_whole = state.starts_with("published ") && first.is_some() && found.iter().all(|other| *other == first);
+    let has_all_settings = match found.first() {
+        Some(Some(version)) => setting_count(version.number) == found.len() as u64,
+        _ => false,
+    };
+    let is_one_version = found.iter().all(|version| *version == found[0]);
+    let is_whole = state.starts_with("published ") && has_all_settings && is_one_version;
     ensure(is_whole, "releases", || format!("{name} is the current release, says {state:?}, and has {found:?}"))
 }
 
 /// Returns the release that was current at a transaction.
-fn current(oracle: &Oracle, at: Zxid) -> Option<String> {
+fn current_release_at(oracle: &Oracle, at: Zxid) -> Option<String> {
     let data = oracle.node_at(CURRENT, at)?.data.clone()?;
     std::str::from_utf8(&data).ok()?.split(' ').next().map(str::to_string)
 }
@@ -164,15 +182,14 @@ fn parse_version(data: &[u8]) -> Option<Version> {
     Some(Version { publication: publication.parse().ok()?, number: number.parse().ok()? })
 }
 
-/// Returns the transactions that set the pointer to the current release, with the name that they
-/// set.
+/// Returns each transaction that set the pointer, with the name of the release.
 fn switches(oracle: &Oracle) -> impl Iterator<Item = (Zxid, String)> {
     let sets = oracle.changes_since(Zxid(0)).iter().filter(|change| &*change.path == CURRENT);
-    sets.filter_map(|change| Some((change.zxid, current(oracle, change.zxid)?)))
+    sets.filter_map(|change| Some((change.zxid, current_release_at(oracle, change.zxid)?)))
 }
 
 /// Returns the version that a release contains, or has contained.
-fn published(oracle: &Oracle, name: &str) -> Option<Version> {
+fn version_of(oracle: &Oracle, name: &str) -> Option<Version> {
     // Every release has the setting `db/0`, whose slash is escaped in the node's name.
     let setting = format!("{RELEASES}/{name}/db%2F0");
     let states = oracle.states(&setting, Zxid(0), oracle.last());
@@ -224,8 +241,8 @@ impl Worker<Publications> {
         if before.set_by().is_some_and(|before| set_by < before) {
             return violation("an older release");
         }
-        let name = self.oracle(|oracle| current(oracle, set_by));
-        let version = name.as_ref().and_then(|name| self.oracle(|oracle| published(oracle, name)));
+        let name = self.oracle(|oracle| current_release_at(oracle, set_by));
+        let version = name.as_ref().and_then(|name| self.oracle(|oracle| version_of(oracle, name)));
         let (Some(name), Some(version)) = (name, version) else { return violation("a pointer to nothing") };
         let is_damaged = self.shared.damaged.borrow().contains(&name);
         match seen.rejected() {
@@ -254,7 +271,10 @@ impl Worker<Publications> {
                 0 => self.damage(&followed.current()).await,
                 1 => self.delete_as_operator(CURRENT, "pointer deleted").await,
                 2..=5 => self.switch(&releases, &followed).await,
-                6 | 7 => _ = self.count_if(self.call(&[PATH], releases.prune()).await > Some(0), "pruned"),
+                6 | 7 => {
+                    let pruned = self.call(&[PATH], releases.prune()).await.unwrap_or(0);
+                    self.count_if(pruned > 0, "pruned");
+                }
                 8 => {
                     let polls = self.below(12);
                     let version = self.next_version();
@@ -318,9 +338,12 @@ impl Worker<Publications> {
         }
     }
 
-    /// Deletes a setting of the current release.
+    /// Deletes a setting of the current release, in half of the calls.
     async fn damage(&self, seen: &ReleaseView<Version>) {
-        let Some(name) = seen.name().filter(|_| self.once_in(2)) else { return };
+        let Some(name) = seen.name() else { return };
+        if !self.once_in(2) {
+            return;
+        }
         self.shared.damaged.borrow_mut().insert(name.to_string());
         self.delete_as_operator(&format!("{RELEASES}/{name}/db%2F0"), "damaged").await;
     }
@@ -334,7 +357,7 @@ impl Worker<Publications> {
         outcome: Result<Outcome<String>, Error>,
     ) {
         let was_current =
-            self.oracle(|oracle| switches(oracle).any(|(_, name)| published(oracle, &name) == Some(version)));
+            self.oracle(|oracle| switches(oracle).any(|(_, name)| version_of(oracle, &name) == Some(version)));
         match self.ok(scope, outcome) {
             Some(Outcome::Applied(_)) => {
                 self.count(counter);

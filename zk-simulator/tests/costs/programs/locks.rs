@@ -81,7 +81,8 @@ pub(super) async fn multi_lock(run: &Run) -> Fallible {
 
 pub(super) async fn semaphore(run: &Run) -> Fallible {
     contend(run, async |client, _| {
-        let lease = Semaphore::new(client, "/semaphore", 3)?.acquire().await?;
+        let max_leases = 3;
+        let lease = Semaphore::new(client, "/semaphore", max_leases)?.acquire().await?;
         work(run, || lease.status()).await?;
         Ok(lease.release().await?)
     })

@@ -136,7 +136,8 @@ pub(super) async fn failing_worker(run: &Run) -> Fallible {
             }
         }
     };
-    with_background(try_join_all(run.clients(3).await?.into_iter().enumerate().map(worker)), async {
+    let all_workers = try_join_all(run.clients(3).await?.into_iter().enumerate().map(worker));
+    with_background(all_workers, async {
         run.begin_with_fault_after_ms(6_052).await;
         for _ in 0..ITEMS {
             jobs.put(1).await?;
@@ -201,7 +202,8 @@ async fn wait_on_empty_queue<T>(
             take(&queue).await?;
         }
     };
-    with_background(try_join_all(run.clients(workers).await?.into_iter().map(worker)), async {
+    let all_workers = try_join_all(run.clients(workers).await?.into_iter().map(worker));
+    with_background(all_workers, async {
         run.begin_with_fault_after_ms(52).await;
         run.sleep_ms(20_000).await;
         Ok(())
@@ -223,7 +225,8 @@ pub(super) async fn deploy(run: &Run) -> Fallible {
         with_background(jobs.work(&client, 20), kill).await?;
         jobs.work(&run.client().await?, 20).await
     };
-    with_background(try_join_all(run.clients(10).await?.into_iter().enumerate().map(worker)), async {
+    let all_workers = try_join_all(run.clients(10).await?.into_iter().enumerate().map(worker));
+    with_background(all_workers, async {
         run.begin_with_fault_after_ms(52).await;
         for round in 1..=10 {
             for _ in 0..12 {
@@ -299,7 +302,8 @@ async fn pass_items<Q>(
         }
     };
     let producer = open(&run.client().await?)?;
-    with_background(try_join_all(run.clients(10).await?.into_iter().map(consumer)), async {
+    let all_consumers = try_join_all(run.clients(10).await?.into_iter().map(consumer));
+    with_background(all_consumers, async {
         run.begin_with_fault_after_ms(302).await;
         let mut puts = 0;
         let mut stored = 0;

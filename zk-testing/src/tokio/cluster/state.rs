@@ -309,7 +309,8 @@ impl ClusterState {
             self.without_rechecks.drain(..).for_each(|client| client.hold_rechecks(false));
         }
         let Some(deadline) = self.deadline() else { return };
-        if self.timer_deadline.is_none_or(|timer_deadline| deadline < timer_deadline) {
+        let wakes_in_time = self.timer_deadline.is_some_and(|timer_deadline| timer_deadline <= deadline);
+        if !wakes_in_time {
             self.wake_timer_task();
         }
     }
@@ -319,7 +320,10 @@ impl ClusterState {
         self.timer_task = None;
         let now = self.now();
         self.handle_server_timeouts(now);
-        while let Some((_, id)) = self.delayed.first().copied().filter(|(due, _)| *due <= now) {
+        while let Some(&(due, id)) = self.delayed.first() {
+            if due > now {
+                break;
+            }
             self.delayed.pop_first();
             if let Some(connection) = self.connections.get_mut(&id) {
                 connection.link.wake();
@@ -349,22 +353,23 @@ impl ClusterState {
     fn serve(&mut self, id: ConnectionId, now: Instant) {
         while !self.is_paused {
             let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
-            let before = link.input.len();
-            let may_have_more = match tap {
-                _ if link.is_closed_by_server => {
-                    link.input.clear();
-                    false
-                }
-                Some(tap) => tap.handle_input(&mut self.server, link, now),
-                None => {
-                    self.server.handle_input(id, &mut link.input, now);
-                    link.input.len() < before
-                }
+            let may_have_more = if link.is_closed_by_server {
+                link.input.clear();
+                false
+            } else if let Some(tap) = tap.as_mut() {
+                tap.handle_input(&mut self.server, link, now)
+            } else {
+                let len_before = link.input.len();
+                self.server.handle_input(id, &mut link.input, now);
+                link.input.len() < len_before
             };
             let is_done = link.input.is_empty() || !may_have_more;
             // Schedule a request that `Fault::Slow` holds back, unless the connection has closed.
-            let slow_request_due = tap.as_ref().filter(|_| !link.is_closed_by_server).and_then(Tap::slow_request_due);
-            self.delayed.extend(slow_request_due.map(|due| (due, id)));
+            if !link.is_closed_by_server {
+                if let Some(due) = tap.as_ref().and_then(Tap::slow_request_due) {
+                    self.delayed.insert((due, id));
+                }
+            }
             // If a fault dropped the request, the server has no output, and `flush` would skip this
             // connection. `transmit` must still close it.
             if tap.as_ref().is_some_and(|tap| tap.is_severed) {
@@ -382,13 +387,7 @@ impl ClusterState {
     fn transmit(&mut self, id: ConnectionId, now: Instant) {
         // The tap may inject a fault at a watch event for an idle client. Resume its heartbeats
         // first, because a session cannot expire while they are skipped.
-        if let Some(Connection { link, tap: Some(tap) }) = self.connections.get_mut(&id) {
-            if let Some(client) = self.clients.get_mut(&tap.peer.number).filter(|client| client.is_skipping_heartbeats)
-            {
-                link.wake();
-                client.resume_heartbeats(&mut self.server, Some(link), now);
-            }
-        }
+        self.resume_heartbeats_if_tapped(id, now);
         let Some(Connection { link, tap }) = self.connections.get_mut(&id) else { return };
         if link.is_closed_by_server {
             return;
@@ -399,7 +398,9 @@ impl ClusterState {
                 Some(tap) => tap.handle_output(&bytes, &mut self.server, link, self.delay, now),
                 None => link.send(bytes, self.delay, now),
             };
-            self.delayed.extend(due.map(|due| (due, id)));
+            if let Some(due) = due {
+                self.delayed.insert((due, id));
+            }
         }
         let is_severed_by_fault = tap.as_ref().is_some_and(|tap| tap.is_severed);
         if !is_severed_by_fault {
@@ -415,6 +416,15 @@ impl ClusterState {
         self.close(id);
         if let Some(until) = outage_until {
             self.begin_outage(until, now);
+        }
+    }
+
+    fn resume_heartbeats_if_tapped(&mut self, id: ConnectionId, now: Instant) {
+        let Some(Connection { link, tap: Some(tap) }) = self.connections.get_mut(&id) else { return };
+        let Some(client) = self.clients.get_mut(&tap.peer.number) else { return };
+        if client.is_skipping_heartbeats {
+            link.wake();
+            client.resume_heartbeats(&mut self.server, Some(link), now);
         }
     }
 

@@ -92,15 +92,18 @@ fn with_latest_before<'a, N: Copy + Ord>(ops: &[Completed<'a, N>]) -> Vec<(Compl
     by_start.sort_by_key(|completed| completed.op.start_time);
     by_end.sort_by_key(|completed| completed.end);
     let mut ended = by_end.into_iter().peekable();
-    let mut latest: Option<Completed<'a, N>> = None;
+    let mut highest: Option<Completed<'a, N>> = None;
     let mut pairs = Vec::new();
     for current in by_start {
         while let Some(earlier) = ended.next_if(|earlier| earlier.end < current.op.start_time) {
-            if latest.is_none_or(|latest| latest.number < earlier.number) {
-                latest = Some(earlier);
+            match highest {
+                Some(known) if known.number >= earlier.number => {}
+                _ => highest = Some(earlier),
             }
         }
-        pairs.extend(latest.map(|latest| (current, latest)));
+        if let Some(highest) = highest {
+            pairs.push((current, highest));
+        }
     }
     pairs
 }

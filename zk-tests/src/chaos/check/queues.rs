@@ -31,6 +31,11 @@ impl<'a> QueueHistory<'a> {
     fn consumed(&self) -> &BTreeMap<OpId, Vec<&'a Op>> {
         if self.is_work_queue { &self.acked } else { &self.taken }
     }
+
+    /// Returns the items that an operation may have removed from the queue.
+    fn consumed_in_doubt(&self) -> &BTreeSet<OpId> {
+        if self.is_work_queue { &self.acked_in_doubt } else { &self.taken_in_doubt }
+    }
 }
 
 /// Checks all queues, and returns the number of puts.
@@ -48,7 +53,9 @@ fn group_by_queue(history: &History) -> BTreeMap<&str, QueueHistory<'_>> {
     let mut queues: BTreeMap<&str, QueueHistory<'_>> = BTreeMap::new();
     for op in history.ops.values() {
         match (&op.call, op.returned()) {
-            (Call::Put { queue }, _) => drop(queues.entry(queue).or_default().puts.insert(op.id, op)),
+            (Call::Put { queue }, _) => {
+                queues.entry(queue).or_default().puts.insert(op.id, op);
+            }
             (Call::Take { queue }, Some(Returned::Item { item, is_certain: true })) => {
                 queues.entry(queue).or_default().taken.entry(*item).or_default().push(op);
             }
@@ -80,8 +87,12 @@ fn check_deliveries(history: &History, queue: &str, queue_ops: &QueueHistory<'_>
     }
     for (item, ops) in &queue_ops.taken {
         let put = queue_ops.puts.get(item);
-        // In an unfinished history, the put's record may not have arrived yet.
-        if put.is_some_and(|put| put.is_refused()) || put.is_none() && history.final_state.is_some() {
+        let was_never_put = match put {
+            Some(put) => put.is_refused(),
+            // In an unfinished history, the put's record may not have arrived yet.
+            None => history.final_state.is_some(),
+        };
+        if was_never_put {
             let what = format!("item {item} of {queue} was taken, and was never put");
             violations.push(Violation::new("queues", what, put.into_iter().chain(ops).copied()));
         }
@@ -96,16 +107,14 @@ fn check_final_items(history: &History, queue: &str, queue_ops: &QueueHistory<'_
     for item in final_state.items.get(queue).into_iter().flatten() {
         *remaining.entry(*item).or_default() += 1;
     }
-    let lost = queue_ops.puts.iter().filter(|(item, put)| {
-        let is_known = consumed.contains_key(item) || remaining.contains_key(item);
-        let is_in_doubt = if queue_ops.is_work_queue {
-            queue_ops.acked_in_doubt.contains(item)
-        } else {
-            queue_ops.taken_in_doubt.contains(item)
-        };
-        put.acked().is_some() && !is_known && !is_in_doubt
-    });
-    let lost: Vec<&Op> = lost.map(|(_, put)| *put).collect();
+    let mut lost: Vec<&Op> = Vec::new();
+    for (item, &put) in &queue_ops.puts {
+        let was_stored = put.acked().is_some();
+        let may_be_consumed = consumed.contains_key(item) || queue_ops.consumed_in_doubt().contains(item);
+        if was_stored && !may_be_consumed && !remaining.contains_key(item) {
+            lost.push(put);
+        }
+    }
     let max_lost = if queue_ops.is_work_queue { 0 } else { queue_ops.takes_in_doubt };
     if lost.len() > max_lost {
         let what = format!("{} items of {queue} are lost, and {max_lost} takes are in doubt", lost.len());

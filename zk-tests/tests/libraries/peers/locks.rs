@@ -273,7 +273,7 @@ fn waits_for(challenger: Kind, holder: Kind) -> bool {
 
 /// Returns a function that begins to acquire the lock at a path, as a contender of this kind.
 fn contender(context: &TestContext, kind: Kind) -> Contender {
-    let (peer, acquire, rest) = match kind {
+    let (peer, command, extra_arguments) = match kind {
         Ours(layout) => {
             let client = context.client();
             return Box::new(move |path| {
@@ -287,7 +287,7 @@ fn contender(context: &TestContext, kind: Kind) -> Contender {
         KazooAsCurator => (context.kazoo(), "acquire-as-curator", ""),
     };
     Box::new(move |path| {
-        acquire_by_peer(&peer, &format!("lock {acquire} {path}{rest}"), format!("lock release {path}"))
+        acquire_by_peer(&peer, &format!("lock {command} {path}{extra_arguments}"), format!("lock release {path}"))
     })
 }
 
@@ -298,7 +298,7 @@ fn contenders_wait_for_each_other_as_documented() {
 
 /// Returns the number that go-zookeeper reads from the name of a child, as `parseSeq` of its
 /// `lock.go` does. It waits for children with lower numbers, and fails if a name has none.
-fn number_by_go(name: &str) -> Option<usize> {
+fn go_sequence_number(name: &str) -> Option<usize> {
     let mut parts: Vec<_> = name.split('-').collect();
     if parts.len() == 1 {
         parts = name.split("__").collect();
@@ -309,12 +309,14 @@ fn number_by_go(name: &str) -> Option<usize> {
 #[test]
 fn go_zookeeper_can_read_the_numbers_of_all_layouts() {
     let (context, client) = connected();
-    let mut acquisition = KINDS.map(|kind| contender(&context, kind)("/lock"));
+    let mut acquisitions = KINDS.map(|kind| contender(&context, kind)("/lock"));
     // Drive each contender until it holds the lock or waits, so that all nodes exist.
-    acquisition.iter_mut().for_each(|acquisition| _ = acquisition.is_waiting());
+    for acquisition in &mut acquisitions {
+        _ = acquisition.is_waiting();
+    }
 
     let (names, _) = client.get_children("/lock").wait().unwrap();
-    let mut numbers: Vec<_> = names.iter().map(number_by_go).collect();
+    let mut numbers: Vec<_> = names.iter().map(go_sequence_number).collect();
     numbers.sort();
     assert_eq!(numbers, (0..KINDS.len()).map(Some).collect::<Vec<_>>(), "{names:?}");
 }

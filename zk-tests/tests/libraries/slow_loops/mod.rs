@@ -157,13 +157,7 @@ fn run<P: Program, L: EventLoop<P>>(
     conditions: Conditions,
     mut rng: Rng,
 ) {
-    // Virtual time does not advance here, because a `Dialer` connects in a real thread.
-    let start = std::time::Instant::now();
-    while !program.progress().is_ready {
-        assert!(start.elapsed() < Duration::from_secs(60), "the program does not start");
-        event_loop.pass(&mut program);
-        network.advance(Duration::ZERO);
-    }
+    run_until_ready(&mut event_loop, &mut program, network);
 
     let pause_at = rng.below(PASSES);
     let burst_at = rng.below(PASSES);
@@ -179,9 +173,11 @@ fn run<P: Program, L: EventLoop<P>>(
             network.change_watched_node();
             events.add(pass);
         }
-        network.advance(conditions.pass_time + if pass == pause_at { conditions.pause } else { Duration::ZERO });
+        let pause = if pass == pause_at { conditions.pause } else { Duration::ZERO };
+        network.advance(conditions.pass_time + pause);
         if pass < PASSES && pass % conditions.call_interval == 0 {
-            program.write(if rng.once_in(50) { 5_000 } else { 10 });
+            let data_bytes = if rng.once_in(50) { 5_000 } else { 10 };
+            program.write(data_bytes);
             results.add(pass);
         }
         if pass == close_at {
@@ -190,7 +186,8 @@ fn run<P: Program, L: EventLoop<P>>(
 
         // Run the pass, unless the loop is asleep.
         let is_waiting = matches!(next_step, NextStep::Wait(deadline) if !network.take_wakeup(deadline));
-        if !(is_waiting && conditions.obeys_waits) {
+        let is_asleep = is_waiting && conditions.obeys_waits;
+        if !is_asleep {
             next_step = event_loop.pass(&mut program);
         }
         network.run_concurrent_call();
@@ -209,6 +206,16 @@ fn run<P: Program, L: EventLoop<P>>(
         }
     }
     panic!("the loop does not end after `close`");
+}
+
+fn run_until_ready<P: Program, L: EventLoop<P>>(event_loop: &mut L, program: &mut P, network: &Network) {
+    // Virtual time does not advance here, because a `Dialer` connects in a real thread.
+    let start = std::time::Instant::now();
+    while !program.progress().is_ready {
+        assert!(start.elapsed() < Duration::from_secs(60), "the program does not start");
+        event_loop.pass(program);
+        network.advance(Duration::ZERO);
+    }
 }
 
 /// Results or events that have not arrived yet. They arrive in order.

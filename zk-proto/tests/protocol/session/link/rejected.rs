@@ -30,18 +30,15 @@ fn a_session_that_is_ahead_of_every_server_is_rejected() {
 }
 
 #[test]
-fn servers_without_a_quorum_or_an_answer_never_end_it() {
+fn servers_without_a_quorum_or_an_answer_never_end_the_session() {
     for (list, srvr_response) in [
         ("a,b,c", Some("This ZooKeeper instance is not currently serving requests\n")),
         ("a", Some("Zxid: 0x1f\nMode: read-only\n")),
         ("a,b", Some("srvr is not executed because it is not in the whitelist.\n")),
         ("a,b", None),
     ] {
-        assert_eq!(
-            close_each_handshake(&mut ahead_of_servers(list), 500, |_| srvr_response).0,
-            None,
-            "{srvr_response:?}"
-        );
+        let (end, _) = close_each_handshake(&mut ahead_of_servers(list), 500, |_| srvr_response);
+        assert_eq!(end, None, "{srvr_response:?}");
     }
 }
 
@@ -51,7 +48,8 @@ fn one_server_that_is_not_behind_keeps_the_session() {
     for not_behind in ["Zxid: 0xffff\nMode: leader\n", "Zxid: 0x100\nMode: leader\n"] {
         let mut pair = ahead_of_servers("a,b,c");
         let srvr_response = |host: &str| Some(if host == "b" { not_behind } else { BEHIND });
-        assert_eq!(close_each_handshake(&mut pair, 300, srvr_response).0, None);
+        let (end, _) = close_each_handshake(&mut pair, 300, srvr_response);
+        assert_eq!(end, None);
     }
 }
 
@@ -124,8 +122,10 @@ fn servers_that_are_not_in_the_list_any_more_do_not_count() {
     let mut pair = ahead_of_servers("a,b,c");
     // Continue until two probes were sent: one for the loss report, and one that marks a server as
     // behind.
-    for _ in 0..2 {
-        while close_each_handshake(&mut pair, 1, |_| Some(BEHIND)).1 == 0 {}
+    let mut probes_sent = 0;
+    while probes_sent < 2 {
+        let (_, probes) = close_each_handshake(&mut pair, 1, |_| Some(BEHIND));
+        probes_sent += probes;
     }
 
     pair.with_session(|session| session.set_servers(servers("x,y")));

@@ -74,7 +74,7 @@ fn a_reply_that_is_discarded_takes_no_memory_and_its_request_fails_at_once() {
 }
 
 #[test]
-fn requests_and_heartbeats_continue_while_a_reply_is_discarded() {
+fn heartbeats_continue_while_a_reply_is_discarded() {
     let mut pair = with_small_limit();
     let sent = pair.send_read("/large", 'l');
     let large = reply(sent.xid, 200, ErrorCode::Ok, &data(&[7; 200_000]));

@@ -54,14 +54,14 @@ pub(crate) struct Watch {
 
 impl Watch {
     fn covers(&self, path: &str) -> bool {
-        let above =
-            self.kind == WatchKind::PersistentRecursive && path::ancestors(path).any(|above| above == self.path);
-        self.is_set && (above || self.path == path)
+        let covers_as_ancestor =
+            self.kind == WatchKind::PersistentRecursive && path::ancestors(path).any(|ancestor| ancestor == self.path);
+        self.is_set && (covers_as_ancestor || self.path == path)
     }
 
     /// Returns the `mzxid` and the `pzxid`. Each is `None` if the node is missing, or if this watch
     /// does not report such changes.
-    fn view(&self, zxids: Option<NodeZxids>) -> (Option<i64>, Option<i64>) {
+    fn watched_zxids(&self, zxids: Option<NodeZxids>) -> (Option<i64>, Option<i64>) {
         let (data, children) = zxids.unzip();
         match self.kind {
             WatchKind::Data | WatchKind::Exist | WatchKind::PersistentRecursive => (data, None),
@@ -87,7 +87,7 @@ pub(crate) struct Ledger {
     last_answered: Option<RequestId>,
     pub(crate) ended: bool,
     /// Whether a request was lost since the state last changed.
-    has_lost: bool,
+    has_lost_request: bool,
     /// Whether a hostile server has replied `Unimplemented`, which makes the session disconnect.
     /// Normally that loses no request. But a corrupted earlier reply may have convinced the session
     /// that the operation is supported, so that other requests are in flight.
@@ -120,7 +120,9 @@ impl Ledger {
     /// Notes that a request was withdrawn, and its watch with it.
     pub(crate) fn on_withdraw(&mut self, tag: u32) {
         let pending = self.pending.remove(&tag).expect("a withdrawn request was pending");
-        pending.watch.map(|watch| self.watches.remove(&watch));
+        if let Some(watch) = pending.watch {
+            self.watches.remove(&watch);
+        }
     }
 
     pub(crate) fn on_unwatch(&mut self, watch: u32) {
@@ -157,74 +159,93 @@ impl Ledger {
                 assert!(!self.ended, "a reply after the end");
                 let pending =
                     self.pending.remove(&tag).unwrap_or_else(|| panic!("{tag} got a reply but was not pending"));
-                // The loss of a withdrawn request does not count towards `has_lost`.
-                let had_lost = self.has_lost;
-                self.on_reply(&pending, result);
-                if self.withdrawn_too_late.remove(&tag) {
-                    self.has_lost = had_lost;
+                let was_withdrawn = self.withdrawn_too_late.remove(&tag);
+                if matches!(result, Err(RequestError::Lost)) && !was_withdrawn {
+                    self.has_lost_request = true;
                 }
+                self.on_reply(&pending, result);
             }
             Event::Watch { watch, event } => self.on_watch_event(watch, &event),
-            Event::State(State::Connected { .. }) => {
-                self.has_lost = false;
-                let is_persistent = |watch: &Watch| watch.is_set && watch.kind.is_persistent();
-                self.awaiting_resync =
-                    self.watches.iter().filter(|(_, watch)| is_persistent(watch)).map(|(tag, _)| *tag).collect();
-                // Persistent watches get no events for changes during the outage.
-                self.watches.values_mut().filter(|watch| is_persistent(watch)).for_each(|watch| watch.known.clear());
-            }
+            Event::State(State::Connected { .. }) => self.on_connected(),
             Event::State(State::Suspended { cause, .. }) => {
                 // A deliberate disconnect (`Left`) must not lose requests.
                 assert!(
-                    cause != DisconnectReason::Left || !self.has_lost || self.saw_hostile_refusal,
+                    cause != DisconnectReason::Left || !self.has_lost_request || self.saw_hostile_refusal,
                     "left with requests in flight"
                 );
                 self.awaiting_resync.clear();
-                self.has_lost = false;
+                self.has_lost_request = false;
             }
-            Event::State(State::Ended(_)) => {
-                assert!(self.pending.is_empty(), "open at the end: {:?}", self.pending);
-                // Reset everything except the fields that outlive a session.
-                let Self { honest, saw_hostile_refusal, removed, recently_removed, mut ended_watches, watches, .. } =
-                    std::mem::take(self);
-                ended_watches.extend(watches.values().map(|watch| watch.id));
-                *self = Self {
-                    honest,
-                    saw_hostile_refusal,
-                    removed,
-                    recently_removed,
-                    ended_watches,
-                    ended: true,
-                    ..Self::default()
-                };
-            }
+            Event::State(State::Ended(_)) => self.on_ended(),
             Event::State(State::Connecting) => self.ended = false,
             Event::State(_) | Event::LinkFailed { .. } | Event::Challenge { .. } => {}
             other => panic!("unexpected variant: {other:?}"),
         }
     }
 
-    fn on_reply(&mut self, pending: &PendingRequest, result: Result<Reply, RequestError>) {
-        let answered = matches!(result, Ok(_) | Err(RequestError::Server(_)));
-        let overtakes = matches!(result, Err(RequestError::Server(ErrorCode::Unimplemented))) || pending.id.is_none();
-        if answered && !overtakes {
-            assert!(self.last_answered < pending.id || !self.honest, "{pending:?} was answered out of order");
-            self.last_answered = pending.id;
+    fn on_connected(&mut self) {
+        self.has_lost_request = false;
+        self.awaiting_resync.clear();
+        for (tag, watch) in &mut self.watches {
+            if watch.is_set && watch.kind.is_persistent() {
+                // Persistent watches get no events for changes during the outage.
+                watch.known.clear();
+                self.awaiting_resync.insert(*tag);
+            }
         }
-        self.has_lost |= matches!(result, Err(RequestError::Lost));
+    }
+
+    fn on_ended(&mut self) {
+        assert!(self.pending.is_empty(), "open at the end: {:?}", self.pending);
+        // Reset everything except the fields that outlive a session.
+        let Self { honest, saw_hostile_refusal, removed, recently_removed, mut ended_watches, watches, .. } =
+            std::mem::take(self);
+        ended_watches.extend(watches.values().map(|watch| watch.id));
+        *self = Self {
+            honest,
+            saw_hostile_refusal,
+            removed,
+            recently_removed,
+            ended_watches,
+            ended: true,
+            ..Self::default()
+        };
+    }
+
+    /// Asserts that the server's replies arrive in the order of their requests.
+    fn check_reply_order(&mut self, pending: &PendingRequest, result: &Result<Reply, RequestError>) {
+        let Some(id) = pending.id else { return };
+        let is_answered = matches!(result, Ok(_) | Err(RequestError::Server(_)));
+        let may_overtake = matches!(result, Err(RequestError::Server(ErrorCode::Unimplemented)));
+        if !is_answered || may_overtake {
+            return;
+        }
+        if let Some(previous) = self.last_answered {
+            assert!(previous < id || !self.honest, "{pending:?} was answered out of order");
+        }
+        self.last_answered = Some(id);
+    }
+
+    fn on_reply(&mut self, pending: &PendingRequest, result: Result<Reply, RequestError>) {
+        self.check_reply_order(pending, &result);
         let missing = matches!(result, Err(RequestError::Server(ErrorCode::NoNode)));
-        let is_set = match pending.read {
+        let sets_watch = match pending.read {
             Some((Read::Exists, _)) => missing || result.is_ok(),
             _ => result.is_ok(),
         };
-        // The path and node state that a trustworthy read shows. The state is `None` for `NoNode`.
-        let shown = pending.read.as_ref().filter(|_| self.honest && (missing || result.is_ok()));
-        let shown = shown.map(|(read, path)| (path.clone(), result.ok().map(|reply| node_zxids(*read, reply))));
+        let shows_node_state = self.honest && (missing || result.is_ok());
+        let shown = match &pending.read {
+            Some((read, path)) if shows_node_state => {
+                let zxids_if_present = result.ok().map(|reply| node_zxids(*read, reply));
+                Some((path.clone(), zxids_if_present))
+            }
+            _ => None,
+        };
         if let Some((path, zxids)) = &shown {
             self.assert_nothing_was_missed(path, *zxids);
         }
         let Some(tag) = pending.watch else { return };
-        if !is_set {
+        if !sets_watch {
             self.watches.remove(&tag);
         } else if let Some(watch) = self.watches.get_mut(&tag) {
             watch.is_set = true;
@@ -239,13 +260,13 @@ impl Ledger {
                 watch.known.insert(path.to_owned(), zxids);
                 continue;
             };
-            let known = watch.view(known);
-            let shown = watch.view(zxids);
-            let only_children_differ = known.0 == shown.0 && known.1 != shown.1;
-            if only_children_differ && shown.1.is_some_and(|zxid| self.hidden_zxids.contains(&zxid)) {
+            let (known_mzxid, known_pzxid) = watch.watched_zxids(known);
+            let (shown_mzxid, shown_pzxid) = watch.watched_zxids(zxids);
+            let only_children_differ = known_mzxid == shown_mzxid && known_pzxid != shown_pzxid;
+            if only_children_differ && shown_pzxid.is_some_and(|zxid| self.hidden_zxids.contains(&zxid)) {
                 self.overdue_watches.insert(*tag);
             } else {
-                assert_eq!(known, shown, "{watch:?} missed a change of {path}");
+                assert_eq!((known_mzxid, known_pzxid), (shown_mzxid, shown_pzxid), "{watch:?} missed a change of {path}");
             }
         }
     }

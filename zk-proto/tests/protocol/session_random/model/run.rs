@@ -134,59 +134,55 @@ impl RandomRun {
 
     /// Writes some of the session's output.
     fn write(&mut self) {
-        for link in self.wanted_links() {
-            for _ in 0..self.rng.choose(&[1, 10]) {
-                let Some(mut written) = self.session.poll_transmit(link, self.now) else { break };
-                let bytes = written.copy_to_bytes(written.remaining());
-                self.note(format_args!("{link:?} {bytes:?}"));
-                self.links.entry(link).or_default().sent.extend_from_slice(&bytes);
-            }
+        let Some(link) = self.wanted_link() else { return };
+        for _ in 0..self.rng.choose(&[1, 10]) {
+            let Some(mut written) = self.session.poll_transmit(link, self.now) else { break };
+            let bytes = written.copy_to_bytes(written.remaining());
+            self.note(format_args!("{link:?} {bytes:?}"));
+            self.links.entry(link).or_default().sent.extend_from_slice(&bytes);
         }
     }
 
     /// Lets the server handle some frames.
     fn serve(&mut self) {
-        for link in self.wanted_links() {
-            let link = self.links.entry(link).or_default();
-            for _ in 0..self.rng.choose(&[1, 3, 100]) {
-                let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("good lengths") else { break };
-                self.ensemble.handle_frame(&mut link.connection, frame);
-            }
+        let Some(link) = self.wanted_link() else { return };
+        let link = self.links.entry(link).or_default();
+        for _ in 0..self.rng.choose(&[1, 3, 100]) {
+            let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("good lengths") else { break };
+            self.ensemble.handle_frame(&mut link.connection, frame);
         }
     }
 
     /// Lets some bytes arrive.
     fn read(&mut self) {
-        for id in self.wanted_links() {
-            let link = self.links.entry(id).or_default();
-            let max_bytes = self.rng.choose(&[1, 20, 100, 10_000]).min(link.connection.outgoing.len());
-            let mut piece = link.connection.outgoing.split_to(max_bytes);
-            if self.behaviour == ServerBehaviour::Hostile && !piece.is_empty() && self.rng.once_in(8) {
-                let at = self.rng.below(piece.len());
-                piece[at] ^= 1 << self.rng.below(8);
-            }
-            link.input.extend_from_slice(&piece);
-            self.ledger.on_input(&link.input);
-            if link.is_open && (self.session.wants_input() || self.rng.once_in(4)) {
-                self.session.handle_input(id, &mut link.input, self.now);
-            }
-            if link.connection.is_closed() && link.connection.outgoing.is_empty() && self.rng.once_in(3) {
-                self.session.handle_disconnected(id, self.now);
-            }
+        let Some(id) = self.wanted_link() else { return };
+        let link = self.links.entry(id).or_default();
+        let max_bytes = self.rng.choose(&[1, 20, 100, 10_000]).min(link.connection.outgoing.len());
+        let mut piece = link.connection.outgoing.split_to(max_bytes);
+        if self.behaviour == ServerBehaviour::Hostile && !piece.is_empty() && self.rng.once_in(8) {
+            let at = self.rng.below(piece.len());
+            piece[at] ^= 1 << self.rng.below(8);
+        }
+        link.input.extend_from_slice(&piece);
+        self.ledger.on_input(&link.input);
+        if link.is_open && (self.session.wants_input() || self.rng.once_in(4)) {
+            self.session.handle_input(id, &mut link.input, self.now);
+        }
+        if link.connection.is_closed() && link.connection.outgoing.is_empty() && self.rng.once_in(3) {
+            self.session.handle_disconnected(id, self.now);
         }
     }
 
     /// Completes a pending dial, which fails one time in five.
     fn connect(&mut self) {
-        for id in self.wanted_links() {
-            let link = self.links.entry(id).or_default();
-            if !link.is_open {
-                link.is_open = !self.rng.once_in(5);
-                if link.is_open {
-                    self.session.handle_connected(id, self.now);
-                } else {
-                    self.session.handle_disconnected(id, self.now);
-                }
+        let Some(id) = self.wanted_link() else { return };
+        let link = self.links.entry(id).or_default();
+        if !link.is_open {
+            link.is_open = !self.rng.once_in(5);
+            if link.is_open {
+                self.session.handle_connected(id, self.now);
+            } else {
+                self.session.handle_disconnected(id, self.now);
             }
         }
     }
@@ -217,18 +213,18 @@ impl RandomRun {
         });
         // Watch events go to the session's connection, or to a dummy if it has none.
         let mut dummy = Connection::default();
-        let link = self.wanted_links().first().copied();
+        let link = self.wanted_link();
         let connection =
             link.and_then(|link| self.links.get_mut(&link)).map_or(&mut dummy, |link| &mut link.connection);
         let _ = match self.rng.below(6) {
             0 | 1 => self.ensemble.set_data(connection, &path, b"other"),
+            2 => self.ensemble.create(connection, &path, b"other"),
+            3 => self.ensemble.delete(connection, &path),
             4 => {
                 let _ = self.ensemble.set_data(connection, &path, b"both");
                 self.ensemble.same_transaction();
                 self.ensemble.set_data(connection, &other, b"both")
             }
-            2 => self.ensemble.create(connection, &path, b"other"),
-            3 => self.ensemble.delete(connection, &path),
             _ => {
                 // Create or delete a child that the session may not read.
                 let hidden = format!("{path}/{HIDDEN}");
@@ -241,9 +237,8 @@ impl RandomRun {
     }
 
     fn break_link(&mut self) {
-        for id in self.wanted_links() {
-            self.session.handle_disconnected(id, self.now);
-        }
+        let Some(id) = self.wanted_link() else { return };
+        self.session.handle_disconnected(id, self.now);
     }
 
     /// Makes calls at the wrong time, or for the wrong link.
@@ -253,18 +248,18 @@ impl RandomRun {
             return;
         }
         let id = self.rng.choose(&known);
-        let is_old = !self.wanted_links().contains(&id);
+        let is_old = self.wanted_link() != Some(id);
         let earlier = Instant::from_nanos(self.now.as_nanos() / 2);
         let ended_watches = self.ledger.ended_watches.clone();
         match self.rng.below(6) {
             0 => self.session.handle_timeout(earlier),
+            1 if is_old => self.session.handle_connected(id, earlier),
+            2 if is_old => self.session.handle_disconnected(id, earlier),
+            3 if is_old => assert!(self.session.poll_transmit(id, earlier).is_none(), "bytes for an old link"),
             5 if !ended_watches.is_empty() => assert!(
                 self.session.unwatch(self.rng.choose(&ended_watches)).is_none(),
                 "removed a watch that had ended"
             ),
-            1 if is_old => self.session.handle_connected(id, earlier),
-            2 if is_old => self.session.handle_disconnected(id, earlier),
-            3 if is_old => assert!(self.session.poll_transmit(id, earlier).is_none(), "bytes for an old link"),
             _ if is_old || self.behaviour == ServerBehaviour::Hostile => {
                 let garbage: Vec<u8> = (0..self.rng.below(40)).map(|_| self.rng.below(256) as u8).collect();
                 // A plausible length field, which the garbage may fall short of or exceed.
@@ -287,12 +282,14 @@ impl RandomRun {
                 }
             }
             20..30 => self.ensemble.expire(),
+            30..40 => self.submit(&WhoAmI, None),
             40..55 => {
                 // Start or end a partition, but only if the client accepts read-only servers.
-                self.ensemble.is_partitioned ^= self.session.config().read_only;
+                if self.session.config().read_only {
+                    self.ensemble.is_partitioned = !self.ensemble.is_partitioned;
+                }
                 self.break_link();
             }
-            30..40 => self.submit(&WhoAmI, None),
             55..65 => self.move_session(),
             _ if matches!(self.session.wants(), Wants::Nothing(End::Expired)) => {
                 self.drain_events();
@@ -340,7 +337,7 @@ impl RandomRun {
 
     /// Runs one iteration of a correct event loop, without faults.
     fn run_once(&mut self) {
-        for id in self.wanted_links() {
+        if let Some(id) = self.wanted_link() {
             let link = self.links.entry(id).or_default();
             if !link.is_open {
                 link.is_open = true;
@@ -348,7 +345,7 @@ impl RandomRun {
             }
         }
         self.write();
-        for id in self.wanted_links() {
+        if let Some(id) = self.wanted_link() {
             let link = self.links.entry(id).or_default();
             while let Some(frame) = split_frame(&mut link.sent, usize::MAX).expect("good lengths") {
                 self.ensemble.handle_frame(&mut link.connection, frame);
@@ -371,8 +368,10 @@ impl RandomRun {
         let Some((probe, _)) = self.session.wants_probe() else { return };
         self.session.handle_connected(probe, self.now);
         if self.session.poll_transmit(probe, self.now).is_some() {
-            // A partition heals at half of the probes.
-            self.ensemble.is_partitioned &= self.rng.once_in(2);
+            let partition_heals = !self.rng.once_in(2);
+            if partition_heals {
+                self.ensemble.is_partitioned = false;
+            }
             let answer = if self.ensemble.is_partitioned { "ro" } else { "rw" };
             self.session.handle_input(probe, &mut BytesMut::from(answer), self.now);
         }
@@ -383,25 +382,28 @@ impl RandomRun {
         if self.behaviour == ServerBehaviour::Hostile {
             self.break_link();
         }
-        // The link on which the session is idle, and since when. Any activity or reconnect resets
-        // it.
-        let mut idle_since = None;
+        let mut last_idle_link = None;
+        let mut idle_since = self.now;
         for _ in 0..2_000 {
             self.drain_events();
             if let Wants::Nothing(_) = self.session.wants() {
                 return;
             }
-            let link = self.wanted_links().first().copied();
-            idle_since = idle_since.filter(|(known, _)| link == Some(*known) && self.is_idle());
-            match (idle_since, link) {
-                (Some((_, since)), _) if self.now.saturating_since(since) >= SETTLE_TIME => return,
-                (None, Some(link)) if self.is_idle() => idle_since = Some((link, self.now)),
-                _ => {}
+            let idle_link = if self.is_idle() { self.wanted_link() } else { None };
+            // Any activity or reconnect restarts the idle time.
+            if idle_link != last_idle_link {
+                last_idle_link = idle_link;
+                idle_since = self.now;
             }
-            if let Some(due) = self.session.poll_timeout().filter(|_| idle_since.is_some()) {
+            if idle_link.is_some() {
+                if self.now.saturating_since(idle_since) >= SETTLE_TIME {
+                    return;
+                }
                 // An idle session does nothing until its next deadline, so skip ahead.
-                self.now = due;
-                self.tick();
+                if let Some(deadline) = self.session.poll_timeout() {
+                    self.now = deadline;
+                    self.tick();
+                }
             }
             self.run_once();
         }
@@ -439,8 +441,8 @@ impl RandomRun {
 
     /// Checks that the server has every watch that the session needs, and no other.
     fn compare_watches(&self) {
-        let link = self.wanted_links();
-        let connection = &self.links[link.first().expect("a settled session has a link")].connection;
+        let link = self.wanted_link().expect("a settled session has a link");
+        let connection = &self.links[&link].connection;
         assert_eq!(self.ledger.watched(), connection.watched(), "watched paths differ");
         for watch in self.ledger.watches.values() {
             assert!(connection.has_watch(&watch.path, watch.kind), "the server has forgotten {watch:?}");
@@ -453,12 +455,11 @@ impl RandomRun {
         );
     }
 
-    /// Returns the link that the session wants open, as a list of zero or one for callers to loop
-    /// over.
-    fn wanted_links(&self) -> Vec<LinkId> {
+    /// Returns the link that the session wants open.
+    fn wanted_link(&self) -> Option<LinkId> {
         match self.session.wants() {
-            Wants::Link { id, .. } => vec![id],
-            Wants::Offline | Wants::Nothing(_) => Vec::new(),
+            Wants::Link { id, .. } => Some(id),
+            Wants::Offline | Wants::Nothing(_) => None,
         }
     }
 }

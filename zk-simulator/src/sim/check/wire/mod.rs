@@ -35,6 +35,10 @@ use crate::sim::{
 /// The maximum frame size.
 const MAX_FRAME_BYTES: usize = 64 << 20;
 
+/// The trace hashes all traffic, so that runs can be compared. These tags mark the direction.
+const WRITE_TAG: u64 = 1;
+const READ_TAG: u64 = 2;
+
 /// The reserved xids.
 const NOTIFICATION: i32 = -1;
 const PING: i32 = -2;
@@ -119,6 +123,23 @@ impl Display for Link {
 impl Link {
     fn violation(&self, what: impl Display) -> Violation {
         Violation::new("wire", format!("client P{}, connection C{}: {what}", self.process, self.id))
+    }
+
+    /// Returns how long the client may keep this connection without reading anything.
+    fn allowed_silence(&self) -> Duration {
+        let awaits_auth_reply = self.auths > 0;
+        if awaits_auth_reply { self.requested_timeout.max(Duration::from_secs(5)) } else { self.timeout * 2 / 3 }
+    }
+
+    /// Enters `Stage::FourLetterWord` if the client's first bytes are such a word.
+    fn detect_four_letter_word(&mut self, recorder: &mut Recorder<'_>) {
+        for word in ["isro", "srvr"] {
+            if self.partial_request.starts_with(word.as_bytes()) {
+                self.stage = Stage::FourLetterWord;
+                recorder.coverage.count("word", word);
+                recorder.note(|| format!("{self} > {word}"));
+            }
+        }
     }
 
     fn decode<T: Jute>(&self, input: &mut Decoder) -> Result<T, Violation> {
@@ -213,21 +234,15 @@ impl Wire {
 
     /// Checks that no client stays connected to a server that has been silent for too long.
     ///
-    /// The limit is two thirds of the session timeout. While an auth packet is unanswered, it is
-    /// the requested session timeout, but at least 5 s. A process is exempt if it was paused after
-    /// its last read, as `was_paused(process, read_at)` tells.
+    /// A process is exempt if it was paused after its last read: `was_paused(process, read_at)`.
     pub(crate) fn check_silence(
         &self,
         now: Instant,
         was_paused: impl Fn(u32, Instant) -> bool,
     ) -> Result<(), Violation> {
         let is_late = |link: &Link| {
-            let time_limit = match link.auths {
-                0 => link.timeout * 2 / 3,
-                _ => link.requested_timeout.max(Duration::from_secs(5)),
-            };
             // Allows for a client clock that is 10 % slow, plus a margin.
-            let limit = time_limit * 11 / 10 + Duration::from_millis(100);
+            let limit = link.allowed_silence() * 11 / 10 + Duration::from_millis(100);
             let is_open = matches!(link.stage, Stage::Open(_));
             is_open && now.saturating_since(link.read_at) > limit && !was_paused(link.process, link.read_at)
         };
@@ -268,17 +283,10 @@ impl Wire {
         let Self { links, history, .. } = self;
         let Some(link) = links.get_mut(&id) else { return Ok(()) };
         link.partial_request.extend_from_slice(bytes);
-        // The trace hashes all traffic, so that runs can be compared. 1 tags a write, 2 a read.
-        recorder.trace.mix([1, u64::from(id), bytes.len() as u64, recorder.now.as_nanos()]);
+        recorder.trace.mix([WRITE_TAG, u64::from(id), bytes.len() as u64, recorder.now.as_nanos()]);
         recorder.trace.mix_bytes(bytes);
-        if matches!(link.stage, Stage::New) && link.partial_request.len() >= 4 {
-            for (word, name) in [(&b"isro"[..], "isro"), (b"srvr", "srvr")] {
-                if link.partial_request.starts_with(word) {
-                    link.stage = Stage::FourLetterWord;
-                    recorder.coverage.count("word", name);
-                    recorder.note(|| format!("{link} > {name}"));
-                }
-            }
+        if matches!(link.stage, Stage::New) {
+            link.detect_four_letter_word(&mut recorder);
         }
         if matches!(link.stage, Stage::FourLetterWord) {
             return Ok(());
@@ -301,8 +309,7 @@ impl Wire {
     pub(crate) fn read(&mut self, id: u32, bytes: &[u8], mut recorder: Recorder<'_>) -> Result<(), Violation> {
         let Self { links, oracle, heartbeats, history } = self;
         let Some(link) = links.get_mut(&id) else { return Ok(()) };
-        // 2 tags a read in the trace's hash.
-        recorder.trace.mix([2, u64::from(id), bytes.len() as u64, recorder.now.as_nanos()]);
+        recorder.trace.mix([READ_TAG, u64::from(id), bytes.len() as u64, recorder.now.as_nanos()]);
         if matches!(link.stage, Stage::FourLetterWord) {
             return Ok(());
         }
@@ -313,10 +320,11 @@ impl Wire {
         {
             let was_open = matches!(link.stage, Stage::Open(_));
             link.check_reply(frame, oracle, history, &mut recorder)?;
-            if let (false, Stage::Open(session)) = (was_open, &link.stage) {
+            let Stage::Open(session) = &link.stage else { continue };
+            if !was_open {
                 heartbeats.connected(*session, link.timeout, link.connect_requested_at);
             }
-            if let (true, Stage::Open(session)) = (link.is_read_only, &link.stage) {
+            if link.is_read_only {
                 history.read_only_zxid.insert(link.process, history.last_reported(*session));
             }
         }

@@ -9,7 +9,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use zk_proto::{SessionId, recipes::Barrier, session::WatchedEventKind};
+use zk_proto::{SessionId, Zxid, recipes::Barrier, session::WatchedEventKind};
 
 use super::Rooms;
 use crate::sim::futures::cancel_after_polls;
@@ -17,6 +17,8 @@ use crate::sim::recipes::script::{Registry, Script, Worker};
 use crate::sim::{Change, Oracle, Phase, Violation, report::ensure};
 
 const GATES: [&str; 2] = ["/gates/a", "/gates/b"];
+
+const NO_POLL_LIMIT: usize = usize::MAX;
 
 /// The calls of one client that may still create one gate.
 #[derive(Default)]
@@ -31,13 +33,25 @@ pub(super) struct Setter {
 /// Checks that a `set` in progress, or the late write of a cancelled one, explains a new gate.
 pub(super) fn check_change(setters: &Registry<Setter>, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
     let Change { zxid, path, kind: WatchedEventKind::NodeCreated } = change else { return Ok(()) };
-    let session = oracle.deed(*zxid).map(|deed| deed.session);
+    let session = author_of(oracle, *zxid);
     let mut setters = setters.all().into_iter().filter(|setter| setter.path == &**path);
     let Some(setter) = setters.find(|setter| setter.task.client.session() == session) else { return Ok(()) };
-    let is_given_up = oracle.is_late(*zxid) && setter.given_up_in_stall.take() == session;
-    ensure(setter.is_setting.get() || is_given_up, Rooms::CHECK, || {
+    let is_late_write = oracle.is_late(*zxid) && setter.given_up_in_stall.take() == session;
+    ensure(setter.is_setting.get() || is_late_write, Rooms::CHECK, || {
         format!("{path} comes back in {zxid}, after client P{} has finished setting it", setter.task.number())
     })
+}
+
+/// Returns the session that made a transaction.
+fn author_of(oracle: &Oracle, zxid: Zxid) -> Option<SessionId> {
+    oracle.deed(zxid).map(|transaction| transaction.session)
+}
+
+/// Counts how often `session` has deleted `path` since the transaction `since`.
+fn count_deletions(oracle: &Oracle, path: &str, session: Option<SessionId>, since: Zxid) -> usize {
+    let changes = oracle.changes_since(since).iter();
+    let deletions = changes.filter(|change| &*change.path == path && change.kind == WatchedEventKind::NodeDeleted);
+    deletions.filter(|change| author_of(oracle, change.zxid) == session).count()
 }
 
 impl Worker<Rooms> {
@@ -52,7 +66,7 @@ impl Worker<Rooms> {
             let setter = &setters[self.below(GATES.len())];
             let gate = if self.once_in(4) { self.gate(setter.path).ephemeral() } else { self.gate(setter.path) };
             match self.below(8) {
-                0..=2 => self.set(setter, &gate, usize::MAX).await,
+                0..=2 => self.set(setter, &gate, NO_POLL_LIMIT).await,
                 3..=4 => self.remove(setter, &gate).await,
                 // A `set` that is cancelled early.
                 5 => self.set(setter, &gate, self.below(6)).await,
@@ -74,7 +88,8 @@ impl Worker<Rooms> {
     /// Sets a gate, and gives up after a number of polls.
     async fn set(&self, setter: &Setter, gate: &Barrier, polls: usize) {
         let was_previous_given_up = setter.is_setting.replace(true);
-        let is_set = cancel_after_polls(self.call(&[setter.path], gate.set()), polls).await.flatten().is_some();
+        let outcome = cancel_after_polls(self.call(&[setter.path], gate.set()), polls).await;
+        let is_set = outcome.flatten().is_some();
         if was_previous_given_up || !is_set {
             self.note_given_up(setter);
         }
@@ -98,16 +113,10 @@ impl Worker<Rooms> {
         if setter.is_setting.take() {
             self.note_given_up(setter);
         }
-        let is_gone = self.czxid_of(setter.path).is_none_or(|created| created > began);
-        self.require(is_gone, || format!("{} was removed, and is still there", setter.path));
+        let old_gate_remains = self.czxid_of(setter.path).is_some_and(|created| created <= began);
+        self.require(!old_gate_remains, || format!("{} was removed, and is still there", setter.path));
         self.count(if was_set { "barrier removed" } else { "nothing to remove" });
-        let removed = self.oracle(|oracle| {
-            let is_own = |zxid| oracle.deed(zxid).map(|deed| deed.session) == session;
-            let is_removal = |change: &&Change| {
-                &*change.path == gate.path() && change.kind == WatchedEventKind::NodeDeleted && is_own(change.zxid)
-            };
-            oracle.changes_since(began).iter().filter(is_removal).count()
-        });
+        let removed = self.oracle(|oracle| count_deletions(oracle, gate.path(), session, began));
         // No other task of this process removes gates, so this call made all these deletions. The
         // exception is a session that has ended, which deletes its ephemeral gate.
         if removed > 1 && self.client.session() == session {
@@ -132,20 +141,26 @@ impl Worker<Rooms> {
             if self.ok(&scope, passed).is_none() {
                 return;
             }
-            let (state_count, was_open) = self.oracle(|oracle| {
-                let states = oracle.states(path, began, oracle.last());
-                (states.len(), states.iter().any(Option::is_none))
-            });
-            match (state_count, was_open) {
-                // A single state means that the gate did not change during the call.
-                (1, true) => self.count("passed at once"),
-                (_, true) => self.count("passed after waiting"),
-                (_, false) => self.report_violation(format!("{path} was passed although it was closed all the time")),
-            }
+            self.check_was_open(path, began);
             if !self.sleep_up_to(500).await {
                 return;
             }
         }
         self.wait_for_shutdown().await;
+    }
+
+    /// Checks that a gate was open at some point since the transaction `since`.
+    fn check_was_open(&self, path: &str, since: Zxid) {
+        let (has_changed, was_open) = self.oracle(|oracle| {
+            let states = oracle.states(path, since, oracle.last());
+            (states.len() > 1, states.iter().any(Option::is_none))
+        });
+        if !was_open {
+            self.report_violation(format!("{path} was passed although it was closed all the time"));
+        } else if has_changed {
+            self.count("passed after waiting");
+        } else {
+            self.count("passed at once");
+        }
     }
 }

@@ -39,19 +39,7 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
     // The server could delete a container before the last assertion on its children.
     in_time(clients[0].create("/lock", b"")).await.unwrap();
     let mut guard = in_time(Lock::new(&clients[0], "/lock").unwrap().acquire()).await.unwrap();
-    // Queues the waiters one by one, taking the clients in turn. So contenders that watch the same
-    // node are in different sessions; within one session they would share a watch.
-    let mut waiting: Vec<Waiter> = Vec::new();
-    for number in 1..CONTENDERS {
-        let client = &clients[number % CLIENTS];
-        let lock = Lock::new(client, "/lock").unwrap().fast_handover();
-        let mut newcomer: Waiter = Box::pin(async move { lock.acquire().await });
-        while server.children("/lock").unwrap().len() <= number {
-            poll_waiters(slice::from_mut(&mut newcomer)).await;
-            in_time(client.sync("/")).await.unwrap();
-        }
-        waiting.push(newcomer);
-    }
+    let mut waiting = queue_waiters(&server, &clients).await;
     wait_until_all_watch(&server, &clients, &mut waiting).await;
 
     // Passes the lock along the queue, and records the traffic of each hand-over.
@@ -74,6 +62,23 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
     assert_constant_cost(&costs);
 }
 
+/// Queues the waiters one by one, taking the clients in turn. So contenders that watch the same
+/// node are in different sessions; within one session they would share a watch.
+async fn queue_waiters(server: &TestServer, clients: &[Client]) -> Vec<Waiter> {
+    let mut waiting: Vec<Waiter> = Vec::new();
+    for number in 1..CONTENDERS {
+        let client = &clients[number % CLIENTS];
+        let lock = Lock::new(client, "/lock").unwrap().fast_handover();
+        let mut newcomer: Waiter = Box::pin(async move { lock.acquire().await });
+        while server.children("/lock").unwrap().len() <= number {
+            poll_waiters(slice::from_mut(&mut newcomer)).await;
+            in_time(client.sync("/")).await.unwrap();
+        }
+        waiting.push(newcomer);
+    }
+    waiting
+}
+
 /// Asserts that each hand-over took the same few requests, however long the queue was.
 fn assert_constant_cost(costs: &[Traffic]) {
     // Skips the hand-over whose traffic includes the deletions of the waiters that gave up.
@@ -81,7 +86,8 @@ fn assert_constant_cost(costs: &[Traffic]) {
         // The former holder deletes its node. The waiter that is now second in the queue lists the
         // children, and sets two watches with `GetData`: on the new holder's node, and on its own.
         // There is one such waiter, except in the last hand-over.
-        let second_waiters = u64::from(number + 1 < costs.len());
+        let is_last = number + 1 == costs.len();
+        let second_waiters: u64 = if is_last { 0 } else { 1 };
         let mut requests = cost.requests.clone();
         let reads = requests.remove(&OpCode::GetData).unwrap_or(0);
         let mut expected = BTreeMap::from([(OpCode::Delete, 1), (OpCode::GetChildren2, second_waiters)]);
@@ -98,7 +104,7 @@ fn assert_constant_cost(costs: &[Traffic]) {
 
 /// Waits until the next waiter holds the lock.
 async fn next_holder(waiting: &mut Vec<Waiter>) -> LockGuard {
-    let one = poll_fn(|cx| {
+    let acquired = poll_fn(|cx| {
         for index in 0..waiting.len() {
             if let Poll::Ready(guard) = waiting[index].as_mut().poll(cx) {
                 drop(waiting.remove(index));
@@ -107,7 +113,7 @@ async fn next_holder(waiting: &mut Vec<Waiter>) -> LockGuard {
         }
         Poll::Pending
     });
-    in_time(one).await
+    in_time(acquired).await
 }
 
 /// Waits until every contender has set its watches, which are its last requests.
@@ -128,8 +134,8 @@ async fn wait_until_all_watch(server: &TestServer, clients: &[Client], waiting: 
 /// Polls all waiters, none of which may acquire the lock.
 async fn poll_waiters(waiting: &mut [Waiter]) {
     poll_fn(|cx| {
-        for waiting in waiting.iter_mut() {
-            assert!(waiting.as_mut().poll(cx).is_pending(), "two hold the lock");
+        for waiter in waiting.iter_mut() {
+            assert!(waiter.as_mut().poll(cx).is_pending(), "two hold the lock");
         }
         Poll::Ready(())
     })
@@ -177,8 +183,8 @@ impl Traffic {
     }
 
     fn since(self, before: &Self) -> Self {
-        let more = |(op, count)| (op, count - before.requests.get(&op).copied().unwrap_or_default());
-        let requests = self.requests.into_iter().map(more).filter(|(_, count)| *count > 0).collect();
+        let increase = |(op, count)| (op, count - before.requests.get(&op).copied().unwrap_or_default());
+        let requests = self.requests.into_iter().map(increase).filter(|(_, count)| *count > 0).collect();
         Self { requests, sent: self.sent - before.sent }
     }
 }

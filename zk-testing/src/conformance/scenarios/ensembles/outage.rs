@@ -89,7 +89,8 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
     in_time(client.sync("/")).await.unwrap();
 
     assert!(has_all_watches());
-    for number in [0, 1, 1_234, WATCH_COUNT / 2, WATCH_COUNT - 2, WATCH_COUNT - 1] {
+    let fired = [0, 1, 1_234, WATCH_COUNT / 2, WATCH_COUNT - 2, WATCH_COUNT - 1];
+    for number in fired {
         let path = long_path(number);
         client.create(&path, b"").await.unwrap();
         assert_eq!(received_events(&mut watchers[number]), [(NodeCreated, path)]);
@@ -103,7 +104,7 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
     // just a few thousand watches a second.
     let kept = WATCH_COUNT - WATCH_COUNT / 10;
     watchers.truncate(kept);
-    // Four of the six watches that fired above are among the kept ones; the server has removed
-    // them.
-    wait_until(|| server.monitored("zk_watch_count") == kept as i64 - 4).await;
+    // The server has already removed the watches that fired.
+    let remaining = kept - fired.into_iter().filter(|number| *number < kept).count();
+    wait_until(|| server.monitored("zk_watch_count") == remaining as i64).await;
 }

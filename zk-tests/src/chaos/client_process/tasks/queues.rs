@@ -25,7 +25,7 @@ const CANDIDATES: usize = 4;
 /// Puts items into both queues. The data of an item is the id of the operation that put it.
 pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
     let (Ok(fifo), Ok(work)) = (Queue::new(&client.zk, FIFO), WorkQueue::new(&client.zk, WORK)) else { return };
-    let fifo = with_receipts(&client, fifo).limit(MAX_ITEMS, WhenFull::Refuse);
+    let fifo = maybe_with_receipts(&client, fifo).limit(MAX_ITEMS, WhenFull::Refuse);
     let work = work.limit(MAX_ITEMS, WhenFull::Refuse);
     while client.session().await.is_some() {
         let (id, data) = client.next_op();
@@ -48,7 +48,7 @@ pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
 /// Takes items from the plain queue.
 pub(super) async fn take(client: Arc<RecordedClient>, mut rng: Rng) {
     let Ok(queue) = Queue::new(&client.zk, FIFO) else { return };
-    let queue = with_receipts(&client, queue).among(CANDIDATES);
+    let queue = maybe_with_receipts(&client, queue).among(CANDIDATES);
     loop {
         let (id, _) = client.next_op();
         let to_outcome = |taken: &Option<Taken>| match taken {
@@ -84,13 +84,14 @@ pub(super) async fn work(client: Arc<RecordedClient>, mut rng: Rng) {
         let found_item = taken.as_ref().map(Option::is_some).map_err(Clone::clone);
         if let Ok(Some(delivery)) = taken {
             client.pause(rng.millis(1, 60)).await;
-            // Sometimes give the item back, by `nack` or by dropping it.
-            if rng.once_in(8) {
-                if rng.once_in(2) {
-                    _ = delivery.nack().await;
-                }
-            } else {
+            let gives_back = rng.once_in(8);
+            if !gives_back {
                 acknowledge(&client, delivery).await;
+            } else if rng.once_in(2) {
+                _ = delivery.nack().await;
+            } else {
+                // Dropping a delivery also gives the item back.
+                drop(delivery);
             }
         }
         if should_stop(&client, found_item) {
@@ -117,7 +118,7 @@ async fn acknowledge(client: &RecordedClient, delivery: Delivery) {
 
 /// Enables [`Queue::exact`] for every second client. Such a client writes receipt nodes, to learn
 /// the outcome of a call whose reply was lost. Clients with and without receipts can share a queue.
-fn with_receipts(client: &RecordedClient, queue: Queue) -> Queue {
+fn maybe_with_receipts(client: &RecordedClient, queue: Queue) -> Queue {
     if client.client_id % 2 == 0 { queue.exact() } else { queue }
 }
 

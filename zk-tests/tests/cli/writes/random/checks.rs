@@ -33,40 +33,52 @@ impl Case {
     pub(super) fn check_at_any_time(&self) -> Result<(), String> {
         self.check_source()?;
         let now = nodes_of(&self.target_server);
-        let expected = self.expected();
+        let expected = self.expected_nodes();
         for (path, old) in self.target_before.iter().filter(|(_, old)| !self.may_change(old)) {
             ensure(now.get(path).is_some_and(|node| is_untouched(node, old)), path, "was touched")?;
         }
         for (path, node) in &now {
-            let old = self.target_before.get(path);
-            let grants_no_more = |acl: &[Acl], other: &[Acl], perms| self.grants_no_more(acl, other, perms);
-            let Some(expected) = expected.get(path) else {
-                // Any other node must be unchanged, or be a new ancestor of the target.
-                let is_parent = old.is_none() && is_within(&self.target, path);
-                ensure(is_parent || old.is_some_and(|old| node.data == old.data), path, "was written unasked")?;
-                ensure(is_parent || old.is_some_and(|old| node.acl == old.acl), path, "has another ACL")?;
-                continue;
-            };
-            // A temporary ACL must leave the command the permission to replace it.
-            let has_old_or_final_acl = node.acl == expected.acl || old.is_some_and(|old| old.acl == node.acl);
-            ensure(
-                has_old_or_final_acl || self.is_granted(&node.acl, Perms::ADMIN),
-                path,
-                "has locked the command out",
-            )?;
-            let is_within_old_acl = |perms| old.is_some_and(|old| grants_no_more(&node.acl, &old.acl, perms));
-            let is_within_final_acl = |perms| grants_no_more(&node.acl, &expected.acl, perms);
-            ensure(
-                is_within_final_acl(Perms::ALL) || is_within_old_acl(Perms::ALL),
-                path,
-                "is more open than either ACL",
-            )?;
-            // New data may be read only as the final ACL allows, and old data as the old ACL did.
-            if old.is_none_or(|old| old.data != node.data) {
-                ensure(is_within_final_acl(Perms::READ), path, "shows the new data to others")?;
-            } else if node.data != expected.data {
-                ensure(is_within_old_acl(Perms::READ), path, "shows the old data to others")?;
+            match expected.get(path) {
+                Some(expected) => self.check_acl_of_written_node(path, node, expected)?,
+                None => self.check_other_node(path, node)?,
             }
+        }
+        Ok(())
+    }
+
+    /// Checks that a node that should not be written is unchanged, or a new ancestor of the target.
+    fn check_other_node(&self, path: &str, node: &NodeInfo) -> Result<(), String> {
+        let Some(old) = self.target_before.get(path) else {
+            let is_ancestor_of_target = is_within(&self.target, path);
+            return ensure(is_ancestor_of_target, path, "was written unasked");
+        };
+        ensure(node.data == old.data, path, "was written unasked")?;
+        ensure(node.acl == old.acl, path, "has another ACL")
+    }
+
+    /// Checks that a node's current ACL neither locks the command out nor exposes data.
+    fn check_acl_of_written_node(&self, path: &str, node: &NodeInfo, expected: &ExpectedNode) -> Result<(), String> {
+        let old = self.target_before.get(path);
+        // A temporary ACL must leave the command the permission to replace it.
+        let has_old_or_final_acl = node.acl == expected.acl || old.is_some_and(|old| old.acl == node.acl);
+        ensure(
+            has_old_or_final_acl || self.is_granted(&node.acl, Perms::ADMIN),
+            path,
+            "has locked the command out",
+        )?;
+        let is_within_old_acl = |perms| old.is_some_and(|old| self.grants_no_more(&node.acl, &old.acl, perms));
+        let is_within_final_acl = |perms| self.grants_no_more(&node.acl, &expected.acl, perms);
+        ensure(
+            is_within_final_acl(Perms::ALL) || is_within_old_acl(Perms::ALL),
+            path,
+            "is more open than either ACL",
+        )?;
+        // New data may be read only as the final ACL allows, and old data as the old ACL did.
+        let has_old_data = old.is_some_and(|old| old.data == node.data);
+        if !has_old_data {
+            ensure(is_within_final_acl(Perms::READ), path, "shows the new data to others")?;
+        } else if node.data != expected.data {
+            ensure(is_within_old_acl(Perms::READ), path, "shows the old data to others")?;
         }
         Ok(())
     }
@@ -98,11 +110,11 @@ impl Case {
         if outcome.code != Some(0) {
             return Ok(());
         }
-        let expected = self.expected();
+        let expected = self.expected_nodes();
         for (path, expected) in &expected {
             let node = now.get(path).ok_or_else(|| format!("{path} is missing"))?;
             ensure(node.data == expected.data && node.acl == expected.acl, path, "is not what was asked for")?;
-            ensure(counter(node) >= expected.min_counter, path, "would repeat numbers")?;
+            ensure(sequence_counter(node) >= expected.min_counter, path, "would repeat numbers")?;
         }
         let mut rest = now.values().filter(|node| self.may_change(node) && !expected.contains_key(&node.path));
         match (&self.command, rest.next()) {
@@ -202,24 +214,29 @@ impl Case {
 
     /// Returns whether the command is allowed to change or delete this node.
     fn may_change(&self, node: &NodeInfo) -> bool {
-        if self.command == Command::Move {
-            return is_within(&node.path, &self.source) && node.stat.ephemeral_owner.0 == 0;
+        let is_ephemeral = node.stat.ephemeral_owner.0 != 0;
+        let is_in_target = is_within(&node.path, &self.target) && !is_within(&node.path, "/zookeeper");
+        match self.command {
+            Command::Create(_) | Command::Download(_) => false,
+            Command::Move => is_within(&node.path, &self.source) && !is_ephemeral,
+            Command::Remove | Command::SetAcls(_) | Command::Set => is_in_target,
+            Command::Mirror { .. } | Command::Copy { .. } | Command::Import { .. } | Command::Upload { .. } => {
+                is_in_target && !is_ephemeral && !self.copies_without_overwrite()
+            }
         }
-        let is_copy = !matches!(self.command, Command::Remove | Command::SetAcls(_) | Command::Set);
-        let is_spared_ephemeral = is_copy && node.stat.ephemeral_owner.0 != 0;
-        let replaces =
-            !self.copies_without_overwrite() && !matches!(self.command, Command::Create(_) | Command::Download(_));
-        replaces && !is_spared_ephemeral && is_within(&node.path, &self.target) && !is_within(&node.path, "/zookeeper")
     }
 
     /// Returns whether the command copies without `--overwrite`.
     fn copies_without_overwrite(&self) -> bool {
         use Command::{Copy, Import, Upload};
-        matches!(self.command, Copy { overwrites, .. } | Import { overwrites, .. } | Upload { overwrites, .. } if !overwrites)
+        match self.command {
+            Copy { overwrites, .. } | Import { overwrites, .. } | Upload { overwrites, .. } => !overwrites,
+            _ => false,
+        }
     }
 
     /// Returns the nodes that the command was asked to write.
-    fn expected(&self) -> BTreeMap<String, ExpectedNode> {
+    fn expected_nodes(&self) -> BTreeMap<String, ExpectedNode> {
         let in_target = |below: &str| match format!("{}{below}", self.target.trim_end_matches('/')) {
             path if path.is_empty() => "/".to_owned(),
             path => path,
@@ -230,12 +247,12 @@ impl Case {
             min_counter,
         };
         // The data that `Case::line` passes to `set` and `create`.
-        let given = Some(Bytes::from("given"));
+        let given_data = Some(Bytes::from("given"));
         let source = copyable_nodes(&self.source_before, &self.source);
         let mut expected: BTreeMap<_, _> = match &self.command {
             Command::Move if self.target_before.contains_key(&self.target) => BTreeMap::new(),
             Command::Mirror { .. } | Command::Copy { is_recursive: true, .. } | Command::Move => {
-                source.map(|(path, old)| (in_target(path), node(&old.data, &old.acl, counter(old)))).collect()
+                source.map(|(path, old)| (in_target(path), node(&old.data, &old.acl, sequence_counter(old)))).collect()
             }
             Command::Upload { acl, .. } => {
                 let acl_for = |path: &str| {
@@ -243,12 +260,12 @@ impl Case {
                 };
                 source.map(|(path, old)| (in_target(path), node(&old.data, &acl_for(&in_target(path)), 0))).collect()
             }
-            Command::Import { given: (given_path, given), .. } => {
+            Command::Import { given: (given_path, given_acl), .. } => {
                 let min_counter = |parent: &NodeInfo| {
                     let children = self.source_before.keys().filter(|child| path::parent(child) == Some(&parent.path));
                     children.filter_map(|child| path::sequence(child)).max().map_or(0, |last| last as i32 + 1)
                 };
-                let acl_for = |old: &NodeInfo| if old.path == *given_path { given.clone() } else { old.acl.clone() };
+                let acl_for = |old: &NodeInfo| if old.path == *given_path { given_acl.clone() } else { old.acl.clone() };
                 source.map(|(path, old)| (in_target(path), node(&old.data, &acl_for(old), min_counter(old)))).collect()
             }
             Command::Copy { .. } => {
@@ -262,9 +279,9 @@ impl Case {
             }
             Command::Set => {
                 let old = self.target_before.get(&self.target);
-                old.map(|old| (in_target(""), node(&given, &old.acl, 0))).into_iter().collect()
+                old.map(|old| (in_target(""), node(&given_data, &old.acl, 0))).into_iter().collect()
             }
-            Command::Create(acl) => [(in_target(""), node(&given, acl, 0))].into(),
+            Command::Create(acl) => [(in_target(""), node(&given_data, acl, 0))].into(),
         };
         // No command writes below `/zookeeper`, and a copy writes the root only with `--overwrite`.
         expected.retain(|path, _| !is_within(path, "/zookeeper"));
@@ -277,12 +294,12 @@ impl Case {
 
 /// Returns whether a node was not recreated, and neither its data nor its ACL was written.
 fn is_untouched(node: &NodeInfo, old: &NodeInfo) -> bool {
-    let own = |NodeInfo { stat, .. }: &NodeInfo| (stat.czxid, stat.mzxid, stat.aversion);
-    own(node) == own(old)
+    let versions = |NodeInfo { stat, .. }: &NodeInfo| (stat.czxid, stat.mzxid, stat.aversion);
+    versions(node) == versions(old)
 }
 
 /// Returns how many children were ever created. `cversion` counts creates and deletes.
-fn counter(node: &NodeInfo) -> i32 {
+fn sequence_counter(node: &NodeInfo) -> i32 {
     (node.stat.cversion + node.stat.num_children) / 2
 }
 
