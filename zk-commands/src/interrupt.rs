@@ -53,32 +53,40 @@ pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<BeforeExit,
     static HAS_HANDLER: AtomicBool = AtomicBool::new(false);
     let client = client.clone();
     let guard = before_exit(move |_| _ = client.close().wait_timeout(CLOSE_TIMEOUT));
-    if HAS_HANDLER.swap(true, Ordering::Relaxed) {
-        return Ok(guard);
+    let had_handler = HAS_HANDLER.swap(true, Ordering::Relaxed);
+    if !had_handler {
+        platform::on_interrupt(move |interrupt: Interrupt| handle_interrupt(interrupt, json))?;
     }
-    platform::on_interrupt(move |interrupt: Interrupt| {
-        let ends_only_command = interrupt.is_ctrl_c() && state().is_shell;
-        // If a child process takes the signal, `zk` keeps running until that child ends.
-        if child::forward(interrupt, !ends_only_command) {
-            return;
-        }
-        let mut state = state();
-        if ends_only_command {
-            state.is_command_interrupted = true;
-            let waker = state.waker.take();
-            drop(state);
-            if let Some(waker) = waker {
-                waker.wake();
-            }
-            return;
-        }
-        state.is_process_ending = true;
-        drop(state);
-        let tasks = std::mem::take(&mut *tasks());
-        tasks.into_values().rev().for_each(|task| task(json));
-        interrupt.end_process();
-    })?;
     Ok(guard)
+}
+
+fn handle_interrupt(interrupt: Interrupt, json: bool) {
+    let ends_only_command = interrupt.is_ctrl_c() && state().is_shell;
+    // If a child process takes the signal, `zk` keeps running until that child ends.
+    if child::forward(interrupt, !ends_only_command) {
+        return;
+    }
+    if ends_only_command {
+        interrupt_command();
+        return;
+    }
+    state().is_process_ending = true;
+    let exit_tasks = std::mem::take(&mut *tasks());
+    for task in exit_tasks.into_values().rev() {
+        task(json);
+    }
+    interrupt.end_process();
+}
+
+/// Makes the shell's current command fail, in `check` or `wait`.
+fn interrupt_command() {
+    let mut state = state();
+    state.is_command_interrupted = true;
+    let waker = state.waker.take();
+    drop(state);
+    if let Some(waker) = waker {
+        waker.wake();
+    }
 }
 
 /// Runs `task` if a signal ends the process while the returned guard exists. Tasks run in reverse
@@ -134,7 +142,10 @@ pub(crate) fn between_commands<T>(wait: impl FnOnce() -> T) -> T {
 /// Fails if a signal was forwarded to a child process. The child's exit code does not show that,
 /// because it may have handled the signal and exited with 0.
 pub(crate) fn check_forwarded() -> Result<(), Failure> {
-    child::forwarded().map_or(Ok(()), |interrupt| Err(Failure::Silent(interrupt.exit_code())))
+    match child::forwarded() {
+        Some(signal) => Err(Failure::Silent(signal.exit_code())),
+        None => Ok(()),
+    }
 }
 
 /// Fails if the user has pressed Ctrl-C in the shell. Long operations call this repeatedly.

@@ -133,10 +133,11 @@ mod with_library {
         /// Returns the server's principal, or `None` to leave it to the library.
         fn principal_of(&self, server: &Server) -> Option<String> {
             let KerberosSettings { service, server_principal, server_realm, canonicalize_host } = &self.servers;
+            let keeps_host_name = server_realm.is_some() || *canonicalize_host == Some(false);
             let name = match server_principal {
                 Some(principal) => principal.clone(),
-                None if server_realm.is_none() && *canonicalize_host != Some(false) => return None,
-                None => format!("{}/{}", service.as_deref().unwrap_or("zookeeper"), server.host),
+                None if keeps_host_name => format!("{}/{}", service.as_deref().unwrap_or("zookeeper"), server.host),
+                None => return None,
             };
             match server_realm.as_ref().or(self.client_realm.as_ref()) {
                 Some(realm) if !name.contains('@') => Some(format!("{name}@{realm}")),
@@ -163,9 +164,15 @@ mod with_library {
     /// A login that names a ticket cache needs no such check: the library then reads the keytab
     /// only when it needs new tickets.
     fn optional_keytab_error(login: &KerberosLogin) -> Option<String> {
-        let keytab = login.keytab.as_ref().filter(|_| login.is_keytab_optional && login.ticket_cache.is_none())?;
+        if !login.is_keytab_optional || login.ticket_cache.is_some() {
+            return None;
+        }
+        let keytab = login.keytab.as_ref()?;
         let error = match fs::metadata(keytab) {
-            Ok(metadata) if metadata.is_file() => File::open(keytab).err()?,
+            Ok(metadata) if metadata.is_file() => match File::open(keytab) {
+                Ok(_) => return None,
+                Err(error) => error,
+            },
             // It may be a pipe, and opening a pipe would block.
             Ok(_) => return None,
             Err(error) => error,

@@ -26,7 +26,7 @@ use super::unix::{StopSignal, Target};
 /// The descendants of a command. Create this before the command.
 pub(crate) struct Descendants {
     /// Children of this process that do not belong to the command.
-    earlier: BTreeSet<Identity>,
+    unrelated_children: BTreeSet<Identity>,
     /// The descendants at the last search. They still count when their parents have ended.
     known: BTreeSet<Identity>,
 }
@@ -52,10 +52,11 @@ struct Process {
 impl Descendants {
     pub(crate) fn track() -> Self {
         let all = processes();
-        adopt_orphans(!all.is_empty());
+        let has_procfs = !all.is_empty();
+        adopt_orphans(has_procfs);
         KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        let earlier = all.iter().filter(|process| process.parent == own_id()).map(Process::identity).collect();
-        Self { earlier, known: BTreeSet::new() }
+        let unrelated_children = all.iter().filter(|process| process.parent == own_id()).map(Process::identity).collect();
+        Self { unrelated_children, known: BTreeSet::new() }
     }
 
     /// Returns whether the command or any descendant is running. Refreshes `known`.
@@ -77,8 +78,9 @@ impl Descendants {
 
     /// Sends a signal to the command's own process group, after the command has ended.
     pub(crate) fn send_to_group(&mut self, command: Target, signal: StopSignal) {
+        let Some(group) = command.own_group() else { return };
         // The id of an empty group may be reused.
-        if let Some(group) = command.own_group().filter(|_| self.are_running(command)) {
+        if self.are_running(command) {
             _ = kill_process_group(group, signal.signal());
         }
     }
@@ -100,8 +102,9 @@ impl Descendants {
         let own = *all.iter().find(|process| process.id == own_id())?;
         self.known.append(&mut KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner));
         let is_root = |process: &Process| {
-            let is_new_child = process.parent == own.id && !self.earlier.contains(&process.identity());
-            (is_new_child && process.session == own.session) || self.known.contains(&process.identity())
+            let is_new_child = process.parent == own.id && !self.unrelated_children.contains(&process.identity());
+            let is_daemon = process.session != own.session;
+            (is_new_child && !is_daemon) || self.known.contains(&process.identity())
         };
         let mut found = with_descendants(all, is_root);
         found.retain(|process| !process.has_ended);
@@ -141,26 +144,37 @@ fn with_descendants(all: Vec<Process>, is_root: impl Fn(&Process) -> bool) -> Ve
 /// Waits until a process has ended, without reaping it. Reaps adopted orphans meanwhile.
 pub(crate) fn wait_until_exited(child: &mut Child) {
     let id = Pid::from_child(child);
-    let end = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-    let is_running = || matches!(waitid(WaitId::Pid(id), end | WaitIdOptions::NOHANG), Ok(None));
+    let exit_without_reaping = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+    let is_running = || matches!(waitid(WaitId::Pid(id), exit_without_reaping | WaitIdOptions::NOHANG), Ok(None));
     loop {
-        match waitid(WaitId::All, end) {
+        match waitid(WaitId::All, exit_without_reaping) {
             Err(Errno::INTR) => {}
-            // An orphan has exited, not `child`. Reaping it scans `/proc`, so sleep briefly to
-            // limit that cost if the command leaves many orphans.
-            Ok(_) if is_running() && reap_orphans(id) => thread::sleep(Duration::from_millis(50)),
+            // An orphan has exited, not `child`.
+            Ok(_) if is_running() => {
+                if !reap_children_except(id) {
+                    break;
+                }
+                // Reaping scans `/proc`. Limit that cost if the command leaves many orphans.
+                thread::sleep(Duration::from_millis(50));
+            }
             _ => break,
         }
     }
     // The loop also ends if it cannot reap an orphan, so `child` may still be running.
-    while matches!(waitid(WaitId::Pid(id), end), Err(Errno::INTR)) {}
+    while matches!(waitid(WaitId::Pid(id), exit_without_reaping), Err(Errno::INTR)) {}
 }
 
 /// Reaps the children of this process that have ended, except one. Returns whether there were any.
-fn reap_orphans(except: Pid) -> bool {
+fn reap_children_except(except: Pid) -> bool {
     let ended = processes().into_iter().filter(|process| process.parent == own_id() && process.has_ended);
     let orphans = ended.filter_map(|process| Pid::from_raw(process.id)).filter(|id| *id != except);
-    orphans.filter(|id| matches!(waitpid(Some(*id), WaitOptions::NOHANG), Ok(Some(_)))).count() > 0
+    let mut has_reaped = false;
+    for orphan in orphans {
+        if let Ok(Some(_)) = waitpid(Some(orphan), WaitOptions::NOHANG) {
+            has_reaped = true;
+        }
+    }
+    has_reaped
 }
 
 impl Process {
@@ -193,7 +207,9 @@ impl Process {
 
     fn send(&self, signal: StopSignal) {
         // Errors are ignored, because the caller checks afterwards whether the process has ended.
-        _ = Pid::from_raw(self.id).map(|id| kill_process(id, signal.signal()));
+        if let Some(id) = Pid::from_raw(self.id) {
+            _ = kill_process(id, signal.signal());
+        }
     }
 }
 

@@ -68,10 +68,9 @@ pub(crate) fn compare(
     with_acl: bool,
     mut on_node: impl FnMut(Compared) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let mut walk = ParallelWalk {
-        first: tree_nodes(first_root, with_acl)?.peekable(),
-        second: second_root.map(|root| tree_nodes(root, with_acl)).transpose()?.into_iter().flatten().peekable(),
-    };
+    let first_nodes = tree_nodes(first_root, with_acl)?;
+    let second_nodes = second_root.map(|root| tree_nodes(root, with_acl)).transpose()?;
+    let mut walk = ParallelWalk { first: first_nodes.peekable(), second: second_nodes.into_iter().flatten().peekable() };
     while let Some(NodePair { path, first, second }) = walk.next()? {
         match (first, second) {
             (Some(first), second) if !first.is_ephemeral() => {
@@ -101,8 +100,11 @@ pub(crate) fn compare(
 fn differs(first: &Content, second: &Content) -> bool {
     // Some releases return null data as empty data.
     let data = |content: &Content| content.node.data.clone().unwrap_or_default();
-    let acls = first.acl.as_ref().zip(second.acl.as_ref());
-    data(first) != data(second) || acls.is_some_and(|(first, second)| unmasked(first, second) != *second)
+    if data(first) != data(second) {
+        return true;
+    }
+    let (Some(first_acl), Some(second_acl)) = (&first.acl, &second.acl) else { return false };
+    unmasked(first_acl, second_acl) != *second_acl
 }
 
 /// A quota of the first tree that the second does not have, or has with other limits.
@@ -115,23 +117,31 @@ pub(crate) struct QuotaDifference {
 /// Compares the quotas in two trees. Ignores quotas that only the second tree has: its operator has
 /// set them.
 pub(crate) fn compare_quotas(first: TreeRoot<'_>, second: TreeRoot<'_>) -> Result<Vec<QuotaDifference>, Failure> {
-    let read = |tree: TreeRoot<'_>| {
-        let quotas = Quotas::of_tree(tree.session, tree.path).map_err(|failure| tree.session.add_context(failure))?;
-        if quotas.is_incomplete {
-            let servers = tree.session.client.servers();
-            note(format_args!("zk: quotas on {servers} are left out where the credentials do not allow reading them"));
+    let first_quotas = read_quotas(first)?;
+    if first_quotas.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut second_quotas: BTreeMap<_, _> = read_quotas(second)?.into_iter().collect();
+    let mut differences = Vec::new();
+    for (path, first) in first_quotas {
+        match second_quotas.remove(&path) {
+            Some(second) if second.limits == first.limits => {}
+            second => differences.push(QuotaDifference { path, first, second }),
         }
-        let root = tree.session.client.root().to_server(tree.path);
-        let within = |quota: Quota| Some((relative_path(&quota.server_path, &root)?.to_owned(), quota));
-        Ok::<Vec<_>, Failure>(quotas.found.into_iter().filter_map(within).collect())
-    };
-    let wanted = read(first)?;
-    let mut present: BTreeMap<_, _> = if wanted.is_empty() { Vec::new() } else { read(second)? }.into_iter().collect();
-    let compared =
-        wanted.into_iter().map(|(path, first)| QuotaDifference { second: present.remove(&path), path, first });
-    Ok(compared
-        .filter(|quota| quota.second.as_ref().is_none_or(|second| second.limits != quota.first.limits))
-        .collect())
+    }
+    Ok(differences)
+}
+
+/// Returns the quotas within a tree, each with its relative path.
+fn read_quotas(tree: TreeRoot<'_>) -> Result<Vec<(String, Quota)>, Failure> {
+    let quotas = Quotas::of_tree(tree.session, tree.path).map_err(|failure| tree.session.add_context(failure))?;
+    if quotas.is_incomplete {
+        let servers = tree.session.client.servers();
+        note(format_args!("zk: quotas on {servers} are left out where the credentials do not allow reading them"));
+    }
+    let root = tree.session.client.root().to_server(tree.path);
+    let with_relative_path = |quota: Quota| Some((relative_path(&quota.server_path, &root)?.to_owned(), quota));
+    Ok(quotas.found.into_iter().filter_map(with_relative_path).collect())
 }
 
 /// A node of one tree, with its relative path. `None` when it cannot be read.
@@ -145,11 +155,12 @@ fn tree_nodes(tree: TreeRoot<'_>, with_acl: bool) -> Result<impl Iterator<Item =
     let node = move |walked: Walked<Content>| {
         let (position, content) = walked?;
         let content = match content {
-            Err(failure) if position.depth > 0 => {
+            Ok(content) => Some(content),
+            Err(failure) if position.depth == 0 => return Err(failure),
+            Err(failure) => {
                 session.failures.report(failure);
                 None
             }
-            content => Some(content?),
         };
         Ok((relative_path(&position.path, root).unwrap_or(&position.path).to_string(), content))
     };
@@ -188,8 +199,8 @@ where
             let first = if order.is_le() { self.first.next().transpose()? } else { None };
             let second = if order.is_ge() { self.second.next().transpose()? } else { None };
             let Some(path) = first.as_ref().or(second.as_ref()).map(|(path, _)| path.clone()) else { return Ok(None) };
-            // Skip a subtree whose root is unreadable in either tree.
-            if matches!(first, Some((_, None))) || matches!(second, Some((_, None))) {
+            let is_unreadable = |node: &Option<Node>| matches!(node, Some((_, None)));
+            if is_unreadable(&first) || is_unreadable(&second) {
                 skip_below(&mut self.first, &path)?;
                 skip_below(&mut self.second, &path)?;
                 continue;

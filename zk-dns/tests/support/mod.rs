@@ -41,39 +41,11 @@ impl DnsServer {
         let records = Records::default();
 
         let known_name = wire_name(name);
-        let listed = records.clone();
-        thread::spawn(move || -> io::Result<()> {
-            let mut query = [0; UDP_BYTES];
-            loop {
-                let (length, client) = udp.recv_from(&mut query)?;
-                let mut answer = answer(&query[..length], &known_name, &listed.lock().unwrap());
-                if answer.len() > UDP_BYTES {
-                    // Sets the truncation flag and an answer count of 0, so the client retries over
-                    // TCP.
-                    answer.truncate(question_end(&answer));
-                    answer[FLAGS_OFFSET] |= TRUNCATED;
-                    answer[ANSWER_COUNT_OFFSET] = 0;
-                }
-                udp.send_to(&answer, client)?;
-            }
-        });
+        let udp_records = records.clone();
+        thread::spawn(move || serve_udp(&udp, &known_name, &udp_records));
         let known_name = wire_name(name);
-        let listed = records.clone();
-        thread::spawn(move || -> io::Result<()> {
-            for client in tcp.incoming() {
-                let mut client = client?;
-                // Over TCP, each message has a two-byte length prefix.
-                let mut length = [0; 2];
-                while client.read_exact(&mut length).is_ok() {
-                    let mut query = vec![0; u16::from_be_bytes(length).into()];
-                    client.read_exact(&mut query)?;
-                    let answer = answer(&query, &known_name, &listed.lock().unwrap());
-                    client.write_all(&u16::try_from(answer.len()).unwrap().to_be_bytes())?;
-                    client.write_all(&answer)?;
-                }
-            }
-            Ok(())
-        });
+        let tcp_records = records.clone();
+        thread::spawn(move || serve_tcp(&tcp, &known_name, &tcp_records));
         Ok(Self { address, records })
     }
 
@@ -81,6 +53,38 @@ impl DnsServer {
     pub(crate) fn list(&self, records: &[(&str, u16)]) {
         *self.records.lock().unwrap() = records.iter().map(|(host, port)| ((*host).to_owned(), *port)).collect();
     }
+}
+
+fn serve_udp(udp: &UdpSocket, known_name: &[u8], records: &Records) -> io::Result<()> {
+    let mut query = [0; UDP_BYTES];
+    loop {
+        let (length, client) = udp.recv_from(&mut query)?;
+        let mut answer = answer(&query[..length], known_name, &records.lock().unwrap());
+        if answer.len() > UDP_BYTES {
+            // Sets the truncation flag and an answer count of 0, so the client retries over
+            // TCP.
+            answer.truncate(question_end(&answer));
+            answer[FLAGS_OFFSET] |= TRUNCATED;
+            answer[ANSWER_COUNT_OFFSET] = 0;
+        }
+        udp.send_to(&answer, client)?;
+    }
+}
+
+fn serve_tcp(tcp: &TcpListener, known_name: &[u8], records: &Records) -> io::Result<()> {
+    for client in tcp.incoming() {
+        let mut client = client?;
+        // Over TCP, each message has a two-byte length prefix.
+        let mut length = [0; 2];
+        while client.read_exact(&mut length).is_ok() {
+            let mut query = vec![0; u16::from_be_bytes(length).into()];
+            client.read_exact(&mut query)?;
+            let answer = answer(&query, known_name, &records.lock().unwrap());
+            client.write_all(&u16::try_from(answer.len()).unwrap().to_be_bytes())?;
+            client.write_all(&answer)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the offset just after the message's question.

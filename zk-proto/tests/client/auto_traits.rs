@@ -205,7 +205,7 @@ fn other_tasks() {
 /// Scans the sources below `folder`, and adds `(type, function)` for each `pub async fn`. The type
 /// is empty for a free function, and is a variable such as `$queue` inside a macro.
 fn find_public(folder: &Path, found: &mut BTreeSet<(String, String)>) {
-    let word = |text: &str| text.split(['<', '(', ' ']).next().unwrap().to_string();
+    let first_word = |text: &str| text.split(['<', '(', ' ']).next().unwrap().to_string();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
@@ -216,9 +216,11 @@ fn find_public(folder: &Path, found: &mut BTreeSet<(String, String)>) {
         for line in fs::read_to_string(path).unwrap().lines() {
             if let Some(header) = line.trim_start().strip_prefix("impl") {
                 // Skip the generics of `impl<T> Name<T>`.
-                owner = word(header.split_once("> ").map_or(header.trim_start(), |(_, name)| name));
+                owner = first_word(header.split_once("> ").map_or(header.trim_start(), |(_, name)| name));
             } else if let Some((indent, name)) = line.split_once("pub async fn ") {
-                found.insert((if indent.is_empty() { String::new() } else { owner.clone() }, word(name)));
+                let is_free_function = indent.is_empty();
+                let type_name = if is_free_function { String::new() } else { owner.clone() };
+                found.insert((type_name, first_word(name)));
             }
         }
     }
@@ -234,10 +236,11 @@ fn no_public_future_is_left_out() {
     assert!(public.len() > 150, "{public:?}");
 
     let is_covered = |(owner, name): &&(String, String)| {
+        let is_in_macro = owner.starts_with('$');
         METHODS
             .iter()
             .chain(&OUTSIDE_METHODS_MACRO)
-            .any(|known| known.1 == name && (known.0 == owner || owner.starts_with('$')))
+            .any(|&(listed_type, listed_name)| listed_name == name && (listed_type == owner || is_in_macro))
     };
     let missing: Vec<_> = public.iter().filter(|function| !is_covered(function)).collect();
     assert!(missing.is_empty(), "add these to `methods!`: {missing:?}");

@@ -23,8 +23,8 @@ async fn create_tree(scene: &Scene, nodes: usize) {
 
 #[test]
 fn a_busy_holder_keeps_its_lock_only_with_the_window() {
-    // A minimum of `usize::MAX` disables the window.
-    for (min_window, status) in [(32, LockStatus::Held), (usize::MAX, LockStatus::Lost(Loss::Presumed))] {
+    const UNLIMITED_WINDOW: usize = usize::MAX;
+    for (min_window, status) in [(32, LockStatus::Held), (UNLIMITED_WINDOW, LockStatus::Lost(Loss::Presumed))] {
         let mut limits = zk_proto::Limits::default();
         limits.min_in_flight_requests = min_window;
         run_with(

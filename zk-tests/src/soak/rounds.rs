@@ -32,12 +32,13 @@ const EXPIRY_TIMEOUT: Duration = Duration::from_secs(8);
 const TASKS: u64 = 3;
 
 /// Runs for as long as asked, and returns the measurements.
-pub(super) fn run(args: &Args, allocated: fn() -> usize) -> Vec<Sample> {
+pub(super) fn run(args: &Args, allocated_bytes: fn() -> usize) -> Vec<Sample> {
     let real_server = args.real.then(|| ensemble::Server::start().expect("a real server"));
     let memory_server = (!args.real).then(|| TestServer::start().expect("a port of this machine"));
-    let address =
-        real_server.as_ref().map(ensemble::Server::address).or(memory_server.as_ref().map(TestServer::address));
-    let address = address.expect("there is one of the servers");
+    let address = match &real_server {
+        Some(server) => server.address(),
+        None => memory_server.as_ref().expect("there is one of the servers").address(),
+    };
     let proxy = Proxy::start(address).expect("a port of this machine");
     let completed: [AtomicU64; SCENARIOS.len()] = array::from_fn(|_| AtomicU64::new(0));
     // Has room for all rounds, so that storing a sample allocates no memory.
@@ -55,19 +56,10 @@ pub(super) fn run(args: &Args, allocated: fn() -> usize) -> Vec<Sample> {
             until: Instant::now() + args.round,
             completed: &completed,
         };
-        thread::scope(|scope| {
-            for task in 0..TASKS {
-                let context = &context;
-                let tokio = &tokio;
-                // Three consecutive seeds, one per adapter, unique to this round and task.
-                let seed = 3 * (TASKS * samples.len() as u64 + task);
-                scope.spawn(move || tokio.block_on(context.run(Tokio, seed, format!("tokio-{task}"))));
-                scope.spawn(move || block_on(context.run(AsyncStd, seed + 1, format!("async-std-{task}"))));
-                scope.spawn(move || Box::pin(context.run(Blocking, seed + 2, format!("blocking-{task}"))).wait());
-            }
-        });
+        let round = samples.len() as u64;
+        run_round(&context, &tokio, round);
         let counters = wait_until_quiet(address, leaked_clients.len() as u64);
-        let sample = measure::measure(start.elapsed(), allocated(), counters);
+        let sample = measure::measure(start.elapsed(), allocated_bytes(), counters);
         eprintln!("{sample:.0?}");
         samples.push(sample);
         // Leak on purpose if `--leak` asks for it, to test that the leak is detected.
@@ -89,22 +81,33 @@ pub(super) fn run(args: &Args, allocated: fn() -> usize) -> Vec<Sample> {
     samples
 }
 
+/// Runs the scenarios on all three adapters at once, until the round ends.
+fn run_round(context: &SoakContext<'_>, tokio: &tokio::runtime::Runtime, round: u64) {
+        thread::scope(|scope| {
+            for task in 0..TASKS {
+                // Three consecutive seeds, one per adapter, unique to this round and task.
+                let seed = 3 * (TASKS * round + task);
+                scope.spawn(move || tokio.block_on(context.run(Tokio, seed, format!("tokio-{task}"))));
+                scope.spawn(move || block_on(context.run(AsyncStd, seed + 1, format!("async-std-{task}"))));
+                scope.spawn(move || Box::pin(context.run(Blocking, seed + 2, format!("blocking-{task}"))).wait());
+            }
+        });
+}
+
 /// Waits until the server has at most `max_sessions` sessions and their connections, or until
 /// `EXPIRY_TIMEOUT` has passed. Returns the server's counters.
 fn wait_until_quiet(server: SocketAddr, max_sessions: u64) -> ServerCounters {
     let start = Instant::now();
     loop {
-        match measure::server_counters(server) {
+        if let Ok(counters) = measure::server_counters(server) {
             // `+ 1` is the connection that reads the counters.
-            Ok(counters)
-                if start.elapsed() > EXPIRY_TIMEOUT
-                    || (counters.sessions <= max_sessions && counters.connections <= max_sessions + 1) =>
-            {
+            let is_quiet = counters.sessions <= max_sessions && counters.connections <= max_sessions + 1;
+            if is_quiet || start.elapsed() > EXPIRY_TIMEOUT {
                 // The last threads and descriptors take a moment to be released.
                 thread::sleep(Duration::from_millis(200));
                 return measure::server_counters(server).unwrap_or(counters);
             }
-            _ => thread::sleep(Duration::from_millis(20)),
         }
+        thread::sleep(Duration::from_millis(20));
     }
 }

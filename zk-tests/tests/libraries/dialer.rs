@@ -80,20 +80,30 @@ impl EventLoop {
     /// Runs the loop until there is nothing to do. Returns how long it may wait.
     fn run_until_idle(&mut self) -> Duration {
         let now = self.server.now();
-        let turns = iter::repeat_with(|| {
-            let is_wanted = matches!(self.session.wants(), zk_proto::Wants::Link { .. });
-            self.wanted_since = if is_wanted { self.wanted_since.or(Some(now)) } else { None };
-            self.dialer.turn(&mut self.pump, &mut self.session, now, |_, server, ()| {
-                self.opened = Some((server.clone(), now.saturating_since(self.wanted_since.unwrap_or(now))));
-                Ok(self.server.dial(StreamBehaviour::default()))
-            })
-        });
         // The test streams return `WouldBlock` on about every other call, so one `Next::Wait` does
         // not mean that the loop is idle. A hundred turns are enough to finish all work.
-        match turns.take(100).last() {
-            Some(Next::Wait { timeout: Some(timeout), .. }) => timeout,
+        for _ in 0..99 {
+            _ = self.turn(now);
+        }
+        match self.turn(now) {
+            Next::Wait { timeout: Some(timeout), .. } => timeout,
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Runs one turn of the dialer, and records any stream that it opens.
+    fn turn(&mut self, now: Instant) -> Next {
+        let wants_connection = matches!(self.session.wants(), zk_proto::Wants::Link { .. });
+        if !wants_connection {
+            self.wanted_since = None;
+        } else if self.wanted_since.is_none() {
+            self.wanted_since = Some(now);
+        }
+        let waited = now.saturating_since(self.wanted_since.unwrap_or(now));
+        self.dialer.turn(&mut self.pump, &mut self.session, now, |_, server, ()| {
+            self.opened = Some((server.clone(), waited));
+            Ok(self.server.dial(StreamBehaviour::default()))
+        })
     }
 
     fn run_until(&mut self, is_awaited: fn(&Event<u32, u32>) -> bool) {

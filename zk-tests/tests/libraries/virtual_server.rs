@@ -142,7 +142,8 @@ impl Stream {
         }
         // A linear congruential generator. Its top bit decides whether this call blocks.
         self.random = self.random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        if !self.behaviour.blocks || self.random >> 31 == 0 { Ok(()) } else { Err(ErrorKind::WouldBlock.into()) }
+        let would_block = self.behaviour.blocks && self.random >> 31 == 1;
+        if would_block { Err(ErrorKind::WouldBlock.into()) } else { Ok(()) }
     }
 }
 

@@ -57,10 +57,9 @@ fn assert_only_dedicated_client_survives(session_timeout: Duration, blocked: Dur
         let on_runtime = builder(&server, session_timeout).connect().await.unwrap();
         let kept = Holdings::acquire(dedicated, "/kept").await;
         let lost = Holdings::acquire(on_runtime, "/lost").await;
-        // Returns the names of the group's member nodes.
-        let entry = |root: &str| server.children(&format!("{root}/group")).unwrap();
-        let kept_entry = entry("/kept");
-        let lost_entry = entry("/lost");
+        let member_names = |root: &str| server.children(&format!("{root}/group")).unwrap();
+        let kept_entry = member_names("/kept");
+        let lost_entry = member_names("/lost");
         assert_eq!(kept_entry.len(), 1);
         assert_eq!(lost_entry.len(), 1);
         let owner = |root: &str, entry: &[String]| {
@@ -143,7 +142,8 @@ fn connect_reports_the_os_error_without_file_descriptors() {
             .args(["-c", "ulimit -n 64 && exec \"$0\" without_file_descriptors"])
             .arg(std::env::current_exe().unwrap());
         let output = child.env(CHILD, "1").output().unwrap();
-        return assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+        return;
     }
     let server = TestServer::start().unwrap();
     let runtime = runtime::Runtime::new().unwrap();

@@ -190,7 +190,8 @@ fn a_time_lease() {
         let several = MultiTimeLease::new(&scene.client, "/a", 1, "us", || SystemTime::UNIX_EPOCH).unwrap();
         assert!(scene.retry_once(async || several.try_obtain(SECOND).await).await.is_some());
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Held { .. })));
-        assert!(scene.retry_once(async || ours.give_up().await).await || !scene.can_determine_outcome());
+        let is_given_up = scene.retry_once(async || ours.give_up().await).await;
+        assert!(is_given_up || !scene.can_determine_outcome());
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Obtained { .. })));
         assert!(matches!(scene.retry_once(async || ours.try_obtain(SECOND).await).await, Leased::Held { .. }));
     });
@@ -221,7 +222,8 @@ fn a_barrier() {
         };
         let remove = async {
             scene.settle().await;
-            assert!(scene.retry_once(async || ours.remove().await).await || !scene.can_determine_outcome());
+            let is_removed = scene.retry_once(async || ours.remove().await).await;
+        assert!(is_removed || !scene.can_determine_outcome());
         };
         zip(wait, remove).await;
     });

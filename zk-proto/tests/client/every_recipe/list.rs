@@ -279,8 +279,11 @@ recipes! {
     id_allocator: Recipe::Calls(|client| {
         let ids = IdAllocator::new(AtomicNumber::new(client, "/a").unwrap(), NonZeroU32::MIN);
         calls((Mutex::new(ids), Cell::new(-1)), async |(ids, last)| match ids.lock().await.take().await {
-            Ok(id) if id > last.replace(id) => Ok(()),
-            Ok(id) => panic!("{id} was given before"),
+            Ok(id) => {
+                let previous = last.replace(id);
+                assert!(id > previous, "{id} was given before");
+                Ok(())
+            }
             // The correct answer after a suite has restored a backup or deleted the counter.
             Err(NumberError::WentBack { .. }) => Ok(()),
             Err(error) => Err(error.into()),
@@ -288,7 +291,7 @@ recipes! {
     });
     releases: Recipe::Calls(|client| {
         let releases = ConfigReleases::new(client, "/a", RawSettings).unwrap();
-        calls(releases, async |releases| applied(releases.publish(&settings("text")).await?))
+        calls(releases, async |releases| require_applied(releases.publish(&settings("text")).await?))
     });
     time_lease: Recipe::Calls(|client| calls(TimeLease::new(client, "/a", "us", clock).unwrap(), async |lease| {
         discard_value(lease.try_obtain(Duration::from_secs(1)).await)
@@ -304,7 +307,9 @@ recipes! {
         })
     });
     write_batcher: Recipe::Calls(|client| calls((WriteBatcher::new(client), Cell::new(0)), async |(batcher, count)| {
-        written(batcher.write(Op::create(format!("/a{}", count.replace(count.get() + 1)), b"")).await)
+        let number = count.get();
+        count.set(number + 1);
+        require_written(batcher.write(Op::create(format!("/a{number}"), b"")).await)
     }));
     protected_create: Recipe::Calls(|client| calls(client.clone(), async |client| {
         let path = match client.create("/a/n-", b"").ephemeral().sequential().parents().protected().await {
@@ -321,11 +326,12 @@ recipes! {
         ensure_path(client, "/a/c", None).await?;
         delete_recursive(client, "/a").await?;
         ensure_path(client, "/a", None).await?;
-        written(BulkWrites::new(client, [Op::create("/a/b", b"")]).next().await.unwrap().result)?;
+        require_written(BulkWrites::new(client, [Op::create("/a/b", b"")]).next().await.unwrap().result)?;
         let mut walk = TreeWalk::new(client, "/a")?;
         let mut count = 0;
         while let Some(walked) = walk.next().await {
-            count += walked?.node.map(|_| 1)?;
+            _ = walked?.node?;
+            count += 1;
         }
         assert_eq!(count, 2);
         Ok(())
@@ -406,8 +412,9 @@ fn observe(client: &Client) -> View {
     let observation = Rc::new(LeaderObserver::new(client, "/a").unwrap().observe());
     let waiting = observation.clone();
     let current_state = move || {
-        let now = observation.now();
-        ViewState::new(!matches!(now, Observed::Nobody | Observed::Leader(_)), now.leader().map(|leader| &leader.data))
+        let observed = observation.now();
+        let is_doubtful = !matches!(observed, Observed::Nobody | Observed::Leader(_));
+        ViewState::new(is_doubtful, observed.leader().map(|leader| &leader.data))
     };
     let wait_for_end = move || {
         let observation = waiting.clone();
@@ -449,7 +456,7 @@ fn discard_value<T>(result: Result<T, Error>) -> Fallible {
     Ok(result.map(drop)?)
 }
 
-fn applied<T>(outcome: Outcome<T>) -> Fallible {
+fn require_applied<T>(outcome: Outcome<T>) -> Fallible {
     match outcome {
         Outcome::Applied(_) => Ok(()),
         Outcome::NotApplied(_) => Err(Unconfirmed::NotApplied.into()),
@@ -458,7 +465,7 @@ fn applied<T>(outcome: Outcome<T>) -> Fallible {
 }
 
 /// Converts the result of a write that reports an unknown outcome as [`Error::Lost`].
-fn written<T>(result: Result<T, Error>) -> Fallible {
+fn require_written<T>(result: Result<T, Error>) -> Fallible {
     if matches!(result, Err(Error::Lost)) { Err(Unconfirmed::Unknown.into()) } else { discard_value(result) }
 }
 
@@ -471,7 +478,7 @@ fn counted_exactly(new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize) -> R
 }
 
 fn add_calls(client: &Client, effect: Effect) -> Calls {
-    calls(AtomicNumber::new(client, "/a").unwrap().effect(effect), async |number| applied(number.add(1).await?))
+    calls(AtomicNumber::new(client, "/a").unwrap().effect(effect), async |number| require_applied(number.add(1).await?))
 }
 
 /// Appends a byte that differs between clients, as `unique_writes` requires.
@@ -479,7 +486,7 @@ fn append_calls(update: Update) -> Calls {
     calls(update, async |update| {
         let byte = [update.client().session().map_or(0, |session| session.0.to_le_bytes()[0])];
         let append = |found: Option<&Found>| Change::set([found.map_or(&[][..], |found| &found.data), &byte].concat());
-        applied(update.run(append).await?)
+        require_applied(update.run(append).await?)
     })
 }
 
@@ -489,7 +496,7 @@ fn transactions_that_append(client: &Client) -> Calls {
             let data = nodes.read("/a").await?.unwrap_or_default();
             nodes.write("/a", [&data[..], b"x"].concat())
         };
-        applied(transact(client, RetryPolicy::default(), append).await?)
+        require_applied(transact(client, RetryPolicy::default(), append).await?)
     })
 }
 

@@ -48,12 +48,18 @@ fn a_call_continues_in_the_next_session_unless_it_is_bound_to_one() {
             scene.set_fault_filter(|position, _| (position == 0).then_some(Fault::Lose(Lost::ReplyAndSession)));
             let call = scene.client.create("/slot-", b"").ephemeral().sequential();
 
-            let created = if is_bound { call.in_session(first) } else { call }.protected().await;
+            let call = if is_bound { call.in_session(first) } else { call };
+            let created = call.protected().await;
 
             let owner = created.map(|(_, stat)| stat.ephemeral_owner).ok();
-            // A bound call fails. An unbound one creates its node in the new session.
-            assert_eq!(owner, if is_bound { None } else { scene.client.session() });
-            assert!(owner != Some(first) && scene.ephemerals().len() == usize::from(!is_bound));
+            assert_ne!(owner, Some(first));
+            if is_bound {
+                assert_eq!(owner, None, "the call fails");
+                assert_eq!(scene.ephemerals().len(), 0);
+            } else {
+                assert_eq!(owner, scene.client.session(), "the node belongs to the new session");
+                assert_eq!(scene.ephemerals().len(), 1);
+            }
         });
     }
 }

@@ -71,12 +71,12 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         *recorder.client.lock().unwrap() = None;
         drop((client, server));
         assert_eq!(recorder.take().last().map(String::as_str), Some("INFO session closed session=0x77"));
-
-        an_undeleted_node_is_traced_once_and_again_when_it_is_gone(recorder);
     });
 }
 
-fn an_undeleted_node_is_traced_once_and_again_when_it_is_gone(recorder: &Recorder) {
+#[test]
+fn an_undeleted_node_is_traced_once_and_again_when_it_is_gone() {
+    with_recorder(Recorder::default(), |recorder| {
     let (mut server, client) = ScriptedServer::connected();
     *recorder.client.lock().unwrap() = Some(client.clone());
     let kept = KeptNode::new(&client, "/node").unwrap().keep();
@@ -101,6 +101,7 @@ fn an_undeleted_node_is_traced_once_and_again_when_it_is_gone(recorder: &Recorde
     server.connect(SessionId(0x78));
     assert!(recorder.take().contains(&"INFO the node is gone path=\"/node\"".to_string()));
     *recorder.client.lock().unwrap() = None;
+    });
 }
 
 #[test]

@@ -47,14 +47,18 @@ impl Server {
             }),
             // `is_write` includes `sync`, which has no transaction and is answered like a read.
             _ if is_write(op) && op != OpCode::Sync => {
-                let identities = self.connections.get(slot).map(|connection| connection.identities.clone());
-                let txn = self.decide(session, &identities.unwrap_or_default(), op, body);
-                let outcome = txn.and_then(|txn| self.apply_txn(txn));
-                return self.answer_write(slot, xid, op, outcome);
+                return self.serve_write_locally(slot, session, xid, op, body);
             }
             _ => return self.serve_read(slot, session, xid, op, body),
         };
         self.reply_outcome(slot, xid, op, outcome.map(|()| Answer::Nothing));
+    }
+
+    fn serve_write_locally(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
+                let identities = self.connections.get(slot).map(|connection| connection.identities.clone());
+                let txn = self.decide(session, &identities.unwrap_or_default(), op, body);
+                let outcome = txn.and_then(|txn| self.apply_txn(txn));
+                self.answer_write(slot, xid, op, outcome);
     }
 
     fn serve_read(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {

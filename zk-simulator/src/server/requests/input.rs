@@ -45,11 +45,10 @@ impl Server {
                     match split_frame(input, self.options.jute_max_buffer) {
                         Ok(None) if is_last => self.close_connection(slot),
                         Ok(None) => return,
-                        Ok(Some(frame)) if is_last && frame.len() >= HEADER_BYTES => {
-                            self.serve_last(slot, session, timeout_ms, frame);
-                        }
-                        Ok(Some(frame)) if frame.len() >= HEADER_BYTES => self.serve(slot, session, timeout_ms, frame),
-                        Ok(Some(_)) | Err(_) => self.close_connection(slot),
+                        Ok(Some(frame)) if frame.len() < HEADER_BYTES => self.close_connection(slot),
+                        Ok(Some(frame)) if is_last => self.serve_last(slot, session, timeout_ms, frame),
+                        Ok(Some(frame)) => self.serve(slot, session, timeout_ms, frame),
+                        Err(_) => self.close_connection(slot),
                     }
                 }
                 Phase::Ignored | Phase::Closing | Phase::Closed => return input.clear(),
@@ -76,7 +75,8 @@ impl Server {
         }
         // A follower of ClickHouse Keeper answers reads without reporting the session to the
         // leader.
-        if self.options.version != Version::Keeper26 || op == OpCode::Ping || is_write(op) {
+        let is_keeper_read = self.options.version == Version::Keeper26 && op != OpCode::Ping && !is_write(op);
+        if !is_keeper_read {
             self.touch(session, timeout_ms);
         }
         if !self.options.supports(op) {
@@ -88,7 +88,8 @@ impl Server {
         if self.read_only.is_some() && is_write(op) {
             return self.refuse(slot, xid, op, self.zxid, ErrorCode::NotReadOnly);
         }
-        if self.replica.is_some() {
+        let is_in_ensemble = self.replica.is_some();
+        if is_in_ensemble {
             return self.serve_in_order(slot, session, xid, op, body);
         }
         if self.faults.take_expiry_before(op) {

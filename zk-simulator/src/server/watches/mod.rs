@@ -46,6 +46,8 @@ impl WatchMode {
 struct Modes(u8);
 
 impl Modes {
+    const EMPTY: Self = Self(0);
+
     fn of(mode: WatchMode) -> Self {
         Self(1 << mode as u8)
     }
@@ -68,8 +70,7 @@ impl Modes {
 struct Table {
     by_path: FixedMap<Arc<str>, BTreeMap<Slot, Modes>>,
     by_connection: FixedMap<Slot, BTreeSet<Arc<str>>>,
-    /// The number of recursive watches.
-    recursive: usize,
+    recursive_count: usize,
 }
 
 impl Table {
@@ -77,16 +78,22 @@ impl Table {
         self.by_path.get(path).and_then(|watchers| watchers.get(&connection)).copied().unwrap_or_default()
     }
 
+    /// Returns the connections that watch `path` in this mode.
+    fn watchers(&self, path: &str, mode: WatchMode) -> impl Iterator<Item = Slot> {
+        let entries = self.by_path.get(path).into_iter().flatten();
+        entries.filter(move |(_, modes)| modes.contains(mode)).map(|(connection, _)| *connection)
+    }
+
     /// Replaces the modes of an entry. An empty set removes the entry.
     fn set_modes(&mut self, path: &str, connection: Slot, modes: Modes) {
         let before = self.modes(path, connection);
-        self.recursive += usize::from(modes.contains(WatchMode::PersistentRecursive));
-        self.recursive -= usize::from(before.contains(WatchMode::PersistentRecursive));
-        if modes == Modes::default() {
+        self.recursive_count += usize::from(modes.contains(WatchMode::PersistentRecursive));
+        self.recursive_count -= usize::from(before.contains(WatchMode::PersistentRecursive));
+        if modes == Modes::EMPTY {
             self.forget(path, connection);
             return;
         }
-        if before == Modes::default() {
+        if before == Modes::EMPTY {
             // A new entry shares the path's allocation with other watchers, if there are any.
             let path: Arc<str> = self.by_path.get_key_value(path).map_or_else(|| path.into(), |(path, _)| path.clone());
             self.by_connection.entry(connection).or_default().insert(path.clone());
@@ -113,26 +120,26 @@ impl Table {
 
     fn forget_connection(&mut self, connection: Slot) {
         for path in self.by_connection.get(&connection).cloned().unwrap_or_default() {
-            self.set_modes(&path, connection, Modes::default());
+            self.set_modes(&path, connection, Modes::EMPTY);
         }
     }
 
     /// As [`fire`](Self::fire), but returns each mode separately, with the watched path: recursive
     /// watches first, from the bottom up.
     fn fire_per_mode(&mut self, path: &str, event: EventType) -> Vec<(String, Slot)> {
-        let mut reported = Vec::new();
-        let mut report = |table: &Self, path: &str, mode| {
-            let watchers = table.by_path.get(path).into_iter().flatten();
-            let matching = watchers.filter(|(_, modes)| modes.contains(mode));
-            reported.extend(matching.map(|(connection, _)| (path.to_owned(), *connection)));
-        };
+        let mut matching = Vec::new();
         if event != EventType::NodeChildrenChanged {
-            for path in std::iter::successors(Some(path), |path| parent_path(path)) {
-                report(self, path, WatchMode::PersistentRecursive);
+            for watched in std::iter::successors(Some(path), |path| parent_path(path)) {
+                matching.push((watched, WatchMode::PersistentRecursive));
             }
         }
-        report(self, path, WatchMode::OneShot);
-        report(self, path, WatchMode::Persistent);
+        matching.push((path, WatchMode::OneShot));
+        matching.push((path, WatchMode::Persistent));
+
+        let mut reported = Vec::new();
+        for (watched, mode) in matching {
+            reported.extend(self.watchers(watched, mode).map(|connection| (watched.to_owned(), connection)));
+        }
         // The one-shot watches are now used up.
         let watchers: Vec<Slot> = self.by_path.get(path).into_iter().flatten().map(|(slot, _)| *slot).collect();
         for connection in watchers {
@@ -149,7 +156,8 @@ impl Table {
         for (connection, modes) in self.by_path.get(path).into_iter().flatten() {
             // A recursive watch never reports `NodeChildrenChanged`, although 3.8 keeps it in the
             // child table.
-            if *modes != Modes::of(WatchMode::PersistentRecursive) || event != EventType::NodeChildrenChanged {
+            let is_suppressed = *modes == Modes::of(WatchMode::PersistentRecursive) && event == EventType::NodeChildrenChanged;
+            if !is_suppressed {
                 reported.insert(*connection);
             }
             if modes.contains(WatchMode::OneShot) {
@@ -159,11 +167,9 @@ impl Table {
         for (connection, modes) in used_up {
             self.set_modes(path, connection, modes);
         }
-        if self.recursive > 0 && event != EventType::NodeChildrenChanged {
+        if self.recursive_count > 0 && event != EventType::NodeChildrenChanged {
             for ancestor in std::iter::successors(parent_path(path), |path| parent_path(path)) {
-                let watchers = self.by_path.get(ancestor).into_iter().flatten();
-                let recursive = watchers.filter(|(_, modes)| modes.contains(WatchMode::PersistentRecursive));
-                reported.extend(recursive.map(|(connection, _)| *connection));
+                reported.extend(self.watchers(ancestor, WatchMode::PersistentRecursive));
             }
         }
         reported
@@ -216,7 +222,7 @@ impl Watches {
     pub(super) fn add(&mut self, list: List, path: &str, connection: Slot, mode: WatchMode) {
         let replaces_modes = self.version < Version::V3_9;
         let table = self.table(list);
-        let modes = if replaces_modes { Modes::default() } else { table.modes(path, connection) };
+        let modes = if replaces_modes { Modes::EMPTY } else { table.modes(path, connection) };
         table.set_modes(path, connection, modes.with(mode));
     }
 
@@ -253,9 +259,15 @@ impl Watches {
     /// path has a slash. So `a` always fails. `a/b` fails if the server searches its ancestors for
     /// recursive watches, and so reaches `a`.
     pub(super) fn fails_on(&self, path: &str, kind: WatcherType) -> bool {
+        if path.is_empty() {
+            return false;
+        }
+        if !path.contains('/') {
+            return true;
+        }
         let fails = |table: &Table| {
-            let searches_ancestors = table.recursive > 0 && !table.by_path.contains_key(path);
-            !path.is_empty() && (!path.contains('/') || searches_ancestors && !path.starts_with('/'))
+            let searches_ancestors = table.recursive_count > 0 && !table.by_path.contains_key(path);
+            searches_ancestors && !path.starts_with('/')
         };
         match kind {
             WatcherType::Children => fails(&self.children),

@@ -108,21 +108,24 @@ impl NetworkConditions {
     /// its dead address, if it has one, is `10.0.1.N`.
     pub(super) fn addresses(&self, host: &str) -> Vec<SocketAddr> {
         let number = host.strip_prefix("zk").and_then(|number| number.parse::<u8>().ok()).unwrap_or_default();
-        let Some(has_dead) = usize::from(number).checked_sub(1).and_then(|server| self.has_dead_address.get(server))
-        else {
-            return Vec::new();
-        };
-        let address = |network| SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, network, number)), PORT);
-        if *has_dead { vec![address(1), address(0)] } else { vec![address(0)] }
+        let Some(index) = self.server_index(number) else { return Vec::new() };
+        let live = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, number)), PORT);
+        let dead = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 1, number)), PORT);
+        if self.has_dead_address[index] { vec![dead, live] } else { vec![live] }
+    }
+
+    /// Returns the index of the server `zkN` for the number `N`, if that server exists.
+    fn server_index(&self, number: u8) -> Option<usize> {
+        let index = usize::from(number).checked_sub(1)?;
+        let server_count = self.has_dead_address.len();
+        (index < server_count).then_some(index)
     }
 
     /// Returns the index of the server that listens at `address`, if any.
     pub(super) fn server_at(&self, address: SocketAddr) -> Option<usize> {
         let IpAddr::V4(ip) = address.ip() else { return None };
         match ip.octets() {
-            [10, 0, 0, number] => {
-                usize::from(number).checked_sub(1).filter(|index| *index < self.has_dead_address.len())
-            }
+            [10, 0, 0, number] => self.server_index(number),
             _ => None,
         }
     }
@@ -162,8 +165,9 @@ impl Net {
 
     /// Returns for how long a process has been able to reach a server with a quorum.
     pub(crate) fn served_for(&self, process: u32) -> Duration {
-        let since = self.reachable_since(process).zip(self.serves_since);
-        since.map_or(Duration::ZERO, |(reachable, serves)| self.now.saturating_since(reachable.max(serves)))
+        let Some(reachable_since) = self.reachable_since(process) else { return Duration::ZERO };
+        let Some(quorum_since) = self.serves_since else { return Duration::ZERO };
+        self.now.saturating_since(reachable_since.max(quorum_since))
     }
 
     /// Returns since when a process can reach the servers, or `None` while it cannot.
@@ -185,7 +189,7 @@ impl Net {
                 since = since.max(connection.unimpeded_since(self.now)?);
             }
         }
-        Some(since).filter(|since| *since <= self.now)
+        (since <= self.now).then_some(since)
     }
 }
 

@@ -101,15 +101,19 @@ impl Pipe {
         self.is_lost
     }
 
+    fn is_blocked(&self, now: Instant) -> bool {
+        self.is_lost || now < self.held_until
+    }
+
     /// Returns since when bytes get through, or `None` while they do not.
     pub(crate) fn unimpeded_since(&self, now: Instant) -> Option<Instant> {
-        Some(self.held_until).filter(|until| !self.is_lost && *until <= now)
+        if self.is_blocked(now) { None } else { Some(self.held_until) }
     }
 
     /// Moves the bytes that are due to `arrived`, and then a due close to `closed`. Returns whether
     /// it has moved anything.
     pub(crate) fn arrive(&mut self, now: Instant) -> bool {
-        if self.held_until > now || self.is_lost {
+        if self.is_blocked(now) {
             return false;
         }
         let mut has_arrived = false;
@@ -123,7 +127,8 @@ impl Pipe {
                 has_arrived = true;
             }
         }
-        if let Some((_, close)) = self.close.filter(|(at, _)| *at <= now && self.closed.is_none()) {
+        let Some((close_at, close)) = self.close else { return has_arrived };
+        if close_at <= now && self.closed.is_none() {
             if close == Close::Reset {
                 self.arrived.clear();
             }

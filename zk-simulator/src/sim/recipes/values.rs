@@ -26,6 +26,10 @@ const MAP: &str = "/settings";
 /// The keys of the map. One is the parent of another.
 const KEYS: [&str; 3] = ["a", "a/b", "c"];
 
+// The most changes that a subscriber checks before it starts over.
+const MAX_VALUE_CHANGES: usize = 30;
+const MAX_MAP_CHANGES: usize = 60;
+
 /// Data that the codec rejects.
 const INVALID_DATA: &[u8] = b"?";
 
@@ -125,10 +129,13 @@ fn has_value(node: &NodeState) -> bool {
 /// before it, the node must have had the `mzxid` in `expected`, or been absent for `None`.
 pub(super) fn was_as_expected(oracle: &Oracle, path: &str, replaced_by: Zxid, expected: Option<Zxid>) -> bool {
     let before = oracle.node_at(path, Zxid(replaced_by.0 - 1));
+    if before.map(|node| node.mzxid) == expected {
+        return true;
+    }
     // The server compares only versions, so a recreated node with the same version passes too.
-    let both = before.zip(expected.and_then(|set_by| oracle.node_at(path, set_by)));
-    let is_recreated = both.is_some_and(|(one, other)| one.czxid != other.czxid && one.version == other.version);
-    before.map(|node| node.mzxid) == expected || is_recreated
+    let Some(replaced) = before else { return false };
+    let Some(original) = expected.and_then(|set_by| oracle.node_at(path, set_by)) else { return false };
+    replaced.czxid != original.czxid && replaced.version == original.version
 }
 
 /// # Shared values, maps and releases
@@ -147,12 +154,12 @@ impl Task {
         check: impl Fn(&V, &V),
         is_newest: impl Fn(&V, &Oracle) -> bool,
     ) {
-        let mut known = current();
+        let mut previous = current();
         for _ in 0..self.between(1, max_changes) {
-            match self.with_random_timeout(3_000, changed(&known)).await.and_then(|seen| seen) {
+            match self.with_random_timeout(3_000, changed(&previous)).await.and_then(|seen| seen) {
                 Ok(seen) => {
-                    check(&known, &seen);
-                    known = seen;
+                    check(&previous, &seen);
+                    previous = seen;
                 }
                 Err(Error::TimedOut { .. }) => {}
                 Err(error) => {
@@ -164,8 +171,12 @@ impl Task {
                 break;
             }
         }
+        let have_faults_ended = self.is_settling();
+        if !have_faults_ended {
+            return;
+        }
         // Writers may still finish a change.
-        if !self.is_settling() || !self.sleep(Duration::from_secs(10)).await {
+        if !self.sleep(Duration::from_secs(10)).await {
             return;
         }
         let _call = self.track_call("to see the newest view");
@@ -178,17 +189,17 @@ impl Task {
     }
 
     /// Checks a value against the committed history, and against the one that was known before.
-    fn check_seen(&self, path: &str, known: Option<Seen>, seen: Seen) {
-        let require = |holds, what: &str| self.require(holds, || format!("{path}: {what}: {seen:?} behind {known:?}"));
+    fn check_seen(&self, path: &str, previous: Option<Seen>, seen: Seen) {
+        let require = |holds, what: &str| self.require(holds, || format!("{path}: {what}: {seen:?} behind {previous:?}"));
         let data = self.oracle(|oracle| oracle.node_at(path, seen.set_by).and_then(|node| node.data.clone()));
         require(data.is_some(), "a node that was not there");
-        require(
-            seen.is_rejected == (data.as_deref() == Some(INVALID_DATA)),
-            "nonsense, and only that, is to be rejected",
-        );
+        let is_invalid = data.as_deref() == Some(INVALID_DATA);
+        require(seen.is_rejected == is_invalid, "nonsense, and only that, is to be rejected");
         // Within a session reads never go back, and the next session begins where the last one
         // ended.
-        require(known.is_none_or(|known| known.set_by <= seen.set_by), "an older value");
+        if let Some(previous) = previous {
+            require(previous.set_by <= seen.set_by, "an older value");
+        }
         if !seen.is_rejected {
             self.count("seen");
             require(seen.value.map(|value| Decimal.write(&value)) == data, "a value that was not there");
@@ -196,11 +207,11 @@ impl Task {
             // The previous value stays. It may not be the one that was seen before, because another
             // one may have been read since.
             self.count("seen rejected, with an older value");
-        } else if let Some(known) = known.filter(|known| known.value.is_some()) {
+        } else if let Some(previous) = previous.filter(|previous| previous.value.is_some()) {
             // The view may forget its last valid value only if the node was absent in between.
             let is_absent = |node: Option<&NodeState>| !node.is_some_and(has_value);
             let was_absent =
-                |oracle: &Oracle| oracle.states(path, known.set_by, seen.set_by).into_iter().any(is_absent);
+                |oracle: &Oracle| oracle.states(path, previous.set_by, seen.set_by).into_iter().any(is_absent);
             require(self.oracle(was_absent), "an older value that was lost");
         }
     }
@@ -221,7 +232,8 @@ impl Task {
     /// Counts the outcome of a conditional write. Returns its transaction, if that is known.
     fn count_swap(&self, scope: &Scope, outcome: Result<Outcome<Option<Stat>>, Error>) -> Option<Zxid> {
         self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not set: it was not as expected");
-        Some(self.count_outcome(scope, "set as expected", outcome)??.mzxid)
+        let stat_if_known = self.count_outcome(scope, "set as expected", outcome)?;
+        stat_if_known.map(|stat| stat.mzxid)
     }
 }
 
@@ -237,12 +249,12 @@ impl Script for Values {
 }
 
 impl Worker<Values> {
-    /// Subscribes to a value, checks up to 30 views, and starts over.
+    /// Subscribes to a value, checks some views, and starts over.
     async fn watch(self, path: &str) {
-        let check = |known: &SharedView<u64>, seen: &SharedView<u64>| {
+        let check = |previous: &SharedView<u64>, seen: &SharedView<u64>| {
             self.count_if(seen.is_stale(), "seen stale");
             if let Some(seen) = Seen::of_value(seen) {
-                return self.check_seen(path, Seen::of_value(known), seen);
+                return self.check_seen(path, Seen::of_value(previous), seen);
             }
             self.count("seen absent");
             self.require(seen.value().is_none() && seen.rejected().is_none(), || format!("{path} is absent: {seen:?}"));
@@ -254,9 +266,9 @@ impl Worker<Values> {
             let value = SharedValue::new(&self.client, path, Decimal).expect("the path is valid");
             self.follow_views(
                 &self.scope(&[path]),
-                30,
+                MAX_VALUE_CHANGES,
                 || value.current(),
-                async |known| value.changed(known).await,
+                async |previous| value.changed(previous).await,
                 check,
                 is_newest,
             )
@@ -278,7 +290,10 @@ impl Worker<Values> {
                 1 => self.delete_as_operator(path, "deleted").await,
                 2 => _ = self.count_outcome(&scope, "seeded", value.set_if_missing(&new).await),
                 3 => _ = self.count_outcome(&scope, "set", value.set(&new).await),
-                4 => _ = self.count_if(self.cancel_within_polls(8, value.set(&new)).await.is_none(), "dropped"),
+                4 => {
+let is_cancelled = self.cancel_within_polls(8, value.set(&new)).await.is_none();
+_ = self.count_if(is_cancelled, "dropped");
+}
                 _ => {
                     let Some(zxid) = self.count_swap(&scope, value.compare_and_set(&seen, &new).await) else { return };
                     let is_valid = self.oracle(|oracle| was_as_expected(oracle, path, zxid, seen.set_by()));
@@ -302,21 +317,24 @@ impl Script for Maps {
 }
 
 impl Worker<Maps> {
-    /// Subscribes to the map, checks up to 60 views, and starts over.
+    /// Subscribes to the map, checks some views, and starts over.
     async fn watch(self) {
         let is_newest = |seen: &SharedMapView<u64>, oracle: &Oracle| {
-            let set_by = |key| Some((key, oracle.node(&format!("{MAP}/{key}")).filter(|node| has_value(node))?.mzxid));
+            let committed_entry = |key| {
+                let node = oracle.node(&format!("{MAP}/{key}"))?;
+                has_value(node).then_some((key, node.mzxid))
+            };
             let entries = seen.entries().map(|(key, entry)| (key, entry.set_by()));
-            !seen.is_stale() && entries.eq(KEYS.into_iter().filter_map(set_by))
+            !seen.is_stale() && entries.eq(KEYS.into_iter().filter_map(committed_entry))
         };
         while self.is_active() {
             let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
-            let check = |known: &_, seen: &_| self.check_view(known, seen);
+            let check = |previous: &_, seen: &_| self.check_view(previous, seen);
             self.follow_views(
                 &self.scope(&[MAP]),
-                60,
+                MAX_MAP_CHANGES,
                 || map.current(),
-                async |known| map.changed(known).await,
+                async |previous| map.changed(previous).await,
                 check,
                 is_newest,
             )
@@ -325,15 +343,15 @@ impl Worker<Maps> {
         self.wait_for_shutdown().await;
     }
 
-    fn check_view(&self, known: &SharedMapView<u64>, seen: &SharedMapView<u64>) {
+    fn check_view(&self, previous: &SharedMapView<u64>, seen: &SharedMapView<u64>) {
         self.count_if(seen.is_stale(), "seen stale");
         self.require(seen.entries().all(|(key, _)| KEYS.contains(&key)), || format!("an unknown key: {seen:?}"));
         for key in KEYS {
-            match (known.entry(key).map(Seen::of_entry), seen.entry(key).map(Seen::of_entry)) {
-                (Some(known), Some(seen)) if known.set_by == seen.set_by => {}
-                (known, Some(seen)) => {
+            match (previous.entry(key).map(Seen::of_entry), seen.entry(key).map(Seen::of_entry)) {
+                (Some(previous), Some(seen)) if previous.set_by == seen.set_by => {}
+                (previous, Some(seen)) => {
                     self.count_if(seen.is_rejected && seen.value.is_none(), "seen rejected, without a value");
-                    self.check_seen(&format!("{MAP}/{key}"), known, seen);
+                    self.check_seen(&format!("{MAP}/{key}"), previous, seen);
                 }
                 (Some(_), None) => self.count("seen to go"),
                 (None, None) => {}
@@ -354,7 +372,10 @@ impl Worker<Maps> {
                 0 | 1 => self.change_as_operator(&path, &Decimal.write(&new)).await,
                 2 => _ = self.count_outcome(&scope, "seeded", map.set_if_missing(key, &new).await),
                 3 => _ = self.count_outcome(&scope, "set", map.set(key, &new).await),
-                4 => _ = self.count_if(self.cancel_within_polls(8, map.set(key, &new)).await.is_none(), "dropped"),
+                4 => {
+let is_cancelled = self.cancel_within_polls(8, map.set(key, &new)).await.is_none();
+_ = self.count_if(is_cancelled, "dropped");
+}
                 5 | 6 => {
                     // A node with children is emptied instead of deleted, and then has a `Stat`.
                     let emptied = self.count_outcome(&scope, "removed", map.remove(key).await).flatten();
@@ -393,7 +414,7 @@ fn was_entry_as_expected(oracle: &Oracle, path: &str, replaced_by: Zxid, expecte
     let before = Zxid(replaced_by.0 - 1);
     let Some(replaced) = oracle.node_at(path, before) else { return expected.is_none() };
     let is_expected = |node: &NodeState| has_value(node).then_some(node.mzxid) == expected;
-    let is_earlier_node =
+    let matches_before_recreation =
         |node: &NodeState| node.czxid != replaced.czxid && node.version == replaced.version && is_expected(node);
-    is_expected(replaced) || oracle.states(path, Zxid(0), before).into_iter().flatten().any(is_earlier_node)
+    is_expected(replaced) || oracle.states(path, Zxid(0), before).into_iter().flatten().any(matches_before_recreation)
 }

@@ -4,7 +4,8 @@
 //! by itself after a while, and [`heal`](Simulation::heal) ends all that are left.
 //!
 //! `obstruct_all` tells the checks that a fault may have kept all clients from reaching a server
-//! until now. In traces, `P1` is a process, `S1` a server and `C1` a connection.
+//! until now. In traces, `P1` is a process, `S1` a server and `C1` a connection. "Up" is the
+//! direction from client to server.
 
 use std::time::Duration;
 
@@ -46,11 +47,12 @@ impl Simulation {
         // numbers afterwards, even if this kind of fault is switched off.
         let fault_rng = self.rng.fork();
         let main_rng = std::mem::replace(&mut self.rng, fault_rng);
-        let is_wanted = self.config.faults.contains(fault)
-            && self.config.fault_limit.is_none_or(|limit| self.net.borrow().faults < limit);
-        let is_injected = is_wanted && if is_extra_stall { self.stall_server() } else { self.inject(fault) };
-        if is_injected {
-            self.net.borrow_mut().faults += 1;
+        let is_at_limit = self.config.fault_limit.is_some_and(|limit| self.net.borrow().faults >= limit);
+        if self.config.faults.contains(fault) && !is_at_limit {
+            let is_injected = if is_extra_stall { self.stall_server() } else { self.inject(fault) };
+            if is_injected {
+                self.net.borrow_mut().faults += 1;
+            }
         }
         self.rng = main_rng;
     }
@@ -97,19 +99,22 @@ impl Simulation {
             Fault::RefusedDial | Fault::BlackHole | Fault::NoName | Fault::NoAddress | Fault::SlowName => {
                 let percent = self.rng.choose(&[20, 50, 100]);
                 self.net.borrow_mut().conditions.failure_percents.insert(fault, percent);
-                self.restore_network_later(6_000)
+                self.restore_network_within_ms(6_000);
+                true
             }
             Fault::SlowNetwork => {
                 let most = self.rng.millis(5, 400);
                 self.net.borrow_mut().conditions.latency = (most / 4, most);
                 self.net.borrow_mut().record_fault(fault);
-                self.restore_network_later(10_000)
+                self.restore_network_within_ms(10_000);
+                true
             }
             Fault::TinyPieces => {
                 let max_chunk_size = self.rng.choose(&[1, 3, 20, 100]);
                 self.net.borrow_mut().conditions.max_chunk_size = max_chunk_size;
                 self.net.borrow_mut().record_fault(fault);
-                self.restore_network_later(10_000)
+                self.restore_network_within_ms(10_000);
+                true
             }
             // Addresses and clocks are chosen when the run begins.
             Fault::DeadAddress | Fault::Skew => false,
@@ -125,28 +130,8 @@ impl Simulation {
                 let server = self.rng.below(self.ensemble.len());
                 self.crash(fault, server)
             }
-            Fault::Outage => {
-                let majority = self.ensemble.len() / 2 + 1;
-                let mut has_crashed_any = false;
-                for server in 0..majority {
-                    has_crashed_any |= self.crash(fault, server);
-                }
-                has_crashed_any
-            }
-            Fault::Isolation => {
-                let server = self.rng.below(self.ensemble.len());
-                if self.down.contains(&server) || !self.isolated.insert(server) {
-                    return false;
-                }
-                self.record_fault(fault, |_| format!("S{server} is cut off from the others"));
-                self.net.borrow_mut().obstruct_all();
-                let now = self.now();
-                self.ensemble.isolate(server, now);
-                self.net.borrow_mut().wire.heartbeats.lost_leader(server, now);
-                let after = self.rng.millis(100, 10_000);
-                self.schedule(after, SimEvent::Recovery(Recovery::Rejoin(server)));
-                true
-            }
+            Fault::Outage => self.crash_majority(),
+            Fault::Isolation => self.isolate_random_server(),
             Fault::Lag => {
                 let server = self.rng.below(self.ensemble.len());
                 let lag = self.rng.millis(20, 500);
@@ -157,19 +142,7 @@ impl Simulation {
                 self.schedule(after, SimEvent::Recovery(Recovery::CatchUp(server)));
                 true
             }
-            Fault::Expiry => {
-                let sessions: Vec<SessionId> = self.ensemble.sessions().iter().map(|session| session.id).collect();
-                if sessions.is_empty() {
-                    return false;
-                }
-                let session = self.rng.choose(&sessions);
-                if !self.ensemble.expire(session) {
-                    return false;
-                }
-                self.expired_by_fault.insert(session);
-                self.record_fault(fault, |_| format!("{session} is expired"));
-                true
-            }
+            Fault::Expiry => self.expire_random_session(),
             // Faults of one client process.
             Fault::ShortPause | Fault::LongPause => {
                 let (least, most) = if fault == Fault::ShortPause { (1_000, 5_000) } else { (8_000, 20_000) };
@@ -197,11 +170,11 @@ impl Simulation {
     /// Calls `inject` with a random open connection, and returns whether there is one. Pass no
     /// `fault` if it is counted later, when it takes effect.
     fn with_connection(&mut self, fault: Option<Fault>, inject: impl FnOnce(&mut Self, u32)) -> bool {
-        let links = self.net.borrow().live(None);
-        if links.is_empty() {
+        let open_connections = self.net.borrow().live(None);
+        if open_connections.is_empty() {
             return false;
         }
-        let id = self.rng.choose(&links);
+        let id = self.rng.choose(&open_connections);
         if let Some(fault) = fault {
             self.record_fault(fault, |_| format!("C{id} suffers: {}", fault.name()));
         }
@@ -224,8 +197,10 @@ impl Simulation {
     }
 
     fn stall_server(&mut self) -> bool {
-        self.late_handshake.is_none()
-            && self.with_connection(Some(Fault::StallUp), |sim, id| _ = sim.begin_late_handshake(id))
+        if self.late_handshake.is_some() {
+            return false;
+        }
+        self.with_connection(Some(Fault::StallUp), |sim, id| _ = sim.begin_late_handshake(id))
     }
 
     fn break_connection(&mut self, fault: Fault, close: Close) -> bool {
@@ -237,10 +212,7 @@ impl Simulation {
     fn delay_then_cut_off(&mut self, id: u32) {
         let Some(process) = self.net.borrow().connections.get(&id).map(|connection| connection.process) else { return };
         let until = self.now() + self.rng.millis(800, 6_000);
-        {
-            let mut net = self.net.borrow_mut();
-            net.stall(id, Direction::Down, until);
-        }
+        self.net.borrow_mut().stall(id, Direction::Down, until);
         let after = self.rng.millis(0, 400);
         self.schedule(after, SimEvent::Recovery(Recovery::LoseUp(id)));
         let offline_until = until + self.rng.millis(8_000, 20_000);
@@ -249,12 +221,12 @@ impl Simulation {
 
     /// Cuts a process off from all servers.
     fn cut_off(&mut self, process: u32, until: Instant) {
-        let links = self.net.borrow().live(Some(process));
+        let open_connections = self.net.borrow().live(Some(process));
         let is_silent = self.rng.once_in(2);
         let mut net = self.net.borrow_mut();
         net.note(|| format!("P{process} is cut off until {until:?}"));
         net.conditions.cut_off(process, until);
-        for id in links {
+        for id in open_connections {
             if is_silent {
                 if let Some(connection) = net.connections.get_mut(&id) {
                     connection.up.lose();
@@ -266,11 +238,10 @@ impl Simulation {
         }
     }
 
-    /// Schedules the end of all network faults. Always returns true, as the result of `inject`.
-    fn restore_network_later(&mut self, most_ms: u64) -> bool {
+    /// Schedules the end of all network faults.
+    fn restore_network_within_ms(&mut self, most_ms: u64) {
         let after = self.rng.millis(200, most_ms);
         self.schedule(after, SimEvent::Recovery(Recovery::Network));
-        true
     }
 
     /// Crashes a server, and schedules its restart. Returns false if it is down already.
@@ -287,6 +258,47 @@ impl Simulation {
         self.schedule(after, SimEvent::Recovery(Recovery::Restart(server)));
         true
     }
+
+    /// Returns false if those servers are all down already.
+    fn crash_majority(&mut self) -> bool {
+                let majority = self.ensemble.len() / 2 + 1;
+                let mut has_crashed_any = false;
+                for server in 0..majority {
+                    has_crashed_any |= self.crash(Fault::Outage, server);
+                }
+                has_crashed_any
+            }
+
+    /// Returns false if the chosen server is down or isolated already.
+    fn isolate_random_server(&mut self) -> bool {
+                let server = self.rng.below(self.ensemble.len());
+                if self.down.contains(&server) || !self.isolated.insert(server) {
+                    return false;
+                }
+                self.record_fault(Fault::Isolation, |_| format!("S{server} is cut off from the others"));
+                self.net.borrow_mut().obstruct_all();
+                let now = self.now();
+                self.ensemble.isolate(server, now);
+                self.net.borrow_mut().wire.heartbeats.lost_leader(server, now);
+                let after = self.rng.millis(100, 10_000);
+                self.schedule(after, SimEvent::Recovery(Recovery::Rejoin(server)));
+                true
+            }
+
+    /// Returns whether it has expired a session.
+    fn expire_random_session(&mut self) -> bool {
+                let sessions: Vec<SessionId> = self.ensemble.sessions().iter().map(|session| session.id).collect();
+                if sessions.is_empty() {
+                    return false;
+                }
+                let session = self.rng.choose(&sessions);
+                if !self.ensemble.expire(session) {
+                    return false;
+                }
+                self.expired_by_fault.insert(session);
+                self.record_fault(Fault::Expiry, |_| format!("{session} is expired"));
+                true
+            }
 
     /// Ends a fault.
     pub(super) fn recover(&mut self, recovery: Recovery) {
@@ -314,8 +326,9 @@ impl Simulation {
                 self.net.borrow_mut().note(|| format!("P{process} goes on"));
                 self.resume(process);
             }
+            Recovery::LoseUp(_) if self.is_healed => {}
             Recovery::LoseUp(id) => {
-                if let Some(connection) = self.net.borrow_mut().connections.get_mut(&id).filter(|_| !self.is_healed) {
+                if let Some(connection) = self.net.borrow_mut().connections.get_mut(&id) {
                     connection.up.lose();
                 }
             }
@@ -348,9 +361,12 @@ impl Simulation {
         for process in self.paused() {
             self.recover(Recovery::Resume(process));
         }
+        self.reset_lossy_connections();
+    }
+
+    /// Resets the connections that lose data, because a client cannot tell them from slow ones.
+    fn reset_lossy_connections(&mut self) {
         let mut net = self.net.borrow_mut();
-        // A client cannot tell a connection that loses everything from a slow one, so such
-        // connections are cut.
         let ids: Vec<u32> = net.connections.keys().copied().collect();
         for id in ids {
             let is_broken = net.connections.get(&id).is_some_and(|connection| {

@@ -1,7 +1,5 @@
 //! Programs for the cost table that use counters, updates, tree walks and batched writes.
 //!
-//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
-//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
 //! `run.operator` is a client that no fault affects, and whose requests are not counted.
 //! `contend` runs a closure on several concurrent clients, several times ("turns") on each.
 
@@ -20,13 +18,20 @@ use zk_proto::{
 use super::locks::{all_turns, contend};
 use crate::run::{Fallible, Run, ensure};
 
+// The times from the start of the measurement to the run's fault, such as a server restart. They
+// are chosen so that the fault hits the middle of the work.
+const MID_WALK_MS: usize = 40;
+const MID_WRITES_MS: usize = 22;
+
 pub(super) async fn counter(run: &Run) -> Fallible {
     contend(run, async |client, _| {
-        run.note_call(AtomicNumber::new(client, "/number")?.add(1).await?.applied().is_some());
+        let is_applied = AtomicNumber::new(client, "/number")?.add(1).await?.applied().is_some();
+        run.note_call(is_applied);
         Ok(())
     })
     .await?;
-    run.note_writes(all_turns(run), AtomicNumber::new(&run.operator, "/number")?.get().await?.try_into()?);
+    let applied_writes = AtomicNumber::new(&run.operator, "/number")?.get().await?.try_into()?;
+    run.note_writes(all_turns(run), applied_writes);
     Ok(())
 }
 
@@ -47,11 +52,13 @@ pub(super) async fn updates(run: &Run) -> Fallible {
     // Each update adds one byte, so the final length is the number of applied updates.
     let append = |found: Option<&Found>| Change::set(vec![0; found.map_or(0, |found| found.data.len()) + 1]);
     contend(run, async |client, _| {
-        run.note_call(update(client, "/log", append).await?.applied().is_some());
+        let is_applied = update(client, "/log", append).await?.applied().is_some();
+        run.note_call(is_applied);
         Ok(())
     })
     .await?;
-    run.note_writes(all_turns(run), run.operator.get_data("/log").await?.0.len());
+    let applied_writes = run.operator.get_data("/log").await?.0.len();
+    run.note_writes(all_turns(run), applied_writes);
     Ok(())
 }
 
@@ -65,11 +72,13 @@ pub(super) async fn transactions(run: &Run) -> Fallible {
             nodes.write(&paths[number], theirs)?;
             nodes.write(&paths[number + 1], ours)
         };
-        run.note_call(transact(client, RetryPolicy::default(), swap).await?.applied().is_some());
+        let is_applied = transact(client, RetryPolicy::default(), swap).await?.applied().is_some();
+        run.note_call(is_applied);
         Ok(())
     })
     .await?;
-    run.note_writes(2 * all_turns(run), sum_of_versions(run, &paths).await?);
+    let applied_writes = sum_of_versions(run, &paths).await?;
+    run.note_writes(2 * all_turns(run), applied_writes);
     Ok(())
 }
 
@@ -87,7 +96,7 @@ pub(super) async fn large_walk(run: &Run, client: &Client) -> Fallible {
 
 async fn walk(run: &Run, client: &Client, children: usize, bytes: usize) -> Fallible {
     run.create_tree(children, bytes).await?;
-    run.begin_with_fault_after_ms(40).await;
+    run.begin_with_fault_after_ms(MID_WALK_MS).await;
     let began = run.now();
     let mut walk = TreeWalk::new(client, "/tree")?;
     let mut found = 0;
@@ -102,7 +111,7 @@ async fn walk(run: &Run, client: &Client, children: usize, bytes: usize) -> Fall
 pub(super) async fn bulk_writes(run: &Run, client: &Client) -> Fallible {
     let count = run.scaled(2_000);
     let existing = run.child_count("/").await?;
-    run.begin_with_fault_after_ms(22).await;
+    run.begin_with_fault_after_ms(MID_WRITES_MS).await;
     let began = run.now();
     let creates = (0..count).map(|number| Op::create(format!("/n{number}"), &[0; 1_000]));
     let mut writes = BulkWrites::new(client, creates);
@@ -110,7 +119,8 @@ pub(super) async fn bulk_writes(run: &Run, client: &Client) -> Fallible {
         run.note_call(written.result.is_ok());
     }
     run.note_wait(began);
-    run.note_writes(count, run.child_count("/").await? - existing);
+    let applied_writes = run.child_count("/").await? - existing;
+    run.note_writes(count, applied_writes);
     Ok(())
 }
 
@@ -124,8 +134,9 @@ pub(super) async fn write_batcher(run: &Run, client: &Client) -> Fallible {
         }
         Ok(())
     };
-    run.begin_with_fault_after_ms(22).await;
+    run.begin_with_fault_after_ms(MID_WRITES_MS).await;
     run.each(&paths, task).await?;
-    run.note_writes(10 * paths.len(), sum_of_versions(run, &paths).await?);
+    let applied_writes = sum_of_versions(run, &paths).await?;
+    run.note_writes(10 * paths.len(), applied_writes);
     Ok(())
 }

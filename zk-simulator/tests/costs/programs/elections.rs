@@ -1,7 +1,5 @@
 //! Programs for the cost table that elect and observe leaders.
 //!
-//! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
-//! chosen so that the run's fault, such as a server restart, hits the middle of the work.
 //! `run.operator` is a client that no fault affects, and whose requests are not counted.
 //! `contend` runs a closure on several concurrent clients, several times ("turns") on each.
 
@@ -10,6 +8,11 @@ use zk_proto::recipes::{LeadOutcome, LeaderLatch, LeaderObserver, Leadership};
 use super::locks::contend;
 use crate::run::{Fallible, Run, ensure, with_background};
 
+/// The time from the start of the measurement to the run's fault, such as a server restart. It is
+/// chosen so that the fault hits the middle of the work.
+const MID_WORK_MS: usize = 102;
+
+/// Each client wins the election, leads briefly, and leaves.
 pub(super) async fn latch(run: &Run) -> Fallible {
     contend(run, async |client, _| {
         let candidate = LeaderLatch::new(client, "/election")?.campaign();
@@ -28,14 +31,22 @@ pub(super) async fn observers(run: &Run) -> Fallible {
     }
     let latch = LeaderLatch::new(&run.operator, "/election")?;
     let mut candidates = Vec::from_iter((0..5).map(|_| latch.campaign()));
-    run.begin_with_fault_after_ms(102).await;
+    run.begin_with_fault_after_ms(MID_WORK_MS).await;
     while !candidates.is_empty() {
-        let former = observations[0].leader();
+        let former_leader = observations[0].leader();
         // Drops the leader, which is the only candidate with a term.
         candidates.retain(|candidate| candidate.leadership().term().is_none());
-        // Observers must see a different leader, or none once the last candidate has left.
-        let is_successor = |leader: Option<_>| leader != former && leader.is_none() == candidates.is_empty();
-        run.timed(run.until(|| observations.iter().all(|observation| is_successor(observation.leader())))).await;
+        let has_successor = !candidates.is_empty();
+        let all_see_the_change = || {
+            observations.iter().all(|observation| {
+                let leader = observation.leader();
+                if leader == former_leader {
+                    return false;
+                }
+                if has_successor { leader.is_some() } else { leader.is_none() }
+            })
+        };
+        run.timed(run.until(all_see_the_change)).await;
         run.sleep_ms(50).await;
     }
     Ok(())
@@ -52,7 +63,10 @@ pub(super) async fn jobs(run: &Run) -> Fallible {
         };
         match candidate.lead(job).await? {
             LeadOutcome::Done(result) => result?,
-            LeadOutcome::Lost(_) => run.note_call(false),
+            LeadOutcome::Lost(_) => {
+                let has_succeeded = false;
+                run.note_call(has_succeeded);
+            }
         }
         Ok(())
     })
@@ -63,12 +77,12 @@ pub(super) async fn jobs(run: &Run) -> Fallible {
 pub(super) async fn terms(run: &Run) -> Fallible {
     let observer = LeaderObserver::new(&run.client().await?, "/election")?;
     let clients = run.clients(5).await?;
-    run.begin_with_fault_after_ms(102).await;
-    let follow = async {
+    run.begin_with_fault_after_ms(MID_WORK_MS).await;
+    let observe_changes = async {
         let observation = observer.observe();
-        let mut known = observation.now();
+        let mut last_seen = observation.now();
         while observer.participants().await.is_ok() {
-            known = observation.changed(&known).await;
+            last_seen = observation.changed(&last_seen).await;
         }
         Ok(())
     };
@@ -87,5 +101,5 @@ pub(super) async fn terms(run: &Run) -> Fallible {
         }
         Ok(())
     };
-    with_background(follow, async { run.each(&clients, take_terms).await.map(drop) }).await
+    with_background(observe_changes, async { run.each(&clients, take_terms).await.map(drop) }).await
 }

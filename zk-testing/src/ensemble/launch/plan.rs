@@ -72,14 +72,17 @@ impl Plan {
     /// Returns this server's hosts file, if the traffic between members is proxied. It maps the
     /// server's own name to the loopback address, and each other member's name to a proxy.
     pub(crate) fn hosts(&self) -> Option<String> {
-        match &self.role {
-            Role::Member { own, members, .. } if self.settings.are_peers_proxied => {
-                let address = |other| if other == *own { loopback(0).ip() } else { proxy_address(*own, other) };
-                let line = |(index, member): (usize, &Member)| format!("{} {}\n", address(index), member.name());
-                Some(members.iter().enumerate().map(line).chain(["127.0.0.1 localhost\n".to_owned()]).collect())
-            }
-            Role::Member { .. } | Role::Standalone { .. } => None,
+        let Role::Member { own, members, .. } = &self.role else { return None };
+        if !self.settings.are_peers_proxied {
+            return None;
         }
+        let mut text = String::new();
+        for (index, member) in members.iter().enumerate() {
+            let address = if index == *own { loopback(0).ip() } else { proxy_address(*own, index) };
+            writeln!(text, "{address} {}", member.name()).expect("a string takes any text");
+        }
+        text.push_str("127.0.0.1 localhost\n");
+        Some(text)
     }
 
     pub(crate) fn system_properties(&self, jaas: &Path, hosts: &Path) -> BTreeMap<String, String> {

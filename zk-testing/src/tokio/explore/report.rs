@@ -106,32 +106,32 @@ impl Report<'_> {
                     "failed in run {} of {}, before its fault at {}",
                     self.number,
                     self.total,
-                    self.moment(missed.moment)
+                    self.describe_moment(missed.moment)
                 )
             }
         }];
         lines.extend(self.steps());
         lines.extend(explain(cause).lines().map(|line| format!("  {line}")));
         lines.extend(self.hints(cause, difference));
-        lines.push(self.command());
+        lines.push(self.rerun_hint());
         self.failure(&lines)
     }
 
     /// Returns hints about mistakes in the test itself that may explain the failure.
     fn hints(&self, cause: &Cause, difference: Option<&Difference>) -> Vec<String> {
-        let plan = &self.run.plan;
+        let injections = &self.run.plan.0;
         let mut lines = Vec::new();
         // The test may have checked its result before the client had recovered from a fault. That
         // does not explain a run that loops or is stuck.
-        let unhealed = self.run.unhealed.filter(|_| !matches!(cause, Cause::StepLimit(_) | Cause::Stalled(_)));
+        let lasting_fault = if matches!(cause, Cause::StepLimit(_) | Cause::Stalled(_)) { None } else { self.run.unhealed };
         if let Some(difference) = difference {
             lines.push("the run also differs from an earlier one before its fault, so it may not repeat:".to_owned());
-            lines.extend(compare(difference));
+            lines.extend(describe_difference(difference));
         } else if self.run.processes.is_empty() {
             lines.push(format!("no client has connected to the cluster\n{HOW_TO_CONNECT}"));
-        } else if let Some(lasting) = unhealed {
+        } else if let Some(lasting) = lasting_fault {
             lines.push(advise_waiting(lasting, self.run.elapsed));
-        } else if matches!(cause, Cause::Error(_)) && !plan.0.is_empty() {
+        } else if matches!(cause, Cause::Error(_)) && !injections.is_empty() {
             lines.push(
                 "a client that only prepares or checks the test needs no faults: cluster.reliable().connect()"
                     .to_owned(),
@@ -143,8 +143,8 @@ impl Report<'_> {
             matches!(injection.fault, Fault::Paused | Fault::Crashed)
                 && self.process_name(injection.moment.client).is_some()
         };
-        let suspects_task = unhealed.is_none() || matches!(cause, Cause::Panic { is_in_task: true, .. });
-        if suspects_task && plan.0.iter().any(halts_process) {
+        let suspects_task = lasting_fault.is_none() || matches!(cause, Cause::Panic { is_in_task: true, .. });
+        if suspects_task && injections.iter().any(halts_process) {
             lines.push("tasks of tokio::spawn do not stop with a process; those of process.spawn do".to_owned());
         }
         lines
@@ -155,12 +155,12 @@ impl Report<'_> {
         let mut lines = vec![format!("explore: the run {} seems stuck: {}", self.run.plan.name(), self.faults())];
         lines.extend(self.steps());
         lines.extend(self.run.cause.iter().filter(|cause| !matches!(cause, Cause::Stalled(_))).map(explain));
-        lines.extend([explain(&Cause::Stalled(real)), consequence.to_owned(), self.command()]);
+        lines.extend([explain(&Cause::Stalled(real)), consequence.to_owned(), self.rerun_hint()]);
         self.failure(&lines)
     }
 
     /// Returns the hint on how to repeat this run.
-    fn command(&self) -> String {
+    fn rerun_hint(&self) -> String {
         // The test harness names the thread of a test after it.
         let test = thread::current().name().filter(|name| *name != "main").map(|name| format!(" {name}"));
         format!("to run only this one: {RUN_VARIABLE}={} cargo test{}", self.run.plan.name(), test.unwrap_or_default())
@@ -173,7 +173,7 @@ impl Report<'_> {
             "run {} of {} differs from {earlier}, so the test is not repeatable",
             self.number, self.total
         )];
-        lines.extend(compare(difference));
+        lines.extend(describe_difference(difference));
         lines.extend(
             [
                 "usual causes: random numbers, the system's clock, the order of a HashMap, select! without `biased;`,",
@@ -197,11 +197,11 @@ impl Report<'_> {
 
     /// Describes the run's planned faults.
     pub(super) fn faults(&self) -> String {
-        let faults = self.run.plan.0.iter().map(|injection| injection.describe(&self.moment(injection.moment)));
+        let faults = self.run.plan.0.iter().map(|injection| injection.describe(&self.describe_moment(injection.moment)));
         faults.reduce(|earlier, fault| format!("{earlier}; then {fault}")).unwrap_or("without any fault".to_owned())
     }
 
-    fn moment(&self, moment: Moment) -> String {
+    fn describe_moment(&self, moment: Moment) -> String {
         format!("{moment}{}", self.process_suffix(moment.client))
     }
 
@@ -221,25 +221,28 @@ impl Report<'_> {
 
     /// Returns a line for each step that is near a fault or the end.
     pub(super) fn steps(&self) -> Vec<String> {
-        // Select the steps. Idle periods and first connects appear only if they have a fault.
+        // Idle periods and first connects appear only if they have a fault.
         let is_routine = |step: &Step| matches!(step.kind(), Some(MomentKind::Idle | MomentKind::Start));
-        let steps: Vec<_> = self.run.steps.iter().filter(|step| step.fault.is_some() || !is_routine(step)).collect();
-        let faults = steps.iter().enumerate().filter(|(_, step)| step.fault.is_some()).map(|(index, _)| index);
-        let centres: Vec<_> = faults.chain([steps.len()]).collect();
-        let is_near = |index: usize| centres.iter().any(|centre| centre.abs_diff(index) <= CONTEXT_STEPS);
-        let is_short = steps.len() <= SHORT_RUN_STEPS;
-        let shown = steps.iter().enumerate().filter(|(index, _)| self.shows_all_steps || is_short || is_near(*index));
-        let shown: Vec<_> = shown.collect();
+        let steps: Vec<&Step> = self.run.steps.iter().filter(|step| step.fault.is_some() || !is_routine(step)).collect();
+        let mut shown: Vec<_> = steps.iter().copied().enumerate().collect();
+        if !self.shows_all_steps && steps.len() > SHORT_RUN_STEPS {
+            let faults = shown.iter().filter(|(_, step)| step.fault.is_some()).map(|(index, _)| *index);
+            let faults_and_end: Vec<usize> = faults.chain([steps.len()]).collect();
+            shown.retain(|(index, _)| faults_and_end.iter().any(|centre| centre.abs_diff(*index) <= CONTEXT_STEPS));
+        }
+        self.format_steps(&shown)
+    }
 
-        // Measure the columns.
+    /// Formats steps in aligned columns, and marks the gaps between their indexes.
+    fn format_steps(&self, shown: &[(usize, &Step)]) -> Vec<String> {
         let widths = shown.iter().map(|(_, step)| readable(&step.what.text).chars().count());
-        let width = widths.filter(|width| *width <= COLUMN_LIMIT).max().unwrap_or(0);
-        let time_width = steps.last().map_or(0, |step| seconds(step.at).len());
+        let what_width = widths.filter(|width| *width <= COLUMN_LIMIT).max().unwrap_or(0);
+        let time_width = shown.last().map_or(0, |(_, step)| seconds(step.at).len());
         let client = |step: &Step| format!("client {}{}", step.client, self.process_suffix(step.client));
         let client_width = shown.iter().map(|(_, step)| client(step).chars().count()).max().unwrap_or(0);
         let mut lines = Vec::new();
         let mut first_unprinted = 0;
-        for (index, step) in shown {
+        for &(index, step) in shown {
             if index > first_unprinted {
                 lines.push(format!("  … {} …", count(index - first_unprinted, "step", "steps")));
             }
@@ -249,7 +252,7 @@ impl Report<'_> {
             let client = client(step);
             let what = readable(&step.what.text);
             let outcome = readable(&outcome(step));
-            let line = format!("{mark} {time:>time_width$} s  {client:client_width$}  {what:width$}   {outcome}");
+            let line = format!("{mark} {time:>time_width$} s  {client:client_width$}  {what:what_width$}   {outcome}");
             lines.push(line.trim_end().to_owned());
         }
         lines
@@ -259,11 +262,10 @@ impl Report<'_> {
 /// Advises a test to wait longer, because it failed before its client had recovered from a fault.
 /// The program under test may be correct.
 fn advise_waiting(LastingFault { fault, ends, recovered }: LastingFault, now: Duration) -> String {
-    let state = match ends.checked_sub(now).filter(|left| !left.is_zero()) {
-        Some(left) => format!("while the fault still lasted, for up to {} s more", seconds(left)),
-        None => {
-            format!("only {} s after the fault had ended, so its client may not have recovered", seconds(now - ends))
-        }
+    let state = if now < ends {
+        format!("while the fault still lasted, for up to {} s more", seconds(ends - now))
+    } else {
+        format!("only {} s after the fault had ended, so its client may not have recovered", seconds(now - ends))
     };
     // Rounded up to whole seconds.
     let wait = (recovered - now).as_secs() + 1;
@@ -320,7 +322,7 @@ fn readable(text: &str) -> String {
     short.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }
 
-fn compare(difference: &Difference) -> [String; 3] {
+fn describe_difference(difference: &Difference) -> [String; 3] {
     let text = |key: &Option<String>| key.as_deref().map_or_else(|| "there was none".to_owned(), readable);
     [
         format!("  {}", difference.moment),

@@ -85,12 +85,7 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
     let zxid_offset = if has_local_sessions { last_zxid - 1 } else { last_zxid };
     let memory = Server::new(Settings::Default.options(real), 0);
     let mut servers = ServerPair::new(memory, real.address(), zxid_offset, REPLY_TIMEOUT);
-    for path in ["/a", "/a/a", "/a/b", "/b", "/b/a", "/c", "/q"] {
-        servers.compare_request(0, OpCode::Create, create_body(path, CreateMode::Persistent));
-    }
-    for (path, acl) in [("/c", vec![Acl::anyone(Perms::WRITE)]), ("/b/a", Acl::read_only())] {
-        servers.compare_request(0, OpCode::SetAcl, Body::SetAcl(text(path), Some(acl), Version::Any));
-    }
+    create_nodes(&mut servers);
 
     for other in [1, 2] {
         ensemble.server(other).kill().expect("the other servers run");
@@ -98,11 +93,25 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
     real.wait_mode(Mode::ReadOnly, QUORUM_LOSS_TIMEOUT).expect("the remaining server becomes read-only");
     servers.lose_quorum(kind).expect("both servers hang up");
 
+    compare_random_steps(&mut servers, steps);
+    servers
+}
+
+fn create_nodes(servers: &mut ServerPair) {
+    for path in ["/a", "/a/a", "/a/b", "/b", "/b/a", "/c", "/q"] {
+        servers.compare_request(0, OpCode::Create, create_body(path, CreateMode::Persistent));
+    }
+    for (path, acl) in [("/c", vec![Acl::anyone(Perms::WRITE)]), ("/b/a", Acl::read_only())] {
+        servers.compare_request(0, OpCode::SetAcl, Body::SetAcl(text(path), Some(acl), Version::Any));
+    }
+}
+
+fn compare_random_steps(servers: &mut ServerPair, steps: usize) {
     let mut generator = StepGenerator::new(SEED);
     generator.has_lost_quorum = true;
     let mut done = Vec::new();
     for _ in 0..steps {
-        done.push(generator.step(&servers));
+        done.push(generator.step(servers));
         let step = &done[done.len() - 1];
         if let Err(difference) = servers.perform(step) {
             panic!(
@@ -113,5 +122,4 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
         }
     }
     servers.synchronize_all().expect("both servers have sent the same events");
-    servers
 }

@@ -123,7 +123,12 @@ fn an_upload_checks_all_files_before_it_writes() {
 
         assert!(server.get("/t").is_none(), "{message}");
     }
+}
 
+#[test]
+fn an_upload_follows_links_within_its_directory_and_other_links_on_request() {
+    let (_server, zk) = in_memory();
+    let outside = with_files("linked-private", &[("key", b"secret")]).join("key");
     // Kubernetes mounts the files of a ConfigMap as such links.
     let source = with_files("mounted", &[("..data/a", b"1")]);
     symlink("..data/a", source.join("a")).unwrap();
@@ -166,5 +171,6 @@ fn an_upload_advances_no_counter_and_batches_its_reads() {
     // One create for the file and for each of the 300 directories, and none to advance the counter.
     assert_eq!(server.get("/t").unwrap().1.cversion, 301);
     // `exists` cannot be batched, so the upload must not call it for each node.
-    assert!(server.requests().get(&OpCode::Exists).is_none_or(|count| *count < 10));
+    let exists_calls = server.requests().get(&OpCode::Exists).copied().unwrap_or(0);
+    assert!(exists_calls < 10);
 }

@@ -181,7 +181,9 @@ fn replacing_a_root_needs_confirmation_only_on_a_terminal() {
             };
 
             assert_eq!(shown.contains("Go on?"), answer.is_some(), "{line}: {shown}");
-            assert_eq!(server.dump("/all") == before, *answer == Some("n\n"), "{line}: {shown}");
+            let is_unchanged = server.dump("/all") == before;
+            let has_declined = *answer == Some("n\n");
+            assert_eq!(is_unchanged, has_declined, "{line}: {shown}");
         }
     }
 }

@@ -65,16 +65,19 @@ fn all_enter_and_leave_together(layout: DoubleBarrierLayout, last: usize) {
 /// Asserts that the first two wait for the member `last`. Returns the output of `ours`.
 fn pass_together<T: Debug>(mut ours: PolledFuture<T>, peers: &[Peer], last: usize, request: &str, answer: &str) -> T {
     let mut theirs = Vec::new();
-    // Start the two other members. `peers.get(OURS)` is `None`.
-    for member in [(last + 1) % 3, (last + 2) % 3] {
-        let started = peers.get(member).map(|peer| peer.start_request(request));
-        match &started {
-            Some(started) => started.assert_waiting(),
-            None => ours.assert_waiting(),
+    let other_members = [(last + 1) % 3, (last + 2) % 3];
+    for member in other_members {
+        if member == OURS {
+            ours.assert_waiting();
+        } else {
+            let started = peers[member].start_request(request);
+            started.assert_waiting();
+            theirs.push(started);
         }
-        theirs.extend(started);
     }
-    theirs.extend(peers.get(last).map(|peer| peer.start_request(request)));
+    if last != OURS {
+        theirs.push(peers[last].start_request(request));
+    }
     let output = ours.finish();
     theirs.into_iter().for_each(|theirs| assert_eq!(theirs.answer(), answer));
     output

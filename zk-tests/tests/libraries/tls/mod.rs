@@ -47,7 +47,7 @@ fn connected() -> Pair {
 }
 
 /// Connects to a server, and returns why that fails.
-fn failure(tls: Tls, protocol: ServerProtocol) -> String {
+fn connect_error(tls: Tls, protocol: ServerProtocol) -> String {
     Pair::new("zk1:2281", Some(tls), protocol).run_to_failure()
 }
 
@@ -68,7 +68,7 @@ fn a_session_works_over_tls_with_chunks_of_any_size() {
 }
 
 #[test]
-fn an_address_is_found_in_the_certificate() {
+fn an_ip_address_is_verified_against_the_certificate() {
     let (authority, identity) = certified(["10.0.0.7", "::1"]);
     let attempt = |host| connect_with(host, &trusting(&authority), tls_server(&identity, None));
 
@@ -87,7 +87,7 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
     let other = Authority::new("another authority");
     let named_otherwise = authority.issue(["zk3"]);
     let expired = authority.issue_expired(["zk1"]);
-    let revoking = || Tls::builder().roots(authority.pem()).revocations(authority.revoke([&identity])).build().unwrap();
+    let revoking = Tls::builder().roots(authority.pem()).revocations(authority.revoke([&identity])).build().unwrap();
 
     for Case { tls, identity, expected } in [
         Case { tls: trusting(&other), identity: &identity, expected: "UnknownIssuer" },
@@ -98,7 +98,7 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
             expected: "it has no subject alternative name",
         },
         Case { tls: trusting(&authority), identity: &expired, expected: "expired" },
-        Case { tls: revoking(), identity: &identity, expected: "Revoked" },
+        Case { tls: revoking, identity: &identity, expected: "Revoked" },
     ] {
         let mut pair = Pair::new("zk1:2281", Some(tls), tls_server(identity, None));
         let failure = pair.run_to_failure();
@@ -108,12 +108,18 @@ fn an_untrusted_server_loses_the_link_and_gets_an_alert() {
         let alert = pair.server_error.expect("the server gets an alert");
         assert!(alert.contains("alert"), "{alert}");
     }
-    // A configuration with revocation lists still accepts an explicit server name.
-    assert!(revoking().server_name("zk1").is_ok());
 }
 
 #[test]
-fn without_the_check_of_names_everything_else_is_checked() {
+fn revocation_lists_can_be_combined_with_an_explicit_server_name() {
+    let (authority, identity) = certified(["zk1", "zk2"]);
+    let tls = Tls::builder().roots(authority.pem()).revocations(authority.revoke([&identity])).build().unwrap();
+
+    assert!(tls.server_name("zk1").is_ok());
+}
+
+#[test]
+fn issuer_expiry_and_revocation_are_checked_without_hostname_verification() {
     struct Case<'a> {
         options: TlsBuilder,
         identity: &'a Identity,
@@ -149,7 +155,7 @@ fn another_server_name_can_be_expected() {
 #[test]
 fn the_error_shows_whether_the_server_uses_tls() {
     let (authority, _) = certified(["zk1", "zk2"]);
-    let failure_of = |bytes: &[u8]| failure(trusting(&authority), ServerProtocol::Raw(bytes.to_vec()));
+    let failure_of = |bytes: &[u8]| connect_error(trusting(&authority), ServerProtocol::Raw(bytes.to_vec()));
 
     // A frame of the size of a plain-text connect response.
     let handshake = [&37_u32.to_be_bytes()[..], &[0; 37]].concat();
@@ -193,7 +199,8 @@ fn a_server_that_is_silent_in_the_handshake_loses_the_link() {
     pair.run();
 
     assert!(due < zk_proto::Instant::ORIGIN + Duration::from_secs(10), "{due:?}");
-    assert_ne!(pair.machine.wants(), first_link);
+    let next_link = pair.machine.wants();
+    assert_ne!(next_link, first_link);
 }
 
 #[test]
@@ -224,7 +231,7 @@ fn the_server_can_change_the_keys_at_any_time() {
 }
 
 #[test]
-fn connections_without_tls_need_the_scheme_tcp_or_no_configuration() {
+fn the_scheme_tcp_disables_tls_and_the_scheme_tls_requires_it() {
     let (authority, identity) = certified(["zk1", "zk2"]);
     let mut plain = Pair::new("tcp://zk1:2181", Some(trusting(&authority)), ServerProtocol::Plain);
     plain.run();
@@ -241,7 +248,7 @@ fn connections_without_tls_need_the_scheme_tcp_or_no_configuration() {
 }
 
 #[test]
-fn an_idle_link_keeps_no_buffers() {
+fn an_idle_link_does_not_enlarge_the_input_buffer() {
     let mut pair = connected();
     (0..500).for_each(|number| pair.submit_read(number));
     pair.run();
@@ -277,7 +284,7 @@ fn invalid_options_are_reported_by_build() {
 }
 
 #[test]
-fn a_configuration_of_rustls_is_used_unchanged() {
+fn a_session_connects_with_a_custom_rustls_config() {
     let (authority, identity) = certified(["zk1", "zk2"]);
     let mut roots = RootCertStore::empty();
     let pem = authority.pem();
@@ -290,7 +297,7 @@ fn a_configuration_of_rustls_is_used_unchanged() {
 }
 
 #[test]
-fn the_error_of_a_source_fails_the_link() {
+fn a_config_source_error_fails_the_link() {
     struct FailingSource;
 
     impl zk_proto::tls::Source for FailingSource {
@@ -299,7 +306,7 @@ fn the_error_of_a_source_fails_the_link() {
         }
     }
 
-    let failure = failure(Tls::from_source(FailingSource), ServerProtocol::Plain);
+    let failure = connect_error(Tls::from_source(FailingSource), ServerProtocol::Plain);
 
     assert_eq!(failure, "TLS: the vault is sealed");
 }

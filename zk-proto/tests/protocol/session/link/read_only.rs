@@ -68,17 +68,17 @@ fn the_search_is_quick_while_a_session_of_the_ensemble_can_be_saved() {
     }
 
     // The longest pause before any probe that started between `from` and `to`.
-    let longest = |from: Duration, to: Duration| {
+    let longest_pause = |from: Duration, to: Duration| {
         pauses.iter().filter(|(at, _)| (from..to).contains(at)).map(|(_, pause)| *pause).max().unwrap()
     };
-    assert!(longest(Duration::ZERO, TIMEOUT) <= TIMEOUT / 20, "{pauses:?}");
-    assert_eq!(longest(TIMEOUT * 2, TIMEOUT * 3), TIMEOUT / 2, "an ensemble that was restarted is found in time");
+    assert!(longest_pause(Duration::ZERO, TIMEOUT) <= TIMEOUT / 20, "{pauses:?}");
+    assert_eq!(longest_pause(TIMEOUT * 2, TIMEOUT * 3), TIMEOUT / 2, "an ensemble that was restarted is found in time");
 }
 
 #[test]
 fn a_probe_asks_the_other_servers_in_turn() {
     let mut pair = read_only("a,b,c");
-    let here = pair.session().server().unwrap().host.clone();
+    let current_host = pair.session().server().unwrap().host.clone();
     let mut probed = Vec::new();
     for answer in ["ro", "ro", "null", "isro is not executed because it is not in the whitelist.\n"] {
         let (probe, server) = next_probe(&mut pair);
@@ -89,7 +89,7 @@ fn a_probe_asks_the_other_servers_in_turn() {
         assert_eq!(pair.session().wants_probe(), None);
         probed.push(server.host);
     }
-    assert!(!probed.contains(&here), "{probed:?}");
+    assert!(!probed.contains(&current_host), "{probed:?}");
     assert!(probed[0] != probed[1] && probed[..2] == probed[2..], "{probed:?}");
 }
 

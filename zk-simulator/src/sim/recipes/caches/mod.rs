@@ -21,7 +21,7 @@ pub use tree::{ChildrenCaching, TreeCaching};
 /// Children get one of `names`, down to `depth` levels below the roots.
 pub(super) async fn edit(task: Task, roots: &[&str], names: &[&str], depth: usize) {
     let mut number = 0;
-    let edit = async || {
+    let edit_one_node = async || {
         let mut path = task.choose(roots).to_owned();
         for _ in 0..task.between(0, depth) {
             path = format!("{path}/{}", task.choose(names));
@@ -33,7 +33,7 @@ pub(super) async fn edit(task: Task, roots: &[&str], names: &[&str], depth: usiz
             change(&task, &path, names, &data).await;
         }
     };
-    task.repeat(1_500, edit).await;
+    task.repeat(1_500, edit_one_node).await;
 }
 
 /// Makes one random change to a node, if that is possible.
@@ -49,7 +49,8 @@ async fn change(task: &Task, path: &str, names: &[&str], data: &[u8]) {
         8 => _ = client.multi().delete(path, None).create(path, data).await,
         _ => {
             // Recreates the node with another child, so that its `cversion` may look unchanged.
-            let [old, new] = [(); 2].map(|()| format!("{path}/{}", task.choose(names)));
+            let old = format!("{path}/{}", task.choose(names));
+            let new = format!("{path}/{}", task.choose(names));
             _ = client.multi().delete(&old, None).delete(path, None).create(path, data).create(&new, data).await;
         }
     }

@@ -16,7 +16,7 @@ use zk_proto::{SessionId, Zxid, path, recipes::KeptState, session::WatchedEventK
 
 use super::script::Registry;
 use super::task::Task;
-use crate::sim::{Change, Oracle, Violation, report::ensure};
+use crate::sim::{Change, NodeState, Oracle, Violation, report::ensure};
 
 pub use groups::Groups;
 pub use nodes::KeptNodes;
@@ -64,7 +64,8 @@ impl Ledger {
         let siblings = oracle.children(path::parent(&change.path).unwrap_or_default());
         let all: Vec<&str> = siblings.filter(|path| path.contains(name)).collect();
         if all.len() > 1 && are_late_duplicates(&all, oracle) {
-            self.duplicates.extend(all.into_iter().max().map(str::to_owned));
+            let last_by_name = all.into_iter().max();
+            self.duplicates.extend(last_by_name.map(str::to_owned));
             return Ok(());
         }
         ensure(all.len() <= 1, "registration", || format!("there are two of one: {all:?}"))
@@ -81,32 +82,40 @@ impl Ledger {
         let has_session_ended =
             oracle.session(before.owner).is_some_and(|life| life.ended.is_some_and(|(at, _)| at == change.zxid));
         let deleter = oracle.deed(change.zxid).map(|deed| deed.session).unwrap_or_default();
-        let has_left = self.left.contains(&(change.path.to_string(), deleter));
-        let is_deleted_by_owner = deleter == before.owner;
-        // The keeper of a persistent node deletes it in its current session, whichever that is.
-        let has_left_persistent =
-            before.owner == SessionId(0) && self.left.iter().any(|(path, _)| **path == *change.path);
-        let has_left_sequential = || {
-            let mut left = self.left.iter().filter(|(name, _)| self.sequential.contains(name));
-            left.any(|(name, session)| *session == deleter && change.path.contains(name.as_str()))
-        };
-        // The deleter meant to delete its own node, which another session had replaced meanwhile. A
-        // conditional delete cannot prevent that if both nodes have the same version.
-        let deleted_a_replacement = || {
-            let states = oracle.states(&change.path, Zxid(0), earlier);
-            states.iter().flatten().any(|was| (was.owner, was.version) == (deleter, before.version))
-        };
-        let is_deleted_by_operator = deleter != before.owner && self.deleted_by_others.contains(&*change.path);
-        if has_session_ended
-            || is_deleted_by_operator
-            || has_left_persistent
-            || has_left && (is_deleted_by_owner || deleted_a_replacement())
-            || is_deleted_by_owner && (has_left_sequential() || self.duplicates.contains(&*change.path))
-        {
+        if has_session_ended || self.may_delete(deleter, before, change, oracle) {
             return Ok(());
         }
         let what = format!("{deleter} deletes {} of {} in {}, for no reason", change.path, before.owner, change.zxid);
         Err(Violation::new("registration", what))
+    }
+
+    /// Returns whether `deleter` had a reason to delete `node` in this change.
+    fn may_delete(&self, deleter: SessionId, node: &NodeState, change: &Change, oracle: &Oracle) -> bool {
+        let path: &str = &change.path;
+        // The keeper of a persistent node deletes it in its current session, whichever that is.
+        let is_persistent = node.owner == SessionId(0);
+        if is_persistent && self.left.iter().any(|(given_up, _)| given_up == path) {
+            return true;
+        }
+        let has_given_up = self.left.contains(&(path.to_owned(), deleter));
+        if deleter == node.owner {
+            return has_given_up || self.has_given_up_sequential(deleter, path) || self.duplicates.contains(path);
+        }
+        if self.deleted_by_others.contains(path) {
+            return true;
+        }
+        if !has_given_up {
+            return false;
+        }
+        // The deleter may have meant its own node, which another session had replaced meanwhile. A
+        // conditional delete cannot prevent that if both nodes have the same version.
+        let earlier_states = oracle.states(path, Zxid(0), Zxid(change.zxid.0 - 1));
+        earlier_states.iter().flatten().any(|earlier| earlier.owner == deleter && earlier.version == node.version)
+    }
+
+    fn has_given_up_sequential(&self, owner: SessionId, path: &str) -> bool {
+        let mut given_up = self.left.iter().filter(|(name, _)| self.sequential.contains(name));
+        given_up.any(|(name, session)| *session == owner && path.contains(name.as_str()))
     }
 }
 

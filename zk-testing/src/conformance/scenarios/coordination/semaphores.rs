@@ -182,8 +182,8 @@ pub async fn a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers(c
         assert!(in_time(mine.try_acquire()).await.unwrap().is_none(), "the maximum is not set yet");
         // Creating the node with a maximum of 1 admits the first waiter.
         let queue = waiter_lock(&one, &path, layout);
-        let waiting = mine.clone();
-        let waiting = context.spawn(async move { waiting.acquire().await.unwrap() });
+        let waiter = mine.clone();
+        let waiting = context.spawn(async move { waiter.acquire().await.unwrap() });
         wait_for_waiters(&queue, 1).await;
         two.create(&max_path, encode(1)).await.unwrap();
         let first = in_time(waiting).await;
@@ -228,9 +228,11 @@ pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context
         context.spawn(async move {
             while !should_stop.load(Ordering::Relaxed) {
                 let lease = semaphore.acquire_timeout(Duration::from_secs(2)).await.unwrap();
-                // Even-numbered tasks release their lease explicitly; the others drop it.
-                if let Some(lease) = lease.filter(|_| number % 2 == 0) {
-                    lease.release().await.unwrap();
+                match lease {
+                    Some(lease) if number % 2 == 0 => {
+                        lease.release().await.unwrap();
+                    }
+                    unreleased => drop(unreleased),
                 }
             }
         })
