@@ -448,14 +448,7 @@ impl<R: Runtime> Builder<R> {
         match client.timeout(limit, ready).await {
             Ok(Ok(())) => Ok(client),
             Err(Error::TimedOut { .. }) => Err(client.connect_failure(limit).into()),
-            // If the driver could not start or has stopped, report that instead of `error`.
-            Ok(Err(error)) | Err(error) => match (client.start_failure(), client.last_loss().map(|loss| loss.cause)) {
-                (Some(failure), _) => Err(failure),
-                (None, cause @ Some(LossCause::DriverStopped { .. })) => {
-                    Err(ConnectFailure { cause, is_certain: true, ..client.connect_failure(Duration::ZERO) }.into())
-                }
-                _ => Err(error),
-            },
+            Ok(Err(error)) | Err(error) => Err(client.driver_failure().unwrap_or(error)),
         }
     }
 
@@ -482,11 +475,24 @@ impl Client {
     fn poll_failed_round(&self, cx: &Context<'_>) -> Poll<Error> {
         let failed = self.session_ref.shared.poll(cx, |inner, _| match inner.session.has_failed_round() {
             true => Ok(inner.session.metrics().disconnected),
+            // `Shared::poll` stores the waker in this slot, and returns `Pending`.
             false => Err(&mut inner.round_waker),
         });
         // In whole milliseconds, for the message. Rounded up, to include the first attempt.
         let rounded = |waited: Duration| Duration::from_millis(waited.as_nanos().div_ceil(1_000_000) as u64);
         failed.map(|waited| self.connect_failure(rounded(waited)).into())
+    }
+
+    /// Returns the error of `connect` if the driver could not start or has stopped.
+    fn driver_failure(&self) -> Option<Error> {
+        if let Some(failure) = self.start_failure() {
+            return Some(failure);
+        }
+        let cause = self.last_loss()?.cause;
+        if !matches!(cause, LossCause::DriverStopped { .. }) {
+            return None;
+        }
+        Some(ConnectFailure { cause: Some(cause), is_certain: true, ..self.connect_failure(Duration::ZERO) }.into())
     }
 
     /// Returns the error of `connect` if the system could not start the driver.

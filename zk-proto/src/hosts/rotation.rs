@@ -205,20 +205,7 @@ impl Rotation {
 
         let new = Self::new(list, rng).with_preference(self.preference.clone());
         let old = core::mem::replace(self, new);
-        let mut kept = Vec::new();
-        let mut added = Vec::new();
-        for (index, state) in self.servers.iter_mut().enumerate() {
-            match old.find(&state.server) {
-                Some(known) => {
-                    // Keep the server's dial history, but take its TLS setting from the new list.
-                    let security = state.server.security;
-                    *state = old.servers[known].clone();
-                    state.server.security = security;
-                    kept.push(index);
-                }
-                None => added.push(index),
-            }
-        }
+        let (kept, added) = self.inherit_dial_history(&old);
         // Added servers reset the count, but to 1 if it was higher: 0 would mean "connected".
         self.attempts = if added.is_empty() { old.attempts } else { old.attempts.min(1) };
 
@@ -249,6 +236,26 @@ impl Rotation {
                 true
             }
         }
+    }
+
+    /// Copies what `old` knows of the servers that are in both lists. Returns the indices of these
+    /// kept servers, and those of the added ones.
+    fn inherit_dial_history(&mut self, old: &Self) -> (Vec<usize>, Vec<usize>) {
+        let mut kept = Vec::new();
+        let mut added = Vec::new();
+        for (index, state) in self.servers.iter_mut().enumerate() {
+            match old.find(&state.server) {
+                Some(known) => {
+                    // Keep the server's dial history, but take its TLS setting from the new list.
+                    let security = state.server.security;
+                    *state = old.servers[known].clone();
+                    state.server.security = security;
+                    kept.push(index);
+                }
+                None => added.push(index),
+            }
+        }
+        (kept, added)
     }
 
     /// Returns the next server of the migration, and ends the migration when all were tried.

@@ -34,51 +34,11 @@ use crate::{
 impl<T, W: Clone> Session<T, W> {
     /// Takes whole frames off the front of `input`, as long as there is room for their events.
     pub(super) fn take_frames(&mut self, input: &mut BytesMut) {
-        let now = self.now;
-        // Step 1: record that the server is alive, and whether a partial frame has made progress.
-        let silence = self.liveness.silence_nanos();
-        if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
-            // New bytes count as a sign of life. So does backpressure: the session read nothing
-            // while its event queue was full, so the silence was not the server's.
-            if input.len() > ready.unparsed_len || ready.backpressured {
-                // Do not blame the server for a slow frame after backpressure, or if this process
-                // was suspended: bytes that came meanwhile may still be in the socket.
-                let was_suspended = ready.backpressured || contact.last_heard().plus_nanos(silence) <= now;
-                contact.handle_bytes(now);
-                let parts =
-                    if ready.skipping.is_none() { parts(input) } else { ready.skip(input, contact, &mut self.stats) };
-                if !contact.is_in_frame() || was_suspended || parts > ready.parts {
-                    contact.handle_frame_progress(now);
-                    ready.parts = parts;
-                }
-            }
-        }
-        // Step 2: handle complete frames. For an incomplete one, reserve buffer space and stop.
+        self.note_arrived_bytes(input);
         let Some((link, _)) = self.phase.link() else { return };
         let mut has_taken = false;
         while self.has_room() && self.phase.is(link) {
-            let limit = self.config.limits.receive_frame_bytes;
-            let taken = match &mut self.phase {
-                Phase::Ready(ready) => {
-                    let limit = ready.frame_limit(input, limit);
-                    match ready.buffer_pool.split_frame(input, limit) {
-                        Ok(None) => ready.buffer_pool.reserve_frame(input, limit).map(|()| None),
-                        taken => taken,
-                    }
-                }
-                phase => {
-                    let limit = match phase {
-                        Phase::Handshake { .. } => handshake::LIMIT_BYTES,
-                        Phase::Sasl { .. } => limit.min(auth::LIMIT_BYTES),
-                        _ => limit,
-                    };
-                    match split_frame(input, limit) {
-                        Ok(None) => reserve_frame(input, limit).map(|()| None),
-                        taken => taken,
-                    }
-                }
-            };
-            match taken {
+            match self.split_next_frame(input) {
                 Ok(Some(frame)) => {
                     has_taken = true;
                     self.take_frame(frame);
@@ -104,12 +64,68 @@ impl<T, W: Clone> Session<T, W> {
                 }
             }
         }
-        // Step 3: remember what is left in `input`, for step 1 of the next call.
+        self.note_unparsed_input(input, has_taken);
+        self.leave_if_idle();
+    }
+
+    /// Records that the server is alive, and whether a partial frame has made progress.
+    #[inline(always)]
+    fn note_arrived_bytes(&mut self, input: &mut BytesMut) {
+        let now = self.now;
+        let silence = self.liveness.silence_nanos();
+        if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
+            // New bytes count as a sign of life. So does backpressure: the session read nothing
+            // while its event queue was full, so the silence was not the server's.
+            if input.len() > ready.unparsed_len || ready.backpressured {
+                // Do not blame the server for a slow frame after backpressure, or if this process
+                // was suspended: bytes that came meanwhile may still be in the socket.
+                let was_suspended = ready.backpressured || contact.last_heard().plus_nanos(silence) <= now;
+                contact.handle_bytes(now);
+                let parts =
+                    if ready.skipping.is_none() { parts(input) } else { ready.skip(input, contact, &mut self.stats) };
+                if !contact.is_in_frame() || was_suspended || parts > ready.parts {
+                    contact.handle_frame_progress(now);
+                    ready.parts = parts;
+                }
+            }
+        }
+    }
+
+    /// Splits off the next frame, within the size limit of the link's phase. If the frame is
+    /// incomplete, reserves buffer space for it and returns `None`.
+    #[inline(always)]
+    fn split_next_frame(&mut self, input: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
+        let limit = self.config.limits.receive_frame_bytes;
+        match &mut self.phase {
+            Phase::Ready(ready) => {
+                let limit = ready.frame_limit(input, limit);
+                match ready.buffer_pool.split_frame(input, limit) {
+                    Ok(None) => ready.buffer_pool.reserve_frame(input, limit).map(|()| None),
+                    taken => taken,
+                }
+            }
+            phase => {
+                let limit = match phase {
+                    Phase::Handshake { .. } => handshake::LIMIT_BYTES,
+                    Phase::Sasl { .. } => limit.min(auth::LIMIT_BYTES),
+                    _ => limit,
+                };
+                match split_frame(input, limit) {
+                    Ok(None) => reserve_frame(input, limit).map(|()| None),
+                    taken => taken,
+                }
+            }
+        }
+    }
+
+    /// Remembers what is left in `input`, for the next `note_arrived_bytes`.
+    #[inline(always)]
+    fn note_unparsed_input(&mut self, input: &BytesMut, has_taken_frame: bool) {
         let backpressured = !self.has_room();
         if let (Phase::Ready(ready), Some(contact)) = (&mut self.phase, self.liveness.contact_mut()) {
             if ready.skipping.is_none() {
-                if has_taken {
-                    contact.handle_frame_progress(now);
+                if has_taken_frame {
+                    contact.handle_frame_progress(self.now);
                     ready.parts = parts(input);
                 }
                 if input.is_empty() {
@@ -119,7 +135,6 @@ impl<T, W: Clone> Session<T, W> {
             ready.unparsed_len = input.len();
             ready.backpressured = backpressured;
         }
-        self.leave_if_idle();
     }
 
     fn take_frame(&mut self, mut frame: Bytes) {

@@ -15,6 +15,10 @@ use crate::wire::{Encoder, Jute};
 /// The version of the algorithm. All releases since 3.6 write it.
 const VERSION: i32 = 2;
 
+/// The highest characters of the single-byte charsets.
+const LAST_ASCII: u8 = 0x7F;
+const LAST_ISO_8859_1: u8 = 0xFF;
+
 /// Encodes a path in a charset.
 type Encode<'a> = &'a dyn Fn(&str) -> Vec<u8>;
 
@@ -46,8 +50,7 @@ impl Tree {
             let rest = sum(not_ascii.iter().map(|(path, node)| (encode(path), *node)));
             ascii_sum.wrapping_add(rest) == expected.tree_digest
         };
-        // Try ASCII and ISO 8859-1, whose highest characters are 0x7F and 0xFF.
-        let matches_builtin = [0x7F, 0xFF].into_iter().any(|last| matches(&|path| encode_single_byte(path, last)));
+        let matches_builtin = [LAST_ASCII, LAST_ISO_8859_1].into_iter().any(|last| matches(&|path| encode_single_byte(path, last)));
         Some(matches_builtin || other_charsets.iter().any(|encode| matches(encode)))
     }
 

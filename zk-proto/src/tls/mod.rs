@@ -175,7 +175,10 @@ impl Tls {
     /// Returns the configuration of a new connection, and the name to expect.
     fn config_for(&self, server: &Server) -> Result<(Arc<ClientConfig>, ServerName<'static>), TlsError> {
         let mut config = self.source.config()?;
-        let name = self.server_name.clone().map_or_else(|| name_of(&server.host), Ok)?;
+        let name = match &self.server_name {
+            Some(name) => name.clone(),
+            None => name_of(&server.host)?,
+        };
         // Docker's host names may contain underscores. If SNI has such a name, a Java server ends
         // the handshake with "Illegal server name".
         if name.to_str().contains('_') {

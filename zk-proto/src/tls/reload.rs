@@ -49,7 +49,10 @@ impl Reloading {
     /// and this runs in the client's event loop.
     fn reload(&self, state: &mut State) -> Option<Result<(), TlsError>> {
         let files = self.options.read(self.pipes.clone());
-        let seen = files.as_ref().map_or_else(|error| hash(&error.to_string()), |files| hash(&files.contents));
+        let seen = match &files {
+            Ok(files) => hash(&files.contents),
+            Err(error) => hash(&error.to_string()),
+        };
         if seen == state.seen {
             return None;
         }
@@ -58,10 +61,13 @@ impl Reloading {
             // A bad change was reverted, so the current configuration matches the files again.
             return Some(Ok(()));
         }
-        Some(files.and_then(|files| self.options.config(&files)).map(|config| {
-            state.config = Arc::new(config);
-            state.built_from = seen;
-        }))
+        let config = match files.and_then(|files| self.options.config(&files)) {
+            Ok(config) => config,
+            Err(error) => return Some(Err(error)),
+        };
+        state.config = Arc::new(config);
+        state.built_from = seen;
+        Some(Ok(()))
     }
 
     fn report(&self, outcome: &Result<(), TlsError>) {

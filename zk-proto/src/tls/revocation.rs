@@ -84,8 +84,7 @@ impl Revocations {
                 if list.issuer != authority.subject || checked_groups.contains(&group) {
                     continue;
                 }
-                let algorithms = provider.signature_verification_algorithms.all;
-                if !algorithms.iter().any(|candidate| *candidate.signature_alg_id() == *list.algorithm) {
+                if !list.has_supported_algorithm(provider) {
                     return Err(Error::General("a revocation list has an unsupported signature algorithm".into()));
                 }
                 // A CRL need not identify its signing key, so verify the signature to find out.
@@ -133,10 +132,18 @@ impl<'a> Crl<'a> {
         let _next_update = fields.time()?;
         let entries = Der(fields.optional(SEQUENCE)?.unwrap_or_default());
         let extensions = fields.extensions(EXPLICIT_0)?;
-        let number = extensions.extension(CRL_NUMBER)?.map_or(Ok(&[][..]), |mut number| number.value(INTEGER))?;
+        let number: &[u8] = match extensions.extension(CRL_NUMBER)? {
+            Some(mut extension) => extension.value(INTEGER)?,
+            None => &[],
+        };
         let scope = extensions.extension(ISSUING_DISTRIBUTION_POINT)?.map(|scope| scope.0);
         let issued = IssueOrder { this_update, number_len: number.len(), number: number.into() };
         Ok(Self { algorithm, issuer, issued, scope, entries })
+    }
+
+    fn has_supported_algorithm(&self, provider: &CryptoProvider) -> bool {
+        let algorithms = provider.signature_verification_algorithms.all;
+        algorithms.iter().any(|candidate| *candidate.signature_alg_id() == *self.algorithm)
     }
 
     fn revokes_any(&self, serial_numbers: &[&[u8]]) -> Result<bool, Malformed> {

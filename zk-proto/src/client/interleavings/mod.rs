@@ -258,8 +258,9 @@ fn background_tasks_finish_before_the_session_closes() {
                         start.wait().await;
                     }
                     // A panic in here would only end this background task.
-                    let is_right = client.get_data(path).await.is_ok_and(|(data, _)| data == path);
-                    task_done.fetch_add(usize::from(is_right), Ordering::Relaxed);
+                    if client.get_data(path).await.is_ok_and(|(data, _)| data == path) {
+                        task_done.fetch_add(1, Ordering::Relaxed);
+                    }
                 });
             }
             let giving = thread::spawn(move || start.give());

@@ -134,13 +134,17 @@ impl WriteQueue {
     /// the lock, because dropping its data may run the program's code.
     pub(super) fn leave(&mut self, ticket: Ticket) -> Option<Op<'static>> {
         let write = self.writes.remove(&ticket)?;
-        if (self.taken_until..self.admitted_until).contains(&ticket) {
+        let is_admitted = ticket < self.admitted_until;
+        let is_taken = ticket < self.taken_until;
+        if is_admitted && !is_taken {
             self.admitted_bytes -= write.bytes;
         }
         self.admit();
         // Wake the sender if the last caller of its batch has left.
-        if let (false, Sender::Running(waker)) = (self.latest_batch_has_callers(), &mut self.sender) {
-            self.wakes.extend(waker.take());
+        if !self.latest_batch_has_callers() {
+            if let Sender::Running(waker) = &mut self.sender {
+                self.wakes.extend(waker.take());
+            }
         }
         write.op
     }

@@ -215,19 +215,19 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
     while session(&contenders.client).await.is_ok() {
         let mut connections = contenders.client.connections();
         let error = match read_state(contenders).await {
-            Ok((observed, mut watcher)) => {
+            Ok(None) => {
                 backoff.reset();
-                if let Some(observed) = observed {
-                    publisher.publish(observed);
-                }
+                continue;
+            }
+            Ok(Some((observed, mut watcher))) => {
+                backoff.reset();
+                publisher.publish(observed);
                 // Read again after any outcome of the watch: an event does not contain the new
                 // state, and a watch also ends with its session. Read again after a reconnect too,
                 // because a restore may have put another node ahead.
-                if let Some(watcher) = &mut watcher {
-                    first! {
-                        () = reconnected(&contenders.client, &mut connections) => {},
-                        _ = watcher.changed() => {},
-                    }
+                first! {
+                    () = reconnected(&contenders.client, &mut connections) => {},
+                    _ = watcher.changed() => {},
                 }
                 continue;
             }
@@ -248,36 +248,35 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
 }
 
 /// Reads the current state, and sets a watch that fires when the state changes. Returns
-/// `(None, None)` if the state changed between two reads; the caller then reads again.
-async fn read_state(contenders: &ContenderQueue) -> Result<(Option<Observed>, Option<CheckedWatcher>), Error> {
+/// `None` if the state changed between two reads; the caller then reads again.
+async fn read_state(contenders: &ContenderQueue) -> Result<Option<(Observed, CheckedWatcher)>, Error> {
     let client = &contenders.client;
     match client.get_children(&contenders.path).resend().await {
         Ok((names, _)) => {
             if let Some((leader, watcher)) = watch_first(contenders, &names).await? {
-                return Ok((Some(Observed::Leader(leader)), Some(watcher)));
+                return Ok(Some((Observed::Leader(leader), watcher)));
             }
         }
         // The election's path is missing, so watch for its creation.
         Err(Error::Server(ErrorCode::NoNode)) => {
             let (stat, watcher) = client.exists(&contenders.path).watch().resend().await?;
-            return Ok(match stat {
-                None => {
-                    (Some(Observed::Nobody), Some(CheckedWatcher::of_data(client, &contenders.path, None, watcher)))
-                }
-                Some(_) => (None, None),
-            });
+            if stat.is_some() {
+                return Ok(None);
+            }
+            let watcher = CheckedWatcher::of_data(client, &contenders.path, None, watcher);
+            return Ok(Some((Observed::Nobody, watcher)));
         }
         Err(error) => return Err(error),
     }
     // Only an election without participants needs a child watch. Otherwise the watch on the
     // leader's node is enough.
     let (names, stat, watcher) = match client.get_children(&contenders.path).watch().resend().await {
-        Err(Error::Server(ErrorCode::NoNode)) => return Ok((None, None)),
+        Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
         children => children?,
     };
     let watcher = CheckedWatcher::of_children(client, &contenders.path, stat, watcher);
     let has_participants = names.iter().any(|name| (contenders.names.contender)(name).is_some());
-    if has_participants { Ok((None, None)) } else { Ok((Some(Observed::Nobody), Some(watcher))) }
+    if has_participants { Ok(None) } else { Ok(Some((Observed::Nobody, watcher))) }
 }
 
 /// Reads the first participant, and watches its node. Returns `None` if there is no participant, or

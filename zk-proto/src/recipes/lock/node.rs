@@ -82,9 +82,8 @@ impl GuardedNode {
             Err(error) => return Err(error),
         };
         // Fall back to listing the session's ephemeral nodes, which needs no permission or watch.
-        // `str::is_empty` tests the rest of a name after the prefix, so only this exact name
-        // matches.
-        match search_for(client, self.session, self.parent(), path::name(&self.path), &str::is_empty).await? {
+        let is_exact_name = |suffix: &str| suffix.is_empty();
+        match search_for(client, self.session, self.parent(), path::name(&self.path), &is_exact_name).await? {
             None => Ok(NodeState::Removed),
             Some(_) if self.shared_name.is_none() => Ok(NodeState::Unwatched),
             // The list has only paths, so it cannot tell this node from a later one at its path.

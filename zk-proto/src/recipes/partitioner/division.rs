@@ -14,28 +14,36 @@ use std::sync::Arc;
 /// Returns the owner of each partition, as an index into `members`. All callers must pass both
 /// lists in the same order, and at least one member.
 pub(super) fn divide<P: AsRef<str>, M: AsRef<str>>(partitions: &[P], members: &[M]) -> Vec<usize> {
-    let mut pairs: Vec<(u64, usize, usize)> = (0..members.len())
-        .flat_map(|member| (0..partitions.len()).map(move |partition| (partition, member)))
-        .map(|(partition, member)| (score(members[member].as_ref(), partitions[partition].as_ref()), partition, member))
-        .collect();
-    pairs.sort_unstable();
-
     let least = partitions.len() / members.len().max(1);
     // Every member gets `least` partitions, and `surplus` members get one more.
     let mut surplus = partitions.len() % members.len().max(1);
     let mut loads = vec![0; members.len()];
     let mut owners = vec![None; partitions.len()];
-    for (_, partition, member) in pairs {
+    for (_, partition, member) in pairs_by_score(partitions, members) {
         let needs_surplus = loads[member] == least;
         let has_room = loads[member] < least || (needs_surplus && surplus > 0);
         if has_room && owners[partition].is_none() {
             owners[partition] = Some(member);
             loads[member] += 1;
-            surplus -= usize::from(needs_surplus);
+            if needs_surplus {
+                surplus -= 1;
+            }
         }
     }
     // Every partition has an owner now: for each one, some member had room when its pair came.
     owners.into_iter().flatten().collect()
+}
+
+/// Returns `(score, partition index, member index)` for every pair, lowest score first.
+fn pairs_by_score<P: AsRef<str>, M: AsRef<str>>(partitions: &[P], members: &[M]) -> Vec<(u64, usize, usize)> {
+    let mut pairs = Vec::with_capacity(members.len() * partitions.len());
+    for (member_index, member) in members.iter().enumerate() {
+        for (partition_index, partition) in partitions.iter().enumerate() {
+            pairs.push((score(member.as_ref(), partition.as_ref()), partition_index, member_index));
+        }
+    }
+    pairs.sort_unstable();
+    pairs
 }
 
 /// Returns a fingerprint of the set of partitions, by which members see whether they divide the

@@ -116,9 +116,9 @@ impl Store {
             let Some(found) = retries.retry_step(|| Found::read_after_sync(&self.client, &path)).await? else {
                 return Ok(timed_out());
             };
-            let found =
-                found.filter(|found| matches!(ReleaseState::read(&found.data), Some(ReleaseState::Published(_))));
-            let Some(Found { data, stat }) = found else { return Ok(Outcome::NotApplied(Reason::Declined)) };
+            let Some(Found { data, stat }) = found.filter(is_published) else {
+                return Ok(Outcome::NotApplied(Reason::Declined));
+            };
             // Read all settings, so that a damaged release does not become current.
             let Some(settings) = retries.retry_step(|| read(&self.client, &path)).await? else {
                 return Ok(timed_out());
@@ -128,13 +128,13 @@ impl Store {
             }
             // Set the release's node again, so that a client that is about to delete it as an old
             // one notices the change.
-            let op = Op::SetData(SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) });
+            let touch_release = Op::SetData(SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) });
             let attempt = match before {
                 // The pointer's parent was deleted just now. The next attempt creates it again.
                 None => WriteAttempt::Conflict,
                 Some(before) => {
                     let switch = Switch { before, name, proof: Proof::Set(stat.version), session: None };
-                    self.switch(&retries, &switch, &[op]).await?
+                    self.switch(&retries, &switch, &[touch_release]).await?
                 }
             };
             if let Some(outcome) = retries.conclude(attempt).await? {
@@ -156,10 +156,10 @@ impl Store {
         for syncs_first in [false, true] {
             // The server may lag behind the leader. Before the caller is told that the pointer has
             // changed, sync and read again.
-            let read = || async {
+            let read_pointer = || async {
                 if syncs_first { Found::read_latest(client, current).await } else { Found::read(client, current).await }
             };
-            let Some(found) = retries.retry_step(read).await? else { return Ok(timed_out()) };
+            let Some(found) = retries.retry_step(read_pointer).await? else { return Ok(timed_out()) };
             if !expected.is_met_by(found.as_ref()) {
                 continue;
             }
@@ -169,11 +169,11 @@ impl Store {
             }
             // There is no pointer yet. Record its parent's `Stat`: after a lost reply, that shows
             // whether a child was created since.
-            let parent = || async {
+            let stat_parent = || async {
                 ensure_container(&self.client, &self.paths.releases, self.acl.as_deref()).await?;
                 self.client.exists(&self.paths.root).resend().await
             };
-            let Some(stat) = retries.retry_step(parent).await? else { return Ok(timed_out()) };
+            let Some(stat) = retries.retry_step(stat_parent).await? else { return Ok(timed_out()) };
             return Ok(Outcome::Applied(stat.as_ref().map(|stat| PriorState::Absent(Children::of(stat)))));
         }
         Ok(Outcome::NotApplied(Reason::Declined))
@@ -203,7 +203,7 @@ impl Store {
         let send = |transmission| self.send_switch(retries, switch, &pointer, ops, transmission);
         let check = || async {
             match retries.retry_step(|| self.check_effect(switch, &pointer)).await {
-                Ok(Some(effect)) => effect.into_attempt(()),
+                Ok(Some(verdict)) => verdict.into_attempt(()),
                 // The time limit has passed, the nodes cannot be read, or the client has ended.
                 Ok(None) | Err(_) => WriteAttempt::Unknown,
             }
@@ -226,17 +226,17 @@ impl Store {
         transmission: Transmission,
     ) -> Result<WriteAttempt, Error> {
         let current = &*self.paths.current;
-        let set = match switch.before {
+        let set_pointer = match switch.before {
             PriorState::Absent(_) => self.create(current, pointer.clone(), CreateMode::Persistent),
             PriorState::Present { version, .. } => {
                 let version = Version::Exactly(version);
                 Op::SetData(SetData { path: current, data: pointer.clone().into(), version })
             }
         };
-        let mut multi = ops.iter().cloned().fold(self.client.multi().op(set), |multi, op| multi.op(op));
+        let mut multi = self.client.multi().op(set_pointer).ops(ops.iter().cloned());
         // A resend need not be bound to the session. Its `ops` delete an ephemeral node of that
         // session (see `draft`), so it fails anyway if the session has ended.
-        if let Some(session) = switch.session.filter(|_| transmission == Transmission::First) {
+        if let (Transmission::First, Some(session)) = (transmission, switch.session) {
             multi = multi.in_session(session);
         }
         if let Some(limit) = retries.limit() {
@@ -290,8 +290,8 @@ impl Store {
             PriorState::Present { .. } => None,
         };
         let node = current.as_ref().map(evidence::NodeState::of);
-        let now = CurrentState { node, parent: parent.as_ref().map(Children::of) };
-        Ok(evidence::verdict(switch.before, Some(pointer), Content::Unique, now))
+        let after = CurrentState { node, parent: parent.as_ref().map(Children::of) };
+        Ok(evidence::verdict(switch.before, Some(pointer), Content::Unique, after))
     }
 
     /// Returns the names of all releases, complete or not. Creates their parent if it is missing.
@@ -315,7 +315,7 @@ impl Store {
     /// Those of the client and of the server.
     pub(super) async fn published(&self) -> Result<Vec<StoredRelease>, Error> {
         let mut published = self.releases().await?;
-        published.retain(|release| matches!(ReleaseState::read(&release.found.data), Some(ReleaseState::Published(_))));
+        published.retain(|release| is_published(&release.found));
         Ok(published)
     }
 
@@ -337,6 +337,10 @@ impl Store {
         releases.sort_unstable_by(|one, other| (one.number, &one.name).cmp(&(other.number, &other.name)));
         Ok(releases)
     }
+}
+
+fn is_published(release: &Found) -> bool {
+    matches!(ReleaseState::read(&release.data), Some(ReleaseState::Published(_)))
 }
 
 pub(super) fn timed_out<T>() -> Outcome<T> {

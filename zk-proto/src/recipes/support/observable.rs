@@ -131,7 +131,9 @@ impl<T> Observable<T> {
     fn end(&self) {
         self.update_slot(|slot| {
             (slot.end)(&mut slot.value);
-            !std::mem::replace(&mut slot.has_ended, true)
+            let is_first_call = !slot.has_ended;
+            slot.has_ended = true;
+            is_first_call
         });
     }
 

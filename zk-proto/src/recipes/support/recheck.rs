@@ -170,7 +170,9 @@ pub(crate) async fn next_answered_check(client: &Client, path: &str) -> Result<O
     let mut denied = 0;
     loop {
         let checked = next_check(client, path).await;
-        denied += u32::from(checked == Err(Error::Server(ErrorCode::NoAuth)));
+        if checked == Err(Error::Server(ErrorCode::NoAuth)) {
+            denied += 1;
+        }
         if checked.is_ok() || denied == DENIED_CHECKS {
             return checked;
         }

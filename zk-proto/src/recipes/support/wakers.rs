@@ -51,12 +51,16 @@ impl Wait {
     pub(crate) fn register(&mut self, cx: &Context<'_>) -> Option<Waker> {
         let mut table = self.wakers.lock();
         if let Some(waker) = self.key.and_then(|key| table.wakers.get_mut(&key)) {
-            return (!waker.will_wake(cx.waker())).then(|| mem::replace(waker, cx.waker().clone()));
+            if waker.will_wake(cx.waker()) {
+                return None;
+            }
+            return Some(mem::replace(waker, cx.waker().clone()));
         }
         table.last_key += 1;
-        let key = *self.key.insert(table.last_key);
-        // The key is new, so this returns `None`.
-        table.wakers.insert(key, cx.waker().clone())
+        let key = table.last_key;
+        self.key = Some(key);
+        table.wakers.insert(key, cx.waker().clone());
+        None
     }
 }
 

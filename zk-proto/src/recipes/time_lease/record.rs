@@ -1,6 +1,6 @@
 //! The content of a lease's node: a flat JSON object, as kazoo writes it.
 
-use core::fmt::Write;
+use core::{fmt::Write, str::Chars};
 use std::time::SystemTime;
 
 use super::calendar;
@@ -70,15 +70,7 @@ fn parse_object(text: &str) -> Option<Vec<(String, Value)>> {
     while !rest.is_empty() {
         let (key, after) = parse_string(rest)?;
         let after = after.trim_start().strip_prefix(':')?.trim_start();
-        let (value, after) = if after.starts_with('"') {
-            let (text, after) = parse_string(after)?;
-            (Value::Text(text), after)
-        } else {
-            let end = after.find(|char: char| char == ',' || char.is_whitespace()).unwrap_or(after.len());
-            let (number, after) = after.split_at(end);
-            number.parse::<f64>().ok()?;
-            (Value::Number(number.to_string()), after)
-        };
+        let (value, after) = parse_value(after)?;
         fields.push((key, value));
         rest = match after.trim_start() {
             "" => "",
@@ -92,6 +84,18 @@ fn parse_object(text: &str) -> Option<Vec<(String, Value)>> {
     Some(fields)
 }
 
+/// Parses a string or a number, and returns the rest of the text.
+fn parse_value(text: &str) -> Option<(Value, &str)> {
+    if text.starts_with('"') {
+        let (string, rest) = parse_string(text)?;
+        return Some((Value::Text(string), rest));
+    }
+    let end = text.find(|char: char| char == ',' || char.is_whitespace()).unwrap_or(text.len());
+    let (number, rest) = text.split_at(end);
+    let is_number = number.parse::<f64>().is_ok();
+    is_number.then(|| (Value::Number(number.to_string()), rest))
+}
+
 /// Parses a string in quotes, and returns the rest of the text.
 fn parse_string(text: &str) -> Option<(String, &str)> {
     // Collect UTF-16 code units, because two `\u` escapes can form one character.
@@ -100,29 +104,36 @@ fn parse_string(text: &str) -> Option<(String, &str)> {
     loop {
         match rest.next()? {
             '"' => return Some((String::from_utf16(&units).ok()?, rest.as_str())),
-            '\\' => match rest.next()? {
-                'u' => {
-                    let digits =
-                        rest.as_str().get(..4).filter(|digits| digits.bytes().all(|b| b.is_ascii_hexdigit()))?;
-                    units.push(u16::from_str_radix(digits, 16).ok()?);
-                    rest = rest.as_str()[4..].chars();
-                }
-                char => {
-                    let unescaped = match char {
-                        '"' | '\\' | '/' => char,
-                        'b' => '\u{8}',
-                        'f' => '\u{C}',
-                        'n' => '\n',
-                        'r' => '\r',
-                        't' => '\t',
-                        _ => return None,
-                    };
-                    units.extend_from_slice(unescaped.encode_utf16(&mut [0; 2]));
-                }
-            },
+            '\\' => units.push(parse_escape(&mut rest)?),
             char => units.extend_from_slice(char.encode_utf16(&mut [0; 2])),
         }
     }
+}
+
+/// Consumes the escape sequence after a backslash, and returns its UTF-16 code unit.
+fn parse_escape(rest: &mut Chars<'_>) -> Option<u16> {
+    let byte = match rest.next()? {
+        '"' => b'"',
+        '\\' => b'\\',
+        '/' => b'/',
+        'b' => b'\x08',
+        'f' => b'\x0C',
+        'n' => b'\n',
+        'r' => b'\r',
+        't' => b'\t',
+        'u' => return parse_four_hex_digits(rest),
+        _ => return None,
+    };
+    Some(u16::from(byte))
+}
+
+fn parse_four_hex_digits(rest: &mut Chars<'_>) -> Option<u16> {
+    let (digits, after) = rest.as_str().split_at_checked(4)?;
+    if !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return None;
+    }
+    *rest = after.chars();
+    u16::from_str_radix(digits, 16).ok()
 }
 
 #[cfg(test)]

@@ -151,18 +151,18 @@ impl Remainder {
 
     fn attempt_for_session(&self, candidate: Candidate, last_connect_time: Duration) -> Duration {
         let Candidate { is_silent, silent, servers } = candidate;
+        let for_slow_connect = (last_connect_time * 2).min(MAX_EXTENDED_ATTEMPT.of(self.timeout));
         if servers == 1 {
-            let last_dial =
-                MIN_ATTEMPT.of(self.timeout).max((last_connect_time * 2).min(MAX_EXTENDED_ATTEMPT.of(self.timeout)));
+            let short_dial = MIN_ATTEMPT.of(self.timeout).max(for_slow_connect);
             let longest = self.takeover_limit(MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER);
-            return self.left.saturating_sub(last_dial * 3).max(last_dial).min(longest);
+            return self.left.saturating_sub(short_dial * 3).max(short_dial).min(longest);
         }
         let left = self.budget().max(MIN_ATTEMPT_BUDGET.of(self.timeout));
         // One part for each server that is not silent, one for all silent ones, and one in reserve.
         let parts = servers.saturating_sub(silent) + usize::from(silent > 0) + 1;
         let part = left / divisor(parts);
         let share = if is_silent { part / divisor(silent) } else { part.max(MIN_ATTEMPT.of(self.timeout)) };
-        share.max((last_connect_time * 2).min(MAX_EXTENDED_ATTEMPT.of(self.timeout))).max(SHORTEST_ATTEMPT)
+        share.max(for_slow_connect).max(SHORTEST_ATTEMPT)
     }
 }
 

@@ -1,5 +1,5 @@
-//! Takes an item from any queue but a work queue: chooses an *entry* (the node that stores an
-//! item), waits for one if necessary, and [deletes](one_entry) it.
+//! Takes an item from a queue: chooses an *entry* (the node that stores an item), waits for one if
+//! necessary, and [deletes](one_entry) it. Work queues take their items in a different way.
 //!
 //! The consumer chooses from one of two lists:
 //!
@@ -211,9 +211,10 @@ impl Store {
         if !until_due.is_zero() {
             return Ok(Search::Nothing { until_due: Some(until_due), arrivals: 0 });
         }
-        let due = entries.partition_point(|entry| options.until_due(entry).is_zero());
-        for entry in with_random_start(&self.client, &entries[..due], options.among) {
-            match self.take_entry(session, entry.name, wait_limit, || false).await {
+        let due_count = entries.partition_point(|entry| options.until_due(entry).is_zero());
+        for entry in with_random_start(&self.client, &entries[..due_count], options.among) {
+            let is_overtaken = || false;
+            match self.take_entry(session, entry.name, wait_limit, is_overtaken).await {
                 Ok(TakeOutcome::Ours(item)) => return Ok(Search::Taken(Taken::Item(item))),
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
                 // The queue has changed, so a more urgent entry may have been put.

@@ -99,8 +99,10 @@ impl RetryPolicy {
                 Some(doublings) => part(doubled(base, doublings).min(cap), random),
             },
         };
-        let is_in_time = self.deadline.is_none_or(|limit| elapsed.saturating_add(pause) < limit);
-        is_in_time.then_some(pause)
+        match self.deadline {
+            Some(limit) if elapsed.saturating_add(pause) >= limit => None,
+            Some(_) | None => Some(pause),
+        }
     }
 }
 
