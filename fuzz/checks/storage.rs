@@ -21,13 +21,17 @@ pub fn check(data: &[u8]) {
     for chunk_len in [1, 1000] {
         assert_eq!(decode_snapshot(data, chunk_len), (nodes.clone(), end.clone()), "in chunks of {chunk_len}");
     }
+    check_replay(&items, nodes);
+}
 
-    // Replays the log on three trees: the snapshot's, one with unknown contents, and a new
-    // server's.
+/// Replays the log on three trees: the snapshot's, one with unknown contents, and a new server's.
+fn check_replay(log: &[LogItem], snapshot: Vec<SnapshotItem>) {
     let mut restored = Tree::of_snapshot(Scope::All);
-    nodes.into_iter().for_each(|item| _ = restored.add(item));
+    for item in snapshot {
+        _ = restored.add(item);
+    }
     for mut tree in [restored, Tree::unknown(Scope::Below("/a".into())), Tree::fresh(Scope::All)] {
-        for item in &items {
+        for item in log {
             if let LogItem::Record(record) = item {
                 tree.apply(record);
             }

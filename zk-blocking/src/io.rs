@@ -274,9 +274,11 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
             return Poll::Pending;
         }
 
-        // A large frame is expected if much of it has arrived, or the previous frame was large. It
-        // is read into all spare capacity, which `Socket::read` can do on Unix without zeroing.
-        let is_large = cfg!(unix) && (input.len() >= READ_BYTES || (input.is_empty() && connection.has_filled_buffer));
+        // A large frame is read into all spare capacity, which `Socket::read` can do on Unix
+        // without zeroing.
+        let is_inside_large_frame = input.len() >= READ_BYTES;
+        let follows_large_frame = input.is_empty() && connection.has_filled_buffer;
+        let is_large = cfg!(unix) && (is_inside_large_frame || follows_large_frame);
         let spare = input.capacity() - input.len();
         let room = if is_large { spare } else { spare.min(READ_BYTES) };
         let polled = pending_if_would_block(connection.socket.read(input, room));

@@ -219,25 +219,30 @@ impl Settings {
             let reason = "an entry of the scheme digest needs USER:HASH, not a password: \"zk digest\" prints that id";
             return Err(SettingsError::new("default_acl (ZK_DEFAULT_ACL)", reason));
         }
+        self.resolve_login()?;
+        Ok(self)
+    }
+
+    /// Replaces `jaas` and `jaas_section` by the login that they name.
+    fn resolve_login(&mut self) -> Result<(), SettingsError> {
         let needs_login = self.setting_that_needs_login();
         let section = self.jaas_section.take();
-        match (self.jaas.take(), &self.sasl, needs_login) {
-            (Some(_), Some(_), _) => {
-                return Err(SettingsError::new("SASL", "set either sasl (ZK_SASL) or jaas (ZK_JAAS), not both"));
-            }
-            _ if self.jaas_enabled == Some(false) => {}
-            (Some(path), None, _) => {
-                let (name, bytes) = file::read(&path, self.connect_timeout)?;
-                let section = section.as_deref().unwrap_or("Client");
-                self.sasl = Some(java::login::parse(&name, &bytes, section, &mut self.warnings)?);
-            }
-            (None, None, Some(setting)) => {
-                let advice = "set jaas or ZK_JAAS, or turn SASL off by jaas_enabled or zookeeper.sasl.client";
-                return Err(SettingsError::new("SASL", format_args!("{setting} is set, but no jaas.conf: {advice}")));
-            }
-            (None, ..) => {}
+        let jaas = self.jaas.take();
+        if jaas.is_some() && self.sasl.is_some() {
+            return Err(SettingsError::new("SASL", "set either sasl (ZK_SASL) or jaas (ZK_JAAS), not both"));
         }
-        Ok(self)
+        if self.sasl.is_some() || self.jaas_enabled == Some(false) {
+            return Ok(());
+        }
+        if let Some(path) = jaas {
+            let (name, bytes) = file::read(&path, self.connect_timeout)?;
+            let section = section.as_deref().unwrap_or("Client");
+            self.sasl = Some(java::login::parse(&name, &bytes, section, &mut self.warnings)?);
+        } else if let Some(setting) = needs_login {
+            let advice = "set jaas or ZK_JAAS, or turn SASL off by jaas_enabled or zookeeper.sasl.client";
+            return Err(SettingsError::new("SASL", format_args!("{setting} is set, but no jaas.conf: {advice}")));
+        }
+        Ok(())
     }
 
     /// Reads `client_config`, and takes from it what these settings do not set. `is_tls_decided`
@@ -288,14 +293,27 @@ impl Settings {
             SettingsError::new("servers", "none are set: set ZK_SERVERS, or `servers` in the file of settings")
         })?;
         let mut builder = Builder::from_config(servers.into()).limits(settings.limits.build());
-        // Each `fold` calls the setter once per value, so an unset option keeps its default.
-        builder = settings.session_timeout.into_iter().fold(builder, Builder::session_timeout);
-        builder = settings.connect_timeout.into_iter().fold(builder, Builder::connect_timeout);
-        builder = settings.request_timeout.into_iter().fold(builder, Builder::request_timeout);
-        builder = settings.close_timeout.into_iter().fold(builder, Builder::close_timeout);
-        builder = settings.give_up_after.into_iter().fold(builder, Builder::give_up_after);
-        builder = settings.late_write_wait.into_iter().fold(builder, Builder::late_write_wait);
-        builder = settings.auth.into_iter().fold(builder, Builder::auth);
+        if let Some(duration) = settings.session_timeout {
+            builder = builder.session_timeout(duration);
+        }
+        if let Some(duration) = settings.connect_timeout {
+            builder = builder.connect_timeout(duration);
+        }
+        if let Some(duration) = settings.request_timeout {
+            builder = builder.request_timeout(duration);
+        }
+        if let Some(duration) = settings.close_timeout {
+            builder = builder.close_timeout(duration);
+        }
+        if let Some(duration) = settings.give_up_after {
+            builder = builder.give_up_after(duration);
+        }
+        if let Some(duration) = settings.late_write_wait {
+            builder = builder.late_write_wait(duration);
+        }
+        for auth in settings.auth {
+            builder = builder.auth(auth);
+        }
         if settings.fail_fast == Some(true) {
             builder = builder.fail_fast();
         }

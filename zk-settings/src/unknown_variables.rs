@@ -41,27 +41,18 @@ impl Settings {
     /// options overrides, and such a variable is not checked.
     #[doc(hidden)]
     pub fn check_unknown_variables(mut self, is_replaced: impl Fn(&str) -> bool) -> Result<Self, SettingsError> {
-        let known = RefCell::new(Vec::new());
-        // Collects the known names: when no variable is set, `from_variables` looks up each one.
-        Self::from_variables(|name| {
-            known.borrow_mut().push(name.to_owned());
-            None
-        })?;
-        let known = known.into_inner();
-        let present = env::vars_os().filter(|(_, value)| !value.is_empty());
-        let present: Vec<_> = present.map(|(name, _)| name.to_string_lossy().into_owned()).collect();
+        let known = known_variables()?;
+        let present = non_empty_variables();
         let mut refused = Vec::new();
-        for name in present
-            .iter()
-            .filter(|name| !known.contains(name) && !is_replaced(name) && is_security_setting(name, &present))
-        {
-            if !belongs_to_another_program(name) && !self.is_redundant_switch(name) {
-                refused.push(display_name(name));
+        for name in &present {
+            if known.contains(name) || is_replaced(name) || !is_security_setting(name, &present) {
                 continue;
             }
-            let advice = if name.contains("_ACL") { "; ZK_DEFAULT_ACL sets the list of new nodes" } else { "" };
-            self.warnings
-                .push(SettingsError::new(display_name(name), format_args!("unknown variable, ignored{advice}")));
+            if belongs_to_another_program(name) || self.is_redundant_switch(name) {
+                self.warnings.push(ignored_variable_warning(name));
+            } else {
+                refused.push(display_name(name));
+            }
         }
         if refused.is_empty() {
             return Ok(self);
@@ -81,6 +72,26 @@ impl Settings {
         };
         has_value(name, &["true", "1", "yes", "on"]) && name.split('_').all(is_on)
     }
+}
+
+/// Returns the names of all variables that `Settings` reads.
+fn known_variables() -> Result<Vec<String>, SettingsError> {
+    let names = RefCell::new(Vec::new());
+    // When no variable is set, `from_variables` looks up each one.
+    Settings::from_variables(|name| {
+        names.borrow_mut().push(name.to_owned());
+        None
+    })?;
+    Ok(names.into_inner())
+}
+
+fn non_empty_variables() -> Vec<String> {
+    env::vars_os().filter(|(_, value)| !value.is_empty()).map(|(name, _)| name.to_string_lossy().into_owned()).collect()
+}
+
+fn ignored_variable_warning(name: &str) -> SettingsError {
+    let advice = if name.contains("_ACL") { "; ZK_DEFAULT_ACL sets the list of new nodes" } else { "" };
+    SettingsError::new(display_name(name), format_args!("unknown variable, ignored{advice}"))
 }
 
 /// Returns whether the variable `name` is set to one of `values`, ignoring case.

@@ -51,18 +51,11 @@ pub(crate) fn rotation(count: usize, round: usize) -> impl Iterator<Item = usize
     (0..count).map(move |position| (position + round) % count)
 }
 
-/// Runs a client once, and returns the metrics that it prints. Returns no metrics if the client
+/// Runs a client once, and returns the figures that it prints. Returns no figures if the client
 /// fails, or misses nodes or events.
 fn run(plan: &Plan, client: &Client, server: &Server, options: &Options) -> Result<Vec<(String, f64)>> {
-    let cores = match (plan.placement, client.threads) {
-        (Placement::Together, _) | (Placement::Apart, Threads::One) => "0",
-        (Placement::Apart, Threads::Many) | (Placement::Free, _) => "0,1",
-    };
     let operations = plan.operations(client.speed, options);
-    let mut command = Command::new("timeout");
-    command.args([TIMEOUT_SECS, "taskset", "-c", cores]).args(&client.program);
-    command.args([plan.workload.name(), &server.address(plan.workload), &operations.to_string()]);
-    command.args((!client.flavour.is_empty()).then_some(client.flavour));
+    let mut command = client_command(plan, client, server, operations);
     let (certificate, _key) = certificate()?;
     let output = command.env("BENCH_CERTIFICATE", certificate).stdin(Stdio::null()).output()?;
     if !output.status.success() {
@@ -70,14 +63,33 @@ fn run(plan: &Plan, client: &Client, server: &Server, options: &Options) -> Resu
         eprintln!("  {}: {}", output.status, error_text.lines().next().unwrap_or_default());
         return Ok(Vec::new());
     }
-    let reported = String::from_utf8(output.stdout)?;
-    let pairs = reported.lines().filter_map(|line| line.split_once(' '));
-    let figures: Vec<_> = pairs.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect();
+    let figures = parse_figures(&String::from_utf8(output.stdout)?);
     if let Err(why) = check_result(plan.workload, operations, &figures) {
         eprintln!("  {why}");
         return Ok(Vec::new());
     }
     Ok(figures)
+}
+
+/// Returns the command that runs a client with a time limit, pinned to its cores.
+fn client_command(plan: &Plan, client: &Client, server: &Server, operations: usize) -> Command {
+    let cores = match (plan.placement, client.threads) {
+        (Placement::Together, _) | (Placement::Apart, Threads::One) => "0",
+        (Placement::Apart, Threads::Many) | (Placement::Free, _) => "0,1",
+    };
+    let mut command = Command::new("timeout");
+    command.args([TIMEOUT_SECS, "taskset", "-c", cores]).args(&client.program);
+    command.args([plan.workload.name(), &server.address(plan.workload), &operations.to_string()]);
+    if !client.flavour.is_empty() {
+        command.arg(client.flavour);
+    }
+    command
+}
+
+/// Parses lines of the form `NAME NUMBER`, and skips all others.
+fn parse_figures(output: &str) -> Vec<(String, f64)> {
+    let pairs = output.lines().filter_map(|line| line.split_once(' '));
+    pairs.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect()
 }
 
 /// Checks that a client has received all nodes of a tree, or all watch events. Other workloads need

@@ -37,7 +37,8 @@ const MAX_OUTPUT_BYTES: usize = 256 << 10;
 /// Checks one input.
 pub fn check(data: &[u8]) {
     let Some((&first, mut rest)) = data.split_first() else { return };
-    let mut pair = TlsPair::new(first % 2 == 0);
+    let has_certificate = first % 2 == 0;
+    let mut pair = TlsPair::new(has_certificate);
     while let Some((&op, after)) = rest.split_first() {
         pair.sync_link();
         if op < 0x80 {
@@ -50,7 +51,7 @@ pub fn check(data: &[u8]) {
                 0 => pair.disconnect(),
                 1 => pair.advance(Duration::from_millis(u64::from(op & 0x7F) * 50)),
                 2..5 => pair.flip_bit(op),
-                _ => pair.deliver_to_client(usize::MAX),
+                _ => pair.deliver_to_client(pair.to_client.len()),
             }
         }
         // Every step also delivers from 1 byte to about 4 KiB, so that records arrive in pieces.
@@ -92,11 +93,12 @@ impl TlsPair {
 
     /// Opens the connection that the client wants, and drops any other.
     fn sync_link(&mut self) {
+        let open_link = self.link.as_ref().map(|(id, _)| *id);
         match self.machine.wants() {
-            Wants::Link { id, .. } if self.link.as_ref().is_none_or(|(link, _)| *link != id) => {
+            Wants::Link { id, .. } if open_link != Some(id) => {
                 self.to_client = BytesMut::new();
                 self.input = BytesMut::new();
-                self.link = Some((id, self.has_certificate.then(server)));
+                self.link = Some((id, self.has_certificate.then(server_connection)));
                 self.machine.handle_connected(id, self.now);
                 self.deliver_to_server();
             }
@@ -145,12 +147,8 @@ impl TlsPair {
             let bytes = transmit.copy_to_bytes(transmit.remaining());
             sent += bytes.len();
             assert!(sent <= MAX_OUTPUT_BYTES, "{sent} bytes at a time");
-            let Some(tls) = tls else { continue };
-            let mut rest = &bytes[..];
-            // Errors are expected: the client may be responding to corrupted bytes.
-            while !rest.is_empty() && tls.read_tls(&mut rest).is_ok() && tls.process_new_packets().is_ok() {
-                let mut plaintext = [0; 4096];
-                while matches!(tls.reader().read(&mut plaintext), Ok(1..)) {}
+            if let Some(tls) = tls {
+                receive_and_discard(tls, &bytes);
             }
         }
         if let Some(tls) = tls {
@@ -183,7 +181,19 @@ impl TlsPair {
     }
 }
 
-fn server() -> ServerConnection {
+/// Feeds TLS records to the server, and discards their plaintext. Errors are expected: the client
+/// may be responding to corrupted bytes.
+fn receive_and_discard(tls: &mut ServerConnection, mut records: &[u8]) {
+    let mut plaintext = [0; 4096];
+    while !records.is_empty() {
+        if tls.read_tls(&mut records).is_err() || tls.process_new_packets().is_err() {
+            return;
+        }
+        while matches!(tls.reader().read(&mut plaintext), Ok(1..)) {}
+    }
+}
+
+fn server_connection() -> ServerConnection {
     static CONFIG: LazyLock<Arc<ServerConfig>> = LazyLock::new(|| {
         let (_, identity) = &*CERTIFICATES;
         let chain = CertificateDer::pem_slice_iter(identity.certificates.as_bytes());

@@ -40,11 +40,15 @@ fn a_request_of_a_lone_thread_is_one_write_and_one_read() {
     if skip::without_program("strace") {
         return;
     }
-    // Stops at the first measurement without overhead.
-    let failed_attempts: Vec<_> =
-        (0..ATTEMPTS).map(|_| trace_ping_pong()).take_while(|calls| !has_no_overhead(calls)).collect();
-
-    assert!(failed_attempts.len() < ATTEMPTS, "{REQUESTS} requests cost {failed_attempts:?}");
+    let mut failed_attempts = Vec::new();
+    for _ in 0..ATTEMPTS {
+        let calls = count_calls(&trace_ping_pong());
+        if has_no_overhead(&calls) {
+            return;
+        }
+        failed_attempts.push(calls);
+    }
+    panic!("{REQUESTS} requests cost {failed_attempts:?}");
 }
 
 /// Returns whether a typical request cost only one write and one read: it needed no poll, and no
@@ -70,9 +74,8 @@ fn the_example() {
     }
 }
 
-/// Runs the example under strace, and counts the system calls of all its threads between the lines
-/// `begin` and `end`.
-fn trace_ping_pong() -> Calls {
+/// Runs the example under strace, and returns the trace of all its threads.
+fn trace_ping_pong() -> String {
     let server = TestServer::start().unwrap();
     let trace = env::temp_dir().join(format!("zk-blocking-system-calls-{}", process::id()));
 
@@ -87,8 +90,12 @@ fn trace_ping_pong() -> Calls {
     let lines = fs::read_to_string(&trace).unwrap();
     fs::remove_file(&trace).unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    lines
+}
 
-    let marked = lines.lines().skip_while(|line| !line.contains(r#""begin\n""#)).skip(1);
+/// Counts the system calls between the example's output lines `begin` and `end`.
+fn count_calls(trace: &str) -> Calls {
+    let marked = trace.lines().skip_while(|line| !line.contains(r#""begin\n""#)).skip(1);
     let marked = marked.take_while(|line| !line.contains(r#""end\n""#));
     let mut calls = Calls::default();
     let mut began = None;
@@ -98,7 +105,8 @@ fn trace_ping_pong() -> Calls {
         let (_, timed) = line.split_once(' ').unwrap();
         let (time, call) = timed.trim_start().split_once(' ').unwrap();
         let time: f64 = time.parse().unwrap_or_else(|_| panic!("{line:?}"));
-        calls.seconds = time - *began.get_or_insert(time);
+        let first_time = *began.get_or_insert(time);
+        calls.seconds = time - first_time;
         if let Some((name, _)) = call.trim_start().split_once('(') {
             if !name.starts_with("<...") {
                 *calls.counts.entry(name.to_string()).or_default() += 1;

@@ -43,9 +43,7 @@ struct Unanswered<'a> {
     servers: Vec<String>,
 }
 
-/// Prints which answers are missing, and why. Words that are missing for the same reason at the
-/// same servers share a line.
-fn print_unanswered(output: &mut Output, reports: &[ServerReport]) -> Result<(), Failure> {
+fn collect_unanswered(reports: &[ServerReport]) -> Vec<Unanswered<'_>> {
     let mut missing: Vec<Unanswered<'_>> = Vec::new();
     for report in reports {
         for (word, reason) in &report.unanswered {
@@ -55,6 +53,13 @@ fn print_unanswered(output: &mut Output, reports: &[ServerReport]) -> Result<(),
             }
         }
     }
+    missing
+}
+
+/// Prints which answers are missing, and why. Words that are missing for the same reason at the
+/// same servers share a line.
+fn print_unanswered(output: &mut Output, reports: &[ServerReport]) -> Result<(), Failure> {
+    let missing = collect_unanswered(reports);
     if missing.is_empty() {
         return Ok(());
     }
@@ -65,6 +70,11 @@ fn print_unanswered(output: &mut Output, reports: &[ServerReport]) -> Result<(),
         let information: Vec<_> = group.iter().map(|entry| information_from(entry.word)).collect();
         output.line(format_args!("   {}: {}: {reason}", servers.join(", "), information.join(", ")))?;
     }
+    print_whitelist_advice(output, &missing)
+}
+
+/// Recommends allowing the words that servers have refused, if there are any.
+fn print_whitelist_advice(output: &mut Output, missing: &[Unanswered<'_>]) -> Result<(), Failure> {
     let not_allowed = NoAnswer::NotAllowed.to_string();
     let words = missing.iter().filter(|entry| entry.reason == not_allowed).map(|entry| entry.word.as_str());
     let words: BTreeSet<_> = words.collect();

@@ -36,8 +36,23 @@ pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
             "an id of the scheme sasl or x509 is empty or begins with a space, so it grants nothing",
         ));
     }
+    warn_of_unmatchable_subjects(&acl, arguments);
+    if acl.iter().any(zk_settings::lacks_hash) {
+        // The message omits the id, which may be a password.
+        return Err(Failure::usage(
+            "an entry of the scheme digest needs USER:HASH, not a password, or it grants nothing: \
+             \"zk digest USER:PASSWORD\" prints that id",
+        ));
+    }
+    Ok(acl)
+}
+
+/// Warns of X.509 subjects that are not written as servers write them. `acl` was parsed from
+/// `arguments`.
+fn warn_of_unmatchable_subjects(acl: &[Acl], arguments: &[String]) {
+    let subjects = || acl.iter().filter(|entry| has_scheme(entry, "x509")).filter_map(|entry| entry.id.id.as_deref());
     let has_spaces = |subject: &str| subject.replace("\\,", "").contains(", ");
-    if acl.iter().any(|entry| has_scheme(entry, "x509") && entry.id.id.as_deref().is_some_and(has_spaces)) {
+    if subjects().any(has_spaces) {
         warn_once(
             "a subject keeps the spaces after its commas, so it matches no client: \"zk x509 FILE\" prints the id",
         );
@@ -46,21 +61,12 @@ pub(crate) fn parse_new(arguments: &[String]) -> Result<Vec<Acl>, Failure> {
     // `CN = app` with spaces, by which the parser has recognized it and corrected the order.
     let is_order_known =
         arguments.iter().any(|typed| typed.contains("CN = ")) && !arguments.iter().any(|typed| typed.contains("CN="));
-    let mut subjects = acl.iter().filter(|entry| has_scheme(entry, "x509")).filter_map(|entry| entry.id.id.as_deref());
-    if !is_order_known && subjects.any(looks_reversed) {
+    if !is_order_known && subjects().any(looks_reversed) {
         warn_once(
             "a subject has CN after C, DC or O. If OpenSSL has printed it, the order is the reverse of the one that \
              servers compare, and it matches no client: \"zk x509 FILE\" prints the id",
         );
     }
-    if !acl.iter().any(zk_settings::lacks_hash) {
-        return Ok(acl);
-    }
-    // The message omits the id, which may be a password.
-    Err(Failure::usage(
-        "an entry of the scheme digest needs USER:HASH, not a password, or it grants nothing: \
-         \"zk digest USER:PASSWORD\" prints that id",
-    ))
 }
 
 /// Returns whether `CN` follows `C`, `DC` or `O` in a subject. Most certificates have `CN` last,
@@ -152,11 +158,13 @@ pub(crate) fn hides_hashes(session: &Session, acl: &[Acl]) -> bool {
 pub(crate) fn unmasked(acl: &[Acl], known: &[Acl]) -> Vec<Acl> {
     // A user may have several entries, each with another password.
     let mut unused: Vec<_> = known.iter().collect();
-    let mut unmask = |entry: &Acl| {
-        let position = unused.iter().position(|known| is_masked(entry) && user(known) == user(entry))?;
-        Some(Acl { perms: entry.perms, id: unused.remove(position).id.clone() })
-    };
-    acl.iter().map(|entry| unmask(entry).unwrap_or_else(|| entry.clone())).collect()
+    let mut restored = acl.to_vec();
+    for entry in restored.iter_mut().filter(|entry| is_masked(entry)) {
+        if let Some(position) = unused.iter().position(|known| user(known) == user(entry)) {
+            entry.id = unused.remove(position).id.clone();
+        }
+    }
+    restored
 }
 
 fn is_masked(entry: &Acl) -> bool {
@@ -165,7 +173,10 @@ fn is_masked(entry: &Acl) -> bool {
 
 /// Returns the user of an entry of the scheme `digest`.
 fn user(entry: &Acl) -> Option<&str> {
-    let id = entry.id.id.as_deref().filter(|_| has_scheme(entry, "digest"))?;
+    if !has_scheme(entry, "digest") {
+        return None;
+    }
+    let id = entry.id.id.as_deref()?;
     id.split_once(':').map(|(user, _)| user)
 }
 

@@ -98,11 +98,11 @@ impl<'de> Visitor<'de> for EntryVisitor {
             }
             object.insert(name, map.next_value()?);
         }
-        entry(&object).map_err(A::Error::custom)
+        parse_entry(&object).map_err(A::Error::custom)
     }
 }
 
-fn entry(object: &Map<String, Value>) -> Result<Entry, String> {
+fn parse_entry(object: &Map<String, Value>) -> Result<Entry, String> {
     let path = match object.get("path") {
         Some(Value::String(path)) => path.clone(),
         Some(_) => return Err("\"path\" must be a string".into()),
@@ -111,12 +111,12 @@ fn entry(object: &Map<String, Value>) -> Result<Entry, String> {
     let with_path = |what: &dyn fmt::Display| format!("{path}: {what}");
     path::validate(&path).map_err(|error| with_path(&error))?;
     let data = json::data(object).map_err(|error| with_path(&error))?.map(Bytes::from);
-    let acl = object.get("acl").map(|acl| parse_acl(acl).map_err(|error| with_path(&error))).transpose()?;
-    let counter = object.get("counter").map(|value| counter(value).map_err(|error| with_path(&error))).transpose()?;
+    let acl = object.get("acl").map(parse_acl).transpose().map_err(|error| with_path(&error))?;
+    let counter = object.get("counter").map(parse_counter).transpose().map_err(|error| with_path(&error))?;
     Ok(Entry { path, data, acl, counter })
 }
 
-fn counter(value: &Value) -> Result<u32, &'static str> {
+fn parse_counter(value: &Value) -> Result<u32, &'static str> {
     let number = value.as_u64().and_then(|number| i32::try_from(number).ok());
     number.map(i32::unsigned_abs).ok_or("\"counter\" must be a whole number from 0 to 2147483647")
 }

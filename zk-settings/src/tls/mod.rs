@@ -3,7 +3,7 @@
 #[cfg(feature = "tls")]
 mod build;
 
-use std::{fmt, mem, path::PathBuf};
+use std::{fmt, path::PathBuf};
 
 use serde::Deserialize;
 
@@ -98,11 +98,36 @@ impl TlsSettings {
     /// Takes unset fields from `lower`, except those that conflict with a field of `self`.
     pub(crate) fn or(self, mut lower: Self) -> Self {
         let enabled = self.decision().or(lower.enabled);
+        self.unset_conflicts_in(&mut lower);
+        Self {
+            enabled,
+            ca: self.ca.or(lower.ca),
+            trust_store: self.trust_store.or(lower.trust_store),
+            trust_store_password: self.trust_store_password.or(lower.trust_store_password),
+            cert: self.cert.or(lower.cert),
+            key: self.key.or(lower.key),
+            key_password: self.key_password.or(lower.key_password),
+            key_store: self.key_store.or(lower.key_store),
+            key_store_password: self.key_store_password.or(lower.key_store_password),
+            key_alias: self.key_alias.or(lower.key_alias),
+            crl: self.crl.or(lower.crl),
+            name: self.name.or(lower.name),
+            accept_common_name: self.accept_common_name.or(lower.accept_common_name),
+            dangerous_without_name_check: self.dangerous_without_name_check.or(lower.dangerous_without_name_check),
+            versions: self.versions.or(lower.versions),
+            cipher_suites: self.cipher_suites.or(lower.cipher_suites),
+            is_common_name_implied: self.is_common_name_implied || lower.is_common_name_implied,
+        }
+    }
+
+    /// Unsets the fields of `lower` that conflict with a field of `self`.
+    fn unset_conflicts_in(&self, lower: &mut Self) {
         // The trusted authorities come from one source only.
         if self.ca.is_some() || self.trust_store.is_some() {
             lower.ca = None;
             lower.trust_store = None;
-            if mem::take(&mut lower.is_common_name_implied) {
+            if lower.is_common_name_implied {
+                lower.is_common_name_implied = false;
                 lower.accept_common_name = None;
             }
         }
@@ -129,25 +154,6 @@ impl TlsSettings {
         }
         if self.dangerous_without_name_check == Some(true) {
             lower.name = None;
-        }
-        Self {
-            enabled,
-            ca: self.ca.or(lower.ca),
-            trust_store: self.trust_store.or(lower.trust_store),
-            trust_store_password: self.trust_store_password.or(lower.trust_store_password),
-            cert: self.cert.or(lower.cert),
-            key: self.key.or(lower.key),
-            key_password: self.key_password.or(lower.key_password),
-            key_store: self.key_store.or(lower.key_store),
-            key_store_password: self.key_store_password.or(lower.key_store_password),
-            key_alias: self.key_alias.or(lower.key_alias),
-            crl: self.crl.or(lower.crl),
-            name: self.name.or(lower.name),
-            accept_common_name: self.accept_common_name.or(lower.accept_common_name),
-            dangerous_without_name_check: self.dangerous_without_name_check.or(lower.dangerous_without_name_check),
-            versions: self.versions.or(lower.versions),
-            cipher_suites: self.cipher_suites.or(lower.cipher_suites),
-            is_common_name_implied: self.is_common_name_implied || lower.is_common_name_implied,
         }
     }
 }

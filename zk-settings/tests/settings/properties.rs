@@ -156,7 +156,10 @@ fn a_security_setting_is_never_ignored() {
         assert_refused(read(&format!("zookeeper.client.secure=true\n{key}={value}")), &[&format!("line 2: {key}: ")]);
     }
     assert_refused(read("zookeeper.ssl.trustStore.location=a"), &["without zookeeper.client.secure"]);
-    // A stray blank cuts a security key short.
+}
+
+#[test]
+fn a_security_key_with_a_stray_blank_is_refused() {
     assert_refused(read("zookeeper.client secure=true"), &["line 1: zookeeper.client: this security setting"]);
     for rest in [".client secure true", ".client.sec ure true # on", " set\tacl\ttrue ", ".server realm A"] {
         assert_refused(read(&format!("zookeeper{rest}")), &["line 1: zookeeper", "this security setting"]);
@@ -164,6 +167,10 @@ fn a_security_setting_is_never_ignored() {
     for line in ["zookeeper.server secure ", "zookeeper.log.dir /mnt/secure disk/logs"] {
         assert!(read(line).is_ok(), "a value is no part of its key: {line}");
     }
+}
+
+#[test]
+fn a_jaas_file_is_refused() {
     assert_refused(read("Client {\n};"), &["no property of a ZooKeeper client"]);
 }
 
@@ -185,7 +192,10 @@ fn a_stray_backslash_swallows_no_property() {
         let error = read(&format!("\n{first}\\\n{next}\n")).unwrap_err().to_string();
         assert!(error.contains("line 2: a backslash") && !error.contains("secret"), "{next}: {error}");
     }
-    // Two properties on one line are refused too.
+}
+
+#[test]
+fn two_properties_on_one_line_are_refused() {
     for line in [
         "zookeeper.connect=a:1 -Dzookeeper.ssl.keyStore.password=secret",
         "zookeeper.connect=a:1 '-Ddb.token=secret'",
@@ -200,7 +210,11 @@ fn a_stray_backslash_swallows_no_property() {
         let error = read(line).unwrap_err().to_string();
         assert!(error.contains("line 1: the value contains another") && !error.contains("secret"), "{line}: {error}");
     }
-    // These only resemble the mistakes above. They mean the same as without continuation lines.
+}
+
+#[test]
+fn a_value_that_only_resembles_a_second_property_is_accepted() {
+    // Each text means the same as without continuation lines.
     for text in [
         "zookeeper.ssl.keyStore.password=my password: -Da=b",
         "zookeeper.connect=a:1,\\\n zookeeper.tls.example.com:2281,\\\n 10.0.0.1:2281",

@@ -106,12 +106,14 @@ impl EventLoop {
         if self.is_paused {
             return None;
         }
+        if !self.unfinished.is_empty() {
+            return Some(Duration::ZERO);
+        }
         let now = self.now();
         let delayed = self.delayed.first().map(|(due, _)| *due);
         // The listener stays ready if `accept` has failed.
         let accept = self.is_listener_ready.then(|| now + ACCEPT_RETRY_DELAY);
         let due = [self.server.poll_timeout(), delayed, accept].into_iter().flatten().min();
-        let due = if self.unfinished.is_empty() { due } else { Some(now) };
         due.map(|due| due.saturating_since(now))
     }
 
@@ -137,16 +139,24 @@ impl EventLoop {
         self.accept();
         ready.into_iter().for_each(|index| self.serve_connection(index));
         let now = self.now();
-        while let Some((due, index)) = self.delayed.first().copied().filter(|(due, _)| *due <= now) {
-            self.delayed.remove(&(due, index));
-            self.serve_connection(index);
-        }
+        self.serve_delayed(now);
         // Handles received bytes before timeouts, so that a session does not expire when its client
         // has just sent something.
         if self.server.poll_timeout().is_some_and(|due| due <= now) {
             self.server.handle_timeout(now);
         }
         self.flush();
+    }
+
+    /// Serves the connections whose delayed output is due.
+    fn serve_delayed(&mut self, now: Instant) {
+        while let Some(&(due, index)) = self.delayed.first() {
+            if due > now {
+                break;
+            }
+            self.delayed.pop_first();
+            self.serve_connection(index);
+        }
     }
 
     /// Sends the output of the in-memory server. While paused, only closes connections.

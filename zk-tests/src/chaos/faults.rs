@@ -95,8 +95,8 @@ pub(super) fn cause_server_faults(
     let ensemble = &testbed.ensemble;
     let count = testbed.ensemble.servers().len();
     let leader = ensemble.leader().unwrap_or(0);
-    // A random member other than the leader.
-    let follower = (leader + rng.between(1, count.saturating_sub(1).max(1))) % count;
+    let follower_count = count.saturating_sub(1).max(1);
+    let follower = (leader + rng.between(1, follower_count)) % count;
     let duration = rng.millis(2_000, 8_000);
     let members_except = |of: usize| (0..count).filter(move |other| *other != of);
     let restart = |member: usize| {
@@ -163,13 +163,12 @@ pub(super) fn cause_server_faults(
 pub(super) fn cause_client_faults(
     testbed: &Testbed,
     fault: Fault,
-    process: usize,
+    process_index: usize,
     session_timeout: Duration,
     rng: &mut Rng,
     hold: impl Fn(Duration),
 ) -> io::Result<()> {
-    let index = process;
-    let process = &testbed.processes[index];
+    let process = &testbed.processes[process_index];
     // The connections to all servers, or to one.
     let server = rng.below(process.proxies.len());
     let affected = if rng.once_in(3) { &process.proxies[server..=server] } else { &process.proxies[..] };
@@ -206,9 +205,9 @@ pub(super) fn cause_client_faults(
             hold(session_timeout + rng.millis(2_000, 5_000));
         }
         Fault::ClientsKilled => {
-            testbed.kill(index)?;
+            testbed.kill(process_index)?;
             hold(rng.millis(100, 3_000));
-            testbed.start(index)?;
+            testbed.start(process_index)?;
         }
         _ => {}
     }

@@ -145,14 +145,10 @@ impl<S: Read + Write> Connection<S> {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             end += count;
-            // Reads the length field at `offset`, or returns `None` if it has not arrived yet.
-            let length = |offset: usize| {
-                reply[..end]
-                    .get(offset..offset + 4)
-                    .map(|bytes| u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]) as usize)
-            };
-            if length(0).is_some_and(|frame| end >= 4 + frame) {
-                let data = length(BODY_OFFSET).and_then(|bytes| reply[BODY_OFFSET + 4..].get(..bytes));
+            let received = &reply[..end];
+            let Some(frame_len) = length_at(received, 0) else { continue };
+            if end >= 4 + frame_len {
+                let data = length_at(received, BODY_OFFSET).and_then(|len| reply[BODY_OFFSET + 4..].get(..len));
                 return Ok(data.and_then(|data| str::from_utf8(data).ok()?.parse().ok()));
             }
         }
@@ -166,6 +162,12 @@ impl<S: Read + Write> Connection<S> {
         }
         Ok(self.frames.count(&self.buffer[..count]))
     }
+}
+
+/// Reads the length field at `offset`, or returns `None` if it has not arrived yet.
+fn length_at(received: &[u8], offset: usize) -> Option<usize> {
+    let field = received.get(offset..)?.first_chunk::<4>()?;
+    Some(u32::from_be_bytes(*field) as usize)
 }
 
 impl FrameCounter {

@@ -49,22 +49,25 @@ impl Wait {
             let outcome = match options.timeout {
                 None => interrupt::wait(waiting)?,
                 Some(limit) => match interrupt::wait(session.client.timeout(limit, waiting))? {
-                    Err(Error::TimedOut { .. }) => {
-                        let what = match (self.gone, &self.data) {
-                            (true, _) => "the node still exists",
-                            (false, Some(_)) => "the node does not have this data",
-                            (false, None) => "the node does not exist",
-                        };
-                        return Err(
-                            Failure::new(Exit::NotInTime, format_args!("{what} after {limit:?}")).about(&self.path)
-                        );
-                    }
-                    outcome => outcome.and_then(|outcome| outcome),
+                    Ok(outcome) => outcome,
+                    Err(Error::TimedOut { .. }) => return Err(self.timeout_failure(limit)),
+                    Err(error) => Err(error),
                 },
             };
             let stat = outcome.map_err(|error| Failure::from(ReadError(error)).about(&self.path))?;
             session.output.result_in_json(|| json!({ "path": &*self.path, "stat": stat.as_ref().map(json::stat) }))
         })
+    }
+
+    fn timeout_failure(&self, limit: Duration) -> Failure {
+        let what = if self.gone {
+            "the node still exists"
+        } else if self.data.is_some() {
+            "the node does not have this data"
+        } else {
+            "the node does not exist"
+        };
+        Failure::new(Exit::NotInTime, format_args!("{what} after {limit:?}")).about(&self.path)
     }
 
     /// Completes when the node is in the expected state.
@@ -97,12 +100,14 @@ impl Wait {
             }
         }
         let (stat, watcher) = client.exists(&self.path).watch().resend().await?;
-        Ok(match (stat, self.gone, &self.data) {
-            (None, true, _) => ReadOutcome::Matches(None),
-            (Some(stat), false, None) => ReadOutcome::Matches(Some(stat)),
+        if self.gone {
+            return Ok(if stat.is_none() { ReadOutcome::Matches(None) } else { ReadOutcome::Watched(watcher) });
+        }
+        Ok(match stat {
+            None => ReadOutcome::Watched(watcher),
             // The node was just created, and may already have the data.
-            (Some(_), false, Some(_)) => ReadOutcome::Changed,
-            (None, false, _) | (Some(_), true, _) => ReadOutcome::Watched(watcher),
+            Some(_) if self.data.is_some() => ReadOutcome::Changed,
+            Some(stat) => ReadOutcome::Matches(Some(stat)),
         })
     }
 }

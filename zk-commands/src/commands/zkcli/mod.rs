@@ -58,7 +58,7 @@ impl Line {
     /// Returns the equivalent `zk` command, if there is one.
     fn translate(&self) -> Result<Option<Words>, Failure> {
         // zkCli's old syntax has a positional version: `set PATH DATA 3`, `delete PATH 3`.
-        let version = |index: usize| self.arguments.get(index).map(|_| format!("--version={}", self.text(index)));
+        let version_at = |index: usize| self.arguments.get(index).map(|_| format!("--version={}", self.text(index)));
         Ok(Some(match self.name {
             "create" => {
                 // The arguments are PATH [DATA] [ACL].
@@ -69,8 +69,8 @@ impl Line {
                 words
             }
             "set" => {
-                let mut words = self.command("set", &[("v", "--version=")], version(2));
-                words.push(if self.has_option("b") { decode(&self.text(1))? } else { self.arguments[1].clone() });
+                let mut words = self.command("set", &[("v", "--version=")], version_at(2));
+                words.push(if self.has_option("b") { decode_base64(&self.text(1))? } else { self.arguments[1].clone() });
                 words
             }
             "setAcl" => {
@@ -78,7 +78,7 @@ impl Line {
                 words.push(without_empty_entries(&self.text(1))?.into());
                 words
             }
-            "delete" => self.command("rm", &[("v", "--version=")], version(1)),
+            "delete" => self.command("rm", &[("v", "--version=")], version_at(1)),
             "deleteall" | "rmr" => self.command("rm -r", &[], []),
             "getAcl" => self.command("acl get", &[], []),
             "ls" | "ls2" => self.command("ls", &[("R", "-R"), ("r", "-R")], []),
@@ -102,11 +102,17 @@ impl Line {
     /// Builds the `zk` command `name` for this line's path. `options` maps zkCli's option names to
     /// `zk`'s, as in `("v", "--version=")`.
     fn command(&self, name: &str, options: &[(&str, &str)], extra_options: impl IntoIterator<Item = String>) -> Words {
-        let options =
-            options.iter().filter_map(|(zkcli_name, name)| Some(format!("{name}{}", self.value(zkcli_name)?)));
-        let mut words: Words =
-            name.split(' ').map(String::from).chain(options).chain(extra_options).map(OsString::from).collect();
-        words.extend(self.arguments.first().into_iter().flat_map(|path| ["--".into(), path.clone()]));
+        let mut words: Words = name.split(' ').map(OsString::from).collect();
+        for (zkcli_option, zk_option) in options {
+            if let Some(value) = self.value(zkcli_option) {
+                words.push(format!("{zk_option}{value}").into());
+            }
+        }
+        words.extend(extra_options.into_iter().map(OsString::from));
+        if let Some(path) = self.arguments.first() {
+            words.push("--".into());
+            words.push(path.clone());
+        }
         words
     }
 
@@ -126,40 +132,14 @@ impl Line {
             }
             // `Line::parse` accepts `stat` only with `-w`.
             "stat" => {
-                watches.add(&path, WatchKind::Data, session.read(client.exists(&path).watch()).about(&path)?.1);
+                let (_, watcher) = session.read(client.exists(&path).watch()).about(&path)?;
+                watches.add(&path, WatchKind::Data, watcher);
                 ReadPermission::new(session, &path).check()?;
             }
-            "config" => {
-                const PATH: &str = "/zookeeper/config";
-                let (data, stat, watcher) = session.read(client.get_config().watch()).about(PATH)?;
-                if self.has_option("w") {
-                    watches.add(PATH, WatchKind::Data, watcher);
-                }
-                print_config(&mut session.output, &data, &stat)?;
-                self.finish_data(&mut session.output, &data, &stat)?;
-            }
-            "addWatch" => {
-                let (mode, kind) = match self.value("m").map(str::to_uppercase).as_deref() {
-                    Some("PERSISTENT") => (AddWatchMode::Persistent, WatchKind::Persistent),
-                    None | Some("PERSISTENT_RECURSIVE") => (AddWatchMode::PersistentRecursive, WatchKind::Recursive),
-                    Some(_) => return Err(Failure::usage("the mode is PERSISTENT or PERSISTENT_RECURSIVE")),
-                };
-                let added = client.add_watch(&path, mode).timeout(session.request_timeout).wait();
-                watches.add(&path, kind, added.about(&path)?);
-                let mut permission = ReadPermission::new(session, &path);
-                if kind == WatchKind::Recursive {
-                    permission.check_tree(session)?;
-                } else {
-                    permission.check()?;
-                }
-            }
+            "config" => self.get_config(session, watches)?,
+            "addWatch" => self.add_watch(session, watches, &path)?,
             "removewatches" => {
-                use WatchKind::{Children, Data, Persistent, Recursive};
-                let kinds = [("c", Children), ("d", Data), ("p", Persistent), ("r", Recursive)];
-                watches.remove(
-                    &path,
-                    kinds.into_iter().find(|(option, _)| self.has_option(option)).map(|(_, kind)| kind),
-                )?;
+                watches.remove(&path, self.selected_watch_kind())?;
             }
             "printwatches" => watches.are_silent = self.text(0) != "on",
             "addauth" => {
@@ -193,6 +173,42 @@ impl Line {
             _ => {}
         }
         Ok(())
+    }
+
+    fn get_config(&self, session: &mut Session, watches: &mut Watches) -> Result<(), Failure> {
+        const PATH: &str = "/zookeeper/config";
+        let (data, stat, watcher) = session.read(session.client.get_config().watch()).about(PATH)?;
+        if self.has_option("w") {
+            watches.add(PATH, WatchKind::Data, watcher);
+        }
+        print_config(&mut session.output, &data, &stat)?;
+        self.finish_data(&mut session.output, &data, &stat)?;
+        Ok(())
+    }
+
+    /// Adds a persistent watch, and checks that the session may read what it covers.
+    fn add_watch(&self, session: &mut Session, watches: &mut Watches, path: &NodePath) -> Result<(), Failure> {
+        let (mode, kind) = match self.value("m").map(str::to_uppercase).as_deref() {
+            Some("PERSISTENT") => (AddWatchMode::Persistent, WatchKind::Persistent),
+            None | Some("PERSISTENT_RECURSIVE") => (AddWatchMode::PersistentRecursive, WatchKind::Recursive),
+            Some(_) => return Err(Failure::usage("the mode is PERSISTENT or PERSISTENT_RECURSIVE")),
+        };
+        let added = session.client.add_watch(path, mode).timeout(session.request_timeout).wait();
+        watches.add(path, kind, added.about(path)?);
+        let mut permission = ReadPermission::new(session, path);
+        if kind == WatchKind::Recursive {
+            permission.check_tree(session)?;
+        } else {
+            permission.check()?;
+        }
+        Ok(())
+    }
+
+    /// Returns the kind of watch that an option of `removewatches` selects.
+    fn selected_watch_kind(&self) -> Option<WatchKind> {
+        use WatchKind::{Children, Data, Persistent, Recursive};
+        let kinds = [("c", Children), ("d", Data), ("p", Persistent), ("r", Recursive)];
+        kinds.into_iter().find(|(option, _)| self.has_option(option)).map(|(_, kind)| kind)
     }
 
     /// Reads data and stat in one request, so that the version is that of the data.
@@ -240,7 +256,7 @@ fn without_empty_entries(text: &str) -> Result<String, Failure> {
     if parts.is_empty() { Err(Failure::usage("the access control list is empty")) } else { Ok(parts.join(",")) }
 }
 
-fn decode(base64: &str) -> Result<OsString, Failure> {
+fn decode_base64(base64: &str) -> Result<OsString, Failure> {
     let data = BASE64_STANDARD.decode(base64).map_err(|_| Failure::usage("the data is not Base64"))?;
     platform::os_string(data).map_err(Failure::usage)
 }

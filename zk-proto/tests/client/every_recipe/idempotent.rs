@@ -5,6 +5,11 @@
 use super::each_request::{with_each_fault, with_each_stall};
 use crate::prelude::*;
 
+/// Injects `loss` at one of the client's requests. Positions count from 0.
+fn lose_at_position(scene: &Scene, target: usize, loss: Lost) {
+    scene.set_fault_filter(move |position, _| (position == target).then_some(Fault::Lose(loss)));
+}
+
 /// Checks the result of a write that changes the data of `/a/b`. Returns whether it has succeeded.
 async fn check_write<T>(scene: &Scene, data: Option<&str>, write: impl IntoFuture<Output = Result<T, Error>>) -> bool {
     let before = scene.data("/a/b");
@@ -14,7 +19,9 @@ async fn check_write<T>(scene: &Scene, data: Option<&str>, write: impl IntoFutur
     };
     let is_refused = scene.faults().iter().any(|fault| !matches!(fault, Fault::Lose(_)));
     assert!(is_refused || scene.has_expired(), "{error}");
-    assert!(!error.is_certainly_not_applied() || scene.data("/a/b") == before, "{error}");
+    if error.is_certainly_not_applied() {
+        assert_eq!(scene.data("/a/b"), before, "{error}");
+    }
     false
 }
 
@@ -29,7 +36,9 @@ fn each_write_succeeds_after_a_loss_and_no_late_copy_undoes_the_next() {
             && check_write(&scene, Some("3"), client.create("/a/b", b"3").idempotent()).await;
         scene.settle().await;
 
-        assert!(!has_succeeded || scene.data("/a/b").unwrap() == "3");
+        if has_succeeded {
+            assert_eq!(scene.data("/a/b").unwrap(), "3");
+        }
     });
 }
 
@@ -51,7 +60,7 @@ fn an_outage_during_the_wait_for_a_stall_does_not_fail_a_confirmed_write() {
     // The outage begins during that wait, which ends after 13 s, or at the timeout of 12.5 s.
     for (limit, seconds) in [(Duration::MAX, 13), (SECOND * 25 / 2, 12)] {
         run_with_short_session(async |scene| {
-            scene.set_fault_filter(|position, _| (position == 0).then_some(Fault::Lose(Lost::RequestInStall)));
+            lose_at_position(&scene, 0, Lost::RequestInStall);
             let write = scene.client.set_data("/", b"1").timeout(limit).idempotent().into_future();
             let outage = async {
                 scene.sleep_ms(11_000).await;
@@ -76,8 +85,12 @@ fn a_node_that_another_client_has_created_first_stays_deleted() {
             scene.settle().await;
 
             // Only a resent create accepts an existing node, and only one with the same data.
-            let is_taken = theirs == "other" || !scene.has_stalled();
-            assert_eq!(created.err(), is_taken.then_some(Error::Server(ErrorCode::NodeExists)));
+            let was_resent = scene.has_stalled();
+            if was_resent && theirs == "same" {
+                assert_eq!(created.err(), None);
+            } else {
+                assert_eq!(created.err(), Some(Error::Server(ErrorCode::NodeExists)));
+            }
             assert_eq!(scene.data("/a"), None);
         });
     }
@@ -100,7 +113,7 @@ fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
     for (loss, expected) in [(Lost::Request, Error::Server(ErrorCode::BadVersion)), (Lost::Reply, Error::Lost)] {
         run(async |scene| {
             scene.other.create("/a", b"").await.unwrap();
-            scene.set_fault_filter(move |position, _| (position == 0).then_some(Fault::Lose(loss)));
+            lose_at_position(&scene, 0, loss);
 
             let ours = scene.client.set_data("/a", b"ours").version(0).idempotent();
             let (ours, _) = zip(ours.into_future(), scene.other.set_data("/a", b"theirs").into_future()).await;
@@ -117,7 +130,7 @@ fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
     for obstacle in [Op::create("/a/child", b""), Op::set_data("/a", b"", None)] {
         run(async |scene| {
             scene.client.create("/a", b"").await.unwrap();
-            scene.set_fault_filter(|position, _| (position == 1).then_some(Fault::Lose(Lost::Reply)));
+            lose_at_position(&scene, 1, Lost::Reply);
 
             let delete = scene.client.delete("/a").version(0).idempotent().into_future();
             let (deleted, created) =
@@ -132,7 +145,7 @@ fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
 fn a_lost_delete_of_a_known_node_with_children_is_refused() {
     run(async |scene| {
         scene.client.multi().create("/a", b"").create("/a/child", b"").await.unwrap();
-        scene.set_fault_filter(|position, _| (position == 1).then_some(Fault::Lose(Lost::Reply)));
+        lose_at_position(&scene, 1, Lost::Reply);
 
         assert_eq!(scene.client.delete("/a").idempotent().await, Err(Error::Server(ErrorCode::NotEmpty)));
     });
@@ -142,7 +155,7 @@ fn a_lost_delete_of_a_known_node_with_children_is_refused() {
 fn an_equal_ephemeral_node_of_another_session_is_a_conflict() {
     run(async |scene| {
         scene.other.create("/a", b"").ephemeral().await.unwrap();
-        scene.set_fault_filter(|position, _| (position == 0).then_some(Fault::Lose(Lost::Reply)));
+        lose_at_position(&scene, 0, Lost::Reply);
 
         let created = scene.client.create("/a", b"").ephemeral().idempotent().await;
 

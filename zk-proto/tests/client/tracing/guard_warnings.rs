@@ -109,7 +109,8 @@ fn work_that_outlives_its_term_is_traced() {
             scene.settle().await;
 
             let warning = format!("WARN `lead` cannot stop its work: it blocks, or is not polled path={path:?}");
-            assert_eq!(recorder.take_matching("`lead`"), Vec::from_iter((!is_polled).then_some(warning)));
+            let expected = if is_polled { vec![] } else { vec![warning] };
+            assert_eq!(recorder.take_matching("`lead`"), expected);
         });
     }
 }

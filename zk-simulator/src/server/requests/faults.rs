@@ -64,8 +64,11 @@ impl RequestFaults {
 
     /// Decides at random whether to throttle a request. Always false outside of an overload.
     pub(crate) fn draw_throttling(&mut self, op: OpCode, now: Instant) -> bool {
-        let overload = self.overload.as_mut().filter(|overload| now < overload.until && is_throttlable(op));
-        overload.is_some_and(|overload| overload.rng.below(100) < overload.percent)
+        let Some(overload) = &mut self.overload else { return false };
+        if now >= overload.until || !is_throttlable(op) {
+            return false;
+        }
+        overload.rng.below(100) < overload.percent
     }
 }
 
@@ -78,7 +81,9 @@ fn is_throttlable(op: OpCode) -> bool {
 fn take(list: &mut Vec<OpCode>, op: OpCode) -> bool {
     let is_create = |op| matches!(op, OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl);
     let position = list.iter().position(|other| *other == op || (is_create(*other) && is_create(op)));
-    position.map(|position| list.remove(position)).is_some()
+    let Some(position) = position else { return false };
+    list.remove(position);
+    true
 }
 
 impl Server {

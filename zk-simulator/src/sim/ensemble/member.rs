@@ -91,7 +91,9 @@ impl<T> Channel<T> {
 
     /// Takes a message that has arrived.
     pub(super) fn take(&mut self, now: Instant) -> Option<T> {
-        self.next_arrival().filter(|arrival| *arrival <= now)?;
+        if self.next_arrival()? > now {
+            return None;
+        }
         self.messages.pop_front().map(|(_, message)| message)
     }
 

@@ -101,7 +101,8 @@ impl Ensemble {
     pub(super) fn report_sessions(&mut self) {
         let leader = self.leader();
         for member in &mut self.members {
-            if member.report_due.is_none_or(|due| due > self.now) {
+            let is_due = member.report_due.is_some_and(|due| due <= self.now);
+            if !is_due {
                 continue;
             }
             member.report_due = None;
@@ -126,37 +127,48 @@ impl Ensemble {
 
     /// Delivers all messages that are due, and those that result from them.
     pub(super) fn deliver(&mut self) {
-        while let Some((_, arrival)) = self.next_arrival().filter(|(due, _)| *due <= self.now) {
+        while let Some((due, arrival)) = self.next_arrival() {
+            if due > self.now {
+                break;
+            }
             match arrival {
-                Arrival::ToLeader { from } => match self.members[from].to_leader.take(self.now) {
-                    Some(ToLeader::Proposal(proposal)) => self.decide(from, proposal),
-                    Some(ToLeader::Late(proposal)) => {
-                        let earlier = self.history.len();
-                        self.decide(from, proposal);
-                        self.history[earlier..].iter_mut().for_each(|transaction| transaction.is_late = true);
-                    }
-                    Some(ToLeader::Touched(sessions)) => {
-                        for (session, timeout_ms) in sessions {
-                            self.committed.touch_session(session, timeout_ms, self.now);
-                        }
-                    }
-                    None => {}
-                },
-                Arrival::FromLeader { to } => {
-                    let member = &mut self.members[to];
-                    match member.from_leader.take(self.now) {
-                        Some(FromLeader::Committed(until)) => member.apply(&self.log, until, self.now),
-                        Some(FromLeader::Verdict(connection, verdict)) => {
-                            member.machine.handle_verdict(connection, verdict, self.now);
-                        }
-                        None => {}
-                    }
-                    self.forward(to);
-                }
+                Arrival::ToLeader { from } => self.deliver_to_leader(from),
+                Arrival::FromLeader { to } => self.deliver_to_member(to),
             }
         }
         let applied_by_all = self.members.iter().map(|member| member.applied).min();
         self.log.forget_before(applied_by_all.unwrap_or_default());
+    }
+
+    fn deliver_to_leader(&mut self, from: usize) {
+        let Some(message) = self.members[from].to_leader.take(self.now) else { return };
+        match message {
+            ToLeader::Proposal(proposal) => self.decide(from, proposal),
+            ToLeader::Late(proposal) => {
+                let first_new = self.history.len();
+                self.decide(from, proposal);
+                for transaction in &mut self.history[first_new..] {
+                    transaction.is_late = true;
+                }
+            }
+            ToLeader::Touched(sessions) => {
+                for (session, timeout_ms) in sessions {
+                    self.committed.touch_session(session, timeout_ms, self.now);
+                }
+            }
+        }
+    }
+
+    fn deliver_to_member(&mut self, to: usize) {
+        let member = &mut self.members[to];
+        match member.from_leader.take(self.now) {
+            Some(FromLeader::Committed(until)) => member.apply(&self.log, until, self.now),
+            Some(FromLeader::Verdict(connection, verdict)) => {
+                member.machine.handle_verdict(connection, verdict, self.now);
+            }
+            None => {}
+        }
+        self.forward(to);
     }
 
     /// Handles a proposal at the leader: commits a transaction, or sends a [`Verdict`] back.
@@ -169,28 +181,25 @@ impl Ensemble {
                 let txn = self.committed.propose_begin(session, timeout_ms, self.now);
                 return self.commit(txn, Some(requester));
             }
-            Request::Resume { timeout_ms } => match self.committed.resume_session(session, timeout_ms, self.now) {
-                true => {
+            Request::Resume { timeout_ms } => {
+                if self.committed.resume_session(session, timeout_ms, self.now) {
                     self.session_owners.insert(session, from);
                     Verdict::Alive
+                } else {
+                    Verdict::Unknown
                 }
-                false => Verdict::Unknown,
-            },
+            }
             Request::End => match self.committed.propose_end(session, self.now) {
                 Some(txn) => return self.commit(txn, Some(requester)),
                 None => Verdict::Refused(ErrorCode::SessionExpired),
             },
             Request::Sync => Verdict::Synced,
             Request::Write(write) => {
-                let has_moved = match self.session_owners.get(&session) {
-                    Some(owner) => *owner != from,
+                if self.committed.has_session(session) {
                     // A new leader takes the first server that forwards a write as the owner.
-                    None if self.committed.has_session(session) => {
-                        self.session_owners.insert(session, from);
-                        false
-                    }
-                    None => false,
-                };
+                    self.session_owners.entry(session).or_insert(from);
+                }
+                let has_moved = self.session_owners.get(&session).is_some_and(|owner| *owner != from);
                 if has_moved {
                     self.moved.insert(session);
                 }
@@ -249,8 +258,10 @@ impl Ensemble {
 
     /// Expires a session early. Returns whether the session existed, and a leader could end it.
     pub(crate) fn expire(&mut self, session: SessionId) -> bool {
-        let txn = if self.is_deciding() { self.committed.propose_end(session, self.now) } else { None };
-        let Some(txn) = txn else { return false };
+        if !self.is_deciding() {
+            return false;
+        }
+        let Some(txn) = self.committed.propose_end(session, self.now) else { return false };
         self.commit(txn, None);
         self.deliver();
         true

@@ -83,7 +83,7 @@ impl Workload for Partitions {
 
 /// Returns the partitions that a member is configured with: set 0 is `p0` to `p4`, and set 1 is
 /// `p1` to `p5`.
-fn set(number: usize) -> &'static [&'static str] {
+fn partition_set(number: usize) -> &'static [&'static str] {
     // Both sets have the same size, so that only the names differ.
     &PARTITIONS[number..PARTITIONS.len() - 1 + number]
 }
@@ -124,7 +124,7 @@ impl Script for Shares {
 
     fn start(worker: Worker<Self>) {
         let number = worker.below(worker.shared.sets);
-        let partitioner = Partitioner::new(&worker.client, PATH, set(number)).expect("the path is valid");
+        let partitioner = Partitioner::new(&worker.client, PATH, partition_set(number)).expect("the path is valid");
         let partitioner = partitioner.settle(worker.millis(0, 1_500));
         for task in 0..worker.between(1, 2) {
             worker.spawn(worker.clone().run(partitioner.clone(), number, task));
@@ -139,55 +139,73 @@ impl Script for Shares {
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
-        let violation = |what: String| Err(Violation::new(Self::CHECK, what));
         let of_live_clients = self.members.of_live_clients();
-        let assigned = self.assigned.all();
         let is_active = |member: &&Member| matches!(member.share.membership().state(), KeptState::Present(_));
         let active: Vec<&Member> = of_live_clients.iter().map(|member| &member.value).filter(is_active).collect();
         of_live_clients.iter().try_for_each(|member| check_member(member, &active))?;
-        if oracle.children(&format!("{PATH}/members")).count() != active.len() {
-            return violation(format!("{} think that they are members", active.len()));
-        }
-        // For each set that includes a partition, one member contends for the partition's lock.
-        // Exactly one of those contenders must hold it.
+        let member_nodes = oracle.children(&format!("{PATH}/members")).count();
+        ensure(member_nodes == active.len(), Self::CHECK, || format!("{} think that they are members", active.len()))?;
+        self.check_holders(oracle, &active)?;
+        self.check_shares_are_even(&active)
+    }
+}
+
+impl Shares {
+    /// For each set that includes a partition, one member must contend for the partition's lock.
+    /// Exactly one of those contenders must hold it.
+    fn check_holders(&self, oracle: &Oracle, active: &[&Member]) -> Result<(), Violation> {
+        let assigned = self.assigned.all();
         let sets_in_use: BTreeSet<usize> = active.iter().map(|member| member.set).collect();
         for (index, name) in PARTITIONS.iter().enumerate() {
-            let expected_contenders = sets_in_use.iter().filter(|number| set(**number).contains(name)).count();
+            let expected_contenders = sets_in_use.iter().filter(|number| partition_set(**number).contains(name)).count();
             let contenders = oracle.children(&format!("{PATH}/locks/{name}")).count();
-            if contenders != expected_contenders {
-                return violation(format!("{contenders} have {name} or wait for it, and {expected_contenders} are to"));
-            }
+            ensure(contenders == expected_contenders, Self::CHECK, || {
+                format!("{contenders} have {name} or wait for it, and {expected_contenders} are to")
+            })?;
+
+            let expected_holders = expected_contenders.min(1);
             let assignments = assigned.iter().filter(|assigned| assigned.partition == index).count();
-            let believed =
+            let holders =
                 self.beliefs.with_existing_node(oracle).into_iter().filter(|partition| *partition == index).count();
-            if assignments != usize::from(expected_contenders > 0) || believed != assignments {
-                return violation(format!("{name} is assigned {assignments} times, and rightly held by {believed}"));
-            }
+            ensure(assignments == expected_holders && holders == expected_holders, Self::CHECK, || {
+                format!("{name} is assigned {assignments} times, and rightly held by {holders}")
+            })?;
         }
-        // If all members use the same set, their numbers of partitions differ by one at most.
+        Ok(())
+    }
+
+    /// If all members use the same set, their numbers of partitions must differ by one at most.
+    fn check_shares_are_even(&self, active: &[&Member]) -> Result<(), Violation> {
+        if self.sets > 1 {
+            return Ok(());
+        }
+        let assigned = self.assigned.all();
         let size = |member: &&Member| assigned.iter().filter(|assigned| assigned.member == member.number).count();
         let sizes: Vec<usize> = active.iter().map(size).collect();
         let is_even = sizes.iter().all(|one| sizes.iter().all(|other| one.abs_diff(*other) <= 1));
-        ensure(is_even || self.sets > 1, Self::CHECK, || format!("the shares are {sizes:?}"))
+        ensure(is_even, Self::CHECK, || format!("the shares are {sizes:?}"))
     }
+}
+
+/// Returns whether `reported` is exactly the sorted ids of `members`.
+fn lists_exactly(reported: &[Arc<str>], members: &[&Member]) -> bool {
+    let mut ids: Vec<&str> = members.iter().map(|member| member.id.as_str()).collect();
+    ids.sort_unstable();
+    reported.iter().map(|id| &**id).eq(ids)
 }
 
 /// Checks at rest that a member knows all members that have a node.
 fn check_member(member: &Entry<Member>, active: &[&Member]) -> Result<(), Violation> {
     let state = member.share.state();
     let membership = member.share.membership().state();
-    // Whether `reported` lists exactly the members that do, or do not, agree with this one's set.
-    let lists_members = |reported: &[Arc<str>], agree: bool| {
-        let others = active.iter().filter(|other| (other.set == member.set) == agree);
-        let mut ids: Vec<&str> = others.map(|other| other.id.as_str()).collect();
-        ids.sort_unstable();
-        reported.iter().map(|id| &**id).eq(ids)
-    };
-    let is_known =
-        lists_members(&state.members, true) && lists_members(&state.dissenters, false) && state.refusal.is_none();
+    let (agreeing, dissenting): (Vec<&Member>, Vec<&Member>) =
+        active.iter().copied().partition(|other| other.set == member.set);
+    let is_up_to_date = lists_exactly(&state.members, &agreeing)
+        && lists_exactly(&state.dissenters, &dissenting)
+        && state.refusal.is_none();
     match membership {
-        KeptState::Present(_) if is_known => Ok(()),
-        KeptState::Blocked { .. } if is_known && state.due.is_empty() && member.id == COMMON_ID => Ok(()),
+        KeptState::Present(_) if is_up_to_date => Ok(()),
+        KeptState::Blocked { .. } if is_up_to_date && state.due.is_empty() && member.id == COMMON_ID => Ok(()),
         _ => Err(member.violation("partitions", format!("as {} is {membership:?}, {state:?}", member.id))),
     }
 }
@@ -204,7 +222,7 @@ impl Worker<Shares> {
                     let state = member.share.state();
                     self.count("member at rest");
                     self.count_if(!state.dissenters.is_empty(), "dissent at rest");
-                    self.count_if(state.members.len() > set(set_number).len(), "more members than partitions");
+                    self.count_if(state.members.len() > partition_set(set_number).len(), "more members than partitions");
                     self.count_if(is_blocked, "blocked at rest");
                     until_phase(&self, Phase::Leaving, self.serve(&member)).await;
                     return self.wait_for_shutdown().await;
@@ -296,7 +314,7 @@ impl Worker<Shares> {
     /// reason. Returns `None` if the member stops first.
     async fn use_partition(&self, partition: &Partition, guarded: &str) -> Option<PartitionEnd> {
         let held = partition.held();
-        let mut known = LockStatus::Held;
+        let mut previous_status = LockStatus::Held;
         while !self.is_settling() {
             match self.below(16) {
                 0 => self.delete_as_operator(held.path(), "lock deleted").await,
@@ -317,9 +335,9 @@ impl Worker<Shares> {
                 }
             }
             let status = held.status();
-            self.count_if(known == LockStatus::Held && matches!(status, LockStatus::InDoubt { .. }), "in doubt");
-            self.count_if(known != LockStatus::Held && status == LockStatus::Held, "held after all");
-            known = status;
+            self.count_if(previous_status == LockStatus::Held && matches!(status, LockStatus::InDoubt { .. }), "in doubt");
+            self.count_if(previous_status != LockStatus::Held && status == LockStatus::Held, "held after all");
+            previous_status = status;
             match self.with_random_timeout(4_000, partition.ended()).await {
                 Err(Error::TimedOut { .. }) => {}
                 end => return end.ok(),

@@ -50,11 +50,11 @@ impl Simulation {
         let Some(session) = self.inspect(process).and_then(|inspection| inspection.session) else { return false };
         self.ensemble.stall(endpoint.server, session);
         self.late_handshake = Some(LateHandshake { process, server: endpoint.server, is_abandoned: false });
-        let cut = self.rng.millis(500, 3_000);
-        let end = self.rng.millis(5_000, LONGEST_STALL_MS);
-        self.schedule(cut, SimEvent::Recovery(Recovery::CutOff(id)));
-        self.schedule(end, SimEvent::Recovery(Recovery::LateHandshake));
-        let until = self.now() + end;
+        let cut_after = self.rng.millis(500, 3_000);
+        let stall_duration = self.rng.millis(5_000, LONGEST_STALL_MS);
+        self.schedule(cut_after, SimEvent::Recovery(Recovery::CutOff(id)));
+        self.schedule(stall_duration, SimEvent::Recovery(Recovery::LateHandshake));
+        let until = self.now() + stall_duration;
         let mut net = self.net.borrow_mut();
         net.wire.oracle.stalled = Some(session);
         net.obstruct(process, until);
@@ -64,15 +64,20 @@ impl Simulation {
 
     /// Acts as the load balancer: returns the server that a dial of `dialled` actually reaches.
     pub(super) fn balance(&mut self, process: u32, dialled: usize) -> usize {
-        let Some(late) = self.late_handshake.as_mut().filter(|late| late.process == process) else { return dialled };
+        let Some(late) = &mut self.late_handshake else { return dialled };
+        if late.process != process {
+            return dialled;
+        }
         if !self.ensemble.holds_write(late.server) {
             // The stall has caught no write. End it, because recipes guarantee nothing if a client
             // runs into it only after a successful reconnect.
             self.end_late_handshake();
             return dialled;
         }
-        let abandoned = self.net.borrow().abandoned.get(&process).copied();
-        late.is_abandoned |= abandoned.is_some_and(|endpoint| self.ensemble.holds_handshake(endpoint));
+        let abandoned_endpoint = self.net.borrow().abandoned.get(&process).copied();
+        if abandoned_endpoint.is_some_and(|endpoint| self.ensemble.holds_handshake(endpoint)) {
+            late.is_abandoned = true;
+        }
         if late.is_abandoned { dialled } else { late.server }
     }
 

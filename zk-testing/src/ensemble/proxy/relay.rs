@@ -95,13 +95,7 @@ impl Relay {
         let to_client = client.try_clone()?;
         let from_server = server.try_clone()?;
         let to_server = server.try_clone()?;
-        let id = {
-            let mut state = self.state();
-            state.last_id += 1;
-            let id = state.last_id;
-            state.connections.insert(id, Connection { client, server, ended: 0 });
-            id
-        };
+        let id = self.register(Connection { client, server, ended: 0 });
         if self.forwarder.is_some() {
             let relay = Arc::clone(self);
             thread::spawn(move || {
@@ -121,6 +115,15 @@ impl Relay {
             thread::spawn(move || relay.copy(task));
         }
         Ok(())
+    }
+
+    /// Stores a connection, and returns its id.
+    fn register(&self, connection: Connection) -> u64 {
+        let mut state = self.state();
+        state.last_id += 1;
+        let id = state.last_id;
+        state.connections.insert(id, connection);
+        id
     }
 
     pub(crate) fn cut(&self) {
@@ -158,14 +161,14 @@ impl Relay {
     /// Copies until EOF, and forwards the EOF. An IO error closes both sockets. Both peers would
     /// notice that, so it waits until both gates are open.
     fn copy(&self, mut task: CopyTask) {
-        let is_over = match self.copy_all(&mut task).and_then(|()| task.to.shutdown(Shutdown::Write)) {
-            Ok(()) => self.count_end(task.id),
-            Err(_) => {
-                self.wait_for_gate(task.id, Direction::Both);
-                true
-            }
-        };
-        if is_over {
+        let copied = self.copy_all(&mut task).and_then(|()| task.to.shutdown(Shutdown::Write));
+        if copied.is_err() {
+            self.wait_for_gate(task.id, Direction::Both);
+            self.close(task.id);
+            return;
+        }
+        let have_both_directions_ended = self.count_end(task.id);
+        if have_both_directions_ended {
             self.close(task.id);
         }
     }

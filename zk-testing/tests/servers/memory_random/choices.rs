@@ -127,12 +127,16 @@ pub(crate) fn leaf(rng: &mut Rng, server: &Server) -> Option<Text> {
 /// Walks down from the root through random children, avoiding `/zookeeper`. At each node below the
 /// root, it stops with a probability of `stop_percent`.
 fn walk(rng: &mut Rng, server: &Server, stop_percent: usize) -> Option<Text> {
-    let mut path = String::new();
+    let mut top_level = server.children("/").unwrap_or_default();
+    top_level.retain(|child| child != "zookeeper");
+    if top_level.is_empty() {
+        return Some(Text::from("/"));
+    }
+    let mut path = format!("/{}", rng.pick(&top_level));
     loop {
-        let mut children = server.children(if path.is_empty() { "/" } else { &path }).unwrap_or_default();
-        children.retain(|child| !path.is_empty() || child != "zookeeper");
-        if children.is_empty() || !path.is_empty() && rng.chance(stop_percent) {
-            return Some(Text::from(if path.is_empty() { "/" } else { path.as_str() }));
+        let children = server.children(&path).unwrap_or_default();
+        if children.is_empty() || rng.chance(stop_percent) {
+            return Some(Text::from(path.as_str()));
         }
         path = format!("{path}/{}", rng.pick(&children));
     }

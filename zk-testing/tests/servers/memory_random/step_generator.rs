@@ -236,8 +236,11 @@ impl StepGenerator {
     }
 
     fn path(&mut self, server: &Server) -> Option<Text> {
-        let path = choices::path(&mut self.rng, server);
-        path.filter(|path| !self.has_lost_quorum || &**path != choices::CONFIG)
+        let path = choices::path(&mut self.rng, server)?;
+        if self.has_lost_quorum && &*path == choices::CONFIG {
+            return None;
+        }
+        Some(path)
     }
 
     fn version(&mut self) -> Version {
@@ -379,7 +382,10 @@ impl StepGenerator {
 
     fn path_list(&mut self, server: &Server) -> Option<Vec<Option<Text>>> {
         let len = self.rng.below(4);
-        (!self.rng.chance(2)).then(|| (0..len).map(|_| self.path(server)).collect())
+        if self.rng.chance(2) {
+            return None;
+        }
+        Some((0..len).map(|_| self.path(server)).collect())
     }
 
     fn auth(&mut self) -> AuthPacket {

@@ -87,8 +87,13 @@ fn every_server_of_the_list_is_asked_and_named() {
 
     assert_eq!(zk.ok("ruok"), format!("{first}\timok\n{second}\timok\n"));
     let servers: Vec<_> = zk.json("ruok").iter().map(|line| line["server"].as_str().unwrap().to_string()).collect();
-    assert_eq!(servers, [first.clone(), second.clone()]);
+    assert_eq!(servers, [first, second]);
+}
 
+#[test]
+fn an_unreachable_server_is_reported_while_the_others_answer() {
+    let server = TestServer::start().unwrap();
+    let first = server.connect_string();
     let closed = ClosedPort::new();
     let second = closed.address.to_string();
     let zk = Zk::on(format!("{first},{second}"));
@@ -115,7 +120,7 @@ fn a_refused_four_letter_word_names_the_setting_to_change() {
 }
 
 #[test]
-fn the_configuration_is_that_of_the_ensemble_under_any_chroot() {
+fn config_prints_the_same_configuration_as_text_and_as_json() {
     on_both(|zk| {
         let text = zk.ok("config");
         let json = &zk.json("config")[0];

@@ -80,7 +80,8 @@ fn changes_reach_visitors_after_a_reconnect() {
             let text = format!("round {round}");
             // The write may go out on the connection that was just cut, and be lost. Retry until
             // the server has the text.
-            while server.get("/greeting").is_none_or(|(data, _)| data.as_deref() != Some(text.as_bytes())) {
+            let stored = || server.get("/greeting").and_then(|(data, _)| data);
+            while stored().as_deref() != Some(text.as_bytes()) {
                 _ = smol::block_on(client.set_data("/greeting", text.as_bytes()).send());
             }
             assert_eq!(visitor.read_line(), text);

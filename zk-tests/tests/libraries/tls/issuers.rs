@@ -16,8 +16,13 @@ use zk_testing::{Authority, Identity, ensemble};
 
 use crate::tls::{pair::*, support::*};
 
-/// A failed connection, after its error was reduced to whether it contains "Revoked".
-const REVOKED: Result<(), bool> = Err(true);
+/// Returns whether connecting fails because the server is revoked. Panics on any other error.
+#[track_caller]
+fn is_refused_as_revoked(options: TlsBuilder, server: ServerProtocol) -> bool {
+    let Err(error) = connect("zk1", options, server) else { return false };
+    assert!(error.contains("Revoked"), "{error}");
+    true
+}
 
 fn trusting_second_root() -> TlsBuilder {
     Tls::builder().roots_file(path("second-root.pem"))
@@ -68,8 +73,7 @@ fn the_newest_crl_of_each_scope_counts() {
 
     for (chosen, is_revoked) in [([0, 1], true), ([3, 0], true), ([1, 2], true), ([2, 3], false), ([1, 3], false)] {
         let options = Tls::builder().roots(root).revocations(chosen.map(|index| &*lists[index]).concat());
-        let outcome = connect("zk1", options, server_of_signer()).map_err(|error| error.contains("Revoked"));
-        assert_eq!(outcome, if is_revoked { REVOKED } else { Ok(()) }, "{chosen:?}");
+        assert_eq!(is_refused_as_revoked(options, server_of_signer()), is_revoked, "{chosen:?}");
     }
 }
 
@@ -100,8 +104,8 @@ fn the_newest_crl_of_an_authority_counts_also_after_it_has_expired() {
     for (first, second) in (0..4).flat_map(|first| (0..4).map(move |second| (first, second))) {
         let one_text = trusting_second_root().revocations([&*lists[first], &*lists[second]].concat());
         for options in [one_text, trusting_second_root().revocations(&lists[first]).revocations(&lists[second])] {
-            let outcome = connect("zk1", options, server(None)).map_err(|error| error.contains("Revoked"));
-            assert_eq!(outcome, if revokes[first.max(second)] { REVOKED } else { Ok(()) }, "{first}, {second}");
+            let newest = first.max(second);
+            assert_eq!(is_refused_as_revoked(options, server(None)), revokes[newest], "{first}, {second}");
         }
     }
 }

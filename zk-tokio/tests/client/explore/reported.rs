@@ -303,7 +303,8 @@ async fn counts_from_suspension(cluster: Cluster, version: Version) -> Outcome {
                     Buggy => Some(last_connected + Duration::from_secs(10)),
                     Corrected => guard.valid_until().and_then(|end| client.to_clock(end)),
                 };
-                if end.is_none_or(|end| end <= Instant::now()) {
+                let is_still_leader = end.is_some_and(|end| Instant::now() < end);
+                if !is_still_leader {
                     break;
                 }
                 work_log.lock().unwrap().push(guard.fencing_token());

@@ -54,15 +54,23 @@ impl Worker<MultiLocks> {
     /// Acquires some locks in a random way, or a single one, and holds them.
     async fn lock_once(&self) {
         if self.once_in(4) {
-            let path = self.choose(&LOCKS);
-            let lock = Lock::new(&self.client, path).expect("the path is valid");
-            let _call = self.track_call(format!("to acquire {path}"));
-            if let Some(_guard) = self.call(&[path], lock.acquire()).await {
-                self.count("got one alone");
-                self.sleep_up_to(1_000).await;
-            }
-            return;
+            self.lock_single().await;
+        } else {
+            self.lock_several().await;
         }
+    }
+
+    async fn lock_single(&self) {
+        let path = self.choose(&LOCKS);
+        let lock = Lock::new(&self.client, path).expect("the path is valid");
+        let _call = self.track_call(format!("to acquire {path}"));
+        if let Some(_guard) = self.call(&[path], lock.acquire()).await {
+            self.count("got one alone");
+            self.sleep_up_to(1_000).await;
+        }
+    }
+
+    async fn lock_several(&self) {
         let paths: Vec<&str> = (0..self.between(1, 5)).map(|_| self.choose(&LOCKS)).collect();
         let locks = MultiLock::new(&self.client, &paths).expect("the paths are valid");
         let stays_in_session = self.once_in(5);

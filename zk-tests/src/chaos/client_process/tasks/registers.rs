@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use zk_proto::request::OpResult;
+use zk_proto::{SessionId, request::OpResult};
 use zk_testing::sim::Rng;
 
 use super::{REQUEST_TIMEOUT, RecordedClient};
@@ -29,23 +29,8 @@ pub(super) async fn read_and_write(client: Arc<RecordedClient>, mut rng: Rng) {
             (12..=14, _) | (_, None) => drop(client.set(session, &path, None).await),
             // Compare-and-set of the register that was read last.
             (15..=17, Some((path, version))) => drop(client.set(session, path, Some(*version)).await),
-            // The same, in one transaction with an unconditional write to a second register.
             (_, Some((first, version))) if *first != path => {
-                let (id, data) = client.next_op();
-                let sets = vec![
-                    Set { path: first.clone(), expected: Some(*version) },
-                    Set { path: path.clone(), expected: None },
-                ];
-                let multi = client.zk.multi().set_data(first, data.as_bytes(), *version);
-                let multi = multi.set_data(&path, data.as_bytes(), None).in_session(session).timeout(REQUEST_TIMEOUT);
-                let to_outcome = |results: &Vec<OpResult>| {
-                    let revision = |result: &OpResult| match result {
-                        OpResult::DataSet(stat) => Some(NodeRevision::new(stat, id)),
-                        _ => None,
-                    };
-                    Outcome::Done(Returned::Nodes(results.iter().map(revision).collect()))
-                };
-                _ = client.record(id, Some(session), Call::Set(sets), multi.into_future(), to_outcome).await;
+                set_two(&client, session, first, *version, &path).await;
             }
             // The transaction needs two different registers, so skip it.
             (_, Some(_)) => last_read = None,
@@ -53,6 +38,25 @@ pub(super) async fn read_and_write(client: Arc<RecordedClient>, mut rng: Rng) {
         let pause = client.mean_pause;
         client.pause(rng.duration(pause / 2, pause * 3 / 2)).await;
     }
+}
+
+/// Sets two registers in one transaction, if `first` still has `version`.
+async fn set_two(client: &RecordedClient, session: SessionId, first: &str, version: i32, second: &str) {
+    let (id, data) = client.next_op();
+    let sets = vec![
+        Set { path: first.to_owned(), expected: Some(version) },
+        Set { path: second.to_owned(), expected: None },
+    ];
+    let multi = client.zk.multi().set_data(first, data.as_bytes(), version);
+    let multi = multi.set_data(second, data.as_bytes(), None).in_session(session).timeout(REQUEST_TIMEOUT);
+    let to_outcome = |results: &Vec<OpResult>| {
+        let revision = |result: &OpResult| match result {
+            OpResult::DataSet(stat) => Some(NodeRevision::new(stat, id)),
+            _ => None,
+        };
+        Outcome::Done(Returned::Nodes(results.iter().map(revision).collect()))
+    };
+    _ = client.record(id, Some(session), Call::Set(sets), multi.into_future(), to_outcome).await;
 }
 
 /// Returns the path of a random register.
