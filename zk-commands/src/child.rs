@@ -108,13 +108,7 @@ impl Run {
         held_node: &HeldNode<'_>,
         lost: impl Future<Output = String>,
     ) -> Result<Ending, Failure> {
-        let Some((program, arguments)) = self.command.split_first() else {
-            return Err(Failure::usage("no command to run"));
-        };
-        let mut command = Command::new(program);
-        command.args(arguments);
-        command.env("ZK_PATH", held_node.path).env("ZK_NODE", held_node.node);
-        command.env("ZK_FENCING_TOKEN", held_node.token.to_string()).envs(options.variables_for_commands());
+        let command = self.build_command(options, held_node)?;
         // A full pipe on standard error must not delay the signals to the command.
         let _notes = note::in_background()?;
         let mut descendants = Descendants::track();
@@ -124,38 +118,59 @@ impl Run {
         let mut lost = pin!(lost);
         // `None` if the command has exited while the lock was still held.
         let loss = running.exited_or(lost.as_mut()).wait().or_else(|| late_loss(client, lost));
-        match loss {
-            Some(reason) if self.is_ended_by_loss() => {
+        if let Some(reason) = loss {
+            if self.is_ended_by_loss() {
                 note(format_args!("zk: {path}: {reason}; telling the command to end"));
-                // Signals the descendants that a signal to the command would not reach. They come
-                // first, because its exit would hide which processes are its children.
-                descendants.send_to_others(running.target, self.signal);
-                if !signal_command(self.signal) {
-                    // The command has exited, but its process group may still have members.
-                    descendants.send_to_group(running.target, self.signal);
-                }
-                self.kill_after_grace(&running, &mut descendants, path);
-                running.exited().wait();
+                self.stop_command(&running, &mut descendants, path);
                 return Ok(Ending::Lost(reason));
             }
-            Some(reason) => note(format_args!("zk: {path}: {reason}; the command continues")),
-            None => {}
+            note(format_args!("zk: {path}: {reason}; the command continues"));
         }
         let status = running.exit_status()?;
-        let is_interrupted = forwarded().is_some();
-        // If the command was interrupted, or killed by a signal (it then has no exit code), its
-        // descendants are stopped too. After a normal exit, they only cause a warning.
-        if is_interrupted || status.code().is_none() {
+        self.clean_up_after_exit(status, &running, &mut descendants, path);
+        Ok(Ending::Exited(platform::exit_code(status)))
+    }
+
+    fn build_command(&self, options: &Options, held_node: &HeldNode<'_>) -> Result<Command, Failure> {
+        let Some((program, arguments)) = self.command.split_first() else {
+            return Err(Failure::usage("no command to run"));
+        };
+        let mut command = Command::new(program);
+        command.args(arguments);
+        command.env("ZK_PATH", held_node.path).env("ZK_NODE", held_node.node);
+        command.env("ZK_FENCING_TOKEN", held_node.token.to_string()).envs(options.variables_for_commands());
+        Ok(command)
+    }
+
+    /// Stops the command and its descendants, and waits for them.
+    fn stop_command(&self, running: &Running, descendants: &mut Descendants, path: &str) {
+        // Signals the descendants that a signal to the command would not reach. They come first,
+        // because its exit would hide which processes are its children.
+        descendants.send_to_others(running.target, self.signal);
+        let was_running = signal_command(self.signal);
+        if !was_running {
+            // Its process group may still have members.
+            descendants.send_to_group(running.target, self.signal);
+        }
+        self.kill_after_grace(running, descendants, path);
+        running.exited().wait();
+    }
+
+    /// Stops the descendants of a command that was interrupted or killed. After a normal exit, they
+    /// only cause a warning.
+    fn clean_up_after_exit(&self, status: ExitStatus, running: &Running, descendants: &mut Descendants, path: &str) {
+        let was_interrupted = forwarded().is_some();
+        let was_killed = status.code().is_none();
+        if was_interrupted || was_killed {
             descendants.send_to_others(running.target, self.signal);
             // A forwarded signal has already been sent to the command's process group.
-            if !is_interrupted {
+            if !was_interrupted {
                 descendants.send_to_group(running.target, self.signal);
             }
-            self.kill_after_grace(&running, &mut descendants, path);
+            self.kill_after_grace(running, descendants, path);
         } else if descendants.are_running(running.target) {
             note(format_args!("zk: {path}: the command has ended, but processes that it started run on, unprotected"));
         }
-        Ok(Ending::Exited(platform::exit_code(status)))
     }
 
     /// Waits until the command and its descendants have ended, and kills them after `--grace`.

@@ -29,7 +29,7 @@ impl Helper {
     /// Queues `job`, and returns a future of its result: `None` when no thread could be created, or
     /// the job has panicked. Dropping the future before the job has started cancels the job.
     pub(crate) fn run<T: Send + 'static>(self: &Arc<Self>, job: impl FnOnce() -> T + Send + 'static) -> JobFuture<T> {
-        let slot = Arc::new(Slot(Mutex::new(State::Pending(None))));
+        let slot = Arc::new(Mutex::new(State::Pending(None)));
         let promise = Promise(slot.clone());
         let mut queue = lock(&self.queue);
         queue.jobs.push_back(Box::new(move || {
@@ -69,7 +69,7 @@ impl Helper {
 }
 
 /// Passes a job's result from its `Promise` to its `JobFuture`.
-struct Slot<T>(Mutex<State<T>>);
+type Slot<T> = Mutex<State<T>>;
 
 enum State<T> {
     Pending(Option<Waker>),
@@ -84,7 +84,7 @@ impl<T> Future for JobFuture<T> {
     type Output = Option<T>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        match &mut *lock(&self.0.0) {
+        match &mut *lock(&self.0) {
             State::Pending(waker) => {
                 *waker = Some(cx.waker().clone());
                 Poll::Pending
@@ -103,7 +103,7 @@ impl<T> Promise<T> {
     }
 
     fn complete(&self, result: Option<T>) {
-        let mut state = lock(&self.0.0);
+        let mut state = lock(&self.0);
         if let State::Pending(waker) = &mut *state {
             let waker = waker.take();
             *state = State::Done(result);

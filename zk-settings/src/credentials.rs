@@ -112,17 +112,34 @@ pub fn parse_auth(mut text: &[u8]) -> Result<AuthInfo, SettingsError> {
     if text.contains(&b'\n') || text.contains(&b'\r') {
         return Err(SettingsError::new("auth", SEVERAL_LINES));
     }
-    let is_visible = |character: char| !character.is_whitespace() && !character.is_control();
-    let mut parts = text.splitn(2, |byte| *byte == b':');
-    match (parts.next().map(std::str::from_utf8), parts.next()) {
-        // Servers accept any digest password. If a script expands `digest:user:$PASSWORD` with the
-        // variable unset, anyone could guess the resulting identity.
-        (Some(Ok("digest")), Some(secret)) if matches!(secret.splitn(2, |byte| *byte == b':').last(), Some([])) => {
-            Err(SettingsError::new("auth", "the password is empty"))
-        }
-        (Some(Ok(scheme)), Some(secret)) if !scheme.is_empty() && scheme.chars().all(is_visible) => {
-            Ok(AuthInfo::new(scheme, secret))
-        }
-        _ => Err(SettingsError::new("auth", "expected SCHEME:SECRET, such as digest:user:password")),
+    let Some((scheme, secret)) = split_scheme(text) else {
+        return Err(SettingsError::new("auth", "expected SCHEME:SECRET, such as digest:user:password"));
+    };
+    // Servers accept any digest password. If a script expands `digest:user:$PASSWORD` with the
+    // variable unset, anyone could guess the resulting identity.
+    if scheme == "digest" && has_empty_password(secret) {
+        return Err(SettingsError::new("auth", "the password is empty"));
     }
+    Ok(AuthInfo::new(scheme, secret))
+}
+
+/// Splits `SCHEME:SECRET`. Returns `None` if the scheme is missing or malformed.
+fn split_scheme(text: &[u8]) -> Option<(&str, &[u8])> {
+    let (scheme, secret) = split_at_colon(text)?;
+    let scheme = std::str::from_utf8(scheme).ok()?;
+    let is_visible = |character: char| !character.is_whitespace() && !character.is_control();
+    let is_valid = !scheme.is_empty() && scheme.chars().all(is_visible);
+    is_valid.then_some((scheme, secret))
+}
+
+fn has_empty_password(digest_secret: &[u8]) -> bool {
+    match split_at_colon(digest_secret) {
+        Some((_user, password)) => password.is_empty(),
+        None => digest_secret.is_empty(),
+    }
+}
+
+fn split_at_colon(text: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut parts = text.splitn(2, |byte| *byte == b':');
+    Some((parts.next()?, parts.next()?))
 }

@@ -2,7 +2,7 @@
 
 use std::{
     io::{Read, Write},
-    net::TcpListener,
+    net::{TcpListener, TcpStream},
 };
 
 use crate::{TIMEOUT, connected, in_time, prelude::*, send_requests};
@@ -28,6 +28,17 @@ fn a_thread_blocked_on_the_socket_notices_a_disconnect() {
     }
 }
 
+fn answer_handshake(stream: &mut TcpStream) {
+    // Closing with unread bytes would reset the connection, which can discard the response.
+    let mut length = [0; 4];
+    stream.read_exact(&mut length).unwrap();
+    stream.read_exact(&mut vec![0; u32::from_be_bytes(length) as usize]).unwrap();
+    // Length 37, protocol version 0, timeout 60 s, session id 1, a password of 16 zeros.
+    let mut response = vec![0, 0, 0, 37, 0, 0, 0, 0, 0, 0, 0xea, 0x60, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 16];
+    response.resize(4 + 37, 0);
+    stream.write_all(&response).unwrap();
+}
+
 #[test]
 fn a_close_right_after_the_handshake_is_noticed_at_once() {
     // Sends only a connect response, so that bytes and the end of the stream arrive together.
@@ -36,15 +47,8 @@ fn a_close_right_after_the_handshake_is_noticed_at_once() {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         for stream in listener.incoming() {
-            // Closing with unread bytes would reset the connection, which can discard the response.
             let mut stream = stream.unwrap();
-            let mut length = [0; 4];
-            stream.read_exact(&mut length).unwrap();
-            stream.read_exact(&mut vec![0; u32::from_be_bytes(length) as usize]).unwrap();
-            // Length 37, protocol version 0, timeout 60 s, session id 1, a password of 16 zeros.
-            let mut response = vec![0, 0, 0, 37, 0, 0, 0, 0, 0, 0, 0xea, 0x60, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 16];
-            response.resize(4 + 37, 0);
-            stream.write_all(&response).unwrap();
+            answer_handshake(&mut stream);
             if sender.send(()).is_err() {
                 return;
             }

@@ -343,26 +343,7 @@ pub(crate) fn run_unconnected<F: Future>(
     configure: impl FnOnce(Builder) -> Builder,
     script: impl FnOnce(Scene) -> F,
 ) -> F::Output {
-    let mut options = Options::default();
-    options.version = version;
-    options.withhold_replayed_events = version == Version::V3_9;
-    options.enforce_quota = true;
-    options.container_check_interval = Duration::from_secs(10);
-    let shared = Rc::new(Shared {
-        server: RefCell::new(JournaledServer::new(options)),
-        processes: RefCell::default(),
-        executor: LocalExecutor::new(),
-        now: Clock(Arc::new(Mutex::new(Instant::ORIGIN))),
-        filter: RefCell::new(Box::new(|_, _| None)),
-        requests: RefCell::default(),
-        faults: RefCell::default(),
-        is_cut_off: Cell::new(true),
-        is_blocked: Cell::new(false),
-        excluded_clients: Cell::new(0),
-        delivers_singly: Cell::new(false),
-        reply_interval: Cell::new(None),
-        next_reply: Cell::new(Instant::ORIGIN),
-    });
+    let shared = Rc::new(Shared::new(version));
     let _report = ReportOnPanic(shared.clone());
     let client = shared.add_process(configure);
     let other = shared.add_process(|builder| builder);
@@ -379,31 +360,70 @@ pub(crate) fn run_unconnected<F: Future>(
         if let Poll::Ready(output) = script.as_mut().poll(&mut cx) {
             return output;
         }
-        let mut is_busy = false;
-        let mut processes = shared.processes.borrow_mut();
-        // Run each driver once. Only the first can be blocked, so 0 or 1 are skipped.
-        let blocked = usize::from(shared.is_blocked.get());
-        for (index, process) in processes.iter_mut().enumerate().skip(blocked) {
-            is_busy |= process.run_once(index, &shared, &mut cx);
-        }
-        if wakes.take() > 0 || is_busy {
+        let made_progress = shared.run_drivers_once(&mut cx);
+        let was_woken = wakes.take() > 0;
+        if made_progress || was_woken {
             busy_iterations += 1;
             assert!(busy_iterations < 20_000, "a client retries without a back-off");
-            continue;
+        } else {
+            busy_iterations = 0;
+            shared.advance_to_next_deadline();
         }
-        busy_iterations = 0;
-        // Everything is idle, so jump to the earliest deadline.
-        let mut server = shared.server.borrow_mut();
-        let deadlines = processes.iter_mut().skip(blocked).map(|process| process.running()?.poll_timeout());
-        let next_reply = Some(shared.next_reply.get()).filter(|at| *at > shared.now.get());
-        let next = deadlines.chain([server.poll_timeout(), next_reply]).flatten().min().expect("heartbeats are due");
-        assert!(next < Instant::ORIGIN + TIME_LIMIT, "the script hangs");
-        shared.now.set(shared.now.get().max(next));
-        server.handle_timeout(shared.now.get());
     }
 }
 
 impl Shared {
+    fn new(version: Version) -> Self {
+        let mut options = Options::default();
+        options.version = version;
+        options.withhold_replayed_events = version == Version::V3_9;
+        options.enforce_quota = true;
+        options.container_check_interval = Duration::from_secs(10);
+        Self {
+            server: RefCell::new(JournaledServer::new(options)),
+            processes: RefCell::default(),
+            executor: LocalExecutor::new(),
+            now: Clock(Arc::new(Mutex::new(Instant::ORIGIN))),
+            filter: RefCell::new(Box::new(|_, _| None)),
+            requests: RefCell::default(),
+            faults: RefCell::default(),
+            is_cut_off: Cell::new(true),
+            is_blocked: Cell::new(false),
+            excluded_clients: Cell::new(0),
+            delivers_singly: Cell::new(false),
+            reply_interval: Cell::new(None),
+            next_reply: Cell::new(Instant::ORIGIN),
+        }
+    }
+
+    /// Returns the index of the first driver that may run. Only driver 0 can be blocked.
+    fn first_unblocked(&self) -> usize {
+        usize::from(self.is_blocked.get())
+    }
+
+    /// Returns whether any driver made progress.
+    fn run_drivers_once(&self, cx: &mut Context<'_>) -> bool {
+        let mut made_progress = false;
+        let mut processes = self.processes.borrow_mut();
+        for (index, process) in processes.iter_mut().enumerate().skip(self.first_unblocked()) {
+            made_progress |= process.run_once(index, self, cx);
+        }
+        made_progress
+    }
+
+    fn advance_to_next_deadline(&self) {
+        let mut processes = self.processes.borrow_mut();
+        let mut server = self.server.borrow_mut();
+        let unblocked = processes.iter_mut().skip(self.first_unblocked());
+        let deadlines = unblocked.map(|process| process.running()?.poll_timeout());
+        let is_reply_delayed = self.next_reply.get() > self.now.get();
+        let next_reply = is_reply_delayed.then_some(self.next_reply.get());
+        let next = deadlines.chain([server.poll_timeout(), next_reply]).flatten().min().expect("heartbeats are due");
+        assert!(next < Instant::ORIGIN + TIME_LIMIT, "the script hangs");
+        self.now.set(self.now.get().max(next));
+        server.handle_timeout(self.now.get());
+    }
+
     fn add_process(&self, configure: impl FnOnce(Builder) -> Builder) -> Client {
         let mut config = Config::new("server".parse().unwrap());
         config.recheck_interval = None;

@@ -166,7 +166,7 @@ fn a_malformed_vector_is_a_failure() {
         [Outcome::Failed(failure)] => failure.clone(),
         outcome => panic!("{outcome:?} for {}", text.escape_ascii()),
     };
-    let vector = |change: &dyn Fn(&mut Json)| {
+    let failure_after = |change: &dyn Fn(&mut Json)| {
         let mut vector = frame("get_data_request");
         change(&mut vector);
         failure(vector.to_string().as_bytes())
@@ -178,18 +178,18 @@ fn a_malformed_vector_is_a_failure() {
     assert!(failure("\"\\ü".as_bytes()).starts_with("not JSON"));
     assert!(failure("[".repeat(100_000).as_bytes()).starts_with("not JSON"));
     assert!(failure(b"\xFF").starts_with("not UTF-8"));
-    assert_eq!(vector(&|json| json["hex"] = "00000000f".into()), r#"hex: expected hex digits, found "00000000f""#);
-    assert_eq!(vector(&|json| json["hex"] = "+0".into()), r#"hex: expected hex digits, found "+0""#);
-    assert_eq!(vector(&|json| json["hex"] = 5.into()), "hex: expected hex digits, found 5");
-    assert_eq!(vector(&|json| json["hex"] = "".into()), "hex: 0 bytes, not even a length");
-    assert_eq!(vector(&|json| json["record"] = "Nothing".into()), r#"record: there is no record named "Nothing""#);
-    assert_eq!(vector(&|json| json["record"] = Json::Null), "record: expected a string, found null");
-    assert_eq!(vector(&|json| json["fields"] = 1.into()), "fields: expected an object, found 1");
+    assert_eq!(failure_after(&|json| json["hex"] = "00000000f".into()), r#"hex: expected hex digits, found "00000000f""#);
+    assert_eq!(failure_after(&|json| json["hex"] = "+0".into()), r#"hex: expected hex digits, found "+0""#);
+    assert_eq!(failure_after(&|json| json["hex"] = 5.into()), "hex: expected hex digits, found 5");
+    assert_eq!(failure_after(&|json| json["hex"] = "".into()), "hex: 0 bytes, not even a length");
+    assert_eq!(failure_after(&|json| json["record"] = "Nothing".into()), r#"record: there is no record named "Nothing""#);
+    assert_eq!(failure_after(&|json| json["record"] = Json::Null), "record: expected a string, found null");
+    assert_eq!(failure_after(&|json| json["fields"] = 1.into()), "fields: expected an object, found 1");
     for key in ["hex", "record", "fields"] {
-        let line = vector(&|json| drop(json.as_object_mut().and_then(|vector| vector.remove(key))));
+        let line = failure_after(&|json| drop(json.as_object_mut().and_then(|vector| vector.remove(key))));
         assert_eq!(line, format!("{key}: missing"));
     }
-    let does_not_decode = vector(&|json| json["hex"] = "000000080000000100000004".into());
+    let does_not_decode = failure_after(&|json| json["hex"] = "000000080000000100000004".into());
     assert!(does_not_decode.contains("GetDataRequest.path"), "{does_not_decode}");
 }
 
@@ -248,31 +248,31 @@ fn a_transcript_must_be_a_conversation() {
     let pipelined = read("transcripts/pipelined_requests.json");
     // Returns the failure message after a change, or "" if the transcript passes. Frame 0 is the
     // connect request, 2 is a request, and 7 and 8 are replies.
-    let changed = |change: &dyn Fn(&mut Vec<Json>)| {
+    let failure_after = |change: &dyn Fn(&mut Vec<Json>)| {
         let mut transcript = pipelined.clone();
         change(transcript["frames"].as_array_mut().unwrap());
         failure(&transcript).unwrap_or_default()
     };
 
-    assert_eq!(changed(&|_| ()), "");
-    assert_eq!(changed(&|frames| frames.clear()), "frames: none");
-    assert!(changed(&|frames| frames[3] = Json::Null).contains("frames[3]: expected an object"));
-    assert!(changed(&|frames| frames[3]["hex"] = "00".into()).contains("frames[3]: hex"));
-    assert!(changed(&|frames| frames[3]["direction"] = "up".into()).contains("frames[3]: direction"));
-    assert!(changed(&|frames| drop(frames.remove(0))).contains("frames[0]"));
-    assert!(changed(&|frames| drop(frames.remove(2))).contains("but there is no such request"));
-    assert!(changed(&|frames| frames.swap(7, 8)).contains("before the reply to xid"));
+    assert_eq!(failure_after(&|_| ()), "");
+    assert_eq!(failure_after(&|frames| frames.clear()), "frames: none");
+    assert!(failure_after(&|frames| frames[3] = Json::Null).contains("frames[3]: expected an object"));
+    assert!(failure_after(&|frames| frames[3]["hex"] = "00".into()).contains("frames[3]: hex"));
+    assert!(failure_after(&|frames| frames[3]["direction"] = "up".into()).contains("frames[3]: direction"));
+    assert!(failure_after(&|frames| drop(frames.remove(0))).contains("frames[0]"));
+    assert!(failure_after(&|frames| drop(frames.remove(2))).contains("but there is no such request"));
+    assert!(failure_after(&|frames| frames.swap(7, 8)).contains("before the reply to xid"));
     // Remove or add one byte at the end, and rewrite the 4-byte length field (8 digits) to match.
     let cut = |frames: &mut Vec<Json>| {
         let hex = text(&frames[8]["hex"]);
         frames[8]["hex"] = format!("{:08x}{}", hex.len() / 2 - 4 - 1, &hex[8..hex.len() - 2]).into();
     };
-    assert!(changed(&cut).contains("frames[8]: "), "{}", changed(&cut));
+    assert!(failure_after(&cut).contains("frames[8]: "), "{}", failure_after(&cut));
     let padded = |frames: &mut Vec<Json>| {
         let hex = text(&frames[8]["hex"]);
         frames[8]["hex"] = format!("{:08x}{}00", hex.len() / 2 - 4 + 1, &hex[8..]).into();
     };
-    assert!(changed(&padded).contains("frames[8]: 1 bytes are left over"), "{}", changed(&padded));
+    assert!(failure_after(&padded).contains("frames[8]: 1 bytes are left over"), "{}", failure_after(&padded));
 }
 
 #[test]

@@ -187,8 +187,11 @@ impl Server {
     /// certificate's subject, in the format of RFC 2253, as an id of the scheme `x509`. Does
     /// nothing without [`Options::certificates`].
     pub fn certified(&mut self, connection: ConnectionId, subject: &str) {
+        if !self.options.certificates {
+            return;
+        }
         let connection = self.connections.slot(connection).and_then(|slot| self.connections.get_mut(slot));
-        if let Some(connection) = connection.filter(|_| self.options.certificates) {
+        if let Some(connection) = connection {
             connection.identities.push(Identity { scheme: "x509", id: subject.to_owned() });
         }
     }
@@ -264,10 +267,11 @@ impl Server {
     /// to send. After closing it, call [`handle_disconnected`](Self::handle_disconnected) as usual.
     pub fn wants_close(&self, connection: ConnectionId) -> bool {
         let connection = self.connections.slot(connection).and_then(|slot| self.connections.get(slot));
-        connection.is_none_or(|connection| match connection.phase {
+        let Some(connection) = connection else { return true };
+        match connection.phase {
             Phase::New | Phase::AwaitingLeader { .. } | Phase::Open { .. } | Phase::Ignored => false,
             Phase::Closing | Phase::Closed => connection.out.is_empty(),
-        })
+        }
     }
 
     /// Returns whether to close a connection without sending the bytes that
@@ -275,7 +279,8 @@ impl Server {
     /// session has expired, or the client reads nothing.
     pub fn wants_drop(&self, connection: ConnectionId) -> bool {
         let connection = self.connections.slot(connection).and_then(|slot| self.connections.get(slot));
-        connection.is_none_or(|connection| connection.phase == Phase::Closed)
+        let Some(connection) = connection else { return true };
+        connection.phase == Phase::Closed
     }
 
     /// Returns the next timeout other than the check for overdue nodes.

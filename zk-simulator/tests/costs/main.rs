@@ -41,13 +41,23 @@ fn find_problems() -> Fallible<Vec<String>> {
     let arguments = Vec::from_iter(env::args().skip(1));
     let (mode, prefixes) = match &arguments[..] {
         [flag, rest @ ..] if flag == "--write" => (Mode::Write, rest),
-        [flag, scale, rest @ ..] if flag == "--scale" => {
-            (Mode::Scale(scale.parse().ok().filter(|scale| (1.0..=1.5).contains(scale)).ok_or(USAGE)?), rest)
-        }
+        [flag, scale, rest @ ..] if flag == "--scale" => (Mode::Scale(parse_scale(scale)?), rest),
         #[cfg(zk_broken)]
         [flag] if flag == "--mistakes" => return Ok(mistakes::missed(&fs::read_to_string(STORED)?.parse()?)),
         all => (Mode::Compare, all),
     };
+    measure_and_report(mode, prefixes)
+}
+
+fn parse_scale(text: &str) -> Fallible<f64> {
+    match text.parse::<f64>() {
+        Ok(scale) if (1.0..=1.5).contains(&scale) => Ok(scale),
+        _ => Err(USAGE.into()),
+    }
+}
+
+/// Measures the programs that `prefixes` select, and returns the problems found.
+fn measure_and_report(mode: Mode, prefixes: &[String]) -> Fallible<Vec<String>> {
     let programs = choose(prefixes)?;
     // A whole new table does not need the old one, which may have a merge conflict.
     let mut stored = match (mode, prefixes) {
@@ -99,7 +109,8 @@ fn measure_all(programs: &[Program], scale: f64) -> Vec<(Key, Measured)> {
     let measure = |(program, condition): (Program, Condition)| {
         (Key { program: program.name.into(), condition }, run::measure(program, condition, scale))
     };
-    let work = || Vec::from_iter(std::iter::from_fn(|| pairs.lock().unwrap().next()).map(measure));
+    let next_pair = || pairs.lock().unwrap().next();
+    let work = || Vec::from_iter(std::iter::from_fn(next_pair).map(measure));
     thread::scope(|scope| {
         let processors = thread::available_parallelism().map_or(1, NonZero::get);
         let threads = Vec::from_iter((0..processors).map(|_| scope.spawn(work)));

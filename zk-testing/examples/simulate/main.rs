@@ -13,7 +13,7 @@ mod args;
 
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -23,6 +23,8 @@ use zk_testing::sim::{self, Config, Coverage, Failure, Workload};
 
 /// With this many seeds and the default settings, every case that `sim::expected` lists must occur.
 const FULL_COVERAGE_SEEDS: u64 = 2_000;
+
+const ERASE_LINE: &str = "\r\x1b[K";
 
 fn main() -> ExitCode {
     if std::env::args().skip(1).eq(["--list"]) {
@@ -59,92 +61,110 @@ fn print_digests(args: &Args) -> ExitCode {
     exit_code
 }
 
-/// The combined results of all threads.
-#[derive(Default)]
-struct Totals {
-    coverage: Coverage,
-    simulated: Duration,
-    failure: Option<Failure>,
-}
-
-/// Runs the seeds on all processors, and then reports either a failure or the coverage.
+/// Runs the seeds, and then reports either a failure or the coverage.
 fn simulate(args: &Args) -> ExitCode {
     let workload = sim::workload(&args.workload).expect("`Args::parse` checked the name");
-    let begun = Instant::now();
+    let started = Instant::now();
+    let totals = run_in_parallel(args, workload);
+    let elapsed = started.elapsed();
+
+    if let Some(failure) = &totals.failure {
+        shrink_and_print(failure, &args.config, workload);
+        return ExitCode::FAILURE;
+    }
+    totals.print(elapsed);
+    let needs_full_coverage = args.is_default && totals.runs >= FULL_COVERAGE_SEEDS;
+    check_coverage(&totals.coverage, workload, needs_full_coverage)
+}
+
+/// Runs the seeds on all processors, until none is left or a run has failed.
+fn run_in_parallel(args: &Args, workload: &'static dyn Workload) -> Totals {
     let next_seed = AtomicU64::new(args.seeds.start);
-    let done = AtomicU64::new(0);
-    let has_failed = AtomicBool::new(false);
     let totals = Mutex::new(Totals::default());
-    let count = args.seeds.end - args.seeds.start;
-    // Each worker thread takes the next seed, until none is left or a run has failed.
-    let work = || {
-        while !has_failed.load(Ordering::Relaxed) {
+    let lock_totals = || totals.lock().unwrap_or_else(PoisonError::into_inner);
+    let run_seeds = || {
+        while lock_totals().failure.is_none() {
             let seed = next_seed.fetch_add(1, Ordering::Relaxed);
             if seed >= args.seeds.end {
                 return;
             }
-            let outcome = sim::run(seed, &args.config, workload);
-            done.fetch_add(1, Ordering::Relaxed);
-            let mut totals = totals.lock().unwrap_or_else(PoisonError::into_inner);
-            match outcome {
-                Ok(report) => {
-                    totals.coverage.add(&report.coverage);
-                    totals.simulated += report.simulated;
-                    report.trace.iter().for_each(|line| println!("{line}"));
-                }
-                Err(failure) => {
-                    has_failed.store(true, Ordering::Relaxed);
-                    // Keeps the smallest failing seed, so that thread timing does not affect the
-                    // report.
-                    if totals.failure.as_ref().is_none_or(|known| known.seed > failure.seed) {
-                        totals.failure = Some(failure);
-                    }
-                }
+            match sim::run(seed, &args.config, workload) {
+                Ok(report) => lock_totals().record_success(&report),
+                Err(failure) => lock_totals().record_failure(failure),
             }
         }
     };
     thread::scope(|scope| {
         let threads = thread::available_parallelism().map_or(1, usize::from);
-        let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
-        // Meanwhile, this thread shows the progress: often on a terminal, rarely in a log.
-        let mut shown = Instant::now();
-        while workers.iter().any(|worker| !worker.is_finished()) {
-            thread::sleep(Duration::from_millis(20));
-            let is_terminal = std::io::stderr().is_terminal();
-            if shown.elapsed() > Duration::from_millis(if is_terminal { 200 } else { 10_000 }) {
-                shown = Instant::now();
-                show_progress(done.load(Ordering::Relaxed), count, begun.elapsed(), is_terminal);
-            }
-        }
+        let workers: Vec<_> = (0..threads).map(|_| scope.spawn(run_seeds)).collect();
+        let seed_count = args.seeds.end - args.seeds.start;
+        wait_with_progress(&workers, seed_count, || lock_totals().runs);
     });
-    if std::io::stderr().is_terminal() {
-        // Erases the progress bar.
-        eprint!("\r\x1b[K");
+    totals.into_inner().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The combined results of all threads.
+#[derive(Default)]
+struct Totals {
+    runs: u64,
+    coverage: Coverage,
+    simulated_time: Duration,
+    /// The failure with the smallest seed, so that thread timing does not affect the report.
+    failure: Option<Failure>,
+}
+
+impl Totals {
+    /// Adds a run, and prints its trace if it has one.
+    fn record_success(&mut self, report: &sim::Report) {
+        self.runs += 1;
+        self.coverage.add(&report.coverage);
+        self.simulated_time += report.simulated;
+        report.trace.iter().for_each(|line| println!("{line}"));
     }
-    let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let done = done.load(Ordering::Relaxed);
-    let seconds = begun.elapsed().as_secs_f64();
-    if let Some(failure) = totals.failure {
-        print_failure(&failure, &args.config, workload);
-        return ExitCode::FAILURE;
+
+    fn record_failure(&mut self, failure: Failure) {
+        self.runs += 1;
+        match &self.failure {
+            Some(known) if known.seed <= failure.seed => {}
+            _ => self.failure = Some(failure),
+        }
     }
-    print!("{}", totals.coverage);
-    println!(
-        "{done} seeds in {seconds:.1} s, {:.0} seeds/s, {:.1} hours simulated",
-        done as f64 / seconds.max(0.001),
-        totals.simulated.as_secs_f64() / 3600.0
-    );
-    // Checks the coverage. A case is "missing" if it was expected and never occurred, and
-    // "undecided" if it occurred and `sim::expected` does not classify it.
-    let missing = totals.coverage.missing(sim::expected(workload));
+
+    fn print(&self, elapsed: Duration) {
+        let seconds = elapsed.as_secs_f64();
+        let speed = self.runs as f64 / seconds.max(0.001);
+        let hours = self.simulated_time.as_secs_f64() / 3600.0;
+        print!("{}", self.coverage);
+        println!("{} seeds in {seconds:.1} s, {speed:.0} seeds/s, {hours:.1} hours simulated", self.runs);
+    }
+}
+
+/// Compares the cases that occurred with `sim::expected`, and prints the missing ones.
+fn check_coverage(coverage: &Coverage, workload: &'static dyn Workload, needs_full_coverage: bool) -> ExitCode {
+    let missing = coverage.missing(sim::expected(workload));
     for (class, name) in &missing {
         println!("never seen: {class} {name}");
     }
-    let is_full_run = args.is_default && count >= FULL_COVERAGE_SEEDS;
-    if totals.coverage.has_undecided() || (is_full_run && !missing.is_empty()) {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
+    let saw_unclassified_case = coverage.has_undecided();
+    let missed_required_case = needs_full_coverage && !missing.is_empty();
+    if saw_unclassified_case || missed_required_case { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+}
+
+/// Shows the progress on stderr until all workers have finished.
+fn wait_with_progress(workers: &[thread::ScopedJoinHandle<'_, ()>], seed_count: u64, finished_runs: impl Fn() -> u64) {
+    let is_terminal = std::io::stderr().is_terminal();
+    let interval = if is_terminal { Duration::from_millis(200) } else { Duration::from_secs(10) };
+    let started = Instant::now();
+    let mut last_shown = started;
+    while workers.iter().any(|worker| !worker.is_finished()) {
+        thread::sleep(Duration::from_millis(20));
+        if last_shown.elapsed() > interval {
+            last_shown = Instant::now();
+            show_progress(finished_runs(), seed_count, started.elapsed(), is_terminal);
+        }
+    }
+    if is_terminal {
+        eprint!("{ERASE_LINE}");
     }
 }
 
@@ -156,7 +176,7 @@ fn show_progress(done: u64, count: u64, elapsed: Duration, is_terminal: bool) {
     if is_terminal {
         let full = ((fraction * WIDTH as f64) as usize).min(WIDTH);
         let bar = "█".repeat(full) + &"░".repeat(WIDTH - full);
-        eprint!("\r\x1b[K{bar} {done}/{count} seeds, {speed:.0}/s, {left:.0} s left");
+        eprint!("{ERASE_LINE}{bar} {done}/{count} seeds, {speed:.0}/s, {left:.0} s left");
     } else {
         eprintln!("{done}/{count} seeds, {speed:.0}/s, {left:.0} s left");
     }
@@ -164,7 +184,7 @@ fn show_progress(done: u64, count: u64, elapsed: Duration, is_terminal: bool) {
     _ = std::io::stderr().flush();
 }
 
-fn print_failure(failure: &Failure, config: &Config, workload: &'static dyn Workload) {
+fn shrink_and_print(failure: &Failure, config: &Config, workload: &'static dyn Workload) {
     println!("{failure}");
     eprintln!("looking for a smaller world with the same fault …");
     let (smaller, failure) = sim::shrink(failure, config, workload);

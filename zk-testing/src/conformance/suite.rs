@@ -83,13 +83,13 @@ impl<A: Adapter> Suite<A> {
             #[cfg(unix)]
             Setting::RealInRandomPieces,
         ];
-        Self { adapter, settings: Vec::new(), is_reference: false }.on(settings, context::run)
+        Self { adapter, settings: Vec::new(), is_reference: false }.with_settings(settings, context::run)
     }
 
     /// Adds in-memory servers that imitate ZooKeeper 3.5, ZooKeeper 3.4 and ClickHouse Keeper. The
     /// fallbacks for these servers are in `zk-proto`, so it is enough to run this on one adapter.
     pub fn on_imitations(self) -> Self {
-        self.on([Setting::Memory35, Setting::Memory34, Setting::MemoryKeeper], context::run)
+        self.with_settings([Setting::Memory35, Setting::Memory34, Setting::MemoryKeeper], context::run)
     }
 
     /// Makes this the reference adapter. Its default run also includes the scenarios that do not
@@ -99,7 +99,7 @@ impl<A: Adapter> Suite<A> {
         self
     }
 
-    fn on(mut self, settings: impl IntoIterator<Item = Setting>, run: Run<A>) -> Self {
+    fn with_settings(mut self, settings: impl IntoIterator<Item = Setting>, run: Run<A>) -> Self {
         self.settings.extend(settings.into_iter().map(|setting| (setting, run)));
         self
     }
@@ -115,20 +115,7 @@ impl<A: Adapter> Suite<A> {
         let is_explicit_selection =
             arguments.filter.is_some() || arguments.include_ignored || arguments.ignored || arguments.list;
         let times = ScenarioTimes::default();
-        let mut trials = Vec::new();
-        let mut skipped = 0;
-        // If ZooKeeper is not installed, a default run skips the settings with real servers. An
-        // explicit selection keeps them, so that they fail.
-        let skips_real = !is_explicit_selection && crate::ensemble::skip::without_server();
-        for (setting, run) in self.settings.iter().filter(|(setting, _)| !skips_real || setting.kind() != Kind::Real) {
-            for (group, scenario) in scenarios(*setting) {
-                if is_explicit_selection || self.runs_by_default(*setting, group, scenario) {
-                    trials.push(trial(self.adapter, *run, *setting, group, scenario, &times));
-                } else {
-                    skipped += 1;
-                }
-            }
-        }
+        let (trials, skipped) = self.collect_trials(is_explicit_selection, &times);
         let conclusion = libtest_mimic::run(&arguments, trials);
         if skipped > 0 {
             println!(
@@ -138,6 +125,28 @@ impl<A: Adapter> Suite<A> {
         }
         times.print();
         conclusion.exit_code()
+    }
+
+    /// Returns the tests to run, and the number of scenarios that a default run leaves out.
+    fn collect_trials(&self, is_explicit_selection: bool, times: &ScenarioTimes) -> (Vec<Trial>, usize) {
+        let mut trials = Vec::new();
+        let mut skipped = 0;
+        // If ZooKeeper is not installed, a default run skips the settings with real servers. An
+        // explicit selection keeps them, so that they fail.
+        let skips_real = !is_explicit_selection && crate::ensemble::skip::without_server();
+        for (setting, run) in &self.settings {
+            if skips_real && setting.kind() == Kind::Real {
+                continue;
+            }
+            for (group, scenario) in scenarios(*setting) {
+                if is_explicit_selection || self.runs_by_default(*setting, group, scenario) {
+                    trials.push(trial(self.adapter, *run, *setting, group, scenario, times));
+                } else {
+                    skipped += 1;
+                }
+            }
+        }
+        (trials, skipped)
     }
 
     /// Returns whether a scenario runs when no argument selects any.
@@ -162,7 +171,7 @@ impl<A: AdapterWithIo> Suite<A> {
     /// Adds scenarios that inject faults into the adapter's `Io`: names that resolve to several
     /// addresses, and reads and writes of exactly one byte, which a real network cannot guarantee.
     pub fn through_io(self) -> Self {
-        self.on([Setting::MemoryByIo, Setting::MemoryByIoOfSingleBytes], context::run_through_io)
+        self.with_settings([Setting::MemoryByIo, Setting::MemoryByIoOfSingleBytes], context::run_through_io)
     }
 }
 
@@ -171,9 +180,10 @@ fn scenarios(setting: Setting) -> impl Iterator<Item = (&'static Group, &'static
     let groups = GROUPS.iter().filter(move |group| setting.is_for(group.layer));
     let all = groups.flat_map(|group| group.scenarios.iter().map(move |scenario| (group, scenario)));
     all.filter(move |(group, scenario)| {
-        // `MemoryByIo` runs only the scenarios that need a resolver.
-        let fits_setting = setting != Setting::MemoryByIo || group.needs.contains(&Need::Resolver);
-        fits_setting && group.needs.iter().chain(scenario.needs).all(|need| need.is_for(setting))
+        if setting == Setting::MemoryByIo && !group.needs.contains(&Need::Resolver) {
+            return false;
+        }
+        group.needs.iter().chain(scenario.needs).all(|need| need.is_for(setting))
     })
 }
 

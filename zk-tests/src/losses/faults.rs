@@ -184,7 +184,9 @@ impl Testbed {
 fn in_order(faults: &[Fault], round: u32) -> Vec<Fault> {
     let mut order = faults.to_vec();
     if let [first, second] = *faults {
-        if !second.can_follow(first) || (round % 2 == 1 && first.can_follow(second)) {
+        let must_swap = !second.can_follow(first);
+        let may_swap = first.can_follow(second);
+        if must_swap || (may_swap && round % 2 == 1) {
             order.reverse();
         }
     }

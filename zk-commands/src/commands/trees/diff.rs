@@ -73,6 +73,7 @@ impl Diff {
         differs: &mut bool,
     ) -> Result<(), Failure> {
         let mut progress = Progress::of_printing_walk("comparing", first.session, first.path);
+        // Finds the sequence counters that are behind in the second tree.
         let mut counter_lags = LagFinder::new(first.session, second.session)?;
         compare(first, Some(second), !self.no_acl, |compared| {
             progress.step();
@@ -83,12 +84,12 @@ impl Diff {
         })?;
         drop(progress);
         let is_other_ensemble = self.other.is_some();
-        // A lag is a sequence counter that is behind in the second tree. It collides if it is even
-        // behind the number of an existing child.
-        for lag in counter_lags.finish().iter().filter(|lag| !self.no_counters && (is_other_ensemble || lag.collides()))
-        {
-            *differs = true;
-            change::print_other(output, &lag.path, "counter", lag.wanted.into(), lag.reached.into())?;
+        for lag in &counter_lags.finish() {
+            let is_behind_existing_child = lag.collides();
+            if !self.no_counters && (is_other_ensemble || is_behind_existing_child) {
+                *differs = true;
+                change::print_other(output, &lag.path, "counter", lag.wanted.into(), lag.reached.into())?;
+            }
         }
         if is_other_ensemble && !self.no_quotas {
             for QuotaDifference { path, first, second } in compare_quotas(first, second)? {
@@ -125,7 +126,10 @@ pub(crate) fn with_two_sessions(
         outcome
     });
     // With two ensembles, a failure to connect to the first one needs its label too.
-    outcome.map_err(|failure| if is_connected || other.is_none() { failure } else { failure.on_side(first_side) })
+    if other.is_some() && !is_connected {
+        return outcome.map_err(|failure| failure.on_side(first_side));
+    }
+    outcome
 }
 
 /// Returns the path of a node that differs, with its state in each tree.

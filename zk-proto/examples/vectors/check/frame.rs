@@ -5,6 +5,7 @@
 //! it, such as `RequestHeader+GetDataRequest`. `fields` has the expected values, under `len`,
 //! `header` and `body`.
 
+use bytes::Bytes;
 use serde_json::Map;
 use zk_proto::record::{RecordType, Value, record_type};
 
@@ -16,52 +17,89 @@ use super::{
 
 /// Returns all errors of a vector.
 pub(super) fn check(vector: &Map<String, Json>) -> Vec<String> {
-    match try_check(vector) {
+    let decoded = match DecodedVector::new(vector) {
+        Ok(decoded) => decoded,
+        Err(failure) => return vec![failure],
+    };
+    let differences = decoded.compare_with_fields();
+    if !differences.is_empty() {
+        return differences;
+    }
+    match decoded.check_encodings() {
         Ok(()) => Vec::new(),
-        Err(failures) => failures,
+        Err(failure) => vec![failure],
     }
 }
 
-fn try_check(vector: &Map<String, Json>) -> Result<(), Vec<String>> {
-    let single_failure = |failure: String| vec![failure];
-    let bytes = required(vector, "hex", "hex digits", buffer).map_err(single_failure)?;
-    let names = required(vector, "record", "a string", Json::as_str).map_err(single_failure)?;
-    let fields = required(vector, "fields", "an object", Json::as_object).map_err(single_failure)?;
-    let records = records(names).map_err(single_failure)?;
+/// A vector whose frame has been decoded.
+struct DecodedVector<'a> {
+    /// The expected values.
+    fields: &'a Map<String, Json>,
+    frame: Bytes,
+    /// The type of each record in the frame.
+    types: Vec<&'static RecordType>,
+    /// The decoded value of each record.
+    values: Vec<Value>,
+    /// Where `fields` describes each record, such as `header` or `body[1]`.
+    json_paths: Vec<String>,
+    /// The bytes after the last record.
+    trailing_bytes: Bytes,
+}
 
-    let frame = only_frame(&bytes).map_err(single_failure)?;
-    let (values, rest) = decode(&frame, &records).map_err(single_failure)?;
-    let json_paths = json_paths(&records, fields);
+impl<'a> DecodedVector<'a> {
+    fn new(vector: &'a Map<String, Json>) -> Result<Self, String> {
+        let bytes = required(vector, "hex", "hex digits", buffer)?;
+        let names = required(vector, "record", "a string", Json::as_str)?;
+        let fields = required(vector, "fields", "an object", Json::as_object)?;
+        let types = record_types(names)?;
+        let frame = only_frame(&bytes)?;
+        let (values, trailing_bytes) = decode(&frame, &types)?;
+        let json_paths = json_paths(&types, fields);
+        Ok(Self { fields, frame, types, values, json_paths, trailing_bytes })
+    }
 
-    // Compare the decoded records with the expected fields.
-    let mut failures = Vec::new();
-    compare_length(fields, frame.len(), &mut failures);
-    for (json_path, value) in json_paths.iter().zip(&values) {
-        match find(fields, json_path) {
-            Some(expected) => compare(json_path, expected, value, &mut failures),
-            None => failures.push(format!("{json_path}: expected nothing, found {}", excerpt(&to_json(value)))),
+    /// Returns every difference between the decoded frame and the expected fields.
+    fn compare_with_fields(&self) -> Vec<String> {
+        let mut failures = Vec::new();
+        compare_length(self.fields, self.frame.len(), &mut failures);
+        for (json_path, value) in self.json_paths.iter().zip(&self.values) {
+            match find(self.fields, json_path) {
+                Some(expected) => compare(json_path, expected, value, &mut failures),
+                None => failures.push(format!("{json_path}: expected nothing, found {}", excerpt(&to_json(value)))),
+            }
         }
-    }
-    compare_rest(fields, &json_paths, &rest, &mut failures);
-    failures.extend(records.iter().zip(&values).filter_map(|(record, value)| handshake_mismatch(record, value)));
-    if !failures.is_empty() {
-        return Err(failures);
+        compare_leftovers(self.fields, &self.json_paths, &self.trailing_bytes, &mut failures);
+        for (record, value) in self.types.iter().zip(&self.values) {
+            failures.extend(handshake_mismatch(record, value));
+        }
+        failures
     }
 
-    // The decoded records must encode to the original bytes.
-    let record_bytes = &frame[..frame.len() - rest.len()];
-    check_encoding(records.iter().copied().zip(&values), record_bytes)
-        .map_err(|error| vec![format!("decoded, {error}")])?;
-    // So must records that are built from the JSON. The decoded ones only supply the field types.
-    let described =
-        json_paths.iter().zip(&values).map(|(json_path, template)| to_value(find(fields, json_path)?, template));
-    let described: Vec<Value> = described.collect::<Option<_>>().ok_or_else(|| vec!["fields: no record".to_owned()])?;
-    check_encoding(records.iter().copied().zip(&described), record_bytes)
-        .map_err(|error| vec![format!("fields: {error}")])
+    /// Checks that the decoded records and the expected fields both encode to the original bytes.
+    fn check_encodings(&self) -> Result<(), String> {
+        self.check_encoding_of(&self.values).map_err(|error| format!("decoded, {error}"))?;
+        let expected = self.expected_values().ok_or("fields: no record")?;
+        self.check_encoding_of(&expected).map_err(|error| format!("fields: {error}"))
+    }
+
+    fn check_encoding_of(&self, values: &[Value]) -> Result<(), String> {
+        let records_len = self.frame.len() - self.trailing_bytes.len();
+        check_encoding(self.types.iter().copied().zip(values), &self.frame[..records_len])
+    }
+
+    /// Builds records from the expected fields. The decoded records only supply the field types.
+    fn expected_values(&self) -> Option<Vec<Value>> {
+        let mut expected = Vec::new();
+        for (json_path, decoded) in self.json_paths.iter().zip(&self.values) {
+            let json = find(self.fields, json_path)?;
+            expected.push(to_value(json, decoded)?);
+        }
+        Some(expected)
+    }
 }
 
 /// Returns the types of records with these names, which are joined by `+`.
-fn records(names: &str) -> Result<Vec<&'static RecordType>, String> {
+fn record_types(names: &str) -> Result<Vec<&'static RecordType>, String> {
     names
         .split('+')
         .map(|name| record_type(name.trim()).ok_or_else(|| format!("record: there is no record named {name:?}")))
@@ -72,20 +110,17 @@ fn records(names: &str) -> Result<Vec<&'static RecordType>, String> {
 /// or without its last field, `readOnly`. But a vector must name the form without it `…Pre34`, for
 /// "before ZooKeeper 3.4".
 fn handshake_mismatch(record: &RecordType, value: &Value) -> Option<String> {
-    let has_no_flag = match record.name {
-        "ConnectRequest" | "ConnectResponse" => false,
-        "ConnectRequestPre34" | "ConnectResponsePre34" => true,
-        _ => return None,
-    };
-    // Wrong if the name says that `readOnly` is absent and it is present, or the reverse.
-    let is_wrong = has_no_flag == value.get("readOnly").is_some();
-    is_wrong.then(|| {
-        format!(
-            "record: a handshake {} readOnly is not a {}",
-            if has_no_flag { "with" } else { "without" },
-            record.name
-        )
-    })
+    let name = record.name;
+    let has_read_only = value.get("readOnly").is_some();
+    match name {
+        "ConnectRequest" | "ConnectResponse" if !has_read_only => {
+            Some(format!("record: a handshake without readOnly is not a {name}"))
+        }
+        "ConnectRequestPre34" | "ConnectResponsePre34" if has_read_only => {
+            Some(format!("record: a handshake with readOnly is not a {name}"))
+        }
+        _ => None,
+    }
 }
 
 /// Returns the JSON path of each record's fields in the vector: the header in `header`, and the
@@ -100,8 +135,8 @@ fn json_paths(records: &[&RecordType], fields: &Map<String, Json>) -> Vec<String
         // A single record may be under either `header` or `body`.
         [record] => {
             let (usual, other) = if is_header(record) { ("header", "body") } else { ("body", "header") };
-            let moved = !fields.contains_key(usual) && fields.contains_key(other);
-            vec![if moved { other } else { usual }.to_owned()]
+            let is_under_other = !fields.contains_key(usual) && fields.contains_key(other);
+            vec![if is_under_other { other } else { usual }.to_owned()]
         }
         [first, rest @ ..] if is_header(first) || fields.contains_key("header") => {
             [vec!["header".to_owned()], bodies(rest.len())].concat()
@@ -112,10 +147,9 @@ fn json_paths(records: &[&RecordType], fields: &Map<String, Json>) -> Vec<String
 
 /// Returns the fields at a JSON path of the vector.
 fn find<'a>(fields: &'a Map<String, Json>, json_path: &str) -> Option<&'a Json> {
-    match json_path.strip_suffix(']').and_then(|json_path| json_path.split_once('[')) {
-        Some((key, index)) => fields.get(key)?.get(index.parse::<usize>().ok()?),
-        None => fields.get(json_path),
-    }
+    let Some((key, index)) = json_path.split_once('[') else { return fields.get(json_path) };
+    let index: usize = index.strip_suffix(']')?.parse().ok()?;
+    fields.get(key)?.get(index)
 }
 
 fn compare_length(fields: &Map<String, Json>, len: usize, failures: &mut Vec<String>) {
@@ -128,24 +162,24 @@ fn compare_length(fields: &Map<String, Json>, len: usize, failures: &mut Vec<Str
 
 /// Checks that the records account for all bytes and all keys. A vector can also describe the bytes
 /// after the last record, as hex in a separate key.
-fn compare_rest(fields: &Map<String, Json>, json_paths: &[String], rest: &[u8], failures: &mut Vec<String>) {
+fn compare_leftovers(fields: &Map<String, Json>, json_paths: &[String], rest: &[u8], failures: &mut Vec<String>) {
     let is_known = |key: &str| {
         let starts_with_key = |json_path: &String| json_path.split('[').next() == Some(key);
         key == "len" || json_paths.iter().any(starts_with_key)
     };
-    let mut described = false;
+    let mut is_rest_expected = false;
     for (key, value) in fields.iter().filter(|(key, _)| !is_known(key)) {
         // A vector may write `null` for a header or body that the frame does not have.
         if value.is_null() && (key == "header" || key == "body") {
             continue;
         }
         if !rest.is_empty() && buffer(value).is_some_and(|bytes| bytes == rest) {
-            described = true;
+            is_rest_expected = true;
         } else {
             failures.push(format!("{key}: expected {}, found nothing", excerpt(value)));
         }
     }
-    if !rest.is_empty() && !described {
+    if !rest.is_empty() && !is_rest_expected {
         failures.push(format!("{} bytes are left over: {}", rest.len(), super::bytes::hex(rest)));
     }
 }

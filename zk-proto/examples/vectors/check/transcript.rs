@@ -29,53 +29,65 @@ const PING_XID: i32 = -2;
 
 /// Returns all errors of a transcript.
 pub(super) fn check(transcript: &Map<String, Json>) -> Vec<String> {
-    let frames = match required(transcript, "frames", "a list", Json::as_array) {
-        Ok(frames) => frames,
+    let entries = match required(transcript, "frames", "a list", Json::as_array) {
+        Ok(entries) => entries,
         Err(failure) => return vec![failure],
     };
     let mut failures = Vec::new();
     let mut connection = Connection::default();
-    let mut frames_seen = 0;
-    for (index, frame) in frames.iter().enumerate() {
-        match check_frame(frame, &mut connection) {
-            Ok(seen) => frames_seen += usize::from(seen),
+    let mut has_frames = false;
+    for (index, entry) in entries.iter().enumerate() {
+        match check_entry(entry, &mut connection) {
+            Ok(EntryKind::Frame) => has_frames = true,
+            Ok(EntryKind::Close) => {}
             Err(failure) => failures.push(format!("frames[{index}]: {failure}")),
         }
     }
-    failures.extend(connection.end());
-    if frames_seen == 0 && failures.is_empty() {
+    failures.extend(connection.into_unconfirmed_errors());
+    if !has_frames && failures.is_empty() {
         failures.push("frames: none".to_owned());
     }
     failures
 }
 
-/// Checks one entry of the transcript's `frames` list. Returns `Ok(true)` for a valid frame, and
-/// `Ok(false)` for an entry that records the closing of the connection. Such an entry has no `hex`,
-/// and its `direction` ends with `_closes`.
-fn check_frame(step: &Json, connection: &mut Connection) -> Result<bool, String> {
-    let step = step.as_object().ok_or("expected an object")?;
-    let direction = required(step, "direction", "a string", Json::as_str)?;
-    if !step.contains_key("hex") {
-        if !direction.ends_with("_closes") {
-            return Err(format!("hex: missing in a frame {direction}"));
-        }
-        // Reset the state: later frames belong to a new connection.
-        let unexplained = std::mem::take(connection).end();
-        return if unexplained.is_empty() { Ok(false) } else { Err(unexplained.join("; ")) };
+/// What an entry of the transcript's `frames` list records.
+enum EntryKind {
+    Frame,
+    /// One side closed the connection. Later frames belong to a new one.
+    Close,
+}
+
+fn check_entry(entry: &Json, connection: &mut Connection) -> Result<EntryKind, String> {
+    let entry = entry.as_object().ok_or("expected an object")?;
+    let direction = required(entry, "direction", "a string", Json::as_str)?;
+    if entry.contains_key("hex") {
+        check_frame(entry, direction, connection)?;
+        Ok(EntryKind::Frame)
+    } else if direction.ends_with("_closes") {
+        let closed = std::mem::take(connection);
+        fail_if_any(&closed.into_unconfirmed_errors())?;
+        Ok(EntryKind::Close)
+    } else {
+        Err(format!("hex: missing in a frame {direction}"))
     }
-    let frame = only_frame(&required(step, "hex", "hex digits", buffer)?)?;
-    if step.contains_key("record") {
-        let failures = frame::check(step);
-        if !failures.is_empty() {
-            return Err(failures.join("; "));
-        }
+}
+
+fn check_frame(entry: &Map<String, Json>, direction: &str, connection: &mut Connection) -> Result<(), String> {
+    let bytes = required(entry, "hex", "hex digits", buffer)?;
+    let frame = only_frame(&bytes)?;
+    // An entry that names its records is also a single-frame test vector.
+    if entry.contains_key("record") {
+        fail_if_any(&frame::check(entry))?;
     }
     match direction {
-        "client_to_server" => connection.client_frame(&frame),
-        "server_to_client" => connection.server_frame(&frame),
+        "client_to_server" => connection.check_client_frame(&frame),
+        "server_to_client" => connection.check_server_frame(&frame),
         _ => Err(format!("direction: {direction:?} is neither client_to_server nor server_to_client")),
-    }?;
-    Ok(true)
+    }
+}
+
+fn fail_if_any(failures: &[String]) -> Result<(), String> {
+    if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
 }
 
 /// The state of a connection that is needed to decode its frames.
@@ -96,15 +108,15 @@ struct Request {
 }
 
 impl Connection {
-    fn client_frame(&mut self, frame: &Bytes) -> Result<(), String> {
+    fn check_client_frame(&mut self, frame: &Bytes) -> Result<(), String> {
         if !self.has_connect_request {
             self.has_connect_request = true;
-            return round_trip(frame, &["ConnectRequest"]);
+            return check_round_trip(frame, &["ConnectRequest"]);
         }
         let header: RequestHeader = Decoder::new(frame.clone()).get().map_err(|error| error.to_string())?;
         let decode_error = match header.op {
             OpCode::Unknown(_) => None,
-            op => round_trip(frame, &names("RequestHeader", op.request_record())).err(),
+            op => check_round_trip(frame, &record_names("RequestHeader", op.request_record())).err(),
         };
         // The reply to a ping has a fixed xid, whatever the request had.
         let xid = if header.op == OpCode::Ping { PING_XID } else { header.xid };
@@ -112,14 +124,14 @@ impl Connection {
         Ok(())
     }
 
-    fn server_frame(&mut self, frame: &Bytes) -> Result<(), String> {
+    fn check_server_frame(&mut self, frame: &Bytes) -> Result<(), String> {
         if !self.has_connect_request {
             return Err("a server's frame before the client's first".to_owned());
         }
         if !self.has_connect_response {
             self.has_connect_response = true;
             let refused = frame.len() == REPLY_HEADER_BYTES;
-            return round_trip(frame, &[if refused { "ReplyHeader" } else { "ConnectResponse" }]);
+            return check_round_trip(frame, &[if refused { "ReplyHeader" } else { "ConnectResponse" }]);
         }
         let header: ReplyHeader = Decoder::new(frame.clone()).get().map_err(|error| error.to_string())?;
         let op = if header.xid == NOTIFICATION_XID { OpCode::Notification } else { self.take_request(&header)? };
@@ -127,9 +139,9 @@ impl Connection {
         // decoded.
         if header.err != ErrorCode::Ok || matches!(op, OpCode::Unknown(_)) {
             let end = frame.len().min(REPLY_HEADER_BYTES);
-            return round_trip(&frame.slice(..end), &["ReplyHeader"]);
+            return check_round_trip(&frame.slice(..end), &["ReplyHeader"]);
         }
-        round_trip(frame, &names("ReplyHeader", op.response_record()))
+        check_round_trip(frame, &record_names("ReplyHeader", op.response_record()))
     }
 
     /// Removes the request that this reply answers from `in_flight`, and returns its operation.
@@ -139,9 +151,11 @@ impl Connection {
         let index = self.in_flight.iter().position(|request| request.xid == header.xid);
         let index = index.ok_or_else(|| format!("reply to xid {}, but there is no such request", header.xid))?;
         let request = self.in_flight.remove(index);
-        let overtaken = self.in_flight[..index].iter().find(|earlier| is_in_order(earlier.op));
-        if let (true, Some(earlier)) = (is_in_order(request.op), overtaken) {
-            return Err(format!("reply to xid {} before the reply to xid {}", request.xid, earlier.xid));
+        if is_answered_in_order(request.op) {
+            let sent_earlier = &self.in_flight[..index];
+            if let Some(overtaken) = sent_earlier.iter().find(|earlier| is_answered_in_order(earlier.op)) {
+                return Err(format!("reply to xid {} before the reply to xid {}", request.xid, overtaken.xid));
+            }
         }
         match request.decode_error {
             Some(decode_error) if header.err != ErrorCode::MarshallingError => {
@@ -153,23 +167,23 @@ impl Connection {
 
     /// Ends the connection. Returns the decode errors of unanswered requests: a malformed request
     /// passes only if the server's reply confirms that it is malformed.
-    fn end(self) -> Vec<String> {
+    fn into_unconfirmed_errors(self) -> Vec<String> {
         self.in_flight.into_iter().filter_map(|request| request.decode_error).collect()
     }
 }
 
 /// Returns whether the server always answers this operation, and does so in request order.
-fn is_in_order(op: OpCode) -> bool {
+fn is_answered_in_order(op: OpCode) -> bool {
     !matches!(op, OpCode::Auth | OpCode::Sasl | OpCode::Check | OpCode::Unknown(_))
 }
 
 /// Returns the names of a frame's records: the header, and the body if the operation has one.
-fn names(header: &'static str, body: Option<&'static str>) -> Vec<&'static str> {
+fn record_names(header: &'static str, body: Option<&'static str>) -> Vec<&'static str> {
     [Some(header), body].into_iter().flatten().collect()
 }
 
 /// Decodes the records, checks that no bytes are left over, and that they encode to the same bytes.
-fn round_trip(frame: &Bytes, names: &[&str]) -> Result<(), String> {
+fn check_round_trip(frame: &Bytes, names: &[&str]) -> Result<(), String> {
     let find = |name: &&str| record_type(name).ok_or_else(|| format!("there is no record named {name}"));
     let records = names.iter().map(find).collect::<Result<Vec<_>, _>>()?;
     let (values, rest) = decode(frame, &records)?;

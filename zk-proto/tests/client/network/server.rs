@@ -150,28 +150,23 @@ impl JournaledServer {
                 }
                 Fault::Stall => connection.is_stalled = true,
                 Fault::Refuse(err) => connection.send(|out| out.put(&ReplyHeader { xid, zxid, err })),
-                Fault::RefuseEntry(failed, code) => connection.send(|out| {
-                    out.put(&ReplyHeader { xid, zxid, err: ErrorCode::Ok });
-                    // A failed multi has an error result for each operation.
-                    for index in 0..entries.len() {
-                        let err = match index.cmp(&failed) {
-                            Ordering::Less => ErrorCode::Ok,
-                            Ordering::Equal => code,
-                            Ordering::Greater => ErrorCode::RuntimeInconsistency,
-                        };
-                        out.put(&MultiHeader { op: OpCode::Error, done: false, err });
-                        out.put(&err);
-                    }
-                    out.put(&MultiHeader::END);
-                }),
+                Fault::RefuseEntry(failed, code) => {
+                    let header = ReplyHeader { xid, zxid, err: ErrorCode::Ok };
+                    send_failed_multi(connection, header, entries.len(), failed, code);
+                }
             }
-            // On a real server, even a refused request keeps the session alive. This server never
-            // saw the request, so send it a ping (xid -2) instead, and discard the reply.
-            let mut ping = BytesMut::new();
-            Encoder::new(&mut ping).put(&RequestHeader { xid: -2, op: OpCode::Ping });
-            self.handle_frame(id, framed(&ping), now);
-            while self.poll_transmit(id).is_some() {}
+            // On a real server, even a refused request keeps the session alive.
+            self.keep_session_alive(id, now);
         }
+    }
+
+    /// Sends the server a ping, and discards the reply.
+    fn keep_session_alive(&mut self, id: ConnectionId, now: Instant) {
+        const PING_XID: i32 = -2;
+        let mut ping = BytesMut::new();
+        Encoder::new(&mut ping).put(&RequestHeader { xid: PING_XID, op: OpCode::Ping });
+        self.handle_frame(id, framed(&ping), now);
+        while self.poll_transmit(id).is_some() {}
     }
 
     /// Applies the server-side effects of `loss`, before the connection breaks.
@@ -205,7 +200,8 @@ impl JournaledServer {
     }
 
     pub(crate) fn close(&mut self, connection: Connection) {
-        if let Some((id, _)) = connection.accepted.filter(|(_, restores)| *restores == self.restores) {
+        let Some((id, restores_when_accepted)) = connection.accepted else { return };
+        if restores_when_accepted == self.restores {
             self.apply(move |server| server.handle_disconnected(id));
         }
     }
@@ -229,6 +225,23 @@ impl JournaledServer {
             server.connections().into_iter().for_each(|connection| server.handle_disconnected(connection));
         });
     }
+}
+
+/// Sends the reply to a multi of `len` operations, in which the one at index `failed` gets `code`.
+fn send_failed_multi(connection: &mut Connection, header: ReplyHeader, len: usize, failed: usize, code: ErrorCode) {
+    connection.send(|out| {
+        out.put(&header);
+        for index in 0..len {
+            let err = match index.cmp(&failed) {
+                Ordering::Less => ErrorCode::Ok,
+                Ordering::Equal => code,
+                Ordering::Greater => ErrorCode::RuntimeInconsistency,
+            };
+            out.put(&MultiHeader { op: OpCode::Error, done: false, err });
+            out.put(&err);
+        }
+        out.put(&MultiHeader::END);
+    });
 }
 
 impl Deref for JournaledServer {

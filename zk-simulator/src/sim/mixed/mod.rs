@@ -94,21 +94,7 @@ struct MixedApp {
 impl Application for MixedApp {
     fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
         let rng = &mut self.rng;
-        // Some clients get tiny limits, so that a few calls reach them.
-        let mut limits = Limits::default();
-        if rng.once_in(3) {
-            limits.in_flight_requests = rng.between(1, 4);
-            limits.backlog_requests = rng.between(1, 6);
-            limits.events = rng.between(1, 4);
-            limits.watches = rng.between(2, 20);
-            // The size of a write batch.
-            limits.helping_bytes = rng.between(1, 200);
-            limits.send_frame_bytes = 5_000;
-        }
-        if rng.once_in(2) {
-            limits.watch_chunk_bytes = rng.between(10, 80);
-        }
-        let mut builder = builder.limits(limits);
+        let mut builder = builder.limits(draw_limits(rng));
         if rng.once_in(3) {
             builder = builder.read_only();
         }
@@ -120,18 +106,7 @@ impl Application for MixedApp {
             builder = builder.auth(AuthInfo::new("nonsense", b"?"));
         }
         if rng.once_in(8) {
-            // Repeated entries are more likely.
-            let sasl = rng.choose(&[
-                Sasl::OneWay,
-                Sasl::OneWay,
-                Sasl::OneWay,
-                Sasl::ByApplication,
-                Sasl::Slow,
-                Sasl::Slow,
-                Sasl::Aborts,
-                Sasl::Strict,
-                Sasl::Fails,
-            ]);
+            let sasl = draw_sasl(rng);
             builder = builder.sasl(sasl.factory());
             if sasl == Sasl::ByApplication {
                 self.answers_challenges.insert(process.number());
@@ -190,6 +165,39 @@ impl Application for MixedApp {
     }
 }
 
+/// Gives some clients tiny limits, so that a few calls reach them.
+fn draw_limits(rng: &mut Rng) -> Limits {
+    let mut limits = Limits::default();
+    if rng.once_in(3) {
+        limits.in_flight_requests = rng.between(1, 4);
+        limits.backlog_requests = rng.between(1, 6);
+        limits.events = rng.between(1, 4);
+        limits.watches = rng.between(2, 20);
+        // The size of a write batch.
+        limits.helping_bytes = rng.between(1, 200);
+        limits.send_frame_bytes = 5_000;
+    }
+    if rng.once_in(2) {
+        limits.watch_chunk_bytes = rng.between(10, 80);
+    }
+    limits
+}
+
+fn draw_sasl(rng: &mut Rng) -> Sasl {
+    // Repeated entries are more likely.
+    rng.choose(&[
+        Sasl::OneWay,
+        Sasl::OneWay,
+        Sasl::OneWay,
+        Sasl::ByApplication,
+        Sasl::Slow,
+        Sasl::Slow,
+        Sasl::Aborts,
+        Sasl::Strict,
+        Sasl::Fails,
+    ])
+}
+
 /// Answers the SASL challenges of a client whose mechanism leaves that to the application.
 async fn answer_challenges(process: Process, client: Client) {
     let answering = async {
@@ -224,19 +232,10 @@ async fn poll_watches(actor: Actor) {
         for (watch, resync) in to_read {
             process.spawn(read_again(actor.clone(), watch, resync));
         }
-        // Count the client's state changes. They end when the client has ended.
-        loop {
-            match pin!(states.next()).poll(cx) {
-                Poll::Pending => break,
-                Poll::Ready(None) => return Poll::Ready(()),
-                Poll::Ready(Some(state)) => {
-                    process.note(|| format!("is told {state:?}"));
-                    process.count_in("state", state_name(&state));
-                    if let State::Ended(end) = state {
-                        process.count_in("end", names::end(end));
-                    }
-                }
-            }
+        while let Poll::Ready(next_state) = pin!(states.next()).poll(cx) {
+            // The states end when the client has ended.
+            let Some(state) = next_state else { return Poll::Ready(()) };
+            record_state(process, state);
         }
         leave.as_mut().poll(cx)
     })
@@ -266,6 +265,15 @@ async fn read_again(Actor { process, client, shared, watch_set }: Actor, watch: 
         let events_checked = watch_set.borrow_mut().poll_events(&process, client.session());
         process.expect(events_checked);
         process.oracle(|oracle| watch_set.borrow_mut().read_again(watch, resync, covered, oracle));
+    }
+}
+
+/// Adds a client's new state to the trace and the coverage.
+fn record_state(process: &Process, state: State) {
+    process.note(|| format!("is told {state:?}"));
+    process.count_in("state", state_name(&state));
+    if let State::Ended(end) = state {
+        process.count_in("end", names::end(end));
     }
 }
 

@@ -46,10 +46,9 @@ impl Worker<Deletions> {
         let delete = async || {
             let tree = self.choose(&TREES);
             if self.once_in(6) {
-                self.count_if(
-                    self.cancel_within_polls(12, delete_recursive(&self.client, tree)).await.is_none(),
-                    "dropped",
-                );
+                let deletion = delete_recursive(&self.client, tree);
+                let was_cancelled = self.cancel_within_polls(12, deletion).await.is_none();
+                self.count_if(was_cancelled, "dropped");
             } else {
                 self.delete_once(tree).await;
             }

@@ -20,7 +20,7 @@ use crate::sim::{Change, Oracle, Phase, Process, Violation, report::ensure};
 const LEASES: [&str; 2] = ["/leases/a", "/leases/b"];
 
 /// The most that a clock may be ahead of the true time, or behind it.
-const SKEW: Duration = Duration::from_secs(2);
+const MAX_SKEW: Duration = Duration::from_secs(2);
 
 /// The time of day when runs begin: an hour past midnight, so that no clock shows the day before.
 const BEGIN: Duration = MIDNIGHT.saturating_add(Duration::from_secs(3_600));
@@ -50,9 +50,9 @@ workload! {
 /// The true time of day, as of the last call of `set`. It is an atomic copy of the simulated time,
 /// because the clock of a `TimeLease` must be `Send`.
 #[derive(Clone, Default)]
-struct Time(Arc<AtomicU64>);
+struct TrueTime(Arc<AtomicU64>);
 
-impl Time {
+impl TrueTime {
     fn set(&self, process: &Process) {
         self.0.store(process.now().as_nanos(), Ordering::Relaxed);
     }
@@ -64,26 +64,26 @@ impl Time {
 
 /// The wall clock of a process.
 #[derive(Clone)]
-struct Clock {
-    time: Time,
+struct SkewedClock {
+    time: TrueTime,
     /// How far it is ahead of the slowest clock that is allowed.
     ahead: Duration,
 }
 
-impl Clock {
+impl SkewedClock {
     fn get(&self) -> SystemTime {
-        self.time.get() + self.ahead - SKEW
+        self.time.get() + self.ahead - MAX_SKEW
     }
 }
 
 /// Maps a lease's path and a process to the expiry that the process assumes, and to its clock.
-type Beliefs = BTreeMap<(&'static str, u32), (SystemTime, Clock)>;
+type Beliefs = BTreeMap<(&'static str, u32), (SystemTime, SkewedClock)>;
 
 #[derive(Default)]
 struct Holders {
     /// The leases that processes believe they hold.
     beliefs: RefCell<Beliefs>,
-    time: Time,
+    time: TrueTime,
     /// Coverage events from `check_change`, which has no access to the counters. `tick` counts
     /// them.
     uncounted: RefCell<Vec<&'static str>>,
@@ -94,9 +94,9 @@ impl Script for Holders {
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().tick());
-        let ahead = worker.rng(|rng| rng.duration(Duration::ZERO, 2 * SKEW));
+        let ahead = worker.rng(|rng| rng.duration(Duration::ZERO, 2 * MAX_SKEW));
         for path in LEASES {
-            worker.spawn(worker.clone().work(path, Clock { time: worker.shared.time.clone(), ahead }));
+            worker.spawn(worker.clone().work(path, SkewedClock { time: worker.shared.time.clone(), ahead }));
             worker.spawn(worker.clone().delete_waiters(path));
         }
     }
@@ -116,7 +116,7 @@ impl Script for Holders {
             true => "taken over when its time was up",
             false => "taken over before that, by a clock that is ahead",
         });
-        ensure(end <= now + SKEW, Self::CHECK, || {
+        ensure(end <= now + MAX_SKEW, Self::CHECK, || {
             format!("{new_holder} takes {path} at {now:?} from {old_holder}, before {end:?}")
         })
     }
@@ -158,50 +158,55 @@ impl Worker<Holders> {
     }
 
     /// Obtains a lease again and again.
-    async fn work(self, path: &'static str, clock: Clock) {
+    async fn work(self, path: &'static str, clock: SkewedClock) {
         let name = format!("P{}", self.number());
         let own_clock = clock.clone();
         let lease = TimeLease::new(&self.client, path, &name, move || own_clock.get()).expect("the path is valid");
-        let work = async || {
-            let _call = self.track_call(format!("to obtain or give up {path}"));
-            match self.below(6) {
-                0 => {
-                    self.forget_belief(path);
-                    let Some(was_ours) = self.call(&[path], lease.give_up()).await else { return };
-                    self.count(if was_ours { "given up" } else { "not given up: held by another client" });
-                }
-                1 => {
-                    self.forget_belief(path);
-                    self.count_if(
-                        self.cancel_within_polls(20, lease.try_obtain(Duration::from_secs(1))).await.is_none(),
-                        "dropped",
-                    );
-                }
-                _ => _ = self.obtain(&lease, path, &clock).await,
-            }
-        };
-        if !self.repeat(3_000, work).await {
+        let random_call = async || self.make_random_call(&lease, path, &clock).await;
+        if !self.repeat(3_000, random_call).await {
             return;
         }
-        // The client obtains the lease at the latest when that of the current holder has expired.
-        let call = self.track_call(format!("to obtain {path} in the end"));
-        while !self.has_ended() {
-            if self.obtain(&lease, path, &clock).await {
-                self.count("obtained at rest");
-                self.forget_belief(path);
-                self.call(&[path], lease.give_up()).await;
-                break;
-            }
-            if !self.sleep(Duration::from_secs(1)).await {
-                break;
-            }
-        }
-        drop(call);
+        self.obtain_after_faults(&lease, path, &clock).await;
         self.wait_for_shutdown().await;
     }
 
+    /// Gives up the lease, cancels an attempt to obtain it, or obtains it.
+    async fn make_random_call(&self, lease: &TimeLease, path: &'static str, clock: &SkewedClock) {
+        let _call = self.track_call(format!("to obtain or give up {path}"));
+        match self.below(6) {
+            0 => {
+                self.forget_belief(path);
+                let Some(was_ours) = self.call(&[path], lease.give_up()).await else { return };
+                self.count(if was_ours { "given up" } else { "not given up: held by another client" });
+            }
+            1 => {
+                self.forget_belief(path);
+                let attempt = lease.try_obtain(Duration::from_secs(1));
+                let was_cancelled = self.cancel_within_polls(20, attempt).await.is_none();
+                self.count_if(was_cancelled, "dropped");
+            }
+            _ => _ = self.obtain(lease, path, clock).await,
+        }
+    }
+
+    /// Obtains the lease and gives it up. This must succeed once the current lease has expired.
+    async fn obtain_after_faults(&self, lease: &TimeLease, path: &'static str, clock: &SkewedClock) {
+        let _call = self.track_call(format!("to obtain {path} in the end"));
+        while !self.has_ended() {
+            if self.obtain(lease, path, clock).await {
+                self.count("obtained at rest");
+                self.forget_belief(path);
+                self.call(&[path], lease.give_up()).await;
+                return;
+            }
+            if !self.sleep(Duration::from_secs(1)).await {
+                return;
+            }
+        }
+    }
+
     /// Tries to obtain or renew the lease for a random duration. Returns whether it succeeded.
-    async fn obtain(&self, lease: &TimeLease, path: &'static str, clock: &Clock) -> bool {
+    async fn obtain(&self, lease: &TimeLease, path: &'static str, clock: &SkewedClock) -> bool {
         let duration = self.millis(0, 8_000);
         let key = (path, self.number());
         let beliefs = &self.shared.beliefs;
@@ -228,16 +233,16 @@ impl Worker<Holders> {
     }
 
     /// Checks, after this process has obtained a lease, that the leases of all other processes on
-    /// `path` have expired. They may have up to `SKEW` left, because a client with a fast clock
+    /// `path` have expired. They may have up to `MAX_SKEW` left, because a client with a fast clock
     /// takes over that much early.
     fn check_no_other_holder(&self, path: &str, own_expiry: SystemTime) {
         let now = self.shared.time.get();
-        if own_expiry <= now + SKEW {
+        if own_expiry <= now + MAX_SKEW {
             // A fast clock shows the new lease as expired already, so it may have a new holder.
             return;
         }
         for ((_, holder), (until, clock)) in self.shared.beliefs.borrow().iter().filter(|((at, _), _)| *at == path) {
-            self.require(*until <= now + SKEW, || {
+            self.require(*until <= now + MAX_SKEW, || {
                 format!("{path} is had at {now:?}, and by P{holder} until {until:?}")
             });
             self.count_if(*until > clock.get(), "obtained while another holder still believes to hold it");

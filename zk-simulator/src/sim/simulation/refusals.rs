@@ -37,7 +37,7 @@ pub(super) struct Refusals {
     rng: Rng,
     /// The restrictions in force, by the number in their `SimEvent::EndOfRefusal`.
     active: BTreeMap<u32, Restriction>,
-    next: u32,
+    last_number: u32,
 }
 
 /// What an operator has to undo.
@@ -58,7 +58,7 @@ impl Refusals {
             5 => vec![Refusal::Throttling, Refusal::Quota],
             _ => Refusal::ALL.to_vec(),
         };
-        Self { kinds, rng, active: BTreeMap::new(), next: 0 }
+        Self { kinds, rng, active: BTreeMap::new(), last_number: 0 }
     }
 
     /// Returns whether this run may change ACLs. Servers withhold the watch events of a node that
@@ -77,32 +77,48 @@ impl Simulation {
     /// Begins the next refusal, and schedules the one after it.
     pub(super) fn inject_next_refusal(&mut self) {
         let now = self.now();
-        let latest_end = Instant::ORIGIN + self.config.trouble - MARGIN;
-        let Some(pause) = self.refusals.pause().filter(|_| now < latest_end) else { return };
-        self.schedule(pause, SimEvent::NextRefusal);
-        let Refusals { kinds, rng, .. } = &mut self.refusals;
-        let refusal = rng.choose(kinds);
-        let mut rng = rng.fork();
-        let is_wanted = self.config.faults.refusals().any(|wanted| wanted == refusal)
-            && self.config.fault_limit.is_none_or(|limit| self.net.borrow().faults < limit);
-        if !is_wanted {
+        let end_of_faults = Instant::ORIGIN + self.config.trouble;
+        let latest_end = end_of_faults - MARGIN;
+        let Some(delay) = self.refusals.pause() else { return };
+        if now >= latest_end {
             return;
         }
-        let longest_ms = rng.choose(&[300, 3_000, 12_000]);
-        let until = latest_end.min(now + rng.millis(20, longest_ms));
+        self.schedule(delay, SimEvent::NextRefusal);
+
+        let refusal = self.refusals.rng.choose(&self.refusals.kinds);
+        // With a generator of its own, skipping this refusal does not change later draws.
+        let mut rng = self.refusals.rng.fork();
+        if self.config_allows_refusal(refusal) {
+            let longest_ms = rng.choose(&[300, 3_000, 12_000]);
+            let until = latest_end.min(now + rng.millis(20, longest_ms));
+            self.begin_refusal(refusal, until, &mut rng);
+        }
+    }
+
+    fn config_allows_refusal(&self, refusal: Refusal) -> bool {
+        let is_enabled = self.config.faults.refusals().any(|enabled| enabled == refusal);
+        let is_limit_reached = self.config.fault_limit.is_some_and(|limit| self.net.borrow().faults >= limit);
+        is_enabled && !is_limit_reached
+    }
+
+    /// Begins a refusal that ends at `until`.
+    fn begin_refusal(&mut self, refusal: Refusal, until: Instant, rng: &mut Rng) {
+        let now = self.now();
         let restriction = match refusal {
             Refusal::Throttling => {
-                self.overload(until, &mut rng);
-                return self.record_refusal(refusal);
+                self.overload(until, rng);
+                self.record_refusal(refusal);
+                return;
             }
-            Refusal::Quota => self.set_quota(&mut rng),
-            Refusal::AclChange => self.tighten_acls(&mut rng),
+            Refusal::Quota => self.set_quota(rng),
+            Refusal::AclChange => self.tighten_acls(rng),
         };
         let Some(restriction) = restriction else { return };
         self.record_refusal(refusal);
-        self.refusals.next += 1;
-        self.refusals.active.insert(self.refusals.next, restriction);
-        self.schedule(until.saturating_since(now), SimEvent::EndOfRefusal(self.refusals.next));
+        self.refusals.last_number += 1;
+        let number = self.refusals.last_number;
+        self.refusals.active.insert(number, restriction);
+        self.schedule(until.saturating_since(now), SimEvent::EndOfRefusal(number));
     }
 
     /// Removes a quota, or opens ACLs again.

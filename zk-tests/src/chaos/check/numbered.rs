@@ -62,19 +62,29 @@ fn check_final_nodes(history: &History, creates: &[(&Op, &str)], violations: &mu
         }
         for op in creates_below {
             let existing = names_by_op.get(&op.id);
-            let what = match (existing.map_or(0, BTreeSet::len), op.returned()) {
-                (0, Some(_)) => "it was acknowledged, and is not there",
-                (1, Some(Returned::Created { path, .. }))
-                    if !existing.is_some_and(|names| names.iter().all(|name| path.ends_with(name))) =>
-                {
-                    "it is there with another number"
-                }
-                (1.., None) if op.is_refused() => "it was reported as refused, and exists",
-                (2.., _) => "it is there more than once",
-                _ => continue,
-            };
-            violations.push(Violation::new("numbered nodes", format!("{what}: {existing:?}"), [op]));
+            if let Some(what) = outcome_mismatch(op, existing) {
+                violations.push(Violation::new("numbered nodes", format!("{what}: {existing:?}"), [op]));
+            }
         }
+    }
+}
+
+/// Describes how the nodes that a create has left contradict its reported outcome, if they do.
+fn outcome_mismatch(create: &Op, existing: Option<&BTreeSet<&str>>) -> Option<&'static str> {
+    let is_acknowledged = create.returned().is_some();
+    let Some(names) = existing else {
+        return is_acknowledged.then_some("it was acknowledged, and is not there");
+    };
+    if !is_acknowledged && create.is_refused() {
+        return Some("it was reported as refused, and exists");
+    }
+    if names.len() > 1 {
+        return Some("it is there more than once");
+    }
+    let name = names.first()?;
+    match create.returned() {
+        Some(Returned::Created { path, .. }) if !path.ends_with(name) => Some("it is there with another number"),
+        _ => None,
     }
 }
 

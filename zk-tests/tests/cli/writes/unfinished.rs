@@ -24,6 +24,47 @@ fn recursive_acl_set_skips_a_node_that_it_may_not_change() {
     assert_eq!(zk.ok(&format!("{BOB} find /a --acl world:anyone:w")), "");
 }
 
+/// Reads a line of standard error, skipping notes about a slow connect.
+fn next_message(running: &mut Running) -> String {
+    std::iter::repeat_with(|| running.stderr_line()).find(|note| !note.contains("no session yet")).unwrap()
+}
+
+/// Runs a command until its first write is applied. Then sends `signal`, if any, and makes the
+/// server unreachable. Returns the exit status and standard error.
+fn interrupt_after_first_write(line: &str, signal: Option<&str>) -> (std::process::ExitStatus, String) {
+    let (server, zk) = in_memory();
+    create_tree(&zk, 30);
+    let before = server.dump("/");
+    let (first_write_sender, first_write) = mpsc::channel();
+    let relay = relay(server.address(), move |_| {
+        if server.dump("/") == before {
+            return Reply::Pass;
+        }
+        // The first write was applied. Withhold its reply until the test drops `release`.
+        let (release, released) = mpsc::channel::<()>();
+        first_write_sender.send(release).unwrap();
+        _ = released.recv();
+        Reply::CutPermanently
+    });
+    let mut command = Zk::on(relay.connect_string()).shell("env");
+    // Under `nohup`, `zk` would inherit an ignored SIGHUP, so `env` resets that signal.
+    command.args(cfg!(target_os = "linux").then_some("--default-signal=HUP"));
+    command.args(["zk", "--timeout", if signal.is_some() { "60s" } else { "2s" }]).args(line.split(' '));
+    let mut running = Running::of(command);
+    let release = first_write.recv().unwrap();
+
+    let mut stderr = String::new();
+    if let Some(name) = signal {
+        running.signal(name);
+        stderr = next_message(&mut running);
+    }
+    drop(release);
+
+    let (status, rest) = running.end();
+    stderr += &rest;
+    (status, stderr)
+}
+
 #[test]
 fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
     let backup = temp_file("unfinished.json", br#"[{"path":"/"},{"path":"/child"}]"#);
@@ -35,40 +76,9 @@ fn a_signal_or_an_outage_after_the_first_write_is_reported_with_the_state() {
         ("rm /a/000 /a/001", "up to 2 were not"),
         ("acl set -R /a world:anyone:ra", "may still have their old ones"),
     ] {
-        // `None` is an outage: the server becomes unreachable, and no signal is sent.
         for signal in [Some(("HUP", SIGHUP)), Some(("TERM", SIGTERM)), None] {
-            let (server, zk) = in_memory();
-            create_tree(&zk, 30);
-            let before = server.dump("/");
-            let (first_write_sender, first_write) = mpsc::channel();
-            let relay = relay(server.address(), move |_| {
-                if server.dump("/") == before {
-                    return Reply::Pass;
-                }
-                // The first write was applied. Withhold its reply until the test drops `release`.
-                let (release, released) = mpsc::channel::<()>();
-                first_write_sender.send(release).unwrap();
-                _ = released.recv();
-                Reply::CutPermanently
-            });
-            let mut command = Zk::on(relay.connect_string()).shell("env");
-            // Under `nohup`, `zk` would inherit an ignored SIGHUP, so `env` resets that signal.
-            command.args(cfg!(target_os = "linux").then_some("--default-signal=HUP"));
-            command.args(["zk", "--timeout", if signal.is_some() { "60s" } else { "2s" }]).args(line.split(' '));
-            let mut running = Running::of(command);
-            let release = first_write.recv().unwrap();
+            let (status, stderr) = interrupt_after_first_write(line, signal.map(|(name, _)| name));
 
-            let mut stderr = String::new();
-            if let Some((name, _)) = signal {
-                running.signal(name);
-                stderr.extend(
-                    std::iter::repeat_with(|| running.stderr_line()).find(|note| !note.contains("no session yet")),
-                );
-            }
-            drop(release);
-
-            let (status, rest) = running.end();
-            stderr += &rest;
             assert!(stderr.contains(message), "{line}, {signal:?}: {stderr}");
             match signal {
                 Some((_, number)) => assert_eq!(status.signal(), Some(number), "{line}"),
@@ -126,8 +136,7 @@ fn an_interrupted_export_prints_no_more_nodes_than_it_says() {
 
     running.signal("TERM");
 
-    let message =
-        std::iter::repeat_with(|| running.stderr_line()).find(|note| !note.contains("no session yet")).unwrap();
+    let message = next_message(&mut running);
     let printed = before + &std::io::read_to_string(running.stdout.take().unwrap()).unwrap();
     // The first number in the message is the most nodes that were printed.
     let reported_max: usize = message.split(' ').find_map(|word| word.parse().ok()).unwrap();

@@ -51,8 +51,10 @@ fn a_common_name_is_compared_without_case_and_with_one_wildcard() {
         let options = Tls::builder().roots(authority.pem()).accept_common_name();
         let result = connect(host, options, tls_server(&authority.issue_by_common_name(common_name), None));
         assert_eq!(result.is_ok(), is_accepted, "{common_name:?} for {host}: {result:?}");
-        // A rejection must be about the name, and must not print a raw NUL from the certificate.
-        assert!(result.err().is_none_or(|error| error.contains("not valid for name") && !error.contains('\0')));
+        if let Err(error) = result {
+            assert!(error.contains("not valid for name"), "{error}");
+            assert!(!error.contains('\0'), "the certificate's name must be escaped");
+        }
     }
 }
 

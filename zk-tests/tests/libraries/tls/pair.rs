@@ -74,6 +74,25 @@ struct Peer {
     to_client: BytesMut,
 }
 
+impl Peer {
+    /// Appends the client's bytes to `from_client`, decrypted if the server uses TLS.
+    fn receive(&mut self, mut bytes: &[u8]) -> Result<(), rustls::Error> {
+        let Some(tls) = &mut self.tls else {
+            self.from_client.extend_from_slice(bytes);
+            return Ok(());
+        };
+        while !bytes.is_empty() {
+            tls.read_tls(&mut bytes).unwrap();
+            tls.process_new_packets()?;
+            let mut buffer = [0; 20_000];
+            while let Ok(count @ 1..) = tls.reader().read(&mut buffer) {
+                self.from_client.extend_from_slice(&buffer[..count]);
+            }
+        }
+        Ok(())
+    }
+}
+
 /// A client session and its server. [`run`](Self::run) moves bytes between them.
 pub(crate) struct Pair {
     pub(crate) machine: Secured<Session<u32>>,
@@ -192,18 +211,10 @@ impl Pair {
 
     /// Exchanges bytes once, and records the session's events. Returns whether anything happened.
     pub(crate) fn step(&mut self) -> bool {
-        let mut made_progress = false;
-        if let Some(failure) = self.machine.last_failure().filter(|failure| self.failure.as_deref() != Some(failure)) {
+        if let Some(failure) = self.machine.last_failure() {
             self.failure = Some(failure.to_owned());
         }
-        match self.machine.wants() {
-            Wants::Link { id, .. } if self.peer.as_ref().is_none_or(|(link, _)| *link != id) => {
-                self.dial(id);
-                made_progress = true;
-            }
-            Wants::Offline | Wants::Nothing(_) => self.peer = None,
-            Wants::Link { .. } => {}
-        }
+        let mut made_progress = self.update_link();
         made_progress |= self.pump_client();
         made_progress |= self.pump_server();
         if self.machine.poll_timeout().is_some_and(|due| due <= self.now) {
@@ -213,6 +224,22 @@ impl Pair {
 
         self.record_events();
         made_progress
+    }
+
+    /// Opens or closes the connection, as the session requests. Returns whether it opened one.
+    fn update_link(&mut self) -> bool {
+        let current_link = self.peer.as_ref().map(|(link, _)| *link);
+        match self.machine.wants() {
+            Wants::Link { id, .. } if current_link == Some(id) => false,
+            Wants::Link { id, .. } => {
+                self.dial(id);
+                true
+            }
+            Wants::Offline | Wants::Nothing(_) => {
+                self.peer = None;
+                false
+            }
+        }
     }
 
     fn record_events(&mut self) {
@@ -271,22 +298,8 @@ impl Pair {
             self.longest_transmit = self.longest_transmit.max(transmit.remaining());
             let bytes = transmit.copy_to_bytes(transmit.remaining());
             made_progress = true;
-            match &mut peer.tls {
-                None => peer.from_client.extend_from_slice(&bytes),
-                Some(tls) => {
-                    let mut rest = &bytes[..];
-                    while !rest.is_empty() {
-                        tls.read_tls(&mut rest).unwrap();
-                        if let Err(error) = tls.process_new_packets() {
-                            self.server_error.get_or_insert(error.to_string());
-                            break;
-                        }
-                        let mut buffer = [0; 20_000];
-                        while let Ok(count @ 1..) = tls.reader().read(&mut buffer) {
-                            peer.from_client.extend_from_slice(&buffer[..count]);
-                        }
-                    }
-                }
+            if let Err(error) = peer.receive(&bytes) {
+                self.server_error.get_or_insert(error.to_string());
             }
         }
         made_progress

@@ -5,6 +5,7 @@
 //! items, and `keep_list_above(0)` always caches the child list. The numeric bounds guard against
 //! regressions; they are measured in virtual time.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use tokio::{task::JoinSet, time::sleep};
@@ -139,12 +140,10 @@ async fn measure(new_consumer: fn(&Client) -> Consumer, Load { sessions, tasks, 
 
     assert!(running.try_join_next().is_none(), "a consumer has failed");
     assert_eq!(cluster.children("/").unwrap(), ["q", "zookeeper"], "a node is beside the queue");
-    let mut log = log.lock().unwrap().clone();
-    // The sort is stable, so each consumer's items stay in the order in which it got them.
-    log.sort_by_key(|(id, _)| *id);
-    let is_ordered = log.is_sorted();
-    log.sort_by_key(|(_, number)| *number);
-    assert!(log.windows(2).all(|pair| pair[0].1 < pair[1].1), "an item was consumed twice");
+    let log = log.lock().unwrap().clone();
+    let is_ordered = is_ordered_per_consumer(&log);
+    let distinct_items: BTreeSet<usize> = log.iter().map(|(_, number)| *number).collect();
+    assert_eq!(distinct_items.len(), log.len(), "an item was consumed twice");
     assert!(log.len() + sessions * tasks < items, "the queue ran empty");
     let consumed = items_after - items_before;
     let throughput = Throughput {
@@ -154,6 +153,14 @@ async fn measure(new_consumer: fn(&Client) -> Consumer, Load { sessions, tasks, 
     };
     println!("{sessions} sessions of {tasks} tasks: {throughput:?}");
     throughput
+}
+
+/// Returns whether each consumer's items ascend, in a log of `(consumer id, item number)`.
+fn is_ordered_per_consumer(log: &[(usize, usize)]) -> bool {
+    let mut log = log.to_vec();
+    // The sort is stable, so each consumer's items stay in the order in which it got them.
+    log.sort_by_key(|(id, _)| *id);
+    log.is_sorted()
 }
 
 #[tokio::test(start_paused = true)]

@@ -26,6 +26,7 @@ fn a_watch_is_set_on_success_and_by_exists_on_a_missing_node() {
         Case { submit: |pair| submit_watch(pair, &Exists::new("/a")), error: ErrorCode::NoAuth, is_set: false },
         Case { submit: |pair| submit_watch(pair, &persistent("/a")), error: ErrorCode::Ok, is_set: true },
     ];
+    let persistent_row = table.len() - 1;
     for (row, Case { submit, error, is_set }) in table.into_iter().enumerate() {
         let mut pair = Pair::connected();
         submit(&mut pair);
@@ -36,8 +37,8 @@ fn a_watch_is_set_on_success_and_by_exists_on_a_missing_node() {
         pair.deliver(&event(EventType::NodeDeleted, "/a", 7));
 
         assert_eq!(pair.take_events().len(), usize::from(is_set), "row {row}");
-        // Only the persistent watch, in the last row, outlives its event.
-        assert_eq!(pair.session().watch_count(), usize::from(row == 7), "row {row}");
+        // Only the persistent watch outlives its event.
+        assert_eq!(pair.session().watch_count(), usize::from(row == persistent_row), "row {row}");
     }
 }
 

@@ -73,9 +73,9 @@ async fn make_call<R: Request, T>(client: &Client, call: Call<'_, R, T>, mode: C
         Some(timeout) => call.timeout(timeout),
         None => call,
     };
-    let call = match client.session().filter(|_| mode.is_pinned) {
-        Some(session) => call.in_session(session),
-        None => call,
+    let call = match client.session() {
+        Some(session) if mode.is_pinned => call.in_session(session),
+        Some(_) | None => call,
     };
     match mode.style {
         Style::Await => CallOutcome::Returned(call.await),
@@ -208,22 +208,29 @@ impl Actor {
             ensure(was_committed, "reads", || format!("{path} is shown as {stat:?}, since {from} it was {states:?}"))
         });
         self.process.expect(checked);
-        // A watch must fire before a reply shows the change. That does not hold if the server has
-        // throttled the request that restores the client's watches.
-        if let Some(stat) = stat.filter(|_| !self.process.has_deferred_watches()) {
-            let mut watch_set = self.watch_set.borrow_mut();
-            let events_checked = watch_set.poll_events(&self.process, self.client.session());
-            self.process.expect(events_checked);
-            let checked = self.process.oracle(|oracle| watch_set.check_reply_state(&path, stat, oracle));
-            self.process.expect(checked);
+        if let Some(stat) = stat {
+            self.check_watches_fired_first(&path, stat);
         }
+    }
+
+    /// Checks that watches have fired before a reply shows the change.
+    fn check_watches_fired_first(&self, server_path: &str, stat: &Stat) {
+        // That does not hold if the server has throttled the request that restores the watches.
+        if self.process.has_deferred_watches() {
+            return;
+        }
+        let mut watch_set = self.watch_set.borrow_mut();
+        let events_checked = watch_set.poll_events(&self.process, self.client.session());
+        self.process.expect(events_checked);
+        let checked = self.process.oracle(|oracle| watch_set.check_reply_state(server_path, stat, oracle));
+        self.process.expect(checked);
     }
 }
 
 /// Checks that a call with a timeout ended in time. Allows 10 % for a slow clock, plus 10 ms.
 fn check_time(what: &str, limit: Option<Duration>, took: Duration) -> Result<(), Violation> {
-    let is_in_time = limit.is_none_or(|limit| took <= limit * 11 / 10 + Duration::from_millis(10));
-    ensure(is_in_time, "time limits", || format!("{what} took {took:?}, its limit is {limit:?}"))
+    let is_late = limit.is_some_and(|limit| took > limit * 11 / 10 + Duration::from_millis(10));
+    ensure(!is_late, "time limits", || format!("{what} took {took:?}, its limit is {limit:?}"))
 }
 
 #[cfg(test)]

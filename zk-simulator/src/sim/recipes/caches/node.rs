@@ -97,38 +97,47 @@ impl Worker<NodeCaches> {
             let path = self.choose(&NODES);
             let cache = NodeCache::new(&self.client, path).expect("the path is valid");
             let mut view = cache.current();
-            for _ in 0..self.between(1, 12) {
-                if self.is_settling() {
-                    break;
-                }
-                // One wait in four is cancelled after a few polls.
-                let changed = cancel_after_polls(cache.changed(&view), self.draw_poll_limit(4, 4));
-                let Some(outcome) = until_phase(&self, Phase::Settling, changed).await else { break };
-                match outcome {
-                    Some(Ok(next)) => check_next_view(&self, path, &mut view, next),
-                    Some(Err(error)) => {
-                        self.require(self.has_ended(), || format!("the cache ends before its client: {error}"));
-                        self.count("over with its client");
-                        break;
-                    }
-                    None => self.count("given up waiting"),
-                }
+            self.check_some_views(&cache, path, &mut view).await;
+            let have_faults_ended = self.is_settling();
+            if have_faults_ended {
+                self.keep_until_the_end(cache, path, view).await;
+                break;
             }
-            if !self.is_settling() {
-                self.count("dropped");
-                continue;
-            }
-            // Faults have ended. Keep this cache, so that `check_at_rest` can inspect it.
-            self.count("kept until the end");
-            let entry = self.shared.0.add(&self, (cache, RefCell::new(view.clone())));
-            let (cache, reported) = &entry.value;
-            while let Some(Ok(next)) = until_phase(&self, Phase::Leaving, cache.changed(&view)).await {
-                check_next_view(&self, path, &mut view, next);
-                reported.replace(view.clone());
-            }
-            break;
+            self.count("dropped");
         }
         self.wait_for_shutdown().await;
+    }
+
+    /// Checks the next few views of a cache, and leaves the last one in `view`.
+    async fn check_some_views(&self, cache: &NodeCache, path: &str, view: &mut NodeView) {
+        for _ in 0..self.between(1, 12) {
+            if self.is_settling() {
+                break;
+            }
+            // One wait in four is cancelled after a few polls.
+            let changed = cancel_after_polls(cache.changed(view), self.draw_poll_limit(4, 4));
+            let Some(outcome) = until_phase(self, Phase::Settling, changed).await else { break };
+            match outcome {
+                Some(Ok(next)) => check_next_view(self, path, view, next),
+                Some(Err(error)) => {
+                    self.require(self.has_ended(), || format!("the cache ends before its client: {error}"));
+                    self.count("over with its client");
+                    break;
+                }
+                None => self.count("given up waiting"),
+            }
+        }
+    }
+
+    /// Registers a cache for `check_at_rest`, and keeps checking its views.
+    async fn keep_until_the_end(&self, cache: NodeCache, path: &str, mut view: NodeView) {
+        self.count("kept until the end");
+        let entry = self.shared.0.add(self, (cache, RefCell::new(view.clone())));
+        let (cache, reported) = &entry.value;
+        while let Some(Ok(next)) = until_phase(self, Phase::Leaving, cache.changed(&view)).await {
+            check_next_view(self, path, &mut view, next);
+            reported.replace(view.clone());
+        }
     }
 }
 

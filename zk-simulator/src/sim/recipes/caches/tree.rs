@@ -18,6 +18,7 @@ use crate::sim::{Oracle, Phase, Process, Violation};
 const PARENT: &str = "/parent";
 const ROOT: &str = "/tree";
 const DEPTH: usize = 3;
+const NO_POLL_LIMIT: usize = usize::MAX;
 
 workload! {
     /// Caches of the children of a node.
@@ -151,25 +152,29 @@ impl Worker<Caches> {
                     break;
                 }
             }
-            if !self.is_settling() {
-                self.count("dropped");
-                drop(cache);
-                // Check the remaining events, until the stream of the dropped cache ends.
-                while let Some(Some(event)) = until_phase(&self, Phase::Leaving, events.next()).await {
-                    replay.apply(&self, event);
-                }
-                continue;
+            let have_faults_ended = self.is_settling();
+            if have_faults_ended {
+                self.keep_until_the_end(cache, &mut events, replay).await;
+                break;
             }
-            // Faults have ended. Keep this cache, so that `check_at_rest` can inspect it.
-            self.count("kept until the end");
-            let entry = self.shared.final_caches.add(&self, (cache, RefCell::new(replay)));
-            let (_, replay) = &entry.value;
+            self.count("dropped");
+            drop(cache);
+            // Check the remaining events, until the stream of the dropped cache ends.
             while let Some(Some(event)) = until_phase(&self, Phase::Leaving, events.next()).await {
-                replay.borrow_mut().apply(&self, event);
+                replay.apply(&self, event);
             }
-            break;
         }
         self.wait_for_shutdown().await;
+    }
+
+    /// Registers a cache for `check_at_rest`, and keeps checking its events.
+    async fn keep_until_the_end(&self, cache: Cache, events: &mut CacheEvents, replay: Replay) {
+        self.count("kept until the end");
+        let entry = self.shared.final_caches.add(self, (cache, RefCell::new(replay)));
+        let (_, replay) = &entry.value;
+        while let Some(Some(event)) = until_phase(self, Phase::Leaving, events.next()).await {
+            replay.borrow_mut().apply(self, event);
+        }
     }
 
     fn start_children(&self) -> (Cache, Replay) {
@@ -204,6 +209,10 @@ impl Worker<Caches> {
         // Most choices reach the last arm, which takes one event.
         let choices = if self.shared.uses_tree_caches { 12 } else { 14 };
         match (self.below(choices), cache) {
+            (0, _) => {
+                let max_polls = self.below(3);
+                return self.take_event(events, replay, max_polls).await;
+            }
             // A slow reader: many changes happen meanwhile.
             (1, _) => return self.sleep_up_to(5_000).await,
             (2, Cache::Children(cache)) => {
@@ -232,19 +241,22 @@ impl Worker<Caches> {
                 self.count("compared with the snapshot");
                 self.expect(cache.compare_with(replay));
             }
-            // Waits for one event. Choice 0 cancels the wait after a few polls.
-            (choice, _) => {
-                let polls = if choice == 0 { self.below(3) } else { usize::MAX };
-                let next_event = cancel_after_polls(events.next(), polls);
-                let Some(outcome) = until_phase(self, Phase::Settling, next_event).await else { return true };
-                match outcome {
-                    Some(Some(event)) => replay.apply(self, event),
-                    // The event stream has ended.
-                    Some(None) => return false,
-                    None => self.count("events given up"),
-                }
-            }
+            _ => return self.take_event(events, replay, NO_POLL_LIMIT).await,
         }
+        true
+    }
+
+    /// Waits for one event, and cancels the wait after `max_polls`. Returns false if the event
+    /// stream has ended.
+    async fn take_event(&self, events: &mut CacheEvents, replay: &mut Replay, max_polls: usize) -> bool {
+        let next_event = cancel_after_polls(events.next(), max_polls);
+        let Some(unless_cancelled) = until_phase(self, Phase::Settling, next_event).await else { return true };
+        let Some(next) = unless_cancelled else {
+            self.count("events given up");
+            return true;
+        };
+        let Some(event) = next else { return false };
+        replay.apply(self, event);
         true
     }
 

@@ -71,12 +71,15 @@ impl Task {
     ) -> Option<G> {
         let _call = self.track_call(format!("to acquire {}", roots.join(", ")));
         let scope = self.scope(roots);
-        let (failure_counter, polls) = match attempt {
-            Attempt::Try => ("tried in vain", usize::MAX),
-            Attempt::Timeout(_) | Attempt::Wait(_) => ("not had in time", usize::MAX),
+        let no_poll_limit = usize::MAX;
+        let (failure_counter, max_polls) = match attempt {
+            Attempt::Try => ("tried in vain", no_poll_limit),
+            Attempt::Timeout(_) | Attempt::Wait(_) => ("not had in time", no_poll_limit),
             Attempt::Cancel(polls) => ("given up", polls),
         };
-        match cancel_after_polls(call, polls).await.unwrap_or(Ok(None)).map_err(E::into) {
+        // A cancelled call counts as one that got no guard.
+        let outcome = cancel_after_polls(call, max_polls).await.unwrap_or(Ok(None));
+        match outcome.map_err(E::into) {
             Ok(Some(guard)) => return Some(guard),
             Ok(None) => self.count(failure_counter),
             Err(SemaphoreError::Client(Error::SessionChanged)) if stays_in_session => {
