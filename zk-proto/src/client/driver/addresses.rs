@@ -5,7 +5,6 @@
 
 use core::{
     future::Future,
-    mem,
     net::SocketAddr,
     pin::Pin,
     task::{Context, Poll},
@@ -89,8 +88,12 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
             name.known.clear();
         }
         name.fallback_at = now + LOOKUP_HEAD_START;
-        // Discard an unused answer if it is an error or has expired.
-        name.answer.take_if(|(answer, at)| answer.is_err() || now.saturating_since(*at) >= ANSWER_LIFETIME);
+        if let Some((unused_answer, arrived_at)) = &name.answer {
+            let has_expired = now.saturating_since(*arrived_at) >= ANSWER_LIFETIME;
+            if unused_answer.is_err() || has_expired {
+                name.answer = None;
+            }
+        }
         if name.answer.is_none() && name.lookup.is_none() {
             name.lookup = Some(look_up());
         }
@@ -142,21 +145,22 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
     /// * `(None, None)`: wait for the lookup, because no addresses are known.
     pub(crate) fn take(&mut self, server: &Server, now: Instant) -> (Option<io::Result<Resolved>>, Option<Instant>) {
         let Some(name) = self.names.iter_mut().find(|name| name.matches_server(server)) else { return (None, None) };
-        let error = match name.answer.take() {
+        let has_fallback = !name.known.is_empty();
+        let result = match name.answer.take() {
             Some((Ok(addresses), _)) => {
                 name.known.clone_from(&addresses);
-                return (Some(Ok(Resolved { addresses, error: None })), None);
+                Ok(Resolved { addresses, error: None })
             }
-            Some((Err(error), _)) if name.known.is_empty() => return (Some(Err(error)), None),
-            Some((Err(error), _)) => Some(error),
-            None => None,
+            Some((Err(error), _)) if has_fallback => Ok(Resolved { addresses: name.known.clone(), error: Some(error) }),
+            Some((Err(error), _)) => Err(error),
+            None if has_fallback && now >= name.fallback_at => Ok(Resolved { addresses: name.known.clone(), error: None }),
+            None => {
+                // The dial must be polled again, even if no lookup is in progress.
+                self.is_busy = true;
+                return (None, has_fallback.then_some(name.fallback_at));
+            }
         };
-        if error.is_none() && (name.known.is_empty() || now < name.fallback_at) {
-            // The dial must be polled again, even if no lookup is in progress.
-            self.is_busy = true;
-            return (None, Some(name.fallback_at).filter(|_| !name.known.is_empty()));
-        }
-        (Some(Ok(Resolved { addresses: name.known.clone(), error })), None)
+        (Some(result), None)
     }
 }
 
@@ -226,17 +230,21 @@ impl SilentAddresses {
         self.0.retain(|(known, _)| *known != address);
         if self.0.is_empty() {
             // Free the vector's allocation.
-            drop(mem::take(&mut self.0));
+            self.0 = Vec::new();
         }
     }
 
     /// Moves silent addresses behind the others, and the most recently tried one to the end.
     pub(crate) fn sort(&self, addresses: &mut [SocketAddr], now: Instant) {
         // The key of an address that is not silent is `None`, which sorts first.
-        addresses.sort_by_key(|address| {
-            let silent = self.0.iter().find(|(known, _)| known == address);
-            silent.map(|(_, at)| *at).filter(|at| now.saturating_since(*at) < SILENCE_LIFETIME)
-        });
+        addresses.sort_by_key(|address| self.silent_since(*address, now));
+    }
+
+    /// Returns when `address` was last tried, if it still counts as silent.
+    fn silent_since(&self, address: SocketAddr, now: Instant) -> Option<Instant> {
+        let &(_, tried_at) = self.0.iter().find(|(known, _)| *known == address)?;
+        let has_expired = now.saturating_since(tried_at) >= SILENCE_LIFETIME;
+        if has_expired { None } else { Some(tried_at) }
     }
 }
 

@@ -83,10 +83,8 @@ impl<N: Network> PumpDialer<N> {
     ) -> Next {
         let next = pump.turn_reporting_input(machine, now, |link| self.handle_input(link));
         self.connections.dialer.clock.begin_turn(now, &next);
-        // Start the links that the machine wants; `Ok(false)` means that there is none to open.
-        // Skip this while the pump has work, because it must close the old stream first.
-        let mut is_busy =
-            matches!(next, Next::Work) || self.connections.follow_wants(machine, now, |_| {}) != Ok(false);
+        // Start no link while the pump has work, because it must close the old stream first.
+        let mut is_busy = matches!(next, Next::Work) || self.start_wanted_links(machine, now);
         is_busy |= self.refuse_plain_text(machine, now);
         let (has_lookup_work, lookup_deadline) =
             self.connections.poll_lookups(machine, &mut Context::from_waker(pump.waker()), now);
@@ -94,12 +92,10 @@ impl<N: Network> PumpDialer<N> {
         is_busy |= self.poll_dials(pump, machine, now, prepare);
         match next {
             Next::Wait { timeout, read, write } if !is_busy => {
-                // Shorten the pump's wait to the dialer's own deadlines.
-                let next_address = self.connections.dialer.clock.times().deadline;
-                let due = earliest([lookup_deadline, next_address, self.connections.refresh_due()]);
+                let until_deadline = self.next_deadline(lookup_deadline).map(|due| due.saturating_since(now));
                 // Without a waker, the loop must poll to notice that a lookup or dial has ended.
-                let polling = pump.links().polling_interval().filter(|_| self.is_opening());
-                let timeout = [timeout, due.map(|due| due.saturating_since(now)), polling].into_iter().flatten().min();
+                let polling_interval = if self.is_opening() { pump.links().polling_interval() } else { None };
+                let timeout = [timeout, until_deadline, polling_interval].into_iter().flatten().min();
                 Next::Wait { timeout, read, write }
             }
             Next::Wait { .. } | Next::Work | Next::Dial { .. } => Next::Work,
@@ -108,6 +104,18 @@ impl<N: Network> PumpDialer<N> {
                 Next::End(end)
             }
         }
+    }
+
+    /// Starts the links that the machine wants. Returns whether the loop needs another turn.
+    fn start_wanted_links(&mut self, machine: &mut impl Machine, now: Instant) -> bool {
+        let has_nothing_to_open = self.connections.follow_wants(machine, now, |_| {}) == Ok(false);
+        !has_nothing_to_open
+    }
+
+    /// Returns the earliest of the dialer's own deadlines.
+    fn next_deadline(&self, lookup_deadline: Option<Instant>) -> Option<Instant> {
+        let next_address_at = self.connections.dialer.clock.times().deadline;
+        earliest([lookup_deadline, next_address_at, self.connections.refresh_due()])
     }
 
     /// Notes that the server of a link has sent something, so its address is no longer silent.

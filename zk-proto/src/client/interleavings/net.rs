@@ -93,7 +93,9 @@ impl Connection {
             state.to_client.extend_from_slice(frame);
             state.reader.take()
         };
-        reader.into_iter().for_each(Waker::wake);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
     }
 
     /// Closes the connection.
@@ -104,7 +106,9 @@ impl Connection {
             state.reader.take()
         };
         self.changed.notify_all();
-        reader.into_iter().for_each(Waker::wake);
+        if let Some(reader) = reader {
+            reader.wake();
+        }
     }
 }
 

@@ -193,7 +193,10 @@ impl<'a> Batch<'a> {
     }
 
     fn has_room(&self, op: &Op<'_>) -> bool {
-        self.ops.is_empty() || self.ops.len() < MAX_OPERATIONS && self.bytes + self.budget.size(op) <= self.budget.limit
+        if self.ops.is_empty() {
+            return true;
+        }
+        self.ops.len() < MAX_OPERATIONS && self.bytes + self.budget.size(op) <= self.budget.limit
     }
 
     fn push(&mut self, op: Op<'a>) {

@@ -100,9 +100,14 @@ const SPRING_PAYLOAD: &str = "org.springframework.cloud.zookeeper.discovery.Zook
 
 /// Reads a port. Druid writes -1 for one that is turned off.
 fn port<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u16>, D::Error> {
-    let port = Option::<i64>::deserialize(from)?.filter(|port| *port >= 0);
-    let invalid = |port| de::Error::invalid_value(de::Unexpected::Signed(port), &"a port");
-    port.map(|port| u16::try_from(port).map_err(|_| invalid(port))).transpose()
+    let Some(port) = Option::<i64>::deserialize(from)? else { return Ok(None) };
+    if port < 0 {
+        return Ok(None);
+    }
+    match u16::try_from(port) {
+        Ok(port) => Ok(Some(port)),
+        Err(_) => Err(de::Error::invalid_value(de::Unexpected::Signed(port), &"a port")),
+    }
 }
 
 fn enabled() -> bool {
@@ -162,9 +167,18 @@ impl ServiceInstance {
     /// Returns whether the instance wants calls. Spring Cloud does not use the field `enabled`, but
     /// a status in the payload.
     pub(super) fn is_in_service(&self) -> bool {
-        let spring = self.payload.as_ref().filter(|_| self.payload_class() == Some(SPRING_PAYLOAD));
-        let status = spring.and_then(|payload| payload["metadata"]["instance_status"].as_str()).unwrap_or_default();
-        self.enabled && (status.trim().is_empty() || status.eq_ignore_ascii_case("UP"))
+        let status = self.spring_status().unwrap_or_default();
+        let is_up = status.trim().is_empty() || status.eq_ignore_ascii_case("UP");
+        self.enabled && is_up
+    }
+
+    /// Returns the `instance_status`, if Spring Cloud has written the payload.
+    fn spring_status(&self) -> Option<&str> {
+        if self.payload_class() != Some(SPRING_PAYLOAD) {
+            return None;
+        }
+        let payload = self.payload.as_ref()?;
+        payload["metadata"]["instance_status"].as_str()
     }
 
     /// Sets the time of registration, in milliseconds since 1970.
@@ -276,7 +290,8 @@ impl UriSpec {
             let value = variable(name).or_else(|| builtin_variable(name, instance)).unwrap_or_default();
             let has_port = parts.peek().is_some_and(|next| next.value.starts_with(':'));
             let is_host = name == "address" && (has_port || uri.ends_with("//") || uri.ends_with('@'));
-            uri += &if is_host { as_host(value) } else { value };
+            let text = if is_host { as_host(value) } else { value };
+            uri += &text;
         }
         uri
     }

@@ -42,48 +42,62 @@ pub(super) fn pick(
     memory: &mut PickState,
     mut random: impl FnMut() -> u64,
 ) -> Option<usize> {
-    let count = u64::try_from(instances.len()).ok().filter(|count| *count > 0)?;
-    let picked = match (strategy, key) {
-        (Strategy::Random, _) | (Strategy::RendezvousHash, None) => below(random(), count),
-        (Strategy::RoundRobin, _) => {
-            // The first instance whose name sorts after the previous pick, wrapping around.
-            let is_up_to_last =
-                |instance: &&DiscoveredInstance| memory.last.as_ref().is_some_and(|(last, _)| instance.node <= *last);
-            u64::try_from(instances.partition_point(is_up_to_last)).ok()? % count
-        }
-        (Strategy::Sticky, _) => {
-            let is_last = |instance: &&DiscoveredInstance| {
-                memory.last.as_ref().is_some_and(|(name, created)| instance.is_node(name, *created))
-            };
-            match instances.iter().position(is_last) {
-                Some(same) => return Some(same),
-                None => below(random(), count),
-            }
-        }
-        (Strategy::Weighted(weight), _) => {
-            let weights = || instances.iter().map(|instance| u64::from(weight(instance)));
-            match weights().sum() {
-                0 => below(random(), count),
-                total => {
-                    // Lay the weights end to end, and pick the one that contains a random point.
-                    let mut left = below(random(), total);
-                    return weights().position(|weight| {
-                        let is_picked = left < weight;
-                        left = left.saturating_sub(weight);
-                        is_picked
-                    });
-                }
-            }
-        }
+    if instances.is_empty() {
+        return None;
+    }
+    let index = match (strategy, key) {
+        (Strategy::Random, _) | (Strategy::RendezvousHash, None) => pick_random(instances, random())?,
+        (Strategy::RoundRobin, _) => pick_next(instances, memory),
+        (Strategy::Sticky, _) => match find_last_pick(instances, memory) {
+            Some(same) => return Some(same),
+            None => pick_random(instances, random())?,
+        },
+        (Strategy::Weighted(weight), _) => pick_weighted(instances, weight, random)?,
         (Strategy::RendezvousHash, Some(key)) => {
-            return (0..instances.len()).max_by_key(|index| hash(key, instances[*index].id.as_bytes()));
+            (0..instances.len()).max_by_key(|index| hash(key, instances[*index].id.as_bytes()))?
         }
     };
-    let index = usize::try_from(picked).ok()?;
     if let Strategy::RoundRobin | Strategy::Sticky = strategy {
         memory.last = instances.get(index).map(|instance| instance.identity());
     }
     Some(index)
+}
+
+fn pick_random(instances: &[&DiscoveredInstance], random: u64) -> Option<usize> {
+    let count = u64::try_from(instances.len()).ok()?;
+    usize::try_from(below(random, count)).ok()
+}
+
+/// Picks the first instance whose name sorts after the previous pick, wrapping around.
+fn pick_next(instances: &[&DiscoveredInstance], memory: &PickState) -> usize {
+    let Some((last_name, _)) = &memory.last else { return 0 };
+    instances.partition_point(|instance| instance.node <= *last_name) % instances.len()
+}
+
+fn find_last_pick(instances: &[&DiscoveredInstance], memory: &PickState) -> Option<usize> {
+    let (name, created) = memory.last.as_ref()?;
+    instances.iter().position(|instance| instance.is_node(name, *created))
+}
+
+/// Lays the weights end to end, and picks the one that contains a random point.
+fn pick_weighted(
+    instances: &[&DiscoveredInstance],
+    weight_of: fn(&ServiceInstance) -> u32,
+    random: impl FnOnce() -> u64,
+) -> Option<usize> {
+    let weights = || instances.iter().map(|instance| u64::from(weight_of(instance)));
+    let total: u64 = weights().sum();
+    if total == 0 {
+        return pick_random(instances, random());
+    }
+    let mut point = below(random(), total);
+    for (index, weight) in weights().enumerate() {
+        if point < weight {
+            return Some(index);
+        }
+        point -= weight;
+    }
+    None
 }
 
 /// Maps a random number to one below `limit`.

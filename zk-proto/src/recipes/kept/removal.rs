@@ -26,36 +26,39 @@ use crate::{
     request::Version,
 };
 
+/// The `ephemeral_owner` of a persistent node.
+const NO_OWNER: SessionId = SessionId(0);
+
 /// An ephemeral node that is no longer kept.
-struct Unkept {
+struct NodeToRemove {
     context: StepContext,
     /// False for a sequential node whose number the client has not learned.
     is_path_known: bool,
     /// The last transaction that the client had seen when it stopped keeping the node.
-    until: Zxid,
+    kept_until: Zxid,
     /// Tracks whether any attempt to delete the node can land late.
-    write: LateWriteTracker,
+    tracker: LateWriteTracker,
 }
 
 /// Records the path, so that the client deletes the node again if the servers are restored from a
 /// backup that contains it.
-impl Drop for Unkept {
+impl Drop for NodeToRemove {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;
         if self.is_path_known {
-            note_place(client, *session, Place::Node, path, Zxid(0)..=self.until);
+            note_place(client, *session, Place::Node, path, Zxid(0)..=self.kept_until);
         }
     }
 }
 
-impl Removable for Unkept {
+impl Removable for NodeToRemove {
     fn path(&self) -> String {
         self.context.path.to_string()
     }
 
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
         if self.is_path_known {
-            self.context.try_to_remove(self.write).await?;
+            self.context.try_to_remove(self.tracker).await?;
             self.context.remove_late_nodes(Naming::Fixed);
             return Ok(());
         }
@@ -82,19 +85,20 @@ impl StepContext {
         let client = self.client.clone();
         if self.spec.mode.is_ephemeral() {
             let session = self.session;
-            let until = client.last_zxid();
-            // The tracker moves into `unkept`, because a background task may continue the removal.
-            let write = LateWriteTracker::begin(&client);
-            let unkept = Unkept { context: self, is_path_known, until, write };
-            return cleanup::remove(&client, session, unkept).await;
+            let kept_until = client.last_zxid();
+            // The tracker moves into `node`, because a background task may continue the removal.
+            let tracker = LateWriteTracker::begin(&client);
+            let node = NodeToRemove { context: self, is_path_known, kept_until, tracker };
+            return cleanup::remove(&client, session, node).await;
         }
         // The node is persistent. Reuse the tracker of the oldest lost create, to cover those too.
-        let write = self.spec.lost_creates.oldest().unwrap_or_else(|| LateWriteTracker::begin(&client));
-        let remove = || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(write).await };
+        let tracker = self.spec.lost_creates.oldest().unwrap_or_else(|| LateWriteTracker::begin(&client));
+        let remove = || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(tracker).await };
         retry_in_any_session(&client, remove).await?;
         // If the node was already missing, a lost create can still land and bring it back. Wait
         // until that is no longer possible, and delete the node if it has such a create's data.
-        if self.spec.lost_creates.oldest().is_some() && write.wait(&client).await {
+        let may_have_reappeared = self.spec.lost_creates.oldest().is_some() && tracker.wait(&client).await;
+        if may_have_reappeared {
             let found = retry_in_any_session(&client, || Found::read_after_sync(&client, &self.path)).await?;
             if found.is_some_and(|found| self.spec.lost_creates.has_data(&found.data)) {
                 retry_in_any_session(&client, remove).await?;
@@ -103,16 +107,16 @@ impl StepContext {
         Ok(())
     }
 
-    /// Deletes the node, but first waits while `write` can land late. A late create would bring the
+    /// Deletes the node, but first waits while a write can land late. A late create would bring the
     /// node back, and a late delete would remove the next node at this path.
-    async fn try_to_remove(&self, write: LateWriteTracker) -> Result<(), Error> {
-        let owner = if self.spec.mode.is_ephemeral() { self.session } else { SessionId(0) };
+    async fn try_to_remove(&self, tracker: LateWriteTracker) -> Result<(), Error> {
+        let owner = if self.spec.mode.is_ephemeral() { self.session } else { NO_OWNER };
         let find = || async {
             let stat = exists_behind_sync(&self.client, self.session, &self.path).await?;
             Ok(stat.filter(|stat| stat.ephemeral_owner == owner))
         };
         loop {
-            let Some(stat) = write.wait_to_delete(&self.client, find).await? else { return Ok(()) };
+            let Some(stat) = tracker.wait_to_delete(&self.client, find).await? else { return Ok(()) };
             if let KeptMode::Ttl(_) = self.spec.mode {
                 self.delete(&child(&self.path, TOUCH), Version::Any).await?;
             }

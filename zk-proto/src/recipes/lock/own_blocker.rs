@@ -57,7 +57,8 @@ async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
         };
         drop(states);
         client.sleep(timeout).await?;
-        if client.record_lapse_and_snapshot().connection.is_some() && is_keeping_node(client, &guard) {
+        let is_connected = client.record_lapse_and_snapshot().connection.is_some();
+        if is_connected && is_keeping_node(client, &guard) {
             let has_warned = guard.0.with(|shared| std::mem::replace(&mut shared.has_warned, true));
             if !has_warned {
                 Report::BlockedByOwnGuard.emit(client, parent);

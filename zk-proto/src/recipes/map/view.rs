@@ -80,7 +80,7 @@ impl<T> SharedMapView<T> {
         let mut is_changed = false;
         // Brings the entry for `path` up to date. `node` is `None` if the node was deleted.
         let mut update_entry = |path: &str, node: Option<&Arc<CachedNode>>| {
-            let Some(key) = key(root, path) else { return };
+            let Some(key) = key_of(root, path) else { return };
             let known = known.get_key_value(key);
             // A node without data is not an entry.
             let Some(node) = node.filter(|node| !node.data.is_empty()) else {
@@ -88,16 +88,22 @@ impl<T> SharedMapView<T> {
                 return;
             };
             let revision = Revision::of(&node.stat);
+            let decode = |last_value: Option<Arc<T>>| {
+                let decoded = codec.read(&node.data);
+                if decoded.is_err() {
+                    on_rejected(path);
+                }
+                Arc::new(MapEntry::from_decoded(last_value, revision, decoded))
+            };
             let (key, entry) = match known {
-                // The node is unchanged: reuse the decoded entry.
-                Some((key, known)) if known.revision == revision => (key.clone(), known.clone()),
-                // The node is new or was written: decode it, with the last value as a fallback.
-                known => {
+                Some((key, unchanged)) if unchanged.revision == revision => (key.clone(), unchanged.clone()),
+                Some((key, outdated)) => {
                     is_changed = true;
-                    let last = known.and_then(|(_, known)| known.value.clone());
-                    let next =
-                        MapEntry::next(last, revision, codec.read(&node.data).inspect_err(|_| on_rejected(path)));
-                    (known.map_or_else(|| key.into(), |(key, _)| key.clone()), Arc::new(next))
+                    (key.clone(), decode(outdated.value.clone()))
+                }
+                None => {
+                    is_changed = true;
+                    (Arc::from(key), decode(None))
                 }
             };
             entries.insert(key, entry);
@@ -165,7 +171,7 @@ impl<T> SharedMapView<T> {
 impl<T> MapEntry<T> {
     /// Builds an entry from `read`, the result of decoding new data. Keeps the `last` value if
     /// decoding has failed.
-    fn next(last: Option<Arc<T>>, revision: Revision, read: Result<T, CodecError>) -> Self {
+    fn from_decoded(last: Option<Arc<T>>, revision: Revision, read: Result<T, CodecError>) -> Self {
         match read {
             Ok(value) => Self { value: Some(Arc::new(value)), revision, rejected: None },
             Err(why) => Self { value: last, revision, rejected: Some(why) },
@@ -199,7 +205,7 @@ impl<T> MapEntry<T> {
 }
 
 /// Returns the key of a node below the root.
-fn key<'a>(root: &str, path: &'a str) -> Option<&'a str> {
+fn key_of<'a>(root: &str, path: &'a str) -> Option<&'a str> {
     let root = if root == "/" { "" } else { root };
     path.strip_prefix(root)?.strip_prefix('/').filter(|key| !key.is_empty())
 }
@@ -279,7 +285,7 @@ mod tests {
             Case { root: "/", path: "/a/b", expected: Some("a/b") },
         ];
         for Case { root, path, expected } in cases {
-            assert_eq!(key(root, path), expected, "{path} from {root}");
+            assert_eq!(key_of(root, path), expected, "{path} from {root}");
         }
     }
 }

@@ -56,7 +56,7 @@ struct AdditionQueue {
     /// By id, which is the order of arrival.
     additions: BTreeMap<u64, Addition>,
     /// The additions with a lower id are in a write that may be applied.
-    in_doubt_until: u64,
+    in_doubt_below_id: u64,
     /// Woken when the last addition leaves.
     writer: Option<Waker>,
 }
@@ -132,7 +132,7 @@ impl Place {
             let new_queue = || AdditionQueue {
                 number: number.clone(),
                 additions: BTreeMap::new(),
-                in_doubt_until: 0,
+                in_doubt_below_id: 0,
                 writer: None,
             };
             let queue = state.queues.entry(path.clone()).or_insert_with(new_queue);
@@ -154,11 +154,13 @@ impl Place {
         let mut state = self.queues.lock();
         let Some(queue) = state.queues.get_mut(&self.path) else { return Withdrawal::TooLate };
         let Some(_addition) = queue.additions.remove(&self.id) else { return Withdrawal::TooLate };
-        let withdrawal = if self.id < queue.in_doubt_until { Withdrawal::InDoubt } else { Withdrawal::NotApplied };
-        let writer = queue.writer.take_if(|_| queue.additions.is_empty());
+        let withdrawal = if self.id < queue.in_doubt_below_id { Withdrawal::InDoubt } else { Withdrawal::NotApplied };
+        let writer = if queue.additions.is_empty() { queue.writer.take() } else { None };
         // The addition's `Drop` also wakes a task, so both happen outside the mutex.
         drop(state);
-        writer.into_iter().for_each(Waker::wake);
+        if let Some(writer) = writer {
+            writer.wake();
+        }
         withdrawal
     }
 }
@@ -192,17 +194,24 @@ impl Batch {
         }
         self.has_attempted = true;
         self.counts.clear();
-        // `number` is the running total, and `change` writes it. A failed addition alters neither.
-        let mut number = layout.read_node(found);
+        // `change` writes the running total. A failed addition alters neither.
+        let mut total = layout.read_node(found);
         let mut change = Change::None;
         for (&id, addition) in queue.additions.range(..self.end) {
-            let counted = number.clone().and_then(|before| {
+            let sum = total.clone().and_then(|before| {
                 let after = before.checked_add(addition.delta).ok_or(NumberError::Overflow)?;
-                change = Change::Set(layout.write(after).ok_or(NumberError::Overflow)?);
-                number = Ok(after);
-                queue.in_doubt_until = queue.in_doubt_until.max(id + 1);
-                Ok(Counted { before, after })
+                let data = layout.write(after).ok_or(NumberError::Overflow)?;
+                Ok((Counted { before, after }, data))
             });
+            let counted = match sum {
+                Ok((counted, data)) => {
+                    total = Ok(counted.after);
+                    change = Change::Set(data);
+                    queue.in_doubt_below_id = queue.in_doubt_below_id.max(id + 1);
+                    Ok(counted)
+                }
+                Err(error) => Err(error),
+            };
             self.counts.insert(id, counted);
         }
         change
@@ -241,13 +250,13 @@ impl Writer {
             // Called when an attempt has certainly not been applied, so no addition is in doubt.
             let not_applied = || {
                 if let Some(queue) = queues.lock().queues.get_mut(path) {
-                    queue.in_doubt_until = 0;
+                    queue.in_doubt_below_id = 0;
                 }
             };
             let update = number.update.run_without_deadline(sum, &not_applied);
             let result = first! {
                 result = update => result,
-                () = abandoned(queues, path) => continue,
+                () = wait_until_empty(queues, path) => continue,
             };
             for (id, addition) in self.take_batch() {
                 addition.conclude(self.batch.verdict(id, &result));
@@ -260,11 +269,12 @@ impl Writer {
     fn begin_batch(&mut self) -> bool {
         let mut state = self.queues.lock();
         self.batch = Batch { end: state.next_id, ..Batch::default() };
-        self.is_done = state.queues.get(&self.path).is_none_or(|queue| queue.additions.is_empty());
+        let has_additions = state.queues.get(&self.path).is_some_and(|queue| !queue.additions.is_empty());
+        self.is_done = !has_additions;
         if self.is_done {
             state.queues.remove(&self.path);
         }
-        !self.is_done
+        has_additions
     }
 
     /// Removes the additions of the batch from the queue.
@@ -284,7 +294,9 @@ impl Drop for Writer {
         }
         let Some(queue) = self.queues.lock().queues.remove(&self.path) else { return };
         for (id, addition) in queue.additions {
-            addition.conclude((id < queue.in_doubt_until).then_some(Ok(Outcome::Unknown)));
+            let may_be_applied = id < queue.in_doubt_below_id;
+            let verdict = if may_be_applied { Some(Ok(Outcome::Unknown)) } else { None };
+            addition.conclude(verdict);
         }
     }
 }
@@ -298,7 +310,7 @@ impl Addition {
 }
 
 /// Waits until all additions of a queue have left.
-async fn abandoned(queues: &AdditionQueues, path: &str) {
+async fn wait_until_empty(queues: &AdditionQueues, path: &str) {
     poll_fn(|cx| match queues.lock().queues.get_mut(path) {
         Some(queue) if !queue.additions.is_empty() => {
             queue.writer = Some(cx.waker().clone());

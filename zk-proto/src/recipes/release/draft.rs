@@ -90,7 +90,7 @@ impl<'a> Draft<'a> {
         match retries.in_time(draft.write(batches)).await {
             Ok(Some(())) => Ok(Ok(draft)),
             Ok(None) => Ok(Err(WriteAttempt::TimedOut)),
-            Err(error) => draft.failed(retries, error).await.map(Err),
+            Err(error) => draft.handle_write_error(retries, error).await.map(Err),
         }
     }
 
@@ -123,7 +123,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Handles an error of `write`. Returns `Ok` if the caller's retry loop can deal with it.
-    async fn failed(&self, retries: &RetryLoop<'_>, error: Error) -> Result<WriteAttempt, Error> {
+    async fn handle_write_error(&self, retries: &RetryLoop<'_>, error: Error) -> Result<WriteAttempt, Error> {
         self.discard_if_refused(&error);
         match (&error, ErrorClass::of(&error)) {
             (_, ErrorClass::SessionOver) => retries.next_session().await,
@@ -144,11 +144,11 @@ impl<'a> Draft<'a> {
             let marker = store.create(self.marker.path(), Bytes::new(), CreateMode::Ephemeral);
             vec![marker, store.create(&self.release, ReleaseState::Writing.write(), CreateMode::Persistent)]
         };
-        let ensure = || async {
+        let create_parents = || async {
             ensure_container(&store.client, &store.paths.writing, store.acl.as_deref()).await?;
             ensure_container(&store.client, &store.paths.releases, store.acl.as_deref()).await
         };
-        with_parents(ensure, || self.run_once(begin(), &self.release)).await?;
+        with_parents(create_parents, || self.run_once(begin(), &self.release)).await?;
         for batch in batches {
             let Some((first, _)) = batch.first() else { continue };
             let check = Op::Check { path: &self.release, version: UNFLAGGED_VERSION };
@@ -170,7 +170,8 @@ impl<'a> Draft<'a> {
         let find = || async { Ok(exists_now(client, session, proof).await?.map(|_| ())) };
         write_once(client, write, find).await?;
         // Charge this one transaction to the budget that limits the average size of transactions.
-        WriteBudget::new(client).settle(&ops, 1);
+        let transactions = 1;
+        WriteBudget::new(client).settle(&ops, transactions);
         Ok(())
     }
 }

@@ -2,11 +2,11 @@
 //! (incomplete releases). [`layout`] describes the nodes, including the *pointer* to the current
 //! release.
 //!
-//! A release is first marked by setting its state to `Leaving`, in a transaction that fails if the
-//! pointer or the release was set since they were read. From then on, the release cannot become
+//! A release's deletion begins by setting its state to `Leaving`, in a transaction that fails if
+//! the pointer or the release was set since they were read. From then on, the release cannot become
 //! current, and its nodes can be deleted one by one.
 //!
-//! A draft's *marker* is a different thing: an ephemeral node that shows that its writer is alive.
+//! A draft's *marker* is an ephemeral node that shows that its writer is alive.
 //! A draft without a marker is abandoned.
 
 use super::{
@@ -33,8 +33,8 @@ use crate::{
 /// How often a prune in the background is retried while the server refuses it.
 const RETRIES: usize = 5;
 
-/// The position of the marker's create in the transaction of [`Store::mark_for_deletion`].
-const CREATE_MARKER: usize = 2;
+/// The position of the marker's create in the transaction of [`Store::begin_deletion`].
+const CREATE_MARKER_INDEX: usize = 2;
 
 impl Store {
     /// Prunes after a publish. If the server refuses all retries, the old releases stay until the
@@ -75,22 +75,23 @@ impl Store {
         let releases = self.releases().await?;
         // Read the pointer after the releases. A change between the two reads is seen here, and a
         // later one has increased the pointer's version.
-        let Some(current) = Found::read(&self.client, &self.paths.current).await? else { return Ok(()) };
-        let current_name = layout::pointed(&current.data).unwrap_or_default();
+        let Some(pointer) = Found::read(&self.client, &self.paths.current).await? else { return Ok(()) };
+        let current_name = layout::pointed(&pointer.data).unwrap_or_default();
         let mut published_seen = 0;
         // Newest first, so that the newest `self.keep` published releases stay.
         for StoredRelease { name, found, .. } in releases.iter().rev() {
+            let is_current = name == current_name;
             let must_delete = match ReleaseState::read(&found.data) {
                 Some(ReleaseState::Published(_)) => {
                     published_seen += 1;
-                    name != current_name
-                        && published_seen > self.keep
-                        && self.mark_for_deletion(name, found, &current).await?
+                    if is_current || published_seen <= self.keep {
+                        continue;
+                    }
+                    self.begin_deletion(name, found, &pointer).await?
                 }
-                Some(ReleaseState::Writing) => {
-                    name != current_name && self.mark_for_deletion(name, found, &current).await?
-                }
-                Some(ReleaseState::Leaving) => name != current_name,
+                Some(_) if is_current => false,
+                Some(ReleaseState::Writing) => self.begin_deletion(name, found, &pointer).await?,
+                Some(ReleaseState::Leaving) => true,
                 // The node was not written by this recipe.
                 None => false,
             };
@@ -102,21 +103,21 @@ impl Store {
         Ok(())
     }
 
-    /// Marks a release for deletion, unless it is current or being written. Returns whether it was
-    /// marked.
-    async fn mark_for_deletion(&self, name: &str, found: &Found, current: &Found) -> Result<bool, Error> {
+    /// Sets a release's state to `Leaving`, unless it is current or being written. Returns whether
+    /// the state was set.
+    async fn begin_deletion(&self, name: &str, found: &Found, pointer: &Found) -> Result<bool, Error> {
         let is_draft = matches!(ReleaseState::read(&found.data), Some(ReleaseState::Writing));
         let release = self.paths.release(name);
         let marker = self.paths.marker(name);
         let exactly = |found: &Found| Version::Exactly(found.stat.version);
         let leaving = SetData { path: &release, data: ReleaseState::Leaving.write().into(), version: exactly(found) };
-        let mut ops = vec![Op::Check { path: &self.paths.current, version: exactly(current) }, Op::SetData(leaving)];
+        let mut ops = vec![Op::Check { path: &self.paths.current, version: exactly(pointer) }, Op::SetData(leaving)];
         if is_draft {
             // Prove that no client is writing it: creating the marker fails if there is one.
             ops.push(self.create(&marker, bytes::Bytes::new(), CreateMode::Ephemeral));
             ops.push(Op::Delete(Delete { path: &marker, version: Version::Any }));
         }
-        let mut has_ensured = false;
+        let mut has_created_parent = false;
         loop {
             let multi = ops.iter().cloned().fold(self.client.multi(), |multi, op| multi.op(op));
             let failure = match multi.retry_throttled().await {
@@ -126,8 +127,8 @@ impl Store {
             };
             let error = match failure.error {
                 // The parent of the markers is missing.
-                ErrorCode::NoNode if failure.index == CREATE_MARKER && !has_ensured => {
-                    has_ensured = true;
+                ErrorCode::NoNode if failure.index == CREATE_MARKER_INDEX && !has_created_parent => {
+                    has_created_parent = true;
                     match ensure_container(&self.client, &self.paths.writing, self.acl.as_deref()).await {
                         Ok(()) => continue,
                         Err(error) => error,
@@ -137,17 +138,19 @@ impl Store {
                 ErrorCode::BadVersion | ErrorCode::NoNode | ErrorCode::NodeExists => return Ok(false),
                 code => Error::Server(code),
             };
-            if failure.index != CREATE_MARKER || error.code() != Some(ErrorCode::QuotaExceeded) {
+            let is_marker_over_quota = failure.index == CREATE_MARKER_INDEX && error.code() == Some(ErrorCode::QuotaExceeded);
+            if !is_marker_over_quota {
                 return Err(error);
             }
             // A quota forbids creating the marker, perhaps because this very draft fills it. A
             // writer creates its marker only once, together with the draft, so a read can also
             // prove that the writer is gone. In that case, retry without the marker's create and
             // delete.
-            if behind_sync(self.client.sync(&marker), self.client.exists(&marker)).await?.is_some() {
+            let is_writer_alive = behind_sync(self.client.sync(&marker), self.client.exists(&marker)).await?.is_some();
+            if is_writer_alive {
                 return Ok(false);
             }
-            ops.truncate(CREATE_MARKER);
+            ops.truncate(CREATE_MARKER_INDEX);
         }
     }
 }

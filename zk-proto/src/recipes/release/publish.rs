@@ -39,14 +39,17 @@ impl Store {
         loop {
             // `Applied` means that the pointer is as expected. Other outcomes contain no value, so
             // `map` only converts their type.
-            let before = match self.check_pointer(&retries, expected).await? {
-                Outcome::Applied(before) => before,
+            let pointer = match self.check_pointer(&retries, expected).await? {
+                Outcome::Applied(pointer) => pointer,
                 other => return Ok(other.map(|_| String::new())),
             };
             // Reuse the draft only if the pointer has changed. Otherwise the draft itself has
             // caused the conflict, for example because it was pruned, and a new one is needed.
-            let draft = last_draft.take().filter(|(_, tried)| before != Some(*tried)).map(|(draft, _)| draft);
-            let name = match &draft {
+            let reused_draft = match last_draft.take() {
+                Some((draft, previous_pointer)) if pointer != Some(previous_pointer) => Some(draft),
+                Some(_) | None => None,
+            };
+            let name = match &reused_draft {
                 Some(draft) => draft.name.clone(),
                 None => match self.next_name(&retries).await? {
                     Some(name) => name,
@@ -54,21 +57,21 @@ impl Store {
                 },
             };
             let batches = self.batches(&name, settings);
-            let attempt = match (before, &batches[..]) {
+            let attempt = match (pointer, &batches[..]) {
                 // The pointer's parent was deleted just now. The next attempt creates it again.
                 (None, _) => WriteAttempt::Conflict,
-                (Some(before), [] | [_]) => self.publish_at_once(&retries, before, &name, &manifest, &batches).await?,
+                (Some(pointer), [] | [_]) => self.publish_in_one_transaction(&retries, pointer, &name, &manifest, &batches).await?,
                 // Several batches: write them as a draft, and then set the pointer.
-                (Some(before), _) => {
-                    let draft = match draft {
+                (Some(pointer), _) => {
+                    let written_draft = match reused_draft {
                         Some(draft) => Ok(draft),
                         None => Draft::begin(self, &retries, &name, &batches).await?,
                     };
-                    let (attempt, draft) = match draft {
-                        Ok(draft) => draft.publish(&retries, before, manifest.clone()).await?,
-                        Err(attempt) => (attempt, None),
+                    let (attempt, unpublished_draft) = match written_draft {
+                        Ok(draft) => draft.publish(&retries, pointer, manifest.clone()).await?,
+                        Err(failed_attempt) => (failed_attempt, None),
                     };
-                    last_draft = draft.map(|draft| (draft, before));
+                    last_draft = unpublished_draft.map(|draft| (draft, pointer));
                     attempt
                 }
             };
@@ -95,11 +98,11 @@ impl Store {
     }
 
     /// Writes the release `name` and sets the pointer to it, if the pointer is still in the state
-    /// `before`.
-    async fn publish_at_once(
+    /// `pointer`.
+    async fn publish_in_one_transaction(
         &self,
         retries: &RetryLoop<'_>,
-        before: PriorState,
+        pointer: PriorState,
         name: &str,
         manifest: &Bytes,
         batches: &[Vec<Part<'_>>],
@@ -108,12 +111,13 @@ impl Store {
         let release = self.create(&path, manifest.clone(), CreateMode::Persistent);
         let settings = batches.iter().flatten().map(|part| self.setting(part));
         let ops: Vec<_> = core::iter::once(release).chain(settings).collect();
-        let switch = Switch { before, name, proof: Proof::Published, session: None };
+        let switch = Switch { before: pointer, name, proof: Proof::Published, session: None };
         let attempt = self.switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {
             // Charge this one transaction to the budget that limits the average size of
             // transactions.
-            WriteBudget::new(&self.client).settle(&ops, 1);
+            let transactions = 1;
+            WriteBudget::new(&self.client).settle(&ops, transactions);
         }
         Ok(attempt)
     }

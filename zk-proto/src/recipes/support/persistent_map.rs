@@ -117,15 +117,29 @@ impl<V> PersistentMap<V> {
 impl<V: Clone> PersistentMap<V> {
     pub(crate) fn insert(&mut self, key: Arc<str>, value: V) {
         // Fast path for keys in ascending order: append to the list, unless a clone shares it.
-        let is_last = self.changes.is_empty() && self.list.last().is_none_or(|(last, _)| *last < key);
-        if let Some(list) = Arc::get_mut(&mut self.list).filter(|_| is_last) {
-            list.push((key, value));
-            self.len += 1;
-            return;
+        if self.can_append(&key) {
+            if let Some(list) = Arc::get_mut(&mut self.list) {
+                list.push((key, value));
+                self.len += 1;
+                return;
+            }
         }
-        self.len += usize::from(!self.contains_key(&key));
+        if !self.contains_key(&key) {
+            self.len += 1;
+        }
         self.changes.insert_mut(key, Some(value));
         self.merge_if_many_changes();
+    }
+
+    /// Returns whether all entries are in the list, and sort before `key`.
+    fn can_append(&self, key: &str) -> bool {
+        if !self.changes.is_empty() {
+            return false;
+        }
+        match self.list.last() {
+            Some((last_key, _)) => **last_key < *key,
+            None => true,
+        }
     }
 
     /// Removes an entry. Returns whether there was one.

@@ -16,8 +16,12 @@ use crate::{
 /// between, so at the moment between the two passes, all nodes were in the expected state.
 pub(super) async fn is_unchanged(client: &Client, nodes: &[(&str, Option<Stat>)]) -> Result<bool, Error> {
     let session = session(client).await?;
-    let first = latest(client.sync("/").in_session(session), read_all(client, session, nodes)).await?;
-    Ok(first.is_some() && first == read_all(client, session, nodes).await?)
+    let first_pass = latest(client.sync("/").in_session(session), read_all(client, session, nodes)).await?;
+    if first_pass.is_none() {
+        return Ok(false);
+    }
+    let second_pass = read_all(client, session, nodes).await?;
+    Ok(first_pass == second_pass)
 }
 
 /// Returns the zxid of each node's last change: its `mzxid`, or [`ancestor_pzxid`] for a missing
@@ -52,7 +56,8 @@ async fn ancestor_pzxid(client: &Client, session: SessionId, path: &str) -> Resu
     let mut missing = path;
     while let Some(parent) = path::parent(missing) {
         if let Some(stat) = exists(client, session, parent).await? {
-            return Ok(exists(client, session, missing).await?.is_none().then_some(stat.pzxid));
+            let is_still_missing = exists(client, session, missing).await?.is_none();
+            return Ok(is_still_missing.then_some(stat.pzxid));
         }
         missing = parent;
     }

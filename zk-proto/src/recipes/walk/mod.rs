@@ -212,7 +212,8 @@ impl<N> Stream for TreeWalk<N> {
                 }
             }
             // If this sends new requests, loop again to poll them.
-            if window.request_ahead(replies) == 0 {
+            let newly_requested = window.request_ahead(replies);
+            if newly_requested == 0 {
                 return Poll::Pending;
             }
         }

@@ -38,7 +38,8 @@ impl<T, W: Clone> Session<T, W> {
         self.stats.note_outage_start(self.now);
         // A resumed session counts as disconnected until it is connected.
         if self.identity.is_some() {
-            self.liveness.handle_disconnected(self.now, false);
+            let was_silent = false;
+            self.liveness.handle_disconnected(self.now, was_silent);
         }
         let mut server = self.rotation.next(&mut self.rng);
         server.starts_session = Identity::resumable(self.identity.as_ref()).is_none();
@@ -60,8 +61,9 @@ impl<T, W: Clone> Session<T, W> {
         if has_run_out && silent == servers {
             // Servers take turns at being favoured, one cycle each. Go to the first server's next
             // cycle, and there to the first long round.
-            let rounds = (self.dials as usize / servers).next_multiple_of(ROUNDS_PER_CYCLE * servers)
-                + timing::long_round(servers);
+            let rounds_so_far = self.dials as usize / servers;
+            let cycle_start = rounds_so_far.next_multiple_of(ROUNDS_PER_CYCLE * servers);
+            let rounds = cycle_start + timing::long_round(servers);
             self.dials = u32::try_from(rounds.saturating_mul(servers)).unwrap_or(self.dials);
         }
     }
@@ -74,49 +76,72 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns how long the attempt that is about to start may take.
     fn attempt_timeout(&self) -> Duration {
-        let servers = self.rotation.len();
+        let (rounds, _) = self.round_and_position();
+        if self.config.link_timeout.is_some() {
+            return self.ordinary_attempt_timeout(rounds);
+        }
+        let Some(identity) = &self.identity else {
+            // A server that was slow to report an expiry will be as slow to begin the next session.
+            let minimum = (self.liveness.connect_time() * 3 / 2).min(self.timeout());
+            return self.ordinary_attempt_timeout(rounds).max(minimum);
+        };
+        match self.remainder() {
+            Some(time_left) => self.attempt_timeout_before_expiry(time_left),
+            None => self.attempt_timeout_after_expiry(identity.timeout),
+        }
+    }
+
+    /// Returns the current attempt's round, and its position in that round, both from zero.
+    fn round_and_position(&self) -> (usize, usize) {
+        let servers = self.rotation.len().max(1);
         // `self.dials` already includes this attempt.
-        let dials = self.dials.saturating_sub(1) as usize;
-        let rounds = dials / servers.max(1);
-        let position = dials % servers.max(1);
-        let is_silent = self.rotation.is_current_silent();
-        let silent = self.rotation.silent_count();
+        let earlier_dials = self.dials.saturating_sub(1) as usize;
+        (earlier_dials / servers, earlier_dials % servers)
+    }
+
+    /// Returns the time limit after this many rounds, regardless of when the session expires.
+    fn ordinary_attempt_timeout(&self, rounds: usize) -> Duration {
         // Only a server that was silent gets more time. One that has just been restarted may miss
         // some of the connections that all of its clients open at once, and it is better to open
         // another one soon.
-        let ordinary = |rounds| {
-            let rounds = if is_silent { rounds } else { 0 };
-            timing::link_timeout(&self.config, self.timeout(), servers, rounds)
-        };
-        if self.config.link_timeout.is_some() {
-            return ordinary(rounds);
-        }
-        // Case 1: there is no session. Allow at least 1.5 times the last connect time: a server
-        // that was slow to report an expiry will be as slow to begin the next session.
-        let Some(identity) = &self.identity else {
-            return ordinary(rounds).max((self.liveness.connect_time() * 3 / 2).min(self.timeout()));
-        };
-        // Case 2: the session must have expired by now, unless the ensemble was restarted.
-        let Some(remainder) = self.remainder() else {
-            // The favoured server changes with each cycle. A lone silent server is always favoured.
-            let is_favoured = rounds / ROUNDS_PER_CYCLE % servers.max(1) == position || (is_silent && silent == 1);
-            if is_favoured && is_silent && timing::is_longest_round(rounds) {
-                // Allow as much time as a new client gets, at the risk of reaching a restarted
-                // ensemble too late to resume the session.
-                return timing::link_timeout(&self.config, self.config.session_timeout, servers, rounds);
-            }
-            return remainder::attempt_after_expiry(identity.timeout, servers, is_favoured).min(ordinary(rounds));
-        };
-        // Case 3: the session can still be saved. Later rounds give a slow server more time, but
-        // only if no other server waits for its turn.
+        let rounds = if self.rotation.is_current_silent() { rounds } else { 0 };
+        timing::link_timeout(&self.config, self.timeout(), self.rotation.len(), rounds)
+    }
+
+    /// Returns the time limit while a reconnect can still save the session.
+    fn attempt_timeout_before_expiry(&self, time_left: Remainder) -> Duration {
+        let servers = self.rotation.len();
+        let candidate = Candidate { is_silent: self.rotation.is_current_silent(), silent: self.rotation.silent_count(), servers };
+        let share_of_time_left = time_left.attempt(candidate, self.liveness.connect_time());
+        // Later rounds give a slow server more time, but only if no other server waits its turn.
+        let (rounds, _) = self.round_and_position();
         let rounds = if servers == 1 { rounds } else { 0 };
-        remainder.attempt(Candidate { is_silent, silent, servers }, self.liveness.connect_time()).min(ordinary(rounds))
+        share_of_time_left.min(self.ordinary_attempt_timeout(rounds))
+    }
+
+    /// Returns the time limit once the session has expired, unless the ensemble was restarted.
+    fn attempt_timeout_after_expiry(&self, session_timeout: Duration) -> Duration {
+        let servers = self.rotation.len();
+        let (rounds, position) = self.round_and_position();
+        let cycle = rounds / ROUNDS_PER_CYCLE;
+        let favoured_position = cycle % servers.max(1);
+        let is_silent = self.rotation.is_current_silent();
+        let is_only_silent_server = is_silent && self.rotation.silent_count() == 1;
+        let is_favoured = position == favoured_position || is_only_silent_server;
+        if is_favoured && is_silent && timing::is_longest_round(rounds) {
+            // Allow as much time as a new client gets, at the risk of reaching a restarted
+            // ensemble too late to resume the session.
+            return timing::link_timeout(&self.config, self.config.session_timeout, servers, rounds);
+        }
+        let limit = remainder::attempt_after_expiry(session_timeout, servers, is_favoured);
+        limit.min(self.ordinary_attempt_timeout(rounds))
     }
 
     /// Returns the time that a session without a link has left, if a server may still have the
     /// session.
     fn remainder(&self) -> Option<Remainder> {
-        self.identity.as_ref().and_then(|_| self.liveness.remainder(self.now))
+        let has_session = self.identity.is_some();
+        if has_session { self.liveness.remainder(self.now) } else { None }
     }
 
     /// Returns how long to wait before the next dial.

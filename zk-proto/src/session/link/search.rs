@@ -47,7 +47,8 @@ impl<T, W: Clone> Session<T, W> {
         let now = self.now;
         let Phase::Ready(ready) = &mut self.phase else { return };
         if let Some(search) = &mut ready.preferred_search {
-            search.probed(now, Duration::MAX);
+            let longest_pause = Duration::MAX;
+            search.probed(now, longest_pause);
         }
         let Some(server) = self.rotation.next_preferred_probe() else { return };
         let id = self.new_link();
@@ -64,11 +65,13 @@ impl<T, W: Clone> Session<T, W> {
             // The session does not know which address it is connected to, so it asks all of them.
             addresses => addresses,
         };
-        let session_to_save = self.identity.as_ref().filter(|identity| identity.global && other_servers > 0);
-        let Some(identity) = session_to_save else { return Duration::MAX };
+        let Some(identity) = &self.identity else { return Duration::MAX };
+        if !identity.global || other_servers == 0 {
+            return Duration::MAX;
+        }
         let last_heard = self.liveness.confirmed().unwrap_or_default();
         match Remainder::new(identity.timeout, self.liveness.confirmed(), last_heard, self.now) {
-            Some(remainder) => remainder.pause_of_search(other_servers),
+            Some(time_to_expiry) => time_to_expiry.pause_of_search(other_servers),
             // The session has expired, unless the ensemble was down. A restarted ensemble keeps it
             // for one more timeout, so probe twice in that time.
             None => identity.timeout / 2,
@@ -109,7 +112,9 @@ impl<T, W: Clone> Session<T, W> {
         let servers = u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
         let all_close = self.rejections.as_ref().is_some_and(|rejections| rejections.count >= servers);
         let rounds = self.dials / servers;
-        let asks_again = self.last_zxid.0 > 0 && !all_close && rounds > 2 && rounds.is_power_of_two();
+        let has_seen_transaction = self.last_zxid.0 > 0;
+        let is_repeat_round = rounds > 2 && rounds.is_power_of_two();
+        let asks_again = has_seen_transaction && !all_close && is_repeat_round;
         let is_due = self.status_probes < MAX_STATUS_PROBES || asks_again;
         if !is_due || self.probe.is_some() || !self.is_round_over(self.rotation.len()) {
             return;
@@ -123,7 +128,25 @@ impl<T, W: Clone> Session<T, W> {
     /// Handles the end of a probe.
     pub(in crate::session) fn probed(&mut self, answer: Answer) {
         let Some(probe) = self.probe.take() else { return };
-        // Record the answer for the loss report. One answer ends the routine status probes.
+        self.record_server_status(&probe.server, answer);
+        // An `IsServing` probe is only for the loss report.
+        if probe.question == Question::IsServing {
+            return;
+        }
+        let is_connected = matches!(self.phase, Phase::Ready(_));
+        let seeks_preferred = matches!(&self.phase, Phase::Ready(ready) if ready.preferred_search.is_some());
+        match answer {
+            Answer::Writable => self.move_to_probed(&probe.server),
+            Answer::Serving(zxid) if zxid < self.last_zxid => self.note_server_behind(probe.server),
+            Answer::Serving(_) if seeks_preferred => self.move_to_probed(&probe.server),
+            // This server is not known to be behind, so start counting anew.
+            Answer::Serving(_) | Answer::Useless if !is_connected => self.rejections = None,
+            Answer::Serving(_) | Answer::Useless | Answer::ServerStatus(_) => {}
+        }
+    }
+
+    /// Records a probe's answer for the loss report. One answer ends the routine status probes.
+    fn record_server_status(&mut self, server: &Server, answer: Answer) {
         let status = match answer {
             Answer::ServerStatus(status) => Some(status),
             Answer::Serving(_) if matches!(self.phase, Phase::Ready(_)) => None,
@@ -133,35 +156,25 @@ impl<T, W: Clone> Session<T, W> {
         };
         if let Some(status) = status {
             self.status_probes = MAX_STATUS_PROBES;
-            self.history.asked(probe.server.clone(), status, self.now);
+            self.history.asked(server.clone(), status, self.now);
         }
-        // Act on the answer. An `IsServing` probe is only for the report.
-        match answer {
-            Answer::ServerStatus(_) => {}
-            _ if probe.question == Question::IsServing => {}
-            Answer::Writable => {
-                self.rotation.override_next(&probe.server);
-                self.leave();
-                self.leave_if_idle();
-            }
-            Answer::Serving(zxid) if zxid < self.last_zxid => {
-                // The session ends once every address of every server is known to be behind it.
-                let Some(rejections) = &mut self.rejections else { return };
-                rejections.behind.push(probe.server);
-                if rejections.behind.len() >= self.rotation.len() * self.rotation.servers_per_name() {
-                    self.end(End::Rejected);
-                }
-            }
-            Answer::Serving(_) | Answer::Useless => match &self.phase {
-                Phase::Ready(ready) if ready.preferred_search.is_some() && answer != Answer::Useless => {
-                    self.rotation.override_next(&probe.server);
-                    self.leave();
-                    self.leave_if_idle();
-                }
-                Phase::Ready(_) => {}
-                // This server is not known to be behind, so start counting anew.
-                _ => self.rejections = None,
-            },
+    }
+
+    /// Leaves the current server for a better one that a probe has found.
+    fn move_to_probed(&mut self, server: &Server) {
+        self.rotation.override_next(server);
+        self.leave();
+        self.leave_if_idle();
+    }
+
+    /// Records that `server` is behind the session's last zxid. Ends the session once that holds
+    /// for every address of every server.
+    fn note_server_behind(&mut self, server: Server) {
+        let Some(rejections) = &mut self.rejections else { return };
+        rejections.behind.push(server);
+        let all_addresses = self.rotation.len() * self.rotation.servers_per_name();
+        if rejections.behind.len() >= all_addresses {
+            self.end(End::Rejected);
         }
     }
 }

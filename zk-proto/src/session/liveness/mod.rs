@@ -141,7 +141,9 @@ impl Liveness {
     /// Notes the answer to a message that was sent at `sent`.
     #[inline]
     pub(super) fn handle_reply(&mut self, message: Message, error: ErrorCode, sent: Instant) {
-        if self.contact_mut().is_some_and(|contact| contact.handle_reply(message, error)) {
+        let Some(contact) = self.contact_mut() else { return };
+        let proves_session_alive = contact.handle_reply(message, error);
+        if proves_session_alive {
             self.confirmed = self.confirmed.max(Some(sent));
         }
     }
@@ -167,15 +169,18 @@ impl Liveness {
             return;
         };
         let late = now.saturating_since(ping);
-        if let Some(contact) = self.contact_mut().filter(|contact| late >= LATE && contact.pings_in_flight.is_empty()) {
-            contact.grace_until = (leave + late).min(now + expiry.saturating_since(now) / 2);
+        let Some(contact) = self.contact_mut() else { return };
+        if late >= LATE && contact.pings_in_flight.is_empty() {
+            let halfway_to_expiry = now + expiry.saturating_since(now) / 2;
+            contact.grace_until = (leave + late).min(halfway_to_expiry);
         }
     }
 
     /// Makes a heartbeat and a `sync` due if it is time. Returns whether a heartbeat became due,
     /// which means that the connection is idle.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> bool {
-        let [is_ping_due, is_sync_due] = [self.ping_at(), self.sync_at()].map(|at| at.is_some_and(|at| at <= now));
+        let is_ping_due = self.ping_at().is_some_and(|at| at <= now);
+        let is_sync_due = self.sync_at().is_some_and(|at| at <= now);
         let Some(contact) = self.contact_mut() else { return false };
         contact.is_ping_due |= is_ping_due;
         if is_sync_due {
@@ -266,7 +271,10 @@ impl Liveness {
     /// default ends guards earlier, so its excess over the default is subtracted.
     #[inline]
     pub(super) fn silence_nanos(&self) -> u64 {
-        self.timeout.saturating_mul(2) / 3 - self.margin.min(self.timeout / 2).saturating_sub(self.timeout / 4)
+        let default_margin = self.timeout / 4;
+        let capped_margin = self.margin.min(self.timeout / 2);
+        let excess_margin = capped_margin.saturating_sub(default_margin);
+        self.timeout.saturating_mul(2) / 3 - excess_margin
     }
 
     /// Returns when to leave a silent server: normally after `silence_nanos`.
@@ -279,9 +287,13 @@ impl Liveness {
         let contact = self.contact()?;
         let since = contact.silent_since();
         let mut at = since.plus_nanos(self.silence_nanos());
-        if let Some(lapse) = (self.has_holders && contact.has_other_address).then(|| self.lapses_at()).flatten() {
+        let can_save_guards = self.has_holders && contact.has_other_address;
+        let guards_end = if can_save_guards { self.lapses_at() } else { None };
+        if let Some(guards_end) = guards_end {
             let time_to_move = Duration::from_nanos(self.timeout / 6) + self.connect_time() * 2;
-            at = at.min((lapse - time_to_move).max(since.plus_nanos(self.timeout / 3)));
+            let not_before = since.plus_nanos(self.timeout / 3);
+            let holder_leaves_at = (guards_end - time_to_move).max(not_before);
+            at = at.min(holder_leaves_at);
         }
         Some(at.max(contact.grace_until))
     }
@@ -297,8 +309,11 @@ impl Liveness {
     pub(super) fn remainder(&self, now: Instant) -> Option<Remainder> {
         let lost = self.suspended_at().unwrap_or(now);
         let remainder = Remainder::new(Duration::from_nanos(self.timeout), self.confirmed, lost, now)?;
-        let guards_end = self.valid_until().filter(|end| self.has_holders && now < *end);
-        Some(remainder.with_guards(guards_end.map(|end| end.saturating_since(now))))
+        let until_guards_end = match self.valid_until() {
+            Some(end) if self.has_holders && now < end => Some(end.saturating_since(now)),
+            Some(_) | None => None,
+        };
+        Some(remainder.with_guards(until_guards_end))
     }
 }
 

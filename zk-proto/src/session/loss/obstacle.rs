@@ -15,6 +15,10 @@ use crate::{
     session::{DisconnectReason, TurnedAway, Violation},
 };
 
+// The values of `is_proven`.
+const PROVEN: bool = true;
+const UNPROVEN: bool = false;
+
 const REFUSED: &[&str] = &["connection refused", "actively refused", "os error 10061)"];
 const NO_ROUTE: &[&str] =
     &["unreachable", "no route", "timed out", "is down", "os error 10051)", "os error 10060)", "os error 10065)"];
@@ -100,34 +104,34 @@ pub(super) fn of_attempt(
 ) -> (Obstacle, bool) {
     match reason {
         DisconnectReason::Silence => match stage {
-            Some(Stage::Connect { .. }) => (Obstacle::Unreachable, true),
+            Some(Stage::Connect { .. }) => (Obstacle::Unreachable, PROVEN),
             // This event loop reports no steps. Unless the host is an IP address, the name lookup
             // may have hung instead.
             None => (Obstacle::Unreachable, server.host.parse::<IpAddr>().is_ok()),
-            Some(stage) => (Obstacle::Slow(stage), true),
+            Some(stage) => (Obstacle::Slow(stage), PROVEN),
         },
         // There is no error text, so guess from the step and the time: a refusal comes quickly.
         DisconnectReason::Hangup => match stage {
-            Some(Stage::Lookup) => (Obstacle::Error(Failed::Lookup), false),
-            None | Some(Stage::Connect { .. }) if took < Duration::from_secs(1) => (Obstacle::Refused, false),
-            None | Some(Stage::Connect { .. }) => (Obstacle::Unreachable, false),
-            Some(_) => (closed_at(stage), false),
+            Some(Stage::Lookup) => (Obstacle::Error(Failed::Lookup), UNPROVEN),
+            None | Some(Stage::Connect { .. }) if took < Duration::from_secs(1) => (Obstacle::Refused, UNPROVEN),
+            None | Some(Stage::Connect { .. }) => (Obstacle::Unreachable, UNPROVEN),
+            Some(_) => (closed_at(stage), UNPROVEN),
         },
         DisconnectReason::Transport(text) => of_error(text, stage),
         // ClickHouse Keeper answers with protocol version 42 while it has no leader.
         DisconnectReason::TurnedAway(TurnedAway::ReadOnly | TurnedAway::ProtocolVersion(42)) => {
-            (Obstacle::NoLeader, true)
+            (Obstacle::NoLeader, PROVEN)
         }
-        DisconnectReason::TurnedAway(TurnedAway::UnknownSession) => (Obstacle::UnknownSession, true),
-        DisconnectReason::Violation(Violation::Refused { .. }) => (Obstacle::Error(Failed::Other), true),
+        DisconnectReason::TurnedAway(TurnedAway::UnknownSession) => (Obstacle::UnknownSession, PROVEN),
+        DisconnectReason::Violation(Violation::Refused { .. }) => (Obstacle::Error(Failed::Other), PROVEN),
         DisconnectReason::TurnedAway(TurnedAway::ProtocolVersion(_)) | DisconnectReason::Violation(_) => {
-            (Obstacle::Error(Failed::Protocol), true)
+            (Obstacle::Error(Failed::Protocol), PROVEN)
         }
         DisconnectReason::TurnedAway(TurnedAway::Error(_) | TurnedAway::NoSession)
         | DisconnectReason::AuthFailed(_)
-        | DisconnectReason::Sasl(_) => (Obstacle::Error(Failed::Other), true),
-        DisconnectReason::Deferred => (Obstacle::Slow(Stage::Sasl), true),
-        DisconnectReason::Left => (Obstacle::Left, true),
+        | DisconnectReason::Sasl(_) => (Obstacle::Error(Failed::Other), PROVEN),
+        DisconnectReason::Deferred => (Obstacle::Slow(Stage::Sasl), PROVEN),
+        DisconnectReason::Left => (Obstacle::Left, PROVEN),
     }
 }
 
@@ -143,35 +147,39 @@ fn of_error(text: &str, stage: Option<Stage>) -> (Obstacle, bool) {
     let has = |phrases: &[&str]| phrases.iter().any(|phrase| text.contains(phrase));
     if text.starts_with("tls: ") {
         if has(&["has closed the connection"]) {
-            return (closed_at(stage), stage != Some(Stage::Tls));
+            let is_proven = stage != Some(Stage::Tls);
+            return (closed_at(stage), is_proven);
         }
         let failed = if has(&["answer is http"]) { Failed::Protocol } else { Failed::Tls };
-        return (Obstacle::Error(failed), true);
+        return (Obstacle::Error(failed), PROVEN);
     }
     // The text can have one error per address. A refusal outweighs a local error, which may only
     // mean that this machine cannot use the name's IPv6 addresses.
     if has(LOCAL) && !has(REFUSED) {
-        return (Obstacle::Error(Failed::Machine), !text.starts_with("connector: "));
+        let is_proven = !text.starts_with("connector: ");
+        return (Obstacle::Error(Failed::Machine), is_proven);
     }
     if has(NO_NAME) {
         // Past the lookup step, the addresses of an earlier lookup have failed as well, so the
         // lookup is not the only obstacle.
-        return (Obstacle::Error(Failed::Lookup), matches!(stage, None | Some(Stage::Lookup)));
+        let is_proven = matches!(stage, None | Some(Stage::Lookup));
+        return (Obstacle::Error(Failed::Lookup), is_proven);
     }
     // The error may be about a proxy, and say nothing of the server.
     if text.starts_with("connector: ") {
-        return (Obstacle::Error(Failed::Other), true);
+        return (Obstacle::Error(Failed::Other), PROVEN);
     }
     if has(REFUSED) {
-        return (Obstacle::Refused, true);
+        return (Obstacle::Refused, PROVEN);
     }
     if has(NO_ROUTE) {
-        return (Obstacle::Unreachable, true);
+        return (Obstacle::Unreachable, PROVEN);
     }
     if has(CLOSED) {
-        return (closed_at(stage), stage != Some(Stage::Tls));
+        let is_proven = stage != Some(Stage::Tls);
+        return (closed_at(stage), is_proven);
     }
-    (Obstacle::Error(Failed::Other), true)
+    (Obstacle::Error(Failed::Other), PROVEN)
 }
 
 /// Returns the obstacle for a connection that the peer has closed in this step.

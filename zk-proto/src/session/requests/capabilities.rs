@@ -57,7 +57,7 @@ const OPTIONAL_OPS: [(OpCode, (u8, u8)); 12] = [
 
 /// The feature flags of ClickHouse Keeper: the number of each flag, and the operations it stands
 /// for.
-const FLAGS: [(usize, &[OpCode]); 5] = [
+const KEEPER_FLAGS: [(usize, &[OpCode]); 5] = [
     (1, &[OpCode::MultiRead]),
     (7, &[OpCode::AddWatch, OpCode::SetWatches2, OpCode::RemoveWatches, OpCode::CheckWatches]),
     (8, &[OpCode::Create2]),
@@ -94,18 +94,17 @@ impl UnsupportedOps {
     /// Returns what a ZooKeeper server that does not know `op` cannot do: `op`, and all operations
     /// of the same or later releases.
     pub(in crate::session) fn with(op: OpCode) -> Self {
-        let release = OPTIONAL_OPS.iter().find(|(optional_op, _)| *optional_op == op).map(|(_, release)| *release);
-        let is_missing = |since: (u8, u8)| release.is_some_and(|release| since >= release);
-        (0..)
-            .zip(OPTIONAL_OPS)
-            .filter(|(_, (_, since))| is_missing(*since))
-            .fold(Self(0), |all, (bit, _)| Self(all.0 | 1 << bit))
+        let Some((_, release)) = OPTIONAL_OPS.into_iter().find(|(optional_op, _)| *optional_op == op) else {
+            return Self::NOTHING;
+        };
+        let same_or_later = OPTIONAL_OPS.into_iter().filter(|(_, since)| *since >= release);
+        Self(same_or_later.fold(0, |bits, (op, _)| bits | bit(op)))
     }
 
     /// Returns what a ClickHouse Keeper with these feature flags cannot do.
     pub(super) fn of_keeper(flags: &[u8]) -> Self {
         let is_set = |flag: usize| flags.get(flag / 8).is_some_and(|byte| byte & (0x80 >> (flag % 8)) != 0);
-        let known = FLAGS.into_iter().filter(|(flag, _)| is_set(*flag)).flat_map(|(_, ops)| ops);
+        let known = KEEPER_FLAGS.into_iter().filter(|(flag, _)| is_set(*flag)).flat_map(|(_, ops)| ops);
         known.fold(Self::EVERYTHING, |unsupported, op| Self(unsupported.0 & !bit(*op)))
     }
 
@@ -129,11 +128,10 @@ impl UnsupportedOps {
 
     /// Adds all operations of the same releases or earlier ones.
     pub(super) fn and_older(self) -> Self {
-        let Some((_, newest)) = OPTIONAL_OPS.iter().enumerate().rev().find(|(index, _)| self.0 & 1 << index != 0)
-        else {
+        let Some((_, newest_release)) = OPTIONAL_OPS.into_iter().rfind(|(op, _)| self.contains(*op)) else {
             return self;
         };
-        let count = OPTIONAL_OPS.iter().take_while(|(_, since)| *since <= newest.1).count();
+        let count = OPTIONAL_OPS.iter().take_while(|(_, since)| *since <= newest_release).count();
         Self((1 << count) - 1)
     }
 
@@ -192,9 +190,9 @@ fn is_recursive(add_watch: &[u8]) -> bool {
 }
 
 fn flatten(frame: Vec<Bytes>) -> BytesMut {
-    let mut flatten = BytesMut::with_capacity(frame.iter().map(Bytes::len).sum());
-    frame.iter().for_each(|chunk| flatten.extend_from_slice(chunk));
-    flatten
+    let mut joined = BytesMut::with_capacity(frame.iter().map(Bytes::len).sum());
+    frame.iter().for_each(|chunk| joined.extend_from_slice(chunk));
+    joined
 }
 
 /// Turns a create2 into a create: their records are the same.
@@ -348,6 +346,10 @@ mod tests {
         for op in [OpCode::Create, OpCode::GetData, OpCode::Multi, OpCode::SetWatches, OpCode::Ping] {
             assert_eq!(UnsupportedOps::with(op), UnsupportedOps::NOTHING, "{op}");
         }
+    }
+
+    #[test]
+    fn optional_operations_are_sorted_by_release_and_match_the_watch_mask() {
         assert!(OPTIONAL_OPS.is_sorted_by_key(|(_, since)| *since));
         assert_eq!(
             UnsupportedOps::PERSISTENT_WATCHES,
@@ -358,7 +360,7 @@ mod tests {
     #[test]
     fn the_first_flag_is_the_highest_bit_of_the_first_byte() {
         assert_eq!(UnsupportedOps::of_keeper(&[]), UnsupportedOps::EVERYTHING);
-        // Every flag is set except those in `FLAGS`.
+        // Every flag is set except those in `KEEPER_FLAGS`.
         assert_eq!(UnsupportedOps::of_keeper(&[0b1011_1110, 0b0111_0011]), UnsupportedOps::EVERYTHING);
 
         let multi_read = UnsupportedOps::of_keeper(&[0b0100_0000]);

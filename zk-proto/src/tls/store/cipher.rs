@@ -86,7 +86,11 @@ impl IterationBudget {
 
 /// Derives a key and an IV by PBKDF1 of RFC 8018.
 pub(super) fn pbkdf1_md5(password: &str, salt: &[u8], iterations: i32) -> [u8; 16] {
-    (1..iterations).fold(Md5::digest([password.as_bytes(), salt].concat()), |hash, _| Md5::digest(hash)).into()
+    let mut hash = Md5::digest([password.as_bytes(), salt].concat());
+    for _ in 1..iterations {
+        hash = Md5::digest(hash);
+    }
+    hash.into()
 }
 
 /// Derives the key of a traditional PEM key, as OpenSSL's `EVP_BytesToKey` does.

@@ -109,7 +109,8 @@ impl KeyStore {
     /// Reads the files of this store.
     pub(super) fn add_to(&self, files: &mut LoadedFiles) -> Result<(), TlsError> {
         files.add(&self.input, MAX_FILE_BYTES)?;
-        self.password.iter().try_for_each(|password| password.add_to(files)).map_err(|reason| self.invalid(&reason))
+        let Some(password) = &self.password else { return Ok(()) };
+        password.add_to(files).map_err(|reason| self.invalid(&reason))
     }
 
     /// Returns the trusted certificates, at least one.
@@ -250,7 +251,10 @@ impl Password {
         if let Err(TlsError::Unreadable { error, .. }) = files.add(file, MAX_PASSWORD_BYTES) {
             return Err(format!("cannot read its password file: {error}"));
         }
-        self.text(files).map(drop).ok_or_else(|| "its password file is neither UTF-8 nor UTF-16".into())
+        if self.text(files).is_none() {
+            return Err("its password file is neither UTF-8 nor UTF-16".into());
+        }
+        Ok(())
     }
 
     /// Returns the password. That is never `None` after [`add_to`](Self::add_to) has succeeded.

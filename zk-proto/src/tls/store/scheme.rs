@@ -80,7 +80,8 @@ fn decrypt_pbes2(
         other => return Err(Failure::algorithm(other)),
     };
     // `pkcs5` panics if the IV of triple DES is too short.
-    if cipher.parameters.is_none_or(|iv| iv.value().len() != block_bytes) {
+    let iv = cipher.parameters.ok_or(Failure::Damaged)?;
+    if iv.value().len() != block_bytes {
         return Err(Failure::Damaged);
     }
     let derivation = pbkdf2_parameters(function.parameters.ok_or(Failure::Damaged)?)?;

@@ -75,12 +75,19 @@ impl Additions {
         let older = Ticket(self.ticket.0.wrapping_sub(1));
         *ticket = Some(if is_awaited { older } else { self.ticket });
         self.all += 1;
-        self.awaited += usize::from(is_awaited);
+        if is_awaited {
+            self.awaited += 1;
+        }
     }
 
     /// Stops counting a read, and clears its ticket.
     pub(super) fn remove(&mut self, ticket: &mut Option<Ticket>) {
-        self.awaited -= usize::from(self.is_awaited(*ticket));
-        self.all -= usize::from(ticket.take().is_some());
+        if self.is_awaited(*ticket) {
+            self.awaited -= 1;
+        }
+        if ticket.is_some() {
+            self.all -= 1;
+        }
+        *ticket = None;
     }
 }

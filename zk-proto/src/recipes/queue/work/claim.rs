@@ -60,8 +60,8 @@ enum Created {
 
 impl Created {
     /// For a claim that a search has found by its token, for example after a lost reply.
-    fn found(created: Zxid) -> Self {
-        Self::Done(created, None)
+    fn found(czxid: Zxid) -> Self {
+        Self::Done(czxid, None)
     }
 }
 
@@ -69,7 +69,7 @@ impl Created {
 #[derive(Default)]
 struct ReadBack {
     /// The transaction that created the claim, if it is this worker's.
-    created: Option<Zxid>,
+    czxid: Option<Zxid>,
     item: Option<Item>,
 }
 
@@ -141,15 +141,15 @@ impl<'a> ClaimTarget<'a> {
         let Self { store, session, claim, token, .. } = self;
         let client = &store.client;
         let session = *session;
-        let mut own = self.guard();
+        let mut guard = self.guard();
         let ensure = || ensure_path_as(client, self.claims_path, store.acl(), store.name_format.parent_mode());
         let create = || with_parents(ensure, || self.create());
         let find = || async { Ok(search_shared(client, session, claim, token).await?.map(Created::found)) };
-        match own.create(create, find).await? {
-            Created::Done(created, item) => self.complete(own, created, item).await,
+        match guard.create(create, find).await? {
+            Created::Done(czxid, item) => self.complete(guard, czxid, item).await,
             Created::Refused(claimed) => {
                 // No claim was created, so the guard has nothing to delete.
-                own.forget();
+                guard.forget();
                 Ok(claimed)
             }
         }
@@ -160,15 +160,15 @@ impl<'a> ClaimTarget<'a> {
     /// # Errors
     ///
     /// As [`claim`](Self::claim).
-    pub(super) async fn adopt(&self, own: OwnNode, results: &[OpResult]) -> Result<Claimed, Error> {
+    pub(super) async fn adopt(&self, guard: OwnNode, results: &[OpResult]) -> Result<Claimed, Error> {
         let client = &self.store.client;
-        let read_back = self.read().await;
-        let created = match zxid_of(results).or(read_back.created) {
-            Some(created) => Some(created),
+        let read_back = self.read_back().await;
+        let czxid = match zxid_of(results).or(read_back.czxid) {
+            Some(czxid) => Some(czxid),
             None => retry_throttled(client, || search_shared(client, self.session, &self.claim, &self.token)).await?,
         };
-        match created {
-            Some(created) => self.complete(own, created, read_back.item).await,
+        match czxid {
+            Some(czxid) => self.complete(guard, czxid, read_back.item).await,
             None => Ok(Claimed::Changed),
         }
     }
@@ -179,7 +179,7 @@ impl<'a> ClaimTarget<'a> {
     /// # Errors
     ///
     /// As [`claim`](Self::claim).
-    pub(super) async fn count(&self, own: OwnNode, item: Item) -> Result<Claimed, Error> {
+    pub(super) async fn count(&self, guard: OwnNode, item: Item) -> Result<Claimed, Error> {
         let client = &self.store.client;
         let session = self.session;
         let set = || {
@@ -187,31 +187,33 @@ impl<'a> ClaimTarget<'a> {
             client.request(data).in_session(session)
         };
         // If the claim has lasted since the entry was read, no other worker has counted in between.
-        let has_lasted = || async {
+        let still_holds_claim = || async {
             let claim = retry_in_session(client, || client.exists(&self.claim).in_session(session)).await?;
-            Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == own.created()))
+            Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == guard.created()))
         };
         // The item with its new version, or `None` if the claim or the entry is gone.
-        let counted = match join(retry_in_session(client, set), has_lasted()).await {
-            (Ok(_), has_lasted) => has_lasted?.then(|| item.set_again()),
+        let counted = match join(retry_in_session(client, set), still_holds_claim()).await {
+            (Ok(_), Ok(true)) => Some(item.set_again()),
+            (Ok(_), Ok(false)) => None,
+            (Ok(_), Err(error)) => return Err(error),
             // An earlier attempt of this write may have been applied, and its reply lost.
             (Err(Error::Server(ErrorCode::BadVersion)), _) => {
-                let now = self.store.read(session, self.name()).await?.filter(|now| now.id() == item.id());
-                if has_lasted().await? { now } else { None }
+                let current = self.store.read(session, self.name()).await?.filter(|current| current.id() == item.id());
+                if still_holds_claim().await? { current } else { None }
             }
             (Err(Error::Server(ErrorCode::NoNode)), _) => None,
             (Err(error), _) => return Err(error),
         };
         match counted {
-            Some(item) => Ok(Claimed::Ours(own, Box::new(item))),
-            None => own.delete().await.map(|()| Claimed::Changed),
+            Some(item) => Ok(Claimed::Ours(guard, Box::new(item))),
+            None => guard.delete().await.map(|()| Claimed::Changed),
         }
     }
 
     /// Creates the claim. Returns `None` if that has succeeded but no reply has shown the claim's
     /// zxid. The caller then searches for the claim.
     async fn create(&self) -> Result<Option<Created>, Error> {
-        let (written, read_back) = join(self.transaction().into_future(), self.read()).await;
+        let (written, read_back) = join(self.transaction().into_future(), self.read_back()).await;
         let results = match written {
             Ok(results) => results,
             Err(error) => {
@@ -219,7 +221,8 @@ impl<'a> ClaimTarget<'a> {
                 return Ok(Some(Created::Refused(reason)));
             }
         };
-        Ok(zxid_of(&results).or(read_back.created).map(|created| Created::Done(created, read_back.item)))
+        let Some(czxid) = zxid_of(&results).or(read_back.czxid) else { return Ok(None) };
+        Ok(Some(Created::Done(czxid, read_back.item)))
     }
 
     /// Reads the claim's zxid, and the entry unless it is contested. The server executes the
@@ -227,7 +230,7 @@ impl<'a> ClaimTarget<'a> {
     ///
     /// A counted claim needs neither read: the entry was read before, and its write returns the
     /// zxid.
-    async fn read(&self) -> ReadBack {
+    async fn read_back(&self) -> ReadBack {
         if self.counted.is_some() {
             return ReadBack::default();
         }
@@ -235,22 +238,22 @@ impl<'a> ClaimTarget<'a> {
         let read = |path| store.client.get_data(path).in_session(*session).into_future();
         let entry = async { if self.is_contested { None } else { read(&self.entry).await.ok() } };
         let (claim, entry) = join(read(&self.claim), entry).await;
-        let own = claim.ok().filter(|(data, stat)| stat.ephemeral_owner == *session && data == token);
+        let our_claim = claim.ok().filter(|(data, stat)| stat.ephemeral_owner == *session && data == token);
         let item = entry.map(|(data, stat)| Item::new(self.entry.clone(), store.name_format, data, &stat));
-        ReadBack { created: own.map(|(_, stat)| stat.czxid), item }
+        ReadBack { czxid: our_claim.map(|(_, stat)| stat.czxid), item }
     }
 
     /// Finishes a successful claim: reads the entry, unless the item is known already.
-    async fn complete(&self, mut own: OwnNode, created: Zxid, item: Option<Item>) -> Result<Claimed, Error> {
-        own.was_created(created);
+    async fn complete(&self, mut guard: OwnNode, czxid: Zxid, item: Option<Item>) -> Result<Claimed, Error> {
+        guard.was_created(czxid);
         let item = match item.or_else(|| self.counted.clone().map(Item::set_again)) {
             Some(item) => Some(item),
             None => self.store.read(self.session, self.name()).await?,
         };
         match item {
-            Some(item) => Ok(Claimed::Ours(own, Box::new(item))),
+            Some(item) => Ok(Claimed::Ours(guard, Box::new(item))),
             // Delete the claim, or it would block a future entry with the same name.
-            None => own.delete().await.map(|()| Claimed::Gone),
+            None => guard.delete().await.map(|()| Claimed::Gone),
         }
     }
 }
