@@ -57,11 +57,14 @@ pub(super) fn normalize(subject: &str) -> Option<String> {
 fn split<'a>(text: &'a str, separators: &[char]) -> Vec<&'a str> {
     let mut is_quoted = false;
     let mut is_escaped = false;
-    let is_separator = |character| {
-        let separates = !is_quoted && !is_escaped && separators.contains(&character);
-        is_quoted ^= character == '"' && !is_escaped;
-        is_escaped = character == '\\' && !is_escaped;
-        separates
+    let is_separator = |character: char| {
+        match character {
+            _ if is_escaped => is_escaped = false,
+            '\\' => is_escaped = true,
+            '"' => is_quoted = !is_quoted,
+            _ => return !is_quoted && separators.contains(&character),
+        }
+        false
     };
     text.split(is_separator).collect()
 }
@@ -81,9 +84,9 @@ fn attribute(text: &str) -> Option<String> {
         "S" => Some(format!("ST={}", escape(&value))),
         // Java writes these attributes in DER. Each has a fixed string type, so the text is enough
         // to encode it.
-        "EMAILADDRESS" => encoded("1.2.840.113549.1.9.1", IA5_STRING, &value),
-        "SERIALNUMBER" => encoded("2.5.4.5", PRINTABLE_STRING, &value),
-        "DNQ" | "DNQUALIFIER" => encoded("2.5.4.46", PRINTABLE_STRING, &value),
+        "EMAILADDRESS" => der_attribute("1.2.840.113549.1.9.1", IA5_STRING, &value),
+        "SERIALNUMBER" => der_attribute("2.5.4.5", PRINTABLE_STRING, &value),
+        "DNQ" | "DNQUALIFIER" => der_attribute("2.5.4.46", PRINTABLE_STRING, &value),
         // Java writes all other attributes in DER too, but only the certificate shows which string
         // type they use.
         _ => None,
@@ -125,11 +128,12 @@ fn unescape(value: &str) -> Option<String> {
 /// carriage return. Writes NUL as `\00`.
 pub(crate) fn escape(value: &str) -> String {
     const BLANKS: [char; 2] = [' ', '\r'];
-    // The byte range between the leading and the trailing blanks.
-    let inner = value.len() - value.trim_start_matches(BLANKS).len()..value.trim_end_matches(BLANKS).len();
+    let text_start = value.len() - value.trim_start_matches(BLANKS).len();
+    let text_end = value.trim_end_matches(BLANKS).len();
     let mut escaped = String::new();
     for (at, character) in value.char_indices() {
-        if ",=+<>#;\"\\".contains(character) || !inner.contains(&at) {
+        let is_outer_blank = at < text_start || at >= text_end;
+        if ",=+<>#;\"\\".contains(character) || is_outer_blank {
             escaped.push('\\');
         }
         escaped.push(character);
@@ -141,7 +145,7 @@ pub(crate) fn escape(value: &str) -> String {
 /// For example, the serial number `42` becomes `2.5.4.5=#13023432`.
 ///
 /// Returns `None` for a value of more than 127 bytes, whose length needs more than one byte in DER.
-fn encoded(oid: &str, tag: u8, value: &str) -> Option<String> {
+fn der_attribute(oid: &str, tag: u8, value: &str) -> Option<String> {
     let len = i8::try_from(value.len()).ok()?;
     let digits: Vec<_> = value.bytes().map(|byte| format!("{byte:02x}")).collect();
     Some(format!("{oid}=#{tag:02x}{len:02x}{}", digits.concat()))

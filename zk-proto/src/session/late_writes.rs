@@ -64,7 +64,11 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns until when a stalled server could deliver a write that was submitted since `mark`.
     /// These times may be in the past. Returns `None` if no such write can arrive late.
     pub(crate) fn stall_since(&self, mark: WriteMark) -> Option<Stall> {
-        let lost = self.late_writes.as_ref()?.unsettled.filter(|lost| lost.mark >= mark)?;
+        let lost = self.late_writes.as_ref()?.unsettled?;
+        let was_lost_before_write = lost.mark < mark;
+        if was_lost_before_write {
+            return None;
+        }
         Some(Stall { usual_end: lost.at + self.config.late_write_wait, latest_end: lost.at + self.longest_stall() })
     }
 
@@ -74,12 +78,15 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Notes what the current link leaves unanswered, just before it is dropped.
     pub(super) fn note_unanswered(&mut self, cause: &DisconnectReason) {
-        let last = LostLink { mark: self.write_mark(), at: self.now };
+        let this_link = LostLink { mark: self.write_mark(), at: self.now };
         let longest_stall = self.longest_stall();
         match (&self.phase, &mut self.late_writes) {
             // First condition: the link is lost with a write in flight.
             (Phase::Ready(ready), late) if ready.in_flight.iter().any(|entry| entry.is_write()) => {
-                late.get_or_insert_with(|| Box::new(LateWrites { last, unsettled: None })).last = last;
+                match late {
+                    Some(late) => late.last = this_link,
+                    None => *late = Some(Box::new(LateWrites { last: this_link, unsettled: None })),
+                }
             }
             // Second condition: a later handshake is abandoned while the old server may still
             // stall.

@@ -18,18 +18,25 @@ use crate::{
     acl::Perms,
     ids::{SessionId, Zxid},
     record::{Acl, Id},
-    wire::{Decoder, Jute, Text},
+    wire::{DecodeError, Decoder, Jute, Text},
 };
 
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKSN");
 
-/// The length of the seal after each part of the file: a checksum as a `long`, and the string `/`.
-const SEAL_BYTES: usize = 8 + 4 + 1;
+/// The size of the length in front of a string, a buffer or a list.
+const LENGTH_BYTES: usize = 4;
+const PERMS_BYTES: usize = 4;
+const ACL_KEY_BYTES: usize = 8;
+const CHECKSUM_BYTES: usize = 8;
+
+/// The string `/`, which ends the tree and each seal.
+const END_MARKER: &[u8] = b"\0\0\0\x01/";
+const SEAL_BYTES: usize = CHECKSUM_BYTES + END_MARKER.len();
 
 /// A session's id and timeout.
 const SESSION_BYTES: usize = 8 + 4;
 /// An ACL's key and its number of entries.
-const ACL_HEADER_BYTES: usize = 8 + 4;
+const ACL_HEADER_BYTES: usize = ACL_KEY_BYTES + LENGTH_BYTES;
 /// The key with which a node refers to the open ACL.
 const OPEN_ACL_KEY: i64 = -1;
 /// A limit for the parts after the tree. All known ones are smaller together.
@@ -180,10 +187,10 @@ impl SnapshotDecoder {
             if let Some(after) = self.take_sealed(rest, Zxid::MIN_BYTES) {
                 end.last_zxid = Decoder::new(Bytes::copy_from_slice(rest)).get().ok();
                 rest = after;
-            } else if let Some((digest, len)) = digest(rest) {
+            } else if let Some((digest, len)) = read_digest(rest) {
                 rest = self.take_sealed(rest, len).ok_or_else(|| self.error(StorageErrorKind::Checksum))?;
                 // Before its first transaction, a server writes zeros instead of a digest.
-                end.digest = Some(digest).filter(|digest| digest.zxid.0 != 0);
+                end.digest = if digest.zxid.0 == 0 { None } else { Some(digest) };
             } else {
                 return Err(self.error(StorageErrorKind::BehindEnd));
             }
@@ -203,7 +210,7 @@ impl SnapshotDecoder {
                 self.state = State::SessionCount;
             }
             State::SessionCount => {
-                let Some(left) = self.count(input, "list of sessions")? else { return Ok(Step::NeedMoreInput) };
+                let Some(left) = self.take_count(input, "list of sessions")? else { return Ok(Step::NeedMoreInput) };
                 self.state = State::Sessions { left };
             }
             State::Sessions { left: 0 } => self.state = State::AclCount,
@@ -213,19 +220,17 @@ impl SnapshotDecoder {
                 }
                 *left -= 1;
                 let mut session = self.take(input, SESSION_BYTES);
-                let item = session.get().and_then(|id| Ok(SnapshotItem::Session { id, timeout_ms: session.int()? }));
-                return item.map(Step::Item).map_err(|error| self.error(error.into()));
+                return read_session(&mut session).map(Step::Item).map_err(|error| self.error(error.into()));
             }
             State::AclCount => {
-                let Some(left) = self.count(input, "list of ACLs")? else { return Ok(Step::NeedMoreInput) };
+                let Some(left) = self.take_count(input, "list of ACLs")? else { return Ok(Step::NeedMoreInput) };
                 self.state = State::Acls { left };
             }
             State::Acls { left: 0 } => self.state = State::Nodes,
             State::Acls { left } => {
                 let acls_left = *left - 1;
-                // The number of entries follows the 8-byte key.
-                let Some(count) = int_at(input, 8) else { return Ok(Step::NeedMoreInput) };
-                let left = self.length("ACL", count)?;
+                let Some(count) = int_at(input, ACL_KEY_BYTES) else { return Ok(Step::NeedMoreInput) };
+                let left = self.check_length("ACL", count)?;
                 let key = self.take(input, ACL_HEADER_BYTES).long().map_err(|error| self.error(error.into()))?;
                 self.state = State::AclEntries { acls_left, key, left, entries: Vec::new() };
             }
@@ -245,10 +250,11 @@ impl SnapshotDecoder {
 
     /// Decodes an entry of an access control list: permissions, scheme and id.
     fn decode_acl_entry(&mut self, input: &mut BytesMut) -> Result<Step, StorageError> {
-        // The layout: permissions (4), length (4) and scheme, length (4) and id.
-        let Some(scheme_len) = self.length_at(input, 4, "scheme")? else { return Ok(Step::NeedMoreInput) };
-        let Some(id_len) = self.length_at(input, 8 + scheme_len, "id")? else { return Ok(Step::NeedMoreInput) };
-        let total = 12 + scheme_len + id_len;
+        let scheme_at = PERMS_BYTES;
+        let Some(scheme_len) = self.length_at(input, scheme_at, "scheme")? else { return Ok(Step::NeedMoreInput) };
+        let id_at = scheme_at + LENGTH_BYTES + scheme_len;
+        let Some(id_len) = self.length_at(input, id_at, "id")? else { return Ok(Step::NeedMoreInput) };
+        let total = id_at + LENGTH_BYTES + id_len;
         if input.len() < total {
             return Ok(Step::NeedMoreInput);
         }
@@ -260,41 +266,33 @@ impl SnapshotDecoder {
         Ok(Step::Continue)
     }
 
-    /// Decodes a node: path, data, the number of its access control list, and metadata. The path
+    /// Decodes a node: path, data, the key of its ACL, and metadata. The path
     /// `/` ends the tree; the root's own path is empty.
     fn decode_node(&mut self, input: &mut BytesMut) -> Result<Step, StorageError> {
         let Some(path_len) = self.length_at(input, 0, "path")? else { return Ok(Step::NeedMoreInput) };
-        // Check for the end marker: a length (4) and `/` (1).
-        if path_len == 1 {
-            match input.get(4) {
-                None => return Ok(Step::NeedMoreInput),
-                Some(b'/') => {
-                    self.take(input, 5);
-                    self.state = State::Trailer;
-                    return Ok(Step::Continue);
-                }
-                Some(_) => {}
-            }
+        if input.starts_with(END_MARKER) {
+            self.take(input, END_MARKER.len());
+            self.state = State::Trailer;
+            return Ok(Step::Continue);
         }
-        let Some(data_len) = self.length_at(input, 4 + path_len, "node's data")? else {
-            return Ok(Step::NeedMoreInput);
-        };
-        // The layout: length (4) and path, length (4) and data, ACL key (8), metadata.
-        let total = 4 + path_len + 4 + data_len + 8 + StatPersisted::MIN_BYTES;
+        let data_at = LENGTH_BYTES + path_len;
+        let Some(data_len) = self.length_at(input, data_at, "node's data")? else { return Ok(Step::NeedMoreInput) };
+        let total = data_at + LENGTH_BYTES + data_len + ACL_KEY_BYTES + StatPersisted::MIN_BYTES;
         if input.len() < total {
             return Ok(Step::NeedMoreInput);
         }
         let mut node = self.take(input, total);
-        let mut read = || {
-            let path = match node.required_text()? {
-                root if root.is_empty() => Text::from("/"),
-                path => path,
-            };
-            Ok((path, node.buffer()?, node.long()?, node.get()?))
-        };
-        let (path, data, key, stat) = read().map_err(|error: crate::wire::DecodeError| self.error(error.into()))?;
+        self.read_node(&mut node).map(Step::Item).map_err(|error| self.error(error.into()))
+    }
+
+    fn read_node(&mut self, node: &mut Decoder) -> Result<SnapshotItem, DecodeError> {
+        let stored_path = node.required_text()?;
+        let path = if stored_path.is_empty() { Text::from("/") } else { stored_path };
+        let data = node.buffer()?;
+        let key = node.long()?;
+        let stat = node.get()?;
         let acl = if key == OPEN_ACL_KEY { Some(self.open_acl()) } else { self.lists.get(&key).cloned() };
-        Ok(Step::Item(SnapshotItem::Node { path, data, acl, stat }))
+        Ok(SnapshotItem::Node { path, data, acl, stat })
     }
 
     /// Returns the open access control list, which nearly every node has. It has no entry in the
@@ -304,12 +302,12 @@ impl SnapshotDecoder {
     }
 
     /// Decodes a count.
-    fn count(&mut self, input: &mut BytesMut, of: &'static str) -> Result<Option<i32>, StorageError> {
+    fn take_count(&mut self, input: &mut BytesMut, of: &'static str) -> Result<Option<i32>, StorageError> {
         let Some(count) = int_at(input, 0) else { return Ok(None) };
         if count < 0 {
             return Err(self.error(StorageErrorKind::Length { of, length: count }));
         }
-        self.take(input, 4);
+        self.take(input, LENGTH_BYTES);
         Ok(Some(count))
     }
 
@@ -318,11 +316,11 @@ impl SnapshotDecoder {
         match int_at(input, at) {
             None => Ok(None),
             Some(-1) => Ok(Some(0)),
-            Some(length) => self.length(of, length).map(Some),
+            Some(length) => self.check_length(of, length).map(Some),
         }
     }
 
-    fn length(&self, of: &'static str, length: i32) -> Result<usize, StorageError> {
+    fn check_length(&self, of: &'static str, length: i32) -> Result<usize, StorageError> {
         let len = usize::try_from(length).ok().filter(|len| *len <= LIMIT_BYTES);
         len.ok_or_else(|| self.error(StorageErrorKind::Length { of, length }))
     }
@@ -342,7 +340,8 @@ impl SnapshotDecoder {
         let (seal, after) = seal.split_at_checked(SEAL_BYTES)?;
         let mut checksum = self.checksum;
         checksum.write_slice(part);
-        if seal[..8] != i64::from(checksum.checksum()).to_be_bytes() || seal[8..] != *b"\0\0\0\x01/" {
+        let (stored_checksum, marker) = seal.split_at(CHECKSUM_BYTES);
+        if *stored_checksum != i64::from(checksum.checksum()).to_be_bytes() || marker != END_MARKER {
             return None;
         }
         checksum.write_slice(seal);
@@ -356,13 +355,17 @@ impl SnapshotDecoder {
     }
 }
 
+fn read_session(session: &mut Decoder) -> Result<SnapshotItem, DecodeError> {
+    Ok(SnapshotItem::Session { id: session.get()?, timeout_ms: session.int()? })
+}
+
 fn int_at(input: &[u8], at: usize) -> Option<i32> {
     input.get(at..)?.first_chunk().map(|bytes| i32::from_be_bytes(*bytes))
 }
 
 /// Decodes a digest, and returns its length too. The first versions of the algorithm write a number
 /// as hexadecimal text.
-fn digest(rest: &[u8]) -> Option<(ZxidDigest, usize)> {
+fn read_digest(rest: &[u8]) -> Option<(ZxidDigest, usize)> {
     let mut input = Decoder::new(Bytes::copy_from_slice(rest));
     let zxid = input.get().ok()?;
     let version = input.int().ok()?;

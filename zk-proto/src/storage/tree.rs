@@ -216,16 +216,17 @@ impl Tree {
     /// Creates the tree of a new server, before its first transaction.
     pub fn fresh(scope: Scope) -> Self {
         let mut tree = Self::of_snapshot(scope);
-        // Only `/zookeeper/config` is read-only, and servers give it the ACL version -1.
-        let node = |aversion| Node {
+        let node = |acl: AclList, aversion| Node {
             data: Some(Bytes::new()),
-            acl: Some(if aversion == 0 { Acl::open() } else { Acl::read_only() }.into()),
+            acl: Some(acl),
             stat: StatPersisted { aversion, ..StatPersisted::default() },
             children: 0,
         };
-        for (path, aversion) in [("/", 0), ("/zookeeper", 0), ("/zookeeper/quota", 0), ("/zookeeper/config", -1)] {
-            tree.attach(path.into(), node(aversion));
+        for path in ["/", "/zookeeper", "/zookeeper/quota"] {
+            tree.attach(path.into(), node(Acl::open().into(), 0));
         }
+        // Servers give this node the ACL version -1.
+        tree.attach("/zookeeper/config".into(), node(Acl::read_only().into(), -1));
         tree
     }
 
@@ -325,19 +326,23 @@ impl Tree {
             }
             Txn::CreateSession(txn) => _ = self.sessions.insert(session, txn.timeout_ms),
             Txn::CloseSession(txn) => {
-                // Delete the ephemeral nodes that the transaction lists (since 3.6), and then any
-                // others that the tree knows for the session.
                 let logged = txn.iter().flat_map(|txn| txn.paths.iter().flatten().flatten());
                 let logged: Vec<Arc<str>> = logged.map(|path| path.as_str().into()).collect();
-                let known = self.ephemerals.remove(&session).unwrap_or_default();
-                let unlogged = known.into_iter().filter(|path| !logged.contains(path)).collect::<Vec<_>>();
-                for path in logged.iter().chain(&unlogged) {
-                    changes.extend(self.delete(record.header.zxid, path));
-                }
-                self.sessions.remove(&session);
+                self.close_session(session, record.header.zxid, &logged, changes);
             }
             Txn::Check(_) | Txn::Error(_) | Txn::Multi(_) | Txn::Unknown(_) => {}
         }
+    }
+
+    /// Deletes the ephemeral nodes that the transaction has `logged` (since 3.6), and then any
+    /// others that the tree knows for the session.
+    fn close_session(&mut self, session: SessionId, zxid: Zxid, logged: &[Arc<str>], changes: &mut Vec<Change>) {
+        let known = self.ephemerals.remove(&session).unwrap_or_default();
+        let unlogged = known.iter().filter(|&path| !logged.contains(path));
+        for path in logged.iter().chain(unlogged) {
+            changes.extend(self.delete(zxid, path));
+        }
+        self.sessions.remove(&session);
     }
 
     fn create(&mut self, record: &LogRecord, path: &str, creation: &Creation<'_>) -> Option<Change> {
@@ -345,20 +350,7 @@ impl Tree {
         let exists = self.nodes.contains_key(path);
         let parent = parent(path)?;
         match self.nodes.get_mut(parent) {
-            // Only ever raise the parent's `cversion`: the snapshot may already contain this
-            // create.
-            Some(parent) => {
-                let cversion = match creation.parent_cversion {
-                    // Logs from before 3.4 do not have the parent's `cversion`.
-                    -1 if exists => parent.stat.cversion,
-                    -1 => parent.stat.cversion.wrapping_add(1),
-                    cversion => cversion,
-                };
-                if cversion > parent.stat.cversion {
-                    parent.stat.cversion = cversion;
-                    parent.stat.pzxid = zxid;
-                }
-            }
+            Some(parent) => parent.note_child_created(zxid, creation.parent_cversion, exists),
             // The parent is known not to exist.
             None if self.is_whole && self.scope.contains(parent) => return None,
             None => {}
@@ -396,9 +388,11 @@ impl Tree {
         if !self.scope.contains(path) {
             return None;
         }
-        // If the snapshot contains a later state, the deleted state is unknown.
-        let before = node.filter(|node| node.stat.czxid <= zxid && node.stat.mzxid <= zxid);
-        let before = before.map_or(Before::Unknown, Before::Node);
+        let before = match node {
+            Some(node) if node.stat.czxid <= zxid && node.stat.mzxid <= zxid => Before::Node(node),
+            // The snapshot contains a later state of the node, or none.
+            Some(_) | None => Before::Unknown,
+        };
         Some(Change { path: path.into(), kind: ChangeKind::Deleted, before, after: None })
     }
 
@@ -497,6 +491,21 @@ impl Tree {
 }
 
 impl Node {
+    /// Raises `cversion`, but never lowers it: the snapshot may already contain this create.
+    fn note_child_created(&mut self, zxid: Zxid, logged_cversion: i32, is_child_in_tree: bool) {
+        // Logs from before 3.4 do not have the parent's `cversion`.
+        const NOT_LOGGED: i32 = -1;
+        let cversion = match logged_cversion {
+            NOT_LOGGED if is_child_in_tree => self.stat.cversion,
+            NOT_LOGGED => self.stat.cversion.wrapping_add(1),
+            cversion => cversion,
+        };
+        if cversion > self.stat.cversion {
+            self.stat.cversion = cversion;
+            self.stat.pzxid = zxid;
+        }
+    }
+
     /// Returns false for a blank node that `node_to_change` has just added.
     fn is_known(&self) -> bool {
         self.stat != StatPersisted::default() || self.data.is_some()

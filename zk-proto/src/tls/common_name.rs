@@ -50,7 +50,7 @@ impl CommonNames {
             ));
         }
         let name = String::from_utf8_lossy(certificate.common_name().map_err(bad_encoding)?.unwrap_or_default());
-        if is_name_of(server, &name) {
+        if matches_host(server, &name) {
             return Ok(());
         }
         let shown: String = name.chars().take(LONGEST_NAME).collect();
@@ -73,13 +73,13 @@ impl CommonNames {
 }
 
 /// Compares without case. One `*` stands for any part of one label of a DNS name.
-fn is_name_of(server: &ServerName<'_>, common_name: &str) -> bool {
+fn matches_host(server: &ServerName<'_>, common_name: &str) -> bool {
     let host = server.to_str().to_ascii_lowercase();
     if let Ok(address) = host.parse::<IpAddr>() {
         return common_name.parse() == Ok(address);
     }
     let pattern = common_name.to_ascii_lowercase();
     let Some((prefix, suffix)) = pattern.split_once('*') else { return host == pattern };
-    let wild = host.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
-    wild.is_some_and(|wild| !wild.contains('.'))
+    let wildcard_part = host.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
+    wildcard_part.is_some_and(|wildcard_part| !wildcard_part.contains('.'))
 }

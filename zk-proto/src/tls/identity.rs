@@ -1,12 +1,12 @@
 //! Finds the certificate and the private key that belong together.
 
-use core::iter;
+use std::sync::Arc;
 
 use der::{Encode, Tag, TagNumber, asn1::AnyRef};
 use rustls::{
     crypto::CryptoProvider,
     pki_types::{CertificateDer, PrivateKeyDer},
-    sign::CertifiedKey,
+    sign::{CertifiedKey, SigningKey},
 };
 
 use super::{
@@ -36,33 +36,48 @@ pub(super) fn pair(
     let parsed: Vec<_> = chain.iter().map(|der| Certificate::parse(der).ok()).collect();
     let mut key_error = None;
     for stored in &keys {
-        // An EC key without its public key is *bare*, and the provider may refuse it. So also try
-        // it with the public key of each certificate.
-        let bare = BareEcKey::new(stored);
-        let completed = bare.iter().flat_map(|bare| chain.iter().filter_map(|certificate| bare.complete(certificate)));
-        let load = |key| provider.key_provider.load_private_key(key).ok();
-        let Some(signer) = iter::once(stored.clone_key()).chain(completed).find_map(load) else {
-            // Do not blame a bare key on a supported curve. It has failed only because no
-            // certificate has its public key, which is reported below.
-            if bare.is_none() || pem::uncommon_key_type(stored).is_some() {
+        let Some(signer) = load_key(stored, &chain, provider) else {
+            // A supported EC key that lacks its public key is not at fault. It has failed only
+            // because no certificate has that public key, which is reported below.
+            let only_lacks_public_key = BareEcKey::new(stored).is_some() && pem::uncommon_key_type(stored).is_none();
+            if !only_lacks_public_key {
                 key_error.get_or_insert_with(|| unsupported(stored));
             }
             continue;
         };
-        // Some providers cannot tell the public key. The first readable certificate is used then.
-        let public_key = signer.public_key();
-        let matches_key =
-            |certificate: &Certificate<'_>| public_key.as_deref().is_none_or(|key| key == certificate.key_info);
-        if let Some(index) = parsed.iter().position(|certificate| certificate.as_ref().is_some_and(matches_key)) {
+        if let Some(index) = find_certificate(&parsed, signer.as_ref()) {
             chain[..=index].rotate_right(1);
             return Ok(CertifiedKey::new(chain, signer));
         }
     }
-    Err(match (key_error, parsed.iter().position(Option::is_none)) {
-        (Some(reason), _) => Mismatch::Key(reason),
-        (None, Some(index)) => Mismatch::Certificates(format!("certificate number {} is damaged", index + 1)),
-        (None, None) => Mismatch::Certificates("the private key matches none of the certificates".into()),
-    })
+    if let Some(reason) = key_error {
+        return Err(Mismatch::Key(reason));
+    }
+    if let Some(index) = parsed.iter().position(Option::is_none) {
+        return Err(Mismatch::Certificates(format!("certificate number {} is damaged", index + 1)));
+    }
+    Err(Mismatch::Certificates("the private key matches none of the certificates".into()))
+}
+
+/// Loads a private key. If the provider refuses a `BareEcKey`, retries with the public key of each
+/// certificate added.
+fn load_key(key: &PrivateKeyDer<'_>, chain: &[CertificateDer<'_>], provider: &CryptoProvider) -> Option<Arc<dyn SigningKey>> {
+    let load = |key| provider.key_provider.load_private_key(key).ok();
+    if let Some(signer) = load(key.clone_key()) {
+        return Some(signer);
+    }
+    let bare = BareEcKey::new(key)?;
+    chain.iter().filter_map(|certificate| bare.complete(certificate)).find_map(load)
+}
+
+/// Returns the index of the certificate with the signer's public key. Damaged ones are `None`.
+fn find_certificate(certificates: &[Option<Certificate<'_>>], signer: &dyn SigningKey) -> Option<usize> {
+    let Some(public_key) = signer.public_key() else {
+        // Some providers cannot tell the public key. Use the first readable certificate.
+        return certificates.iter().position(Option::is_some);
+    };
+    let public_key: &[u8] = &public_key;
+    certificates.iter().position(|parsed| matches!(parsed, Some(certificate) if public_key == certificate.key_info))
 }
 
 fn unsupported(key: &PrivateKeyDer<'_>) -> String {
@@ -87,7 +102,10 @@ impl<'a> BareEcKey<'a> {
             PrivateKeyDer::Pkcs8(key) => {
                 let mut fields = Der(key.secret_pkcs8_der()).nested(SEQUENCE).ok()?;
                 let _version = fields.value(INTEGER).ok()?;
-                fields.sequence_with_oid().ok().filter(|(algorithm, _)| algorithm == EC_PUBLIC_KEY)?;
+                let (algorithm, _) = fields.sequence_with_oid().ok()?;
+                if algorithm != EC_PUBLIC_KEY {
+                    return None;
+                }
                 fields.nested(OCTET_STRING).ok()?
             }
             _ => return None,

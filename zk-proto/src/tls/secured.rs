@@ -4,7 +4,7 @@
 //! it checks another server. Each has its own TLS state.
 
 use core::{
-    fmt, mem,
+    fmt,
     task::{Context, Poll},
     time::Duration,
 };
@@ -92,7 +92,7 @@ impl<M: Machine> Secured<M> {
     }
 
     /// Returns the TLS state of a link, if it has any, and the machine.
-    fn layer(&mut self, link: LinkId) -> (Option<&mut Layer>, &mut M) {
+    fn layer_and_machine(&mut self, link: LinkId) -> (Option<&mut Layer>, &mut M) {
         let Self { machine, link: main, probe, .. } = self;
         let layer = [main, probe].into_iter().filter_map(Option::as_deref_mut).find(|layer| layer.link == link);
         (layer, machine)
@@ -103,7 +103,7 @@ impl<M: Machine> Secured<M> {
     }
 
     /// Takes the TLS error of the first link that has one.
-    fn take_broken(&mut self) -> Option<(LinkId, ChannelError)> {
+    fn take_any_error(&mut self) -> Option<(LinkId, ChannelError)> {
         let mut layers = [&mut self.link, &mut self.probe].into_iter().flatten();
         layers.find_map(|layer| Some((layer.link, layer.broken.take()?)))
     }
@@ -111,7 +111,8 @@ impl<M: Machine> Secured<M> {
     /// Takes the TLS error of a link. A server closes the connection right after a TLS alert, so
     /// callers report this error instead of the less informative disconnect.
     fn take_error(&mut self, link: LinkId) -> Option<ChannelError> {
-        self.layer(link).0?.broken.take()
+        let (layer, _) = self.layer_and_machine(link);
+        layer?.broken.take()
     }
 
     fn remove_layer(&mut self, link: LinkId) {
@@ -161,7 +162,7 @@ impl<M: Machine> Machine for Secured<M> {
     }
 
     fn handle_input(&mut self, link: LinkId, input: &mut BytesMut, now: Instant) {
-        let (Some(Layer { channel, broken, .. }), machine) = self.layer(link) else {
+        let (Some(Layer { channel, broken, .. }), machine) = self.layer_and_machine(link) else {
             return self.machine.handle_input(link, input, now);
         };
         let was_established = channel.is_established();
@@ -190,7 +191,7 @@ impl<M: Machine> Machine for Secured<M> {
                 // Free a small buffer so that an idle link keeps none, at the cost of an allocation
                 // per read. A large buffer was reserved by the session for a large frame, and the
                 // session releases it.
-                drop(mem::take(&mut channel.plain));
+                channel.plain = BytesMut::new();
             }
         }
     }
@@ -216,7 +217,7 @@ impl<M: Machine> Machine for Secured<M> {
     }
 
     fn handle_timeout(&mut self, now: Instant) {
-        while let Some((link, broken)) = self.take_broken() {
+        while let Some((link, broken)) = self.take_any_error() {
             self.fail_link(link, &broken, now);
         }
         self.machine.handle_timeout(now);
@@ -252,7 +253,7 @@ impl<M: Machine> Machine for Secured<M> {
     }
 
     fn poll_transmit(&mut self, link: LinkId, now: Instant) -> Option<Transmit> {
-        let (Some(Layer { channel, broken, .. }), machine) = self.layer(link) else {
+        let (Some(Layer { channel, broken, .. }), machine) = self.layer_and_machine(link) else {
             return self.machine.poll_transmit(link, now);
         };
         if let Some(messages) = channel.poll_tls_messages() {
@@ -268,14 +269,20 @@ impl<M: Machine> Machine for Secured<M> {
             };
             channel.queue(transmit);
         }
-        channel.encrypt().map_err(|why| *broken = Some(why)).ok()
+        match channel.encrypt() {
+            Ok(ciphertext) => Some(ciphertext),
+            Err(error) => {
+                *broken = Some(error);
+                None
+            }
+        }
     }
 
     fn handle_failure(&mut self, link: LinkId, reason: &dyn fmt::Display, now: Instant) {
         if let Some(broken) = self.take_error(link) {
             return self.fail_link(link, &broken, now);
         }
-        let (layer, _) = self.layer(link);
+        let (layer, _) = self.layer_and_machine(link);
         if layer.is_some_and(|layer| !layer.channel.is_established()) {
             // Servers often close the connection during the handshake if they do not support TLS,
             // or do not trust the client.

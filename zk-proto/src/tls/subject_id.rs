@@ -55,9 +55,11 @@ fn attribute(oid: &str, mut value: Der<'_>) -> Result<String, Malformed> {
     }
     let name = NAMED.iter().find(|(_, known)| *known == oid).map(|(name, _)| *name);
     let is_text = value.0.first().is_some_and(|tag| TEXT_TAGS.contains(tag));
-    if let Some(name) = name.filter(|_| is_text) {
+    let has_name = name.is_some();
+    let name = name.unwrap_or(oid);
+    if has_name && is_text {
         return Ok(format!("{name}={}", escape(&String::from_utf8_lossy(value.any()?))));
     }
     let digits: Vec<_> = value.encoded()?.iter().map(|byte| format!("{byte:02x}")).collect();
-    Ok(format!("{}=#{}", name.unwrap_or(oid), digits.concat()))
+    Ok(format!("{name}=#{}", digits.concat()))
 }

@@ -52,15 +52,15 @@ impl Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let webpki = self.webpki.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-        let effective_lists = self.revocations.check(end_entity, intermediates, &self.provider)?;
+        let chain_crls = self.revocations.check(end_entity, intermediates, &self.provider)?;
         let verify =
             |webpki: &WebPkiServerVerifier| webpki.verify_server_cert(end_entity, intermediates, name, &[], now);
-        let uses_only_some_lists = (1..self.revocations.lists.len()).contains(&effective_lists.len());
+        let uses_only_some_crls = !chain_crls.is_empty() && chain_crls.len() < self.revocations.lists.len();
         match verify(webpki) {
             // webpki may have picked the CRL of another key with the same issuer name. Retry with
             // only this chain's CRLs, unless there are none: that would disable the check.
-            Err(_) if uses_only_some_lists => {
-                verify(&*self.webpki_with_crls(effective_lists).map_err(|error| Error::General(error.to_string()))?)
+            Err(_) if uses_only_some_crls => {
+                verify(&*self.webpki_with_crls(chain_crls).map_err(|error| Error::General(error.to_string()))?)
             }
             outcome => outcome,
         }
@@ -82,13 +82,9 @@ impl ServerCertVerifier for Verifier {
             self.verify_issued(end_entity, intermediates, server_name, now)
         };
         // The name is checked last, so everything else is valid if the error is about the name.
-        let Err(
-            name_error @ Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            ),
-        ) = verified
-        else {
-            return verified;
+        let name_error = match verified {
+            Err(error) if is_name_mismatch(&error) => error,
+            outcome => return outcome,
         };
         if !self.accepts_any_name {
             let Some(common_names) = &self.common_names else { return Err(name_error) };
@@ -118,6 +114,11 @@ impl ServerCertVerifier for Verifier {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.provider.signature_verification_algorithms.supported_schemes()
     }
+}
+
+fn is_name_mismatch(error: &Error) -> bool {
+    let Error::InvalidCertificate(reason) = error else { return false };
+    matches!(reason, CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. })
 }
 
 /// Verifies the dates and the name of a certificate that needs no issuer.

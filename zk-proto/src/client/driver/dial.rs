@@ -5,6 +5,7 @@ use core::{
     future::{Future, poll_fn},
     mem,
     net::{Ipv4Addr, SocketAddr},
+    pin::Pin,
     task::{Context, Poll},
     time::Duration,
 };
@@ -82,39 +83,51 @@ pub(super) async fn race<S, F: Future<Output = io::Result<S>>>(
     let mut next_start = now() + HEAD_START;
     poll_fn(|cx| {
         loop {
-            // Poll the running attempts, oldest first, and remove those that have failed.
-            let mut index = 0;
             let failures_before = failures.len();
-            while let Some((address, attempt)) = attempts.get_mut(index) {
-                let address = *address;
-                match attempt.as_mut().poll(cx) {
-                    Poll::Pending => index += 1,
-                    Poll::Ready(Ok(stream)) => {
-                        let silent = attempts[..index].iter().map(|(address, _)| *address).collect();
-                        return Poll::Ready(Ok(Dialled { stream, address, silent }));
-                    }
-                    Poll::Ready(Err(error)) => {
-                        failures.push((address, error));
-                        drop(attempts.remove(index));
-                    }
-                }
+            if let Poll::Ready(dialled) = poll_attempts(cx, &mut attempts, &mut failures) {
+                return Poll::Ready(Ok(dialled));
             }
+            let has_new_failure = failures.len() > failures_before;
 
-            // Start the next address if it is due, and loop to poll the new attempt.
-            let is_next_due = !untried.as_slice().is_empty()
-                && (failures.len() > failures_before || poll_timer(cx, next_start).is_ready());
-            let next_address = if is_next_due { untried.next() } else { None };
-            match next_address {
-                Some(address) => {
-                    attempts.push(start(address));
-                    next_start = now() + HEAD_START;
+            let Some(&address) = untried.as_slice().first() else {
+                if attempts.is_empty() {
+                    return Poll::Ready(Err(DialError::Connect(mem::take(&mut failures))));
                 }
-                None if attempts.is_empty() => return Poll::Ready(Err(DialError::Connect(mem::take(&mut failures)))),
-                None => return Poll::Pending,
+                return Poll::Pending;
+            };
+            if !has_new_failure && poll_timer(cx, next_start).is_pending() {
+                return Poll::Pending;
             }
+            untried.next();
+            attempts.push(start(address));
+            next_start = now() + HEAD_START;
         }
     })
     .await
+}
+
+/// Polls the attempts, oldest first, until one has connected. Moves failed ones to `failures`.
+fn poll_attempts<S, F: Future<Output = io::Result<S>>>(
+    cx: &mut Context<'_>,
+    attempts: &mut Vec<(SocketAddr, Pin<Box<F>>)>,
+    failures: &mut Vec<(SocketAddr, io::Error)>,
+) -> Poll<Dialled<S>> {
+    let mut index = 0;
+    while let Some((address, attempt)) = attempts.get_mut(index) {
+        let address = *address;
+        match attempt.as_mut().poll(cx) {
+            Poll::Pending => index += 1,
+            Poll::Ready(Ok(stream)) => {
+                let silent = attempts[..index].iter().map(|(address, _)| *address).collect();
+                return Poll::Ready(Dialled { stream, address, silent });
+            }
+            Poll::Ready(Err(error)) => {
+                failures.push((address, error));
+                drop(attempts.remove(index));
+            }
+        }
+    }
+    Poll::Pending
 }
 
 /// Why no connection could be opened.

@@ -85,6 +85,7 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
             for connection in this.connections.link.iter_mut().chain(this.connections.probe.as_deref_mut()) {
                 is_busy |= connection.receive(this.machine, this.io, &mut this.connections.silent, cx, now);
             }
+
             // Callers that just got a reply usually send another request. Yield once, so that they
             // run before the write: one turn then sends all their requests, and none of them has to
             // wake this task. Yield only once, or a server that never stops sending would never be
@@ -93,6 +94,7 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
+
             // Close the connections that the machine no longer wants, start new ones, and write.
             match this.connections.follow_wants(this.machine, now, |machine| pass_wall_clock(machine, this.io, now)) {
                 Ok(has_changed) => is_busy |= has_changed,
@@ -101,16 +103,13 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
             for connection in this.connections.link.iter_mut().chain(this.connections.probe.as_deref_mut()) {
                 is_busy |= connection.send(this.machine, this.io, cx, now);
             }
-            // Run the machine's timers if one is due.
+
             let deadline = this.machine.poll_timeout();
             if deadline.is_some_and(|deadline| deadline <= now) {
-                pass_wall_clock(this.machine, this.io, now);
-                this.machine.handle_timeout(now);
-                this.pass_delivery();
-                this.armed = None;
-                this.connections.link.iter_mut().for_each(Connection::shrink_if_quiet);
+                this.handle_timeout(now);
                 is_busy = true;
             }
+
             // A request that another thread submitted after `poll_timeout` makes this turn busy.
             is_busy |= this.machine.poll_work(cx, now).is_ready();
             let srv_refresh = this.connections.refresh_due();
@@ -127,9 +126,18 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
 impl<M, I: Io, D: Dialer> Unpin for Driving<'_, M, I, D> {}
 
 impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Driving<'_, M, I, D> {
+    /// Runs the machine's timers, and shrinks the read buffer of an idle connection.
+    fn handle_timeout(&mut self, now: Instant) {
+        pass_wall_clock(self.machine, self.io, now);
+        self.machine.handle_timeout(now);
+        self.report_tcp_acks();
+        self.armed = None;
+        self.connections.link.iter_mut().for_each(Connection::shrink_if_quiet);
+    }
+
     /// If the machine has given up the open connection, tells it whether the peer has acknowledged
     /// the written bytes.
-    fn pass_delivery(&mut self) {
+    fn report_tcp_acks(&mut self) {
         let Some(Connection { link, stage: Stage::Open(open) }) = &self.connections.link else { return };
         if matches!(self.machine.wants(), Wants::Link { id, .. } if id == *link) {
             return;

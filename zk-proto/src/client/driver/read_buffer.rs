@@ -45,21 +45,24 @@ impl ReadBufferSizer {
         let spare = input.capacity() - input.len();
         // `reserve` may copy the buffered bytes, which is worthwhile only if they are few. If they
         // are many, they begin a large frame, and the machine has reserved room for its rest.
-        if spare == 0 || (spare < self.room / 2 && input.len() < self.room / 2) {
+        let is_cheap_to_copy = input.len() < self.room / 2;
+        let is_running_low = spare < self.room / 2;
+        if spare == 0 || (is_running_low && is_cheap_to_copy) {
             input.reserve(self.room);
         }
         input.capacity() - input.len()
     }
 
-    /// Adapts the size after a read of `count` bytes into `room` bytes of spare capacity. A read
+    /// Adapts the size after a read of `count` bytes into `spare` bytes of capacity. A read
     /// that fills the buffer grows it, and a series of small reads shrinks it.
     #[inline]
-    pub(super) fn note(&mut self, count: usize, room: usize) {
+    pub(super) fn note(&mut self, count: usize, spare: usize) {
         // Half of `IDLE_ROOM` is enough for one heartbeat reply.
         self.is_quiet &= count < Self::IDLE_ROOM / 2;
-        if count >= room && self.room == Self::IDLE_ROOM {
+        let is_filled = count >= spare;
+        if is_filled && self.room == Self::IDLE_ROOM {
             self.room = Self::MIN_ROOM;
-        } else if count >= room {
+        } else if is_filled {
             self.room = (self.room * Self::GROWTH_FACTOR).min(Self::MAX_ROOM);
             self.small_reads = 0;
         } else if count > self.room / Self::GROWTH_FACTOR {

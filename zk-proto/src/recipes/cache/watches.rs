@@ -2,7 +2,7 @@
 
 use core::{
     pin::Pin,
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, Waker, ready},
 };
 use std::{
     collections::BTreeMap,
@@ -44,6 +44,15 @@ struct WatchWaker {
 impl ReadyQueue {
     fn lock(&self) -> MutexGuard<'_, Ready> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn poll_pop(&self, cx: &Context<'_>) -> Poll<WatchKey> {
+        let mut queue = self.lock();
+        if let Some(key) = queue.keys.pop() {
+            return Poll::Ready(key);
+        }
+        queue.waker = Some(cx.waker().clone());
+        Poll::Pending
     }
 
     fn push(&self, key: WatchKey) {
@@ -88,29 +97,15 @@ impl Watches {
     /// Waits until a watch fires, and removes it.
     pub(super) fn poll_next(&mut self, cx: &Context<'_>) -> Poll<WatchKey> {
         loop {
-            let key = {
-                let mut queue = self.ready.lock();
-                match queue.keys.pop() {
-                    Some(key) => key,
-                    None => {
-                        queue.waker = Some(cx.waker().clone());
-                        return Poll::Pending;
-                    }
-                }
-            };
+            let key = ready!(self.ready.poll_pop(cx));
             let Some(watcher) = self.watchers.get_mut(&key) else { continue };
-            let waker = Arc::new(WatchWaker { key: key.clone(), ready: self.ready.clone() });
-            let event = Pin::new(watcher).poll_next(&mut Context::from_waker(&Waker::from(waker)));
-            match event {
-                Poll::Pending => {}
-                Poll::Ready(event) => {
-                    self.watchers.remove(&key);
-                    // A watch that has ended with its session needs no reaction: the next session
-                    // begins with a read of all nodes.
-                    if let Some(Ok(_)) = event {
-                        return Poll::Ready(key);
-                    }
-                }
+            let waker = Waker::from(Arc::new(WatchWaker { key: key.clone(), ready: self.ready.clone() }));
+            let Poll::Ready(event) = Pin::new(watcher).poll_next(&mut Context::from_waker(&waker)) else { continue };
+            self.watchers.remove(&key);
+            // A watch that has ended with its session needs no reaction: the next session begins
+            // with a read of all nodes.
+            if let Some(Ok(_)) = event {
+                return Poll::Ready(key);
             }
         }
     }

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     SessionId, Zxid,
-    client::Error,
+    client::{Error, Watcher},
     code::ErrorCode,
     recipes::support::{
         cleanup::child,
@@ -18,6 +18,7 @@ use crate::{
         recheck::CheckedWatcher,
         session::{ErrorClass, recover},
     },
+    record::Stat,
     request::Children,
 };
 
@@ -35,6 +36,18 @@ pub struct DoubleBarrierGuard {
     pub(super) session: SessionId,
     /// The transaction that opened the barrier.
     pub(super) round: Zxid,
+}
+
+/// The result of one attempt to leave.
+enum Progress {
+    /// This member was the last one, and has cleared the barrier.
+    Cleared,
+    /// This round's `ready` node is deleted, and no other member is inside.
+    RoundOver,
+    /// Another member has changed the barrier since it was read.
+    Conflict,
+    /// Another member is still inside.
+    WaitFor { member_path: String, delete_own_first: bool },
 }
 
 impl DoubleBarrierGuard {
@@ -62,77 +75,87 @@ impl DoubleBarrierGuard {
     ///
     /// When the client has ended, or the server returns an error.
     pub async fn leave(mut self) -> Result<(), Error> {
-        let client = self.barrier.client.clone();
-        let path = self.barrier.path.clone();
         // Keep the node until a lost create can no longer arrive. While the node exists, that
         // create fails. Later, it would add a node that counts as a member of the next round.
         if let Some(create) = self.own.as_ref().and_then(OwnNode::late_create) {
-            create.wait(&client).await;
+            create.wait(&self.barrier.client).await;
         }
         loop {
-            // Find out which members of this round are still inside.
-            let list = client.get_children(&path).resend();
-            let ready = client.exists(&self.barrier.ready).watch().resend();
-            let (list, ready) = join(list.into_future(), ready.into_future()).await;
-            let ((names, stat), (ready, ready_watcher)) = match (list, ready) {
-                (Ok(list), Ok(ready)) => (list, ready),
+            let client = &self.barrier.client;
+            let list = client.get_children(&self.barrier.path).resend();
+            let watch_ready = client.exists(&self.barrier.ready).watch().resend();
+            let (listed, watched) = join(list.into_future(), watch_ready.into_future()).await;
+            let ((names, barrier_stat), (ready_stat, ready_watcher)) = match (listed, watched) {
+                (Ok(list_reply), Ok(exists_reply)) => (list_reply, exists_reply),
                 (Err(Error::Server(ErrorCode::NoNode)), _) => return self.delete_own().await,
                 (Err(error), _) | (_, Err(error)) => {
-                    recover(&self.barrier.client, error).await?;
+                    recover(client, error).await?;
                     continue;
                 }
             };
-            let is_this_round = ready.is_some_and(|ready| ready.czxid == self.round);
-            let inside = if is_this_round {
-                names.iter().collect()
-            } else {
-                // The last member to leave has deleted `ready`, or a kazoo member has begun to
-                // leave: it deletes `ready` first.
-                match self.still_inside(&names).await {
-                    Ok(inside) => inside,
-                    Err(error) => {
-                        recover(&self.barrier.client, error).await?;
-                        continue;
-                    }
-                }
-            };
-            if !is_this_round && inside.iter().all(|name| *name == self.name) {
-                return self.delete_own().await;
-            }
 
-            // Clear the barrier as the last member, or choose another member to wait for.
-            let (next, deletes_own) = match next_step(&self.name, inside.into_iter()) {
-                NextStep::Clear => match self.clear(stat.version, names.iter().any(|name| name == self.name)).await {
-                    Ok(()) => return Ok(()),
-                    Err(error) if is_race(&error) => continue,
-                    Err(error) => {
-                        recover(&self.barrier.client, error).await?;
-                        continue;
+            let is_round_open = ready_stat.is_some_and(|stat| stat.czxid == self.round);
+            match self.clear_if_last(&names, barrier_stat.version, is_round_open).await {
+                Ok(Progress::Cleared) => return Ok(()),
+                Ok(Progress::RoundOver) => return self.delete_own().await,
+                Ok(Progress::Conflict) => {}
+                Ok(Progress::WaitFor { member_path, delete_own_first }) => {
+                    if delete_own_first {
+                        self.delete_own().await?;
                     }
-                },
-                NextStep::WaitFor(next) => (child(&path, next), false),
-                NextStep::DeleteAndWaitFor(next) => (child(&path, next), true),
-            };
-            if deletes_own {
-                self.delete_own().await?;
-            }
-
-            // Wait until that member has left, or the barrier is cleared.
-            let mut gone = match client.get_data(&next).watch().resend().await {
-                Ok((_, stat, watcher)) => CheckedWatcher::of_data(&client, &next, Some(stat), watcher),
-                Err(Error::Server(ErrorCode::NoNode)) => continue,
-                Err(error) => {
-                    recover(&self.barrier.client, error).await?;
-                    continue;
+                    self.wait_for_member(&member_path, ready_stat, ready_watcher).await?;
                 }
-            };
-            let mut cleared = CheckedWatcher::of_data(&client, &self.barrier.ready, ready, ready_watcher);
-            // Any event, even the end of the session, leads to another read.
-            first! {
-                _ = gone.changed() => {},
-                _ = cleared.changed() => {},
+                Err(error) => recover(&self.barrier.client, error).await?,
             }
         }
+    }
+
+    /// Clears the barrier if this member is the last one inside. Otherwise chooses a member to wait
+    /// for. `names` and `version` are the children and the version of the barrier's node.
+    async fn clear_if_last(&mut self, names: &Children, version: i32, is_round_open: bool) -> Result<Progress, Error> {
+        let inside = if is_round_open {
+            names.iter().collect()
+        } else {
+            // The last member to leave has deleted `ready`, or a kazoo member has begun to leave:
+            // it deletes `ready` first.
+            self.still_inside(names).await?
+        };
+        if !is_round_open && inside.iter().all(|name| *name == self.name) {
+            return Ok(Progress::RoundOver);
+        }
+        match next_step(&self.name, inside.into_iter()) {
+            NextStep::Clear => {
+                let has_own_node = names.iter().any(|name| name == self.name);
+                match self.clear(version, has_own_node).await {
+                    Ok(()) => Ok(Progress::Cleared),
+                    Err(error) if is_race(&error) => Ok(Progress::Conflict),
+                    Err(error) => Err(error),
+                }
+            }
+            NextStep::WaitFor(name) => {
+                Ok(Progress::WaitFor { member_path: child(&self.barrier.path, name), delete_own_first: false })
+            }
+            NextStep::DeleteAndWaitFor(name) => {
+                Ok(Progress::WaitFor { member_path: child(&self.barrier.path, name), delete_own_first: true })
+            }
+        }
+    }
+
+    /// Waits until the member at `path` has left, or the barrier is cleared. Also returns after any
+    /// other event, even the end of the session, so the caller must read the barrier again.
+    async fn wait_for_member(&self, path: &str, ready_stat: Option<Stat>, ready_watcher: Watcher) -> Result<(), Error> {
+        let client = &self.barrier.client;
+        let mut member_node = match client.get_data(path).watch().resend().await {
+            Ok((_, stat, watcher)) => CheckedWatcher::of_data(client, path, Some(stat), watcher),
+            Err(Error::Server(ErrorCode::NoNode)) => return Ok(()),
+            Err(error) => return recover(client, error).await,
+        };
+        let mut ready_node = CheckedWatcher::of_data(client, &self.barrier.ready, ready_stat, ready_watcher);
+        first! {
+            _ = member_node.changed() => {},
+            _ = ready_node.changed() => {},
+        }
+        Ok(())
     }
 
     /// Returns the members that were here before the barrier opened. Later ones may be waiting for
@@ -163,7 +186,10 @@ impl DoubleBarrierGuard {
     async fn clear(&mut self, version: i32, has_own_node: bool) -> Result<(), Error> {
         let barrier = &self.barrier;
         let mut multi = barrier.client.multi().set_data(&barrier.path, b"", version);
-        let own = self.own.take().filter(|_| has_own_node);
+        if !has_own_node {
+            self.own = None;
+        }
+        let own = self.own.take();
         if let Some(own) = &own {
             multi = multi.delete(own.path(), None).in_session(own.session());
         }

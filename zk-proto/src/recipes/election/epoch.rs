@@ -56,14 +56,17 @@ impl EpochRecord {
         }
         let text = std::str::from_utf8(data).ok()?;
         let (epoch, token) = text.split_once(' ').unwrap_or((text, "0"));
-        // Accept only digits: `parse` alone would also accept a leading `+`.
-        let number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok()).flatten();
-        Some(Self { epoch: number(epoch)?, token: FencingToken(number(token)?) })
+        Some(Self { epoch: parse_digits(epoch)?, token: FencingToken(parse_digits(token)?) })
     }
 
     fn to_text(self) -> String {
         format!("{} {}", self.epoch, self.token)
     }
+}
+
+/// Parses a number. Unlike `str::parse`, refuses a leading `+`.
+fn parse_digits(text: &str) -> Option<u64> {
+    if text.bytes().all(|byte| byte.is_ascii_digit()) { text.parse().ok() } else { None }
 }
 
 impl Candidate {

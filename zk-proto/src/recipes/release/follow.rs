@@ -82,16 +82,16 @@ impl<C: ReleaseCodec> Follower<C> {
     }
 
     async fn watch_pointer(&self) {
-        let mut view = self.cache.current();
+        let mut pointer_view = self.cache.current();
         let mut backoffs = Backoffs::FIRST;
         loop {
-            let Ok((newest, retry)) = self.read_and_publish(&view, &mut backoffs).await else { return };
+            let Ok((newest, retry)) = self.read_and_publish(&pointer_view, &mut backoffs).await else { return };
             if retry.is_none() {
                 backoffs = Backoffs::FIRST;
             }
             // The pointer's state has changed during the read, so handle the new state at once.
-            if newest.revision() != view.revision() || newest.is_stale != view.is_stale {
-                view = newest;
+            if newest.revision() != pointer_view.revision() || newest.is_stale != pointer_view.is_stale {
+                pointer_view = newest;
                 continue;
             }
             let changed = self.cache.changed(&newest);
@@ -106,29 +106,29 @@ impl<C: ReleaseCodec> Follower<C> {
                 changed.await
             };
             let Ok(newer) = newer else { return };
-            view = newer;
+            pointer_view = newer;
         }
     }
 
-    /// Reads and publishes the release named by `view`, a snapshot of the pointer.
+    /// Reads and publishes the release named by `pointer_view`, a snapshot of the pointer.
     ///
     /// Returns the newest snapshot of the pointer, and a timer if the read must be retried. The
     /// timer is needed because no watch reports that a release has become readable.
     async fn read_and_publish(
         &self,
-        view: &NodeView,
+        pointer_view: &NodeView,
         backoffs: &mut Backoffs,
     ) -> Result<(NodeView, Option<Sleep>), Error> {
         let known = self.publisher.view();
-        // An unchanged pointer needs no read. A rejected release is read again, but not while the
-        // snapshot is stale.
-        let is_known = known.revision == view.revision() && (known.rejected.is_none() || view.is_stale);
-        let Some(pointer) = view.data().filter(|_| !is_known) else {
-            self.publish(view, view, None);
-            return Ok((view.clone(), None));
+        let has_pointer_changed = known.revision != pointer_view.revision();
+        let retries_rejected = known.rejected.is_some() && !pointer_view.is_stale;
+        let pointer_to_read = if has_pointer_changed || retries_rejected { pointer_view.data() } else { None };
+        let Some(pointer) = pointer_to_read else {
+            self.publish(pointer_view, pointer_view, None);
+            return Ok((pointer_view.clone(), None));
         };
-        let mut reading = pin!(self.read(view, pointer));
-        let mut newest = view.clone();
+        let mut reading = pin!(self.read(pointer_view, pointer));
+        let mut newest = pointer_view.clone();
         loop {
             // If the pointer keeps changing, still finish each read that was started, so that
             // subscribers see a release.
@@ -139,7 +139,7 @@ impl<C: ReleaseCodec> Follower<C> {
                         Ok(ReadOutcome::Damaged(_)) => Some(backoffs.damaged.wait(&self.client)),
                         _ => None,
                     };
-                    self.publish(view, &newest, Some(outcome?));
+                    self.publish(pointer_view, &newest, Some(outcome?));
                     if retry.is_some() {
                         // Wake the callers of `ready` that wait for the result of this read.
                         self.cache.demand().note_failure();
@@ -148,49 +148,41 @@ impl<C: ReleaseCodec> Follower<C> {
                 },
                 newer = self.cache.changed(&newest) => {
                     newest = newer?;
-                    self.publisher.update(|published| {
-                        let was_stale = std::mem::replace(&mut published.observed.is_stale, newest.is_stale);
-                        was_stale != newest.is_stale
-                    });
+                    self.publish_staleness(newest.is_stale);
                 },
             }
         }
     }
 
     /// Reads the release that a pointer names.
-    async fn read(&self, view: &NodeView, pointer: &[u8]) -> Result<ReadOutcome, Error> {
+    async fn read(&self, pointer_view: &NodeView, pointer: &[u8]) -> Result<ReadOutcome, Error> {
         let name = match layout::pointed(pointer) {
             Ok(name) => name,
             Err(why) => return Ok(ReadOutcome::Broken(why)),
         };
-        match retry_in_any_session(&self.client, || self.read_once(view, name)).await {
+        match retry_in_any_session(&self.client, || self.read_once(pointer_view, name)).await {
             Err(Error::Server(code)) => Ok(ReadOutcome::Refused(code)),
             Err(error @ Error::ReplyTooLarge { .. }) => Ok(ReadOutcome::Broken(CodecError::new(error))),
             outcome => outcome,
         }
     }
 
-    async fn read_once(&self, view: &NodeView, name: &str) -> Result<ReadOutcome, Error> {
+    async fn read_once(&self, pointer_view: &NodeView, name: &str) -> Result<ReadOutcome, Error> {
         let why = match read::read(&self.client, &self.paths.release(name)).await? {
             Ok(settings) => return Ok(ReadOutcome::Release(name.into(), settings)),
             Err(why) => why,
         };
         // The pointer may have changed since, and the release may have been deleted.
         match self.client.exists(&self.paths.current).resend().await {
-            Ok(Some(stat)) if Some(Revision::of(&stat)) == view.revision() => Ok(ReadOutcome::Damaged(why)),
+            Ok(Some(stat)) if Some(Revision::of(&stat)) == pointer_view.revision() => Ok(ReadOutcome::Damaged(why)),
             Ok(_) | Err(Error::Server(ErrorCode::NoNode)) => Ok(ReadOutcome::MovedOn),
             Err(error) => Err(error),
         }
     }
 
-    /// Updates the subscribers' view. `view` and `newest` are the pointer's snapshots from before
-    /// and after the read. `outcome` is `None` if no read was needed: the pointer is missing or
-    /// unchanged.
-    fn publish(&self, view: &NodeView, newest: &NodeView, outcome: Option<ReadOutcome>) {
-        let is_forbidden = matches!(outcome, Some(ReadOutcome::Refused(ErrorCode::NoAuth)));
-        let is_read = outcome.is_some() || view.revision().is_none();
-        // Decode before `update`, so that the codec does not run under the publisher's mutex.
-        let change = match outcome {
+    /// Decodes the release, if one was read, and returns how the subscribers' view changes.
+    fn decode(&self, pointer_view: &NodeView, outcome: Option<ReadOutcome>) -> ViewChange<C::Value> {
+        match outcome {
             Some(ReadOutcome::Release(name, settings)) => match self.codec.read(&settings) {
                 Ok(value) => ViewChange::Show(NamedRelease { name, value: Arc::new(value) }),
                 Err(why) => ViewChange::Reject(why),
@@ -198,11 +190,29 @@ impl<C: ReleaseCodec> Follower<C> {
             Some(ReadOutcome::Broken(why) | ReadOutcome::Damaged(why)) => ViewChange::Reject(why),
             Some(ReadOutcome::Refused(code)) => ViewChange::Reject(CodecError::new(code)),
             Some(ReadOutcome::MovedOn) => ViewChange::Superseded,
-            None if view.revision().is_none() => ViewChange::Clear,
+            None if pointer_view.revision().is_none() => ViewChange::Clear,
             None => ViewChange::Keep,
-        };
+        }
+    }
+
+    fn publish_staleness(&self, is_stale: bool) {
+        self.publisher.update(|published| {
+            let has_changed = published.observed.is_stale != is_stale;
+            published.observed.is_stale = is_stale;
+            has_changed
+        });
+    }
+
+    /// Updates the subscribers' view. `pointer_view` and `newest` are the snapshots from before
+    /// and after the read. `outcome` is `None` if no read was needed: the pointer is missing or
+    /// unchanged.
+    fn publish(&self, pointer_view: &NodeView, newest: &NodeView, outcome: Option<ReadOutcome>) {
+        let is_forbidden = matches!(outcome, Some(ReadOutcome::Refused(ErrorCode::NoAuth)));
+        let is_read = outcome.is_some() || pointer_view.revision().is_none();
+        // Decode before `update`, so that the codec does not run under the publisher's mutex.
+        let change = self.decode(pointer_view, outcome);
         // A damaged release is retried, so report it only once for each state of the pointer.
-        if matches!(change, ViewChange::Reject(_)) && self.publisher.view().revision != view.revision() {
+        if matches!(change, ViewChange::Reject(_)) && self.publisher.view().revision != pointer_view.revision() {
             Report::ValueRejected.emit(&self.client, &self.paths.current);
         }
         self.publisher.update(|published| {
@@ -221,9 +231,9 @@ impl<C: ReleaseCodec> Follower<C> {
                 }
                 ViewChange::Keep => {}
             }
-            observed.revision = view.revision();
-            published.is_initialized |= view.is_initialized() && is_read && !is_forbidden;
-            published.read_error = is_forbidden.then_some(Error::Server(ErrorCode::NoAuth)).or(newest.trouble.clone());
+            observed.revision = pointer_view.revision();
+            published.is_initialized |= pointer_view.is_initialized() && is_read && !is_forbidden;
+            published.read_error = if is_forbidden { Some(Error::Server(ErrorCode::NoAuth)) } else { newest.trouble.clone() };
             true
         });
     }

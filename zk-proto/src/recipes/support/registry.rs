@@ -7,8 +7,12 @@ use std::{
 
 use crate::client::Client;
 
-/// A path on the server, and a number that grows with each entry.
-type Key = (Arc<str>, u64);
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    server_path: Arc<str>,
+    /// Grows with each entry.
+    number: u64,
+}
 
 /// The values of one type that a client's recipes have registered.
 pub(crate) struct Registry<T>(Mutex<Table<T>>);
@@ -41,7 +45,7 @@ impl<T: Clone + Send + 'static> Registry<T> {
         let registry = client.shared_value::<Self>();
         let mut table = registry.lock();
         table.last_number += 1;
-        let key = (client.root().to_server(path).into(), table.last_number);
+        let key = Key { server_path: client.root().to_server(path).into(), number: table.last_number };
         table.values.insert(key.clone(), value);
         drop(table);
         Entry { registry, key }
@@ -51,11 +55,14 @@ impl<T: Clone + Send + 'static> Registry<T> {
     /// each `next`.
     pub(crate) fn at(client: &Client, path: &str) -> impl Iterator<Item = T> + use<T> {
         let registry = client.shared_value::<Self>();
-        let mut next: Key = (client.root().to_server(path).into(), 0);
+        let mut next = Key { server_path: client.root().to_server(path).into(), number: 0 };
         std::iter::from_fn(move || {
             let table = registry.lock();
-            let ((_, number), value) = table.values.range(&next..).next().filter(|((path, _), _)| *path == next.0)?;
-            next.1 = number + 1;
+            let (key, value) = table.values.range(&next..).next()?;
+            if key.server_path != next.server_path {
+                return None;
+            }
+            next.number = key.number + 1;
             Some(value.clone())
         })
     }

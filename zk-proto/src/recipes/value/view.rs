@@ -57,6 +57,6 @@ impl<T> SharedView<T> {
     }
 
     pub(in crate::recipes) fn is_same_as(&self, other: &Self) -> bool {
-        (self.revision, self.is_stale, &self.rejected) == (other.revision, other.is_stale, &other.rejected)
+        self.revision == other.revision && self.is_stale == other.is_stale && self.rejected == other.rejected
     }
 }

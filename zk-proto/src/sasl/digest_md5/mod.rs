@@ -137,22 +137,17 @@ impl Exchange {
     /// Answers the server's challenge.
     fn respond(&self, token: &[u8]) -> Result<(Step, State), Cow<'static, str>> {
         let challenge = Challenge::parse(token)?;
-        let login = &self.login;
-        let realm = match &login.realm {
-            None => challenge.realms.first().map(|realm| realm.as_slice()),
-            // Compare it as the server has encoded it.
-            Some(wanted) => {
-                let wanted = encode_wire(wanted, challenge.is_utf8)?;
-                let offered = challenge.realms.iter().find(|realm| ***realm == *wanted);
-                // If the server names no realm, the client chooses it.
-                match (offered, challenge.realms.is_empty()) {
-                    (Some(realm), _) => Some(realm.as_slice()),
-                    (None, true) => return self.build_response(&challenge, Some(&wanted)),
-                    (None, false) => return Err("the server does not offer the realm that was configured".into()),
-                }
-            }
+        let Some(configured_realm) = &self.login.realm else {
+            let first_offered = challenge.realms.first().map(Vec::as_slice);
+            return self.build_response(&challenge, first_offered);
         };
-        self.build_response(&challenge, realm)
+        // Compare it as the server has encoded it.
+        let realm = encode_wire(configured_realm, challenge.is_utf8)?;
+        let accepts_any_realm = challenge.realms.is_empty();
+        if !accepts_any_realm && !challenge.realms.contains(&realm) {
+            return Err("the server does not offer the realm that was configured".into());
+        }
+        self.build_response(&challenge, Some(&realm))
     }
 
     fn build_response(&self, challenge: &Challenge, realm: Option<&[u8]>) -> Result<(Step, State), Cow<'static, str>> {
@@ -161,7 +156,7 @@ impl Exchange {
         let uri = format!("{}/{}", login.service, login.host);
         let proof = Proof {
             user: &encode(&login.user, challenge.is_utf8).ok_or(NOT_LATIN)?,
-            realm: &recode(realm.unwrap_or_default(), challenge.is_utf8),
+            realm: &recode_for_hash(realm.unwrap_or_default(), challenge.is_utf8),
             password: &Zeroizing::new(encode(&login.password, challenge.is_utf8).ok_or(NOT_LATIN)?),
             nonce: &challenge.nonce,
             cnonce: &cnonce,
@@ -197,7 +192,7 @@ fn encode_wire(text: &str, is_utf8: bool) -> Result<Vec<u8>, Cow<'static, str>> 
 
 /// Converts text from the wire to the encoding that is hashed. RFC 2831 hashes text as Latin-1
 /// whenever that is possible, even if it is sent as UTF-8.
-fn recode(text: &[u8], is_utf8: bool) -> Vec<u8> {
+fn recode_for_hash(text: &[u8], is_utf8: bool) -> Vec<u8> {
     match core::str::from_utf8(text) {
         Ok(text) if is_utf8 => encode(text, true).unwrap_or_else(|| text.into()),
         Ok(_) | Err(_) => text.into(),

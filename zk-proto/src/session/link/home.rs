@@ -41,8 +41,10 @@ impl<T, W: Clone> Session<T, W> {
         if let Phase::Ready(ready) = &self.phase {
             // A silent server does not become the home: waiting for it would delay the detection of
             // an expiry.
-            let home = || Box::new(Home { server: ready.server.clone(), is_asked: false });
-            self.home = (*cause != DisconnectReason::Silence).then(home);
+            self.home = match cause {
+                DisconnectReason::Silence => None,
+                _ => Some(Box::new(Home { server: ready.server.clone(), is_asked: false })),
+            };
             return false;
         }
         let (Some(home), Some(attempt)) = (&self.home, self.phase.attempt()) else { return false };
@@ -63,9 +65,10 @@ impl<T, W: Clone> Session<T, W> {
     pub(super) fn session_refused(&mut self) {
         let Some(attempt) = self.phase.attempt() else { return };
         let is_before_expiry = self.liveness.earliest_expiry().is_some_and(|expiry| self.now < expiry);
-        let home = self.home.as_mut().filter(|home| !home.is_asked && !home.is_dialled_by(attempt));
-        if let Some(home) = home.filter(|_| is_before_expiry && self.closing.is_none()) {
-            if self.rotation.override_next(&home.server) {
+        let is_worth_saving = is_before_expiry && self.closing.is_none();
+        if let Some(home) = &mut self.home {
+            let was_home_tried = home.is_asked || home.is_dialled_by(attempt);
+            if is_worth_saving && !was_home_tried && self.rotation.override_next(&home.server) {
                 home.is_asked = true;
                 return self.drop_link(UNKNOWN_SESSION);
             }
@@ -74,7 +77,7 @@ impl<T, W: Clone> Session<T, W> {
         self.end(End::Expired);
     }
 
-    /// Returns whether another server has refused the session, and the last one is being asked.
+    /// Returns whether another server has refused the session, and its home is being dialled.
     pub(super) fn is_asking_home(&self) -> bool {
         self.home.as_ref().is_some_and(|home| home.is_asked)
     }
@@ -82,6 +85,8 @@ impl<T, W: Clone> Session<T, W> {
     /// Notes that a server has resumed the session. Returns whether the session is local to it.
     pub(super) fn resumed_by(&mut self, attempt: &ConnectAttempt) -> bool {
         let was_local = self.identity.as_ref().is_some_and(|identity| identity.is_local);
-        self.home.take().is_some_and(|home| home.is_dialled_by(attempt) && (home.is_asked || was_local))
+        let Some(home) = self.home.take() else { return false };
+        let is_unknown_elsewhere = home.is_asked || was_local;
+        home.is_dialled_by(attempt) && is_unknown_elsewhere
     }
 }

@@ -96,13 +96,13 @@ impl Probe {
                 [b'r', b'w', ..] => Some(Answer::Writable),
                 _ => Some(Answer::Useless),
             },
-            Question::LastZxid => last_zxid(input),
+            Question::LastZxid => parse_last_zxid(input),
             Question::IsServing => {
                 let has = |words: &[u8]| input.windows(words.len()).any(|window| window == words);
                 if has(b"not currently serving") || has(b"Mode: read-only") {
                     return Some(Answer::ServerStatus(ServerStatus::NoLeader));
                 }
-                last_zxid(input)
+                parse_last_zxid(input)
             }
         }
     }
@@ -118,7 +118,7 @@ impl Probe {
 }
 
 /// Reads the zxid from an answer to `srvr`. Waits for the mode, which follows it.
-fn last_zxid(input: &[u8]) -> Option<Answer> {
+fn parse_last_zxid(input: &[u8]) -> Option<Answer> {
     const MAX_ANSWER_BYTES: usize = 64 * 1024;
     let text = core::str::from_utf8(input).unwrap_or_default();
     let field = |name: &str| {

@@ -3,7 +3,7 @@
 //! [`judge`] first checks for causes such as a stalled program or a restored ensemble.
 //! [`judge_attempts`] then weighs how the attempts to reconnect failed, each classified as an
 //! [`Obstacle`]. If they show nothing, [`judge_connection`] uses the way in which the lost
-//! connection ended. All three return the cause, and whether it is certain.
+//! connection ended.
 
 use alloc::{boxed::Box, string::ToString, vec::Vec};
 use core::time::Duration;
@@ -17,6 +17,17 @@ use crate::{
     Instant, Server, Stage,
     session::{DisconnectReason, End},
 };
+
+/// A cause, and whether it is certain.
+type Verdict = (LossCause, bool);
+
+fn certain(cause: LossCause) -> Verdict {
+    (cause, true)
+}
+
+fn likely(cause: LossCause) -> Verdict {
+    (cause, false)
+}
 
 /// Attempts with one server that failed in the same way.
 struct Attempts<'a> {
@@ -50,9 +61,9 @@ impl<'a> Attempts<'a> {
 /// The time in which no server heard from the client has three parts: in the first, the program did
 /// not run the client; in the second, the machine was suspended; the servers or the network caused
 /// the third. The largest part is the cause.
-pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -> (LossCause, bool) {
+pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -> Verdict {
     if end == Some(End::Rejected) {
-        return (LossCause::Restored, true);
+        return certain(LossCause::Restored);
     }
     let timeout = lost.timeout;
     let since_heard = facts.iter().filter(|fact| fact.at > lost.last_confirmed);
@@ -83,7 +94,7 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
     // some server has answered a handshake since, it did only lag.
     let was_accepted = is_expired || (end.is_none() && lost.is_outage_over);
     if !was_accepted && matches!(last_answer(facts), Some((_, ServerStatus::Behind, _))) {
-        return (LossCause::Restored, false);
+        return likely(LossCause::Restored);
     }
     // The servers measure the session timeout with their own clocks, which differ slightly.
     let min_time_to_expire = timeout * 9 / 10;
@@ -91,7 +102,7 @@ pub(super) fn judge(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instan
         // The session expired too early. If only other servers have refused it, it was probably
         // local to the last one. After a deliberate move, even the same name can be another server.
         let has_moved = !unknown_to_last_server || (lost.reason == DisconnectReason::Left && !unknown_to_other_server);
-        return (if has_moved { LossCause::LocalSession } else { LossCause::EndedByServer }, false);
+        return likely(if has_moved { LossCause::LocalSession } else { LossCause::EndedByServer });
     }
     // A jump of the wall clock may only mean that the clock was set. But if the session expired too
     // early by the monotonic clock, the time has really passed.
@@ -117,118 +128,210 @@ fn remote_share(late: Duration, unheard: Duration, timeout: Duration) -> Duratio
     unheard.saturating_sub(late).saturating_sub(timeout / 4)
 }
 
-/// Judges a loss by how the attempts to connect failed. Sums up the attempts, and then tries five
-/// explanations in order. The first three apply only if most of the outage was not spent waiting
-/// for answers.
-fn judge_attempts(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -> (LossCause, bool) {
-    let is_failure = |attempts: &Attempts<'_>| !matches!(attempts.obstacle, Obstacle::UnknownSession | Obstacle::Left);
-    let attempts: Vec<_> = Attempts::since(facts, lost).filter(is_failure).collect();
-    let is_connected = end.is_none() && lost.is_outage_over;
-    // Failed attempts with one server prove nothing about the others.
-    let only_lost_server_failed = attempts.iter().all(|attempts| attempts.server.same_place(&lost.server));
-    if attempts.is_empty() || (is_connected && only_lost_server_failed && lost.servers > 1) {
-        return judge_connection(&attempts, lost);
+/// Judges a loss by how the attempts to connect failed. The first explanation that fits wins.
+fn judge_attempts(facts: &[Fact], lost: &Lost, end: Option<End>, until: Instant) -> Verdict {
+    let outage = Outage::new(facts, lost, end, until);
+    if outage.attempts.is_empty() || outage.is_limited_to_lost_server() {
+        return judge_connection(&outage.attempts, lost);
     }
-    let spent = |fits: &dyn Fn(Obstacle) -> bool| -> Duration {
-        attempts.iter().filter(|attempts| fits(attempts.obstacle)).map(|attempts| attempts.spent).sum()
-    };
-    let times = |fits: &dyn Fn(Obstacle) -> bool| -> usize {
-        attempts.iter().filter(|attempts| fits(attempts.obstacle)).map(|attempts| attempts.times as usize).sum()
-    };
-    let has = |wanted: Obstacle| attempts.iter().any(|attempts| attempts.obstacle == wanted);
-    let all_prove = |wanted| attempts.iter().all(|attempts| attempts.obstacle == wanted && attempts.is_proven);
-    let has_tried_all = count_servers(attempts.iter().map(|attempts| attempts.server)) >= lost.servers;
-    let lasted = until.saturating_since(lost.at);
-    let slow = spent(&|obstacle| matches!(obstacle, Obstacle::Slow(_)));
-    let unreachable = spent(&|obstacle| obstacle == Obstacle::Unreachable);
-    // The client may have waited long for the lost connection before it gave it up.
-    let silent = match lost.reason {
-        DisconnectReason::Silence => lost.at.saturating_since(lost.heard),
-        _ => Duration::ZERO,
-    };
-    // Whether waiting for answers took more than half of the outage. If attempts fail at once, most
-    // of the time passes in back-offs instead.
-    let was_mostly_waiting = (slow + unreachable + silent) * 2 > lasted + silent;
-    let closed = times(&|obstacle| matches!(obstacle, Obstacle::Closed | Obstacle::NoLeader));
-    let refused = times(&|obstacle| obstacle == Obstacle::Refused);
     // A single closed handshake adds nothing: the fault that closed the lost connection may have
     // closed it too.
-    if is_connected && closed == 1 && attempts.len() == 1 {
-        return (judge_connection(&attempts, lost).0, false);
+    if outage.has_reconnected && outage.closed_count() == 1 && outage.attempts.len() == 1 {
+        return outage.guess_from_connection();
     }
-    // 1. An explicit error, such as from TLS or the name lookup, is the most frequent failure.
-    let errors = attempts.iter().filter(|attempts| matches!(attempts.obstacle, Obstacle::Error(_)));
-    let commonest = errors.max_by_key(|attempts| times(&|obstacle| obstacle == attempts.obstacle));
-    if let Some(&Attempts { server, obstacle: commonest @ Obstacle::Error(failed), .. }) = commonest {
+    if !outage.was_mostly_waiting() {
+        if let Some(verdict) = outage.blame_explicit_error() {
+            return verdict;
+        }
+        if let Some(verdict) = outage.blame_closed_handshakes(facts) {
+            return verdict;
+        }
+        if let Some(verdict) = outage.blame_refused_connections() {
+            return verdict;
+        }
+    }
+    outage.blame_network().unwrap_or_else(|| outage.blame_slow_step(until))
+}
+
+/// A lost connection, and the attempts to reconnect that have failed since.
+struct Outage<'a> {
+    lost: &'a Lost,
+    attempts: Vec<Attempts<'a>>,
+    has_reconnected: bool,
+    lasted: Duration,
+    /// How long the client waited on the lost connection before it gave up.
+    initial_silence: Duration,
+}
+
+impl<'a> Outage<'a> {
+    fn new(facts: &'a [Fact], lost: &'a Lost, end: Option<End>, until: Instant) -> Self {
+        let is_failure = |attempts: &Attempts<'_>| !matches!(attempts.obstacle, Obstacle::UnknownSession | Obstacle::Left);
+        Self {
+            lost,
+            attempts: Attempts::since(facts, lost).filter(is_failure).collect(),
+            has_reconnected: end.is_none() && lost.is_outage_over,
+            lasted: until.saturating_since(lost.at),
+            initial_silence: match lost.reason {
+                DisconnectReason::Silence => lost.at.saturating_since(lost.heard),
+                _ => Duration::ZERO,
+            },
+        }
+    }
+
+    /// Returns whether only the lost server has failed, which proves nothing about the others.
+    fn is_limited_to_lost_server(&self) -> bool {
+        let no_other_failed = self.attempts.iter().all(|attempts| attempts.server.same_place(&self.lost.server));
+        self.has_reconnected && no_other_failed && self.lost.servers > 1
+    }
+
+    /// Returns whether waiting for answers took more than half of the outage. If attempts fail at
+    /// once, most of the time passes in back-offs instead.
+    fn was_mostly_waiting(&self) -> bool {
+        let waited = self.initial_silence + self.slow_time() + self.unreachable_time();
+        waited * 2 > self.initial_silence + self.lasted
+    }
+
+    /// Applies if an explicit error, such as from TLS or DNS, is the most frequent failure.
+    fn blame_explicit_error(&self) -> Option<Verdict> {
+        let errors = self.attempts.iter().filter(|attempts| matches!(attempts.obstacle, Obstacle::Error(_)));
+        let commonest = errors.max_by_key(|attempts| self.count(attempts.obstacle))?;
+        let Obstacle::Error(error) = commonest.obstacle else { return None };
+        let closed_or_refused = self.closed_count() + self.count(Obstacle::Refused);
         // Servers are dialled in turn, so a lead of one attempt may only reflect their order.
-        let is_dominant = closed + refused == 0 || times(&|obstacle| obstacle == commonest) > closed + refused + 1;
-        if is_dominant && !was_mostly_waiting {
-            if is_connected && !has_tried_all {
-                return judge_connection(&attempts, lost);
-            }
-            return (failed.cause(server), all_prove(commonest));
+        let is_dominant = closed_or_refused == 0 || self.count(commonest.obstacle) > closed_or_refused + 1;
+        if !is_dominant {
+            return None;
         }
+        if self.has_reconnected && !self.has_tried_all_servers() {
+            return Some(judge_connection(&self.attempts, self.lost));
+        }
+        Some((error.cause(commonest.server), self.all_prove(commonest.obstacle)))
     }
-    // 2. Servers close handshakes, as they do without a leader. One server may run while the rest
-    // are down and refuse. It must close about once per round over the servers, because a single
-    // close may only be from its shutdown.
-    if closed > 0 && closed * lost.servers >= refused && !was_mostly_waiting {
-        if !fits_no_leader(facts, &attempts, lost) {
-            return (LossCause::HandshakesClosed, false);
+
+    /// Applies if servers close handshakes, as they do without a leader.
+    fn blame_closed_handshakes(&self, facts: &[Fact]) -> Option<Verdict> {
+        // One server may run while the rest are down and refuse. It must close about once per round
+        // over the servers, because a single close may only be from its shutdown.
+        let closed = self.closed_count();
+        let closes_each_round = closed > 0 && closed * self.lost.servers >= self.count(Obstacle::Refused);
+        if !closes_each_round {
+            return None;
         }
-        // Never certain: servers that this client does not reach or list may have a leader. By
-        // default, guards such as locks are lost after three quarters of the timeout.
-        let is_election = is_connected && lasted >= lost.timeout * 3 / 4;
-        let cause = if is_election { LossCause::ElectionTooLong { lasted } } else { LossCause::NoQuorum { lasted } };
-        return (cause, false);
+        if !fits_no_leader(facts, &self.attempts, self.lost) {
+            return Some(likely(LossCause::HandshakesClosed));
+        }
+        // Never certain: servers that this client does not reach or list may have a leader.
+        let default_guard_lifetime = self.lost.timeout * 3 / 4;
+        if self.has_reconnected && self.lasted >= default_guard_lifetime {
+            return Some(likely(LossCause::ElectionTooLong { lasted: self.lasted }));
+        }
+        Some(likely(LossCause::NoQuorum { lasted: self.lasted }))
     }
-    // 3. Servers refuse connections.
-    if refused > 0 && !was_mostly_waiting {
-        let refusing = attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Refused);
-        let down = count_servers(refusing.map(|attempts| attempts.server));
-        if down >= lost.servers {
-            return (LossCause::ServersDown, all_prove(Obstacle::Refused));
+
+    /// Applies if any server refuses connections.
+    fn blame_refused_connections(&self) -> Option<Verdict> {
+        if self.count(Obstacle::Refused) == 0 {
+            return None;
         }
-        let is_majority = down * 2 > lost.servers;
-        if is_majority && lasted >= lost.timeout / 3 {
-            return (LossCause::NoQuorum { lasted }, false);
+        let refused = self.attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Refused);
+        let servers_down = count_servers(refused.map(|attempts| attempts.server));
+        if servers_down >= self.lost.servers {
+            return Some((LossCause::ServersDown, self.all_prove(Obstacle::Refused)));
         }
-        if is_connected {
-            return judge_connection(&attempts, lost);
+        let is_majority_down = servers_down * 2 > self.lost.servers;
+        if is_majority_down && self.lasted >= self.lost.timeout / 3 {
+            return Some(likely(LossCause::NoQuorum { lasted: self.lasted }));
         }
-        return (LossCause::ServersDown, false);
+        if self.has_reconnected {
+            return Some(judge_connection(&self.attempts, self.lost));
+        }
+        Some(likely(LossCause::ServersDown))
     }
-    // 4. Servers are unreachable. Exclude a hung server, which only seems unreachable once its
-    // accept queue is full.
-    let is_queue_full = lost.is_server_silent && has(Obstacle::Slow(Stage::Handshake));
-    // Without a route, attempts fail at once, so `unreachable` may be zero.
-    if has(Obstacle::Unreachable) && (unreachable > slow || slow.is_zero()) && !is_queue_full {
-        let are_all_unreachable =
-            all_prove(Obstacle::Unreachable) && has_tried_all && lost.servers > 1 && !lost.is_server_silent;
-        // Tolerate slow attempts for up to a quarter of the unreachable time: servers may be slow
-        // for a moment when the network works again.
-        let is_cut_off = lost.delivery.is_some_and(|delivery| delivery.is_cut_off()) && unreachable >= slow * 4;
-        let out_of_reach =
-            attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Unreachable && attempts.is_proven);
-        let cut_off = count_servers(out_of_reach.map(|attempts| attempts.server).chain([&lost.server]));
-        return (LossCause::NetworkLost, are_all_unreachable || (is_cut_off && cut_off >= lost.servers.max(2)));
-    }
-    // 5. A step of connecting is too slow.
-    let slowest = attempts.iter().filter(|attempts| matches!(attempts.obstacle, Obstacle::Slow(_)));
-    match slowest.max_by_key(|attempts| attempts.spent) {
-        Some(Attempts { server, obstacle: Obstacle::Slow(stage), spent, .. }) => {
-            let cause = if *stage != Stage::Handshake {
-                LossCause::StepTooSlow { stage: *stage, waited: *spent }
-            } else if !silent.is_zero() || server.same_place(&lost.server) {
-                // The others may only be waiting for this one, if it is their leader.
-                LossCause::ServerSilent { server: lost.server.clone(), silent: until.saturating_since(lost.heard) }
-            } else {
-                LossCause::ServerSilent { server: (*server).clone(), silent: *spent }
-            };
-            (cause, all_prove(Obstacle::Slow(*stage)))
+
+    /// Applies if servers are unreachable rather than slow.
+    fn blame_network(&self) -> Option<Verdict> {
+        // A hung server seems unreachable too, once its accept queue is full.
+        let is_server_hung = self.lost.is_server_silent && self.has(Obstacle::Slow(Stage::Handshake));
+        // Without a route, attempts fail at once, so the unreachable time may be zero.
+        let is_mostly_unreachable = self.unreachable_time() > self.slow_time() || self.slow_time().is_zero();
+        if self.has(Obstacle::Unreachable) && is_mostly_unreachable && !is_server_hung {
+            let is_certain = self.attempts_prove_network_loss() || self.lost_packets_prove_network_loss();
+            return Some((LossCause::NetworkLost, is_certain));
         }
-        _ if !silent.is_zero() => (judge_connection(&attempts, lost).0, false),
-        _ => (LossCause::Unclear, false),
+        None
+    }
+
+    fn attempts_prove_network_loss(&self) -> bool {
+        let are_all_unreachable = self.all_prove(Obstacle::Unreachable) && self.has_tried_all_servers();
+        are_all_unreachable && self.lost.servers > 1 && !self.lost.is_server_silent
+    }
+
+    fn lost_packets_prove_network_loss(&self) -> bool {
+        let has_lost_packets = self.lost.delivery.is_some_and(|delivery| delivery.is_cut_off());
+        // Servers may be slow for a moment when the network works again.
+        let is_slow_time_minor = self.slow_time() * 4 <= self.unreachable_time();
+        let proven = self.attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Unreachable && attempts.is_proven);
+        let unreachable_servers = count_servers(proven.map(|attempts| attempts.server).chain([&self.lost.server]));
+        let are_all_unreachable = unreachable_servers >= self.lost.servers;
+        has_lost_packets && is_slow_time_minor && are_all_unreachable && unreachable_servers > 1
+    }
+
+    /// Blames the slowest step of connecting, if any was slow.
+    fn blame_slow_step(&self, until: Instant) -> Verdict {
+        let lost = self.lost;
+        let began_with_silence = !self.initial_silence.is_zero();
+        let slow = self.attempts.iter().filter(|attempts| matches!(attempts.obstacle, Obstacle::Slow(_)));
+        let slowest = slow.max_by_key(|attempts| attempts.spent);
+        let Some(&Attempts { server, obstacle: Obstacle::Slow(stage), spent, .. }) = slowest else {
+            return if began_with_silence { self.guess_from_connection() } else { likely(LossCause::Unclear) };
+        };
+        let cause = if stage != Stage::Handshake {
+            LossCause::StepTooSlow { stage, waited: spent }
+        } else if began_with_silence || server.same_place(&lost.server) {
+            // The others may only be waiting for the lost server, if it is their leader.
+            LossCause::ServerSilent { server: lost.server.clone(), silent: until.saturating_since(lost.heard) }
+        } else {
+            LossCause::ServerSilent { server: server.clone(), silent: spent }
+        };
+        (cause, self.all_prove(Obstacle::Slow(stage)))
+    }
+
+    /// As `judge_connection`, but never certain.
+    fn guess_from_connection(&self) -> Verdict {
+        let (cause, _) = judge_connection(&self.attempts, self.lost);
+        likely(cause)
+    }
+
+    fn has(&self, obstacle: Obstacle) -> bool {
+        self.attempts.iter().any(|attempts| attempts.obstacle == obstacle)
+    }
+
+    fn all_prove(&self, obstacle: Obstacle) -> bool {
+        self.attempts.iter().all(|attempts| attempts.obstacle == obstacle && attempts.is_proven)
+    }
+
+    fn has_tried_all_servers(&self) -> bool {
+        count_servers(self.attempts.iter().map(|attempts| attempts.server)) >= self.lost.servers
+    }
+
+    /// Returns how many attempts have failed with `obstacle`.
+    fn count(&self, obstacle: Obstacle) -> usize {
+        let matching = self.attempts.iter().filter(|attempts| attempts.obstacle == obstacle);
+        matching.map(|attempts| attempts.times as usize).sum()
+    }
+
+    fn closed_count(&self) -> usize {
+        self.count(Obstacle::Closed) + self.count(Obstacle::NoLeader)
+    }
+
+    fn slow_time(&self) -> Duration {
+        let slow = self.attempts.iter().filter(|attempts| matches!(attempts.obstacle, Obstacle::Slow(_)));
+        slow.map(|attempts| attempts.spent).sum()
+    }
+
+    fn unreachable_time(&self) -> Duration {
+        let unreachable = self.attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Unreachable);
+        unreachable.map(|attempts| attempts.spent).sum()
     }
 }
 
@@ -270,7 +373,7 @@ fn count_servers<'a>(all: impl Iterator<Item = &'a Server>) -> usize {
 }
 
 /// Judges only by the lost connection and by attempts with the same server.
-fn judge_connection(attempts: &[Attempts<'_>], lost: &Lost) -> (LossCause, bool) {
+fn judge_connection(attempts: &[Attempts<'_>], lost: &Lost) -> Verdict {
     let server = lost.server.clone();
     let silent = lost.at.saturating_since(lost.heard);
     match obstacle::of_connection(&lost.server, &lost.reason) {
@@ -281,18 +384,18 @@ fn judge_connection(attempts: &[Attempts<'_>], lost: &Lost) -> (LossCause, bool)
                 attempts.obstacle == Obstacle::Slow(Stage::Handshake) && attempts.server.same_place(&server)
             });
             if lost.delivery.is_some_and(|delivery| delivery.is_cut_off()) && !is_reachable {
-                return (LossCause::ServerUnreachable { server, silent }, true);
+                return certain(LossCause::ServerUnreachable { server, silent });
             }
             let is_certain = is_reachable || lost.delivery.is_some_and(|delivery| delivery.is_complete());
             (LossCause::ServerSilent { server, silent }, is_certain)
         }
         (Obstacle::Closed, is_proven) => (LossCause::ServerClosed { server }, is_proven),
         // This machine may have lost its network instead.
-        (Obstacle::Unreachable, _) => (LossCause::ServerUnreachable { server, silent }, false),
+        (Obstacle::Unreachable, _) => likely(LossCause::ServerUnreachable { server, silent }),
         (Obstacle::Error(failed), is_proven) => (failed.cause(&server), is_proven),
-        (Obstacle::Left, _) => (LossCause::Moved, true),
+        (Obstacle::Left, _) => certain(LossCause::Moved),
         (Obstacle::Refused | Obstacle::NoLeader | Obstacle::UnknownSession, _) => {
-            (LossCause::ConnectionFailed { server }, false)
+            likely(LossCause::ConnectionFailed { server })
         }
     }
 }
@@ -306,11 +409,16 @@ pub(super) fn error_behind(facts: &[Fact], lost: &Lost, cause: &LossCause) -> Op
         | (Obstacle::Closed, LossCause::HandshakesClosed) => true,
         _ => false,
     };
-    let latest = Attempts::since(facts, lost).filter(|attempts| fits(attempts.obstacle, attempts.server));
-    let latest = latest.max_by_key(|attempts| attempts.at).map(|attempts| attempts.reason);
+    let evidence = Attempts::since(facts, lost).filter(|attempts| fits(attempts.obstacle, attempts.server));
+    let latest = evidence.max_by_key(|attempts| attempts.at).map(|attempts| attempts.reason);
     let is_disconnect_evidence = matches!(cause, LossCause::ServerClosed { .. })
         || fits(obstacle::of_connection(&lost.server, &lost.reason).0, &lost.server);
-    match latest.or(is_disconnect_evidence.then_some(&lost.reason))? {
+    let reason = match latest {
+        Some(reason) => reason,
+        None if is_disconnect_evidence => &lost.reason,
+        None => return None,
+    };
+    match reason {
         DisconnectReason::Hangup | DisconnectReason::Silence => None,
         DisconnectReason::Transport(text) if &**text == "connection closed" => None,
         reason => Some(reason.to_string().into()),

@@ -45,8 +45,9 @@ impl Deadlines {
     /// answered. So `request` does not time out merely because it waits in a long queue.
     #[cfg(feature = "client")]
     pub(super) fn exclude_queue_time(&mut self, request: RequestId) {
-        let last = self.0.as_mut().and_then(|queues| queues.fresh.last_mut());
-        if let Some((limit, timeout)) = last.filter(|(limit, _)| limit.request == request) {
+        let Some(queues) = &mut self.0 else { return };
+        let Some((limit, timeout)) = queues.fresh.last_mut() else { return };
+        if limit.request == request {
             limit.after_reply = *timeout;
         }
     }
@@ -80,20 +81,20 @@ impl Deadlines {
             let queues = self.0.as_mut()?;
             let Reverse((_, limit)) = queues.running.pop()?;
             match queues.last_reply.map(|reply| reply + limit.after_reply) {
-                Some(later) if later > now => queues.running.push(Reverse((later, limit))),
+                Some(extended) if extended > now => queues.running.push(Reverse((extended, limit))),
                 Some(_) | None => return Some(limit.request),
             }
         }
         None
     }
 
-    /// Notes that a request with a limit has finished. `is_over` says which others have finished
+    /// Notes that a request with a limit has finished. `is_finished` says which others have
     /// too, so that no stale limit stays at the top.
-    pub(in crate::session) fn finished(&mut self, is_over: impl Fn(RequestId) -> bool) {
+    pub(in crate::session) fn finished(&mut self, is_finished: impl Fn(RequestId) -> bool) {
         let Some(Queues { fresh, running, stale, .. }) = self.0.as_deref_mut() else { return };
         *stale += 1;
         while let Some(Reverse((_, limit))) = running.peek() {
-            if !is_over(limit.request) {
+            if !is_finished(limit.request) {
                 break;
             }
             running.pop();
@@ -101,8 +102,8 @@ impl Deadlines {
         }
         // Compact only when most entries are stale, to keep the amortized cost constant.
         if *stale > MAX_IGNORED_STALE && *stale > (running.len() + fresh.len()) / 2 {
-            running.retain(|Reverse((_, limit))| !is_over(limit.request));
-            fresh.retain(|(limit, _)| !is_over(limit.request));
+            running.retain(|Reverse((_, limit))| !is_finished(limit.request));
+            fresh.retain(|(limit, _)| !is_finished(limit.request));
             *stale = 0;
         }
     }

@@ -41,11 +41,42 @@ use crate::{
     wire::{Encoder, Text},
 };
 
+/// The size of a frame's length field and request header.
+const HEAD_BYTES: usize = 4 + 8;
+/// The size of a `setWatches2` record without paths: a zxid and five counts.
+const EMPTY_BODY_BYTES: usize = 8 + 5 * 4;
+/// The number of path lists in `setWatches`. `setWatches2` appends two for persistent watches.
+const ONE_SHOT_LIST_COUNT: usize = 3;
+
 /// One frame with watches to set again, without the header.
 #[derive(Debug)]
 pub(in crate::session) struct Chunk {
     pub(in crate::session) op: OpCode,
     pub(in crate::session) body: Bytes,
+}
+
+impl Chunk {
+    /// `lists` has the number of paths and their encoding for each `WatchKind`.
+    fn encode(relative: Zxid, lists: &[(i32, BytesMut)]) -> Self {
+        let (one_shot, persistent) = lists.split_at(ONE_SHOT_LIST_COUNT);
+        let (op, lists) = if has_paths(persistent) { (OpCode::SetWatches2, lists) } else { (OpCode::SetWatches, one_shot) };
+        let path_bytes: usize = lists.iter().map(|(_, list)| list.len()).sum();
+        let mut body = BytesMut::with_capacity(EMPTY_BODY_BYTES + path_bytes);
+        body.put_i64(relative.0);
+        for (count, list) in lists {
+            body.put_i32(*count);
+            body.put_slice(list);
+        }
+        Self { op, body: body.freeze() }
+    }
+}
+
+fn has_paths(lists: &[(i32, BytesMut)]) -> bool {
+    lists.iter().any(|(count, _)| *count > 0)
+}
+
+fn has_kind(mask: u8, kind: WatchKind) -> bool {
+    mask & bit(kind) != 0
 }
 
 /// The progress of a replay.
@@ -91,72 +122,56 @@ impl<W: Clone> Registry<W> {
     /// Fills one frame with watches of the current round, and advances `cursor` past them. Returns
     /// `None` at the end of the round.
     fn next_of_round(&mut self, cursor: &mut ReplayCursor, relative: Zxid, limit_bytes: usize) -> Option<Chunk> {
-        // The length field (4), the header (8), the zxid (8) and five counts (20).
-        let mut room = limit_bytes.saturating_sub(40);
+        let mut room = limit_bytes.saturating_sub(HEAD_BYTES + EMPTY_BODY_BYTES);
         // For each `WatchKind`, the number of paths and their encoding.
         let mut lists: [(i32, BytesMut); 5] = Default::default();
-        while let Some((path, next)) = self.paths.next(cursor.path) {
-            // `next - 1` is the index of `path`. It differs from the cursor if the path there was
-            // removed, and then `cursor.kinds` does not apply.
-            let done = if next - 1 == cursor.path { cursor.kinds } else { 0 };
-            // Choose the kinds to set in this round, as a bit mask.
-            let is_left_out = cursor.only_shared && !self.is_shared(path);
-            let mut kinds = if is_left_out { 0 } else { self.kinds_to_set(path) };
-            if kinds & bit(WatchKind::PersistentRecursive) != 0 {
-                cursor.needs_second_round |= kinds & bit(WatchKind::Child) != 0;
-                kinds &= if cursor.is_second_round { bit(WatchKind::Child) } else { !bit(WatchKind::Child) };
-            } else if cursor.is_second_round {
-                // The first round may have skipped the child watch because of a recursive watch
-                // that the caller has dropped since.
-                let is_missing = self.paths.get(path).on_server & List::Child.bit() == 0;
-                kinds &= if is_missing { bit(WatchKind::Child) } else { 0 };
-            }
-            // Before 3.9, the recursive watch replaces the persistent one. The session then has to
-            // *follow* the child list: it watches the list itself, for the persistent watch.
-            let both = bit(WatchKind::PersistentRecursive) | bit(WatchKind::Persistent);
-            let is_followed = kinds & both == both;
-            // Add the path (a 4-byte length and the text) to the list of each kind. If the frame
-            // becomes full, `left` is the index of the first kind that is left for the next frame.
-            let cost = 4 + self.paths.text(path).len();
-            let mut left = None;
-            for kind in WatchKind::ALL.into_iter().skip(done).filter(|kind| kinds & bit(*kind) != 0) {
-                if cost > room && lists.iter().any(|(count, _)| *count > 0) {
-                    left = Some(kind as usize);
-                    break;
+        while let Some((path, next_index)) = self.paths.next(cursor.path) {
+            let index = next_index - 1;
+            // If the path at the cursor was removed, `cursor.kinds` does not apply to this one.
+            let kinds_done = if index == cursor.path { cursor.kinds } else { 0 };
+            let kinds = self.kinds_for_round(path, cursor);
+            let path_bytes = size_of::<i32>() + self.paths.text(path).len();
+            for kind in WatchKind::ALL.into_iter().skip(kinds_done).filter(|kind| has_kind(kinds, *kind)) {
+                let is_frame_full = path_bytes > room && has_paths(&lists);
+                if is_frame_full {
+                    *cursor = ReplayCursor { path: index, kinds: kind as usize, ..*cursor };
+                    return Some(Chunk::encode(relative, &lists));
                 }
-                room = room.saturating_sub(cost);
+                room = room.saturating_sub(path_bytes);
                 let (count, list) = &mut lists[kind as usize];
                 *count += 1;
                 Encoder::new(list).text(self.paths.text(path));
                 self.paths.get_mut(path).on_server |= List::of(kind).bit();
             }
-            match left {
-                Some(kinds) => {
-                    *cursor = ReplayCursor { path: next - 1, kinds, ..*cursor };
-                    break;
-                }
-                None => {
-                    *cursor = ReplayCursor { path: next, kinds: 0, ..*cursor };
-                    if is_followed {
-                        self.follow_if_replaced(path, relative);
-                    }
-                }
+            *cursor = ReplayCursor { path: next_index, kinds: 0, ..*cursor };
+            // Before 3.9, the recursive watch replaces the persistent one. The session then has to
+            // watch the child list itself, on behalf of the persistent watch.
+            if has_kind(kinds, WatchKind::PersistentRecursive) && has_kind(kinds, WatchKind::Persistent) {
+                self.follow_if_replaced(path, relative);
             }
         }
-        if lists.iter().all(|(count, _)| *count == 0) {
-            return None;
+        has_paths(&lists).then(|| Chunk::encode(relative, &lists))
+    }
+
+    /// Returns the kinds of watches to set on `path` in the current round, as a bit mask. Notes in
+    /// `cursor` if a child watch has to wait for the second round.
+    fn kinds_for_round(&mut self, path: PathKey, cursor: &mut ReplayCursor) -> u8 {
+        if cursor.only_shared && !self.is_shared(path) {
+            return 0;
         }
-        // The last two lists have the persistent watches, and exist only in `setWatches2`.
-        let persistent = lists[3].0 + lists[4].0 > 0;
-        // The zxid (8) and five counts (20), plus the paths.
-        let mut body = BytesMut::with_capacity(28 + lists.iter().map(|(_, list)| list.len()).sum::<usize>());
-        body.put_i64(relative.0);
-        for (count, list) in &lists[..if persistent { 5 } else { 3 }] {
-            body.put_i32(*count);
-            body.put_slice(list);
+        let kinds = self.kinds_to_set(path);
+        let has_recursive = has_kind(kinds, WatchKind::PersistentRecursive);
+        if cursor.is_second_round {
+            // The first round may also have skipped the child watch because of a recursive watch
+            // that the caller has dropped since.
+            let is_child_watch_missing = self.paths.get(path).on_server & List::Child.bit() == 0;
+            return if has_recursive || is_child_watch_missing { kinds & bit(WatchKind::Child) } else { 0 };
         }
-        let op = if persistent { OpCode::SetWatches2 } else { OpCode::SetWatches };
-        Some(Chunk { op, body: body.freeze() })
+        if has_recursive && has_kind(kinds, WatchKind::Child) {
+            cursor.needs_second_round = true;
+            return kinds & !bit(WatchKind::Child);
+        }
+        kinds
     }
 
     /// Returns whether a persistent watch shares a path with a watch of another kind.

@@ -1,8 +1,8 @@
 //! Watches in numbered slots, and the watches of each path in groups.
 //!
-//! A group has the watches of a path that agree in kind, stage and `carried`. A path has few
-//! groups, however many watches it has. So questions about a path look at one watch of each group,
-//! and an event visits only the watches that get it.
+//! A group has the watches of a path that agree in kind, in stage, and in whether a persistent
+//! watch delivers their events. A path has few groups, however many watches it has. So a query
+//! looks at one watch of each group, and an event visits only the watches that get it.
 //!
 //! There may be a hundred thousand watches, so they are small: a watch stores only the length of
 //! its chroot, and a group is a doubly linked list without a record of its own.
@@ -69,7 +69,7 @@ impl<W> Watch<W> {
         handle: W,
     ) -> Self {
         // Strip nothing from a path outside the chroot, such as `/zookeeper/config`.
-        let root_len = root.to_client(server_path).map_or(0, |_| root.as_str().len());
+        let root_len = if root.to_client(server_path).is_some() { root.as_str().len() } else { 0 };
         let root_len = u32::try_from(root_len).expect("no frame holds a longer path");
         Self { generation: 0, path, next: NONE, link: NONE, root_len, kind, carried, stage: Stage::Pending, handle }
     }
@@ -221,7 +221,8 @@ impl<W> Slots<W> {
             // in order, so each group is already a sorted run.
             several.sort_by_key(|index| Reverse(self.last_generation.wrapping_sub(self.at(*index).generation)));
         }
-        for &index in if several.is_empty() { last.as_slice() } else { &several } {
+        let receivers = if several.is_empty() { last.as_slice() } else { several.as_slice() };
+        for &index in receivers {
             let watch = self.at(index);
             notify(watch);
             if !watch.kind.is_persistent() {
@@ -238,7 +239,7 @@ impl<W> Slots<W> {
     /// Notes for the set watches of a path whether others carry them. A kind for which `is_carried`
     /// returns `None` stays as it is.
     pub(super) fn set_carried(&mut self, chain: &mut Chain, is_carried: impl Fn(WatchKind) -> Option<bool>) {
-        let is_outdated = |head: &Watch<W>| head.stage == Stage::Set && is_carried(head.kind) == Some(!head.carried);
+        let is_outdated = |head: &Watch<W>| head.stage == Stage::Set && is_carried(head.kind).is_some_and(|wanted| wanted != head.carried);
         loop {
             let Some((index, _)) = self.heads(*chain).find(|(_, head)| is_outdated(head)) else { return };
             self.change_at(index, chain, |watch| watch.carried = !watch.carried);
@@ -268,12 +269,14 @@ impl<W> Slots<W> {
 
     /// Returns the first matching watch from the given slot on, and the slot after it.
     pub(super) fn next(&self, from: usize, mut is_match: impl FnMut(&Watch<W>) -> bool) -> Option<(WatchId, usize)> {
-        (u32::try_from(from).ok()?..).zip(self.slots.get(from..)?).find_map(|(index, slot)| match slot {
-            Slot::Taken(watch) if is_match(watch) => {
-                Some((WatchId { index, generation: watch.generation }, index as usize + 1))
+        let indices = u32::try_from(from).ok()?..;
+        for (index, slot) in indices.zip(self.slots.get(from..)?) {
+            let Slot::Taken(watch) = slot else { continue };
+            if is_match(watch) {
+                return Some((WatchId { index, generation: watch.generation }, index as usize + 1));
             }
-            Slot::Taken(_) | Slot::Free { .. } => None,
-        })
+        }
+        None
     }
 
     fn heads(&self, chain: Chain) -> impl Iterator<Item = (u32, &Watch<W>)> {
@@ -298,12 +301,12 @@ impl<W> Slots<W> {
     /// Makes a watch the head of its group.
     #[inline]
     fn join_group(&mut self, index: u32, chain: &mut Chain) {
-        let next = core::mem::replace(self.link_to_group(index, chain), index);
+        let old_head = core::mem::replace(self.link_to_group(index, chain), index);
         // The old head now points back to this watch, which takes over its link to the next group.
-        let link = to_option(next).map_or(NONE, |next| core::mem::replace(&mut self.at_mut(next).link, index));
+        let next_group = if old_head == NONE { NONE } else { core::mem::replace(&mut self.at_mut(old_head).link, index) };
         let watch = self.at_mut(index);
-        watch.next = next;
-        watch.link = link;
+        watch.next = old_head;
+        watch.link = next_group;
     }
 
     #[inline]

@@ -110,8 +110,8 @@ impl<T, W: Clone> Session<T, W> {
             if self.closing.is_none() {
                 self.submit_internal(OpCode::Exists, Internal::ReadList(list), |out| {
                     out.text(&path);
-                    // The watch flag.
-                    out.put(&false);
+                    let sets_watch = false;
+                    out.put(&sets_watch);
                 });
             }
         }
@@ -203,8 +203,8 @@ impl<T, W: Clone> Session<T, W> {
             Owner::Session(internal) => Some(internal),
             Owner::Caller { .. } | Owner::Orphan { .. } => None,
         });
-        let due = ready.replay.iter().flat_map(|replay| &replay.again);
-        let deferred = ready.throttled.iter().flat_map(|throttled| &throttled.frames).chain(due);
+        let to_resend = ready.replay.iter().flat_map(|replay| &replay.again);
+        let deferred = ready.throttled.iter().flat_map(|throttled| &throttled.frames).chain(to_resend);
         let is_unfinished = ready.replay.as_ref().is_some_and(|replay| replay.scans_registry());
         let unset = unanswered.chain(deferred.map(|frame| frame.internal)).filter_map(since);
         unset.chain(is_unfinished.then_some(ready.replay_zxid)).min()
@@ -228,8 +228,9 @@ impl<T, W: Clone> Session<T, W> {
         let until = self.now + THROTTLE_BACKOFF;
         let throttled = ready.throttled.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
         if matches!(internal, Internal::SetWatches { .. }) && !throttled.has_replay() {
-            // If there is a persistent watch, emit `Resync` events from slot 0 on.
-            self.resync = self.watches.next_persistent(0).map(|_| 0);
+            let first_slot = 0;
+            let has_persistent_watch = self.watches.next_persistent(first_slot).is_some();
+            self.resync = has_persistent_watch.then_some(first_slot);
         }
         throttled.until = until;
         throttled.frames.push_back(ReplayFrame { op: entry.op, internal, frame: entry.kept_frame().into() });
@@ -287,16 +288,20 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Repeats the throttled removals of one path: when the pause is over, or at once when the
+    /// Retries the throttled removals of one path: when the back-off is over, or at once when the
     /// server has executed another removal.
     pub(in crate::session) fn repeat_removal(&mut self, at_once: bool) {
         let Phase::Ready(ready) = &mut self.phase else { return };
-        let Some(refused) = ready.refused_removals.as_mut().filter(|refused| at_once || refused.due <= self.now) else {
+        let Some(refused) = &mut ready.refused_removals else { return };
+        let is_due = at_once || refused.due <= self.now;
+        if !is_due {
             return;
-        };
+        }
         refused.due = self.now + THROTTLE_BACKOFF;
         let next = refused.lists.pop_first();
-        ready.refused_removals.take_if(|refused| refused.lists.is_empty());
+        if refused.lists.is_empty() {
+            ready.refused_removals = None;
+        }
         let Some((path, lists)) = next else { return };
         for removal in self.watches.get_or_create().release_left_over(&path, lists) {
             self.remove_from_server(Some(removal));

@@ -76,7 +76,7 @@ fn read_with(store: &[u8], password: &str, budget: &mut IterationBudget) -> Resu
 }
 
 fn verify_mac(mac: &MacData, data: &[u8], password: &str, budget: &mut IterationBudget) -> Result<(), Failure> {
-    let is_valid = match mac.mac.algorithm.oid.to_string().as_str() {
+    let check_mac = match mac.mac.algorithm.oid.to_string().as_str() {
         "1.3.14.3.2.26" => mac_matches::<sha1::Sha1>,
         "2.16.840.1.101.3.4.2.4" => mac_matches::<sha2::Sha224>,
         "2.16.840.1.101.3.4.2.1" => mac_matches::<sha2::Sha256>,
@@ -85,7 +85,7 @@ fn verify_mac(mac: &MacData, data: &[u8], password: &str, budget: &mut Iteration
         _ => return Err(Failure::algorithm(mac.mac.algorithm.oid)),
     };
     budget.spend(mac.iterations)?;
-    if is_valid(mac, data, &cipher::terminated_utf_16(password)) { Ok(()) } else { Err(Failure::WrongPassword) }
+    if check_mac(mac, data, &cipher::terminated_utf_16(password)) { Ok(()) } else { Err(Failure::WrongPassword) }
 }
 
 fn mac_matches<D: Digest + FixedOutputReset + BlockSizeUser>(mac: &MacData, data: &[u8], password: &[u8]) -> bool {
@@ -108,14 +108,14 @@ fn decrypt_safe(safe: &Any, password: &str, budget: &mut IterationBudget) -> Res
 /// Adds the key or certificate in `bag` to `contents`.
 fn read_bag(bag: &SafeBag, contents: &mut Contents) -> Result<(), Failure> {
     let attribute = |id| bag.bag_attributes.as_ref()?.iter().find(|attribute| attribute.oid == id);
-    let bytes_of = |id| attribute(id)?.values.get(0).map(Any::value);
-    let key_id = bytes_of(LOCAL_KEY_ID).map(<[u8]>::to_vec);
+    let attribute_bytes = |id| attribute(id)?.values.get(0).map(Any::value);
+    let key_id = attribute_bytes(LOCAL_KEY_ID).map(<[u8]>::to_vec);
     let value = AnyRef::from_der(&bag.bag_value)?.value();
     match bag.bag_id {
         pkcs12::PKCS_12_KEY_BAG_OID | pkcs12::PKCS_12_PKCS8_KEY_BAG_OID => {
             // Decode the UTF-16 alias here, because `BmpString` of `der` refuses characters beyond
             // U+FFFF, which Java accepts.
-            let pairs = bytes_of(FRIENDLY_NAME).unwrap_or_default().chunks_exact(2);
+            let pairs = attribute_bytes(FRIENDLY_NAME).unwrap_or_default().chunks_exact(2);
             let units: Vec<_> = pairs.map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
             let alias = String::from_utf16_lossy(&units);
             let is_encrypted = bag.bag_id == pkcs12::PKCS_12_PKCS8_KEY_BAG_OID;

@@ -12,7 +12,8 @@ use crate::Zxid;
 fn mirror(watching: Watching) -> Mirror {
     let root = "/r".into();
     let scope = Scope { root, shows_root: true, depth: 9, keeps_data: true, accept: None, descend: None };
-    let mut mirror = Mirror::new(scope, watching, 64, HashKey::new([1, 2]));
+    let window = 64;
+    let mut mirror = Mirror::new(scope, watching, window, HashKey::new([1, 2]));
     mirror.start_round(0);
     mirror
 }
@@ -20,7 +21,8 @@ fn mirror(watching: Watching) -> Mirror {
 impl Mirror {
     /// Takes the next queued read, which is then in flight.
     fn next(&mut self) -> Option<PendingRead> {
-        self.pending_reads.next(false)
+        let force_request = false;
+        self.pending_reads.next(force_request)
     }
 }
 

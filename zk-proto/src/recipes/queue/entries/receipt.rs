@@ -163,37 +163,43 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &En
     let mut skipped = 0;
     let queue = path::parent(&entry.path).unwrap_or("/");
     let temporary_child = format!("{}-placeholder", entry.path);
-    // Servers mask the digests in an ACL for clients without `ADMIN`, so those cannot be copied.
-    // Grant their permissions to this consumer instead, through the `auth` scheme.
-    let usable = |acl_entry: &Acl| if is_hidden(acl_entry) { Acl::creator(acl_entry.perms) } else { acl_entry.clone() };
-    let is_creator = |acl_entry: &Acl| has_scheme(acl_entry, "auth");
-    let mut acl: Option<Vec<_>> = entry.acl.as_ref().map(|acl| acl.iter().map(usable).collect());
+    let mut acl: Option<Vec<_>> = entry.acl.as_ref().map(|acl| acl.iter().map(replace_masked_digest).collect());
     while exists_behind_sync(client, session, receipt).await?.is_some() {
         let path = if mode.is_sequential() { &entry.prefix } else { &entry.path };
         let mut create = Create2::new(path, &entry.data).mode(mode);
         create.acl = acl.as_deref();
-        let result = skip_numbers(client.multi(), &temporary_child, skipped)
+        let multi = skip_numbers(client.multi(), &temporary_child, skipped)
             .create_with(create)
             .delete(receipt, None)
-            .in_session(session)
-            .await;
-        match result {
-            Err(error) if error.code() == Some(ErrorCode::NoNode) => {
+            .in_session(session);
+        let Err(error) = multi.await else { return Ok(()) };
+        match error.code() {
+            Some(ErrorCode::NoNode) => {
                 ensure_path_as(client, queue, entry.parent_acl.as_deref(), entry.parent_mode).await?;
             }
             // The `auth` scheme is invalid for a consumer that has not authenticated, such as one
             // admitted by its IP address. Retry without those ACL entries.
-            Err(error) if error.code() == Some(ErrorCode::InvalidAcl) && acl.iter().flatten().any(is_creator) => {
-                acl.iter_mut().for_each(|acl| acl.retain(|acl_entry| !is_creator(acl_entry)));
+            Some(ErrorCode::InvalidAcl) if acl.iter().flatten().any(has_auth_scheme) => {
+                acl.iter_mut().for_each(|acl| acl.retain(|acl_entry| !has_auth_scheme(acl_entry)));
             }
             // The old name is taken, so let the server choose a new sequence number.
-            Err(error) if error.code() == Some(ErrorCode::NodeExists) && !mode.is_sequential() => {
+            Some(ErrorCode::NodeExists) if !mode.is_sequential() => {
                 mode = CreateMode::PersistentSequential;
             }
             // That number is taken too. Skip it by creating and deleting `temporary_child`.
-            Err(error) if error.code() == Some(ErrorCode::NodeExists) && skipped < MAX_SKIPPED_NUMBERS => skipped += 1,
-            outcome => return outcome.map(|_| ()),
+            Some(ErrorCode::NodeExists) if skipped < MAX_SKIPPED_NUMBERS => skipped += 1,
+            _ => return Err(error),
         }
     }
     Ok(())
+}
+
+/// Servers mask the digests in an ACL for clients without `ADMIN`, so those cannot be copied. This
+/// grants their permissions to this consumer instead, through the `auth` scheme.
+fn replace_masked_digest(acl_entry: &Acl) -> Acl {
+    if is_hidden(acl_entry) { Acl::creator(acl_entry.perms) } else { acl_entry.clone() }
+}
+
+fn has_auth_scheme(acl_entry: &Acl) -> bool {
+    has_scheme(acl_entry, "auth")
 }
