@@ -61,8 +61,8 @@ pub fn check(record: &str, body: &Bytes, value: Option<&Value>) {
         // Typed decoders are stricter in two cases: inconsistent multi results, and null strings.
         let must_decode = record != "MultiResponse" && !has_null_text(value);
         if must_decode {
-assert!(decoded.is_ok(), "{request} refuses {value:?}: {decoded:?}");
-}
+            assert!(decoded.is_ok(), "{request} refuses {value:?}: {decoded:?}");
+        }
     }
     // These requests need only the reply header, and must ignore any body.
     let header_only = [Delete::decode, Sync::decode, AddWatch::decode, CheckWatches::decode, RemoveWatches::decode];

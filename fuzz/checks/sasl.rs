@@ -31,8 +31,8 @@ pub fn check(data: &[u8]) {
         rounds += 1;
         // A server sends two tokens: the challenge, and its proof that it knows the password.
         if rounds >= 2 {
-assert!(!continues, "the exchange does not terminate");
-}
+            assert!(!continues, "the exchange does not terminate");
+        }
     }
 }
 

@@ -223,7 +223,10 @@ const SETTINGS: &[(u8, &str)] = &[
          = \"digest:a:b\"\nsasl = \"kerberos:a\"\n[limits]\nsend_frame_bytes = \"4MiB\"\nwatches = 5\n\
          [tls]\nenabled = true\nversions = \"TLSv1.3\"\nkey_password = { file = \"a\" }\n",
     ),
-    (ENVIRONMENT, "ZK_SERVERS=a:1,b/c\nZK_AUTH=digest:a:b\nZK_SASL=digest-md5:a:b\nZK_TLS=true\nZK_TLS_KEY_PASSWORD=a\n"),
+    (
+        ENVIRONMENT,
+        "ZK_SERVERS=a:1,b/c\nZK_AUTH=digest:a:b\nZK_SASL=digest-md5:a:b\nZK_TLS=true\nZK_TLS_KEY_PASSWORD=a\n",
+    ),
 ];
 
 /// Connect strings, and other texts that are parsed.
@@ -413,8 +416,13 @@ fn server_seeds() -> Vec<(String, Vec<u8>)> {
         let pieces: Vec<u8> = pieces.flat_map(|frame| length_prefixed(&[FRAMED], &frame.body)).collect();
         seeds.push((format!("captured-{index}"), [vec![index_byte(index)], pieces].concat()));
     }
-    let in_halves =
-        [&[1][..], &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], &[0, 0, 0, 9]), ADVANCE_TIME, &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], &[7; 9])].concat();
+    let in_halves = [
+        &[1][..],
+        &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], &[0, 0, 0, 9]),
+        ADVANCE_TIME,
+        &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], &[7; 9]),
+    ]
+    .concat();
     seeds.push(("in-halves".into(), in_halves));
     seeds.push(("negative".into(), [&[0][..], &length_prefixed(&[RAW], &[0xFF; 4])].concat()));
     seeds.push(("word".into(), [&[1][..], &length_prefixed(&[RAW_WITHOUT_HANDSHAKE], b"mntr")].concat()));
@@ -445,9 +453,18 @@ fn tls_seeds() -> Vec<(&'static str, Vec<u8>)> {
         ("honest", [&[SPEAKS_TLS, DELIVER_ALL, DELIVER_ALL][..], &send_handshake[..]].concat()),
         (
             "nonsense",
-            [&[SPEAKS_TLS, DELIVER_ALL, DELIVER_ALL][..], &length_prefixed(&[], &random_bytes(1, 100)), &[DELIVER_ALL]].concat(),
+            [&[SPEAKS_TLS, DELIVER_ALL, DELIVER_ALL][..], &length_prefixed(&[], &random_bytes(1, 100)), &[DELIVER_ALL]]
+                .concat(),
         ),
-        ("spoilt", [&[SPEAKS_TLS, FLIP_BIT, DELIVER_ALL, DELIVER_ALL][..], &send_handshake[..], &[FLIP_OTHER_BIT, DELIVER_ALL]].concat()),
+        (
+            "spoilt",
+            [
+                &[SPEAKS_TLS, FLIP_BIT, DELIVER_ALL, DELIVER_ALL][..],
+                &send_handshake[..],
+                &[FLIP_OTHER_BIT, DELIVER_ALL],
+            ]
+            .concat(),
+        ),
         ("slow", [&[SPEAKS_TLS, WAIT, WAIT, WAIT_LONGER, DELIVER_ALL][..], &send_handshake[..]].concat()),
         ("plain", [&[SENDS_RAW][..], &length_prefixed(&[], &handshake)].concat()),
         ("alert", [&[SENDS_RAW][..], &alert, &[DISCONNECT], &alert].concat()),

@@ -256,7 +256,8 @@ impl ClientThread {
                 return;
             }
             // If the driver has more to do, the leader only collects the events that are ready.
-            let timeout = if is_notified { Some(Duration::ZERO) } else { leader.limit_timeout(running.driver.timeout()) };
+            let timeout =
+                if is_notified { Some(Duration::ZERO) } else { leader.limit_timeout(running.driver.timeout()) };
             self.sleep(running, leader, timeout);
         }
     }

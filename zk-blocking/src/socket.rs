@@ -85,7 +85,7 @@ impl Socket {
     pub(crate) fn read_ahead(&self) -> ReadAhead {
         let ahead = &mut *self.ahead();
         let has_untaken_result = !ahead.bytes.is_empty() || ahead.error.is_some();
-if !ahead.is_open || has_untaken_result {
+        if !ahead.is_open || has_untaken_result {
             return ReadAhead::Nothing;
         }
         ahead.bytes.reserve_exact(AHEAD_BYTES);

@@ -159,7 +159,7 @@ impl Run {
     /// Stops the descendants of a command that was interrupted or killed. After a normal exit, they
     /// only cause a warning.
     fn clean_up_after_exit(&self, status: ExitStatus, running: &Running, descendants: &mut Descendants, path: &str) {
-        let was_interrupted = forwarded().is_some();
+        let was_interrupted = last_forwarded_signal().is_some();
         let was_killed = status.code().is_none();
         if was_interrupted || was_killed {
             descendants.send_to_others(running.target, self.signal);
@@ -203,7 +203,7 @@ impl Run {
     /// A lock guard reports a loss some time before its session can expire: the *validity margin*,
     /// usually a quarter of the session timeout. A failing server can use up that margin, so this
     /// adds `--grace` to it, up to another quarter.
-    pub(crate) fn reserve_grace(&self, client: &Client, path: &str) {
+    pub(crate) fn add_grace_to_validity_margin(&self, client: &Client, path: &str) {
         let State::Connected { timeout, .. } = client.state() else { return };
         if !self.is_ended_by_loss() || self.signal == StopSignal::Kill {
             return;
@@ -280,11 +280,11 @@ fn signal_command(signal: StopSignal) -> bool {
 
 /// Returns the last signal that was forwarded to a command. If there is one, the caller must not
 /// start more work, even if the command succeeded.
-pub(crate) fn forwarded() -> Option<Interrupt> {
+pub(crate) fn last_forwarded_signal() -> Option<Interrupt> {
     *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Sets what [`forwarded`] returns.
+/// Sets what [`last_forwarded_signal`] returns.
 pub(crate) fn set_forwarded(interrupt: Option<Interrupt>) {
     *FORWARDED.lock().unwrap_or_else(PoisonError::into_inner) = interrupt;
 }

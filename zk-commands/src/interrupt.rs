@@ -142,7 +142,7 @@ pub(crate) fn between_commands<T>(wait: impl FnOnce() -> T) -> T {
 /// Fails if a signal was forwarded to a child process. The child's exit code does not show that,
 /// because it may have handled the signal and exited with 0.
 pub(crate) fn check_forwarded() -> Result<(), Failure> {
-    match child::forwarded() {
+    match child::last_forwarded_signal() {
         Some(signal) => Err(Failure::Silent(signal.exit_code())),
         None => Ok(()),
     }

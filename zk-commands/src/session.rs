@@ -310,9 +310,9 @@ pub(crate) fn builder(options: &Options, servers: &ConnectString, on_expiry: OnE
     let only_tls = servers.iter().all(|server| requires_tls(&server));
     if only_tls && !settings.tls.is_enabled() {
         if let Some(server) = servers.iter().find(requires_tls) {
-        let message = "this server requires TLS, and zk is not configured for it: add --tls, which trusts \
+            let message = "this server requires TLS, and zk is not configured for it: add --tls, which trusts \
                        the platform's authorities, or --tls-ca FILE";
-        return Err(Failure::new(Exit::Connection, message).about(server));
+            return Err(Failure::new(Exit::Connection, message).about(server));
         }
     }
     // Without the chroot, because some commands also need the nodes above it.

@@ -75,23 +75,27 @@ impl Tickets {
     /// the account. Other failures are retried only if an earlier login has worked: then new
     /// tickets may still arrive, whereas a first failure means a wrong setup.
     pub(crate) fn diagnose(&self, mut failure: Failure) -> (Failure, bool) {
-if let Some(cause) = self.cause_behind_expiry(&failure) { failure = cause; }
-let should_retry = failure.is_outage() || (self.has_worked.load(Ordering::Relaxed) && !failure.is_refusal());
-(failure, should_retry)
-}
+        if let Some(cause) = self.cause_behind_expiry(&failure) {
+            failure = cause;
+        }
+        let should_retry = failure.is_outage() || (self.has_worked.load(Ordering::Relaxed) && !failure.is_refusal());
+        (failure, should_retry)
+    }
 
-/// Returns the outage or refusal that `failure` hides, if it is an expiry.
-///
-/// If the library fails to replace expired tickets from a keytab, it only reports the expiry.
-/// With an empty cache, it reports the real cause, so this retries with one.
-fn cause_behind_expiry(&self, failure: &Failure) -> Option<Failure> {
-let store = CredentialStore::get()?;
-if !failure.is_expiry() { return None; }
-let with_empty_cache = Self { cache: None, memory: Arc::default(), ..self.clone() };
-let keytab = self.keytab.as_ref().and_then(|name| CString::new(name.0.as_bytes()).ok());
-let cause = with_empty_cache.acquire_from(store, keytab.as_deref(), None).err()?;
-if cause.is_outage() || cause.is_refusal() { Some(cause) } else { None }
-}
+    /// Returns the outage or refusal that `failure` hides, if it is an expiry.
+    ///
+    /// If the library fails to replace expired tickets from a keytab, it only reports the expiry.
+    /// With an empty cache, it reports the real cause, so this retries with one.
+    fn cause_behind_expiry(&self, failure: &Failure) -> Option<Failure> {
+        let store = CredentialStore::get()?;
+        if !failure.is_expiry() {
+            return None;
+        }
+        let with_empty_cache = Self { cache: None, memory: Arc::default(), ..self.clone() };
+        let keytab = self.keytab.as_ref().and_then(|name| CString::new(name.0.as_bytes()).ok());
+        let cause = with_empty_cache.acquire_from(store, keytab.as_deref(), None).err()?;
+        if cause.is_outage() || cause.is_refusal() { Some(cause) } else { None }
+    }
 
     /// Returns whether the library can refresh the tickets itself.
     pub(crate) fn has_keytab(&self) -> bool {
@@ -180,8 +184,8 @@ if cause.is_outage() || cause.is_refusal() { Some(cause) } else { None }
 
     /// Adds the keytab's name if it caused the failure. The library's message omits it.
     fn explain(&self, failure: Failure) -> Failure {
-let Failure::Library(_, error) = &failure else { return failure };
-let Some(path) = self.keytab.as_ref().and_then(StoreName::path) else { return failure };
+        let Failure::Library(_, error) = &failure else { return failure };
+        let Some(path) = self.keytab.as_ref().and_then(StoreName::path) else { return failure };
         // Read one byte, because opening also succeeds for a directory.
         match File::open(path).and_then(|mut file| file.read(&mut [0])) {
             Err(error) => Failure::UnreadableKeytab(path.into(), error),

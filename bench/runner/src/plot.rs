@@ -123,12 +123,7 @@ fn draw_row(svg: &mut String, axis: &LogAxis, y: f64, client: &str, spread: &Spr
     };
     let end = axis.x_of(spread.median);
     let middle = y + BAR_HEIGHT / 2.0;
-    _ = write!(
-        svg,
-        "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{client}</text>",
-        LABEL_WIDTH - 8.0,
-        y + 13.0
-    );
+    _ = write!(svg, "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{client}</text>", LABEL_WIDTH - 8.0, y + 13.0);
     _ = write!(
         svg,
         "<rect class=\"{class}\" x=\"{LABEL_WIDTH}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"{BAR_HEIGHT}\" rx=\"2\"/>",
@@ -136,15 +131,6 @@ fn draw_row(svg: &mut String, axis: &LogAxis, y: f64, client: &str, spread: &Spr
     );
     let from = axis.x_of(spread.min);
     let to = axis.x_of(spread.max);
-    _ = write!(
-        svg,
-        "<line class=\"range\" x1=\"{from:.1}\" y1=\"{middle:.1}\" x2=\"{to:.1}\" y2=\"{middle:.1}\"/>"
-    );
-    _ = write!(
-        svg,
-        "<text x=\"{:.1}\" y=\"{:.1}\">{:.decimals$}</text>",
-        to.max(end) + 6.0,
-        y + 13.0,
-        spread.median
-    );
+    _ = write!(svg, "<line class=\"range\" x1=\"{from:.1}\" y1=\"{middle:.1}\" x2=\"{to:.1}\" y2=\"{middle:.1}\"/>");
+    _ = write!(svg, "<text x=\"{:.1}\" y=\"{:.1}\">{:.decimals$}</text>", to.max(end) + 6.0, y + 13.0, spread.median);
 }

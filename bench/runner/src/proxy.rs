@@ -58,7 +58,9 @@ pub(crate) fn start(server: SocketAddr, round_trip: Duration, traffic: Arc<Traff
         let mut input = BufReader::with_capacity(READ_BYTES, ForwardingReader { client, server, traffic: &traffic });
         // Counts the first message as soon as any of it arrives. It may be a four-letter word
         // instead of a handshake, and then `read_frame` never succeeds.
-        if !input.fill_buf()?.is_empty() { traffic.frames.fetch_add(1, Ordering::Relaxed); }
+        if !input.fill_buf()?.is_empty() {
+            traffic.frames.fetch_add(1, Ordering::Relaxed);
+        }
         let _handshake = read_frame(&mut input)?;
         loop {
             let frame = read_frame(&mut input)?;

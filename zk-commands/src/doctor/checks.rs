@@ -163,7 +163,12 @@ fn check_session(report: &ServerReport, session: &SessionReport, client: &Client
     check_write_latency(report, session, findings);
 }
 
-fn check_granted_timeout(report: &ServerReport, session: &SessionReport, client: &ClientFacts, findings: &mut Vec<Finding>) {
+fn check_granted_timeout(
+    report: &ServerReport,
+    session: &SessionReport,
+    client: &ClientFacts,
+    findings: &mut Vec<Finding>,
+) {
     let server = Some(&report.server);
     if session.timeout.abs_diff(client.timeout) >= Duration::from_millis(1) {
         let bound = |name| {

@@ -4,7 +4,10 @@
 //! here: `{"a":1}`, `C:\dir` and `#ff0000` keep their characters or are refused, and `"\xff"` is a
 //! byte.
 
-use std::{borrow::Cow, ffi::{OsStr, OsString}};
+use std::{
+    borrow::Cow,
+    ffi::{OsStr, OsString},
+};
 
 use crate::platform;
 

@@ -55,7 +55,8 @@ impl Descendants {
         let has_procfs = !all.is_empty();
         adopt_orphans(has_procfs);
         KNOWN_BEFORE_SIGNAL.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        let unrelated_children = all.iter().filter(|process| process.parent == own_id()).map(Process::identity).collect();
+        let unrelated_children =
+            all.iter().filter(|process| process.parent == own_id()).map(Process::identity).collect();
         Self { unrelated_children, known: BTreeSet::new() }
     }
 

@@ -86,13 +86,13 @@ fn parse_zxid(hex_digits: &str) -> Option<Zxid> {
 /// Parses a date with an optional time and zone.
 fn parse_time(text: &str) -> Result<When, String> {
     let (time, zone_name) = split_trailing_zone(text);
-        let time = with_leading_zeros(time.trim_end());
-        let pieces = Pieces::parse(&time).map_err(|_| EXPECTED)?;
-        // A zone within the timestamp, as in `10:00+01:00` or `10:00[Asia/Tokyo]`, takes priority.
-        let own_zone = match pieces.to_numeric_offset() {
-            Some(offset) => Some(offset.to_time_zone()),
-            None => pieces.to_time_zone().map_err(|error| error.to_string())?,
-        };
+    let time = with_leading_zeros(time.trim_end());
+    let pieces = Pieces::parse(&time).map_err(|_| EXPECTED)?;
+    // A zone within the timestamp, as in `10:00+01:00` or `10:00[Asia/Tokyo]`, takes priority.
+    let own_zone = match pieces.to_numeric_offset() {
+        Some(offset) => Some(offset.to_time_zone()),
+        None => pieces.to_time_zone().map_err(|error| error.to_string())?,
+    };
     let trailing_zone = zone_name.map(time_zone).transpose()?;
     let date_time = pieces.date().to_datetime(pieces.time().unwrap_or_default());
     Ok(When::Time(date_time, own_zone.or(trailing_zone)))

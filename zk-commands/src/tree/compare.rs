@@ -70,7 +70,8 @@ pub(crate) fn compare(
 ) -> Result<(), Failure> {
     let first_nodes = tree_nodes(first_root, with_acl)?;
     let second_nodes = second_root.map(|root| tree_nodes(root, with_acl)).transpose()?;
-    let mut walk = ParallelWalk { first: first_nodes.peekable(), second: second_nodes.into_iter().flatten().peekable() };
+    let mut walk =
+        ParallelWalk { first: first_nodes.peekable(), second: second_nodes.into_iter().flatten().peekable() };
     while let Some(NodePair { path, first, second }) = walk.next()? {
         match (first, second) {
             (Some(first), second) if !first.is_ephemeral() => {

@@ -117,8 +117,8 @@ impl<'a> Deletion<'a> {
                     self.undeletable.insert(path.to_owned());
                 }
                 None if self.is_above_undeletable(path) => {
-self.undeletable.insert(path.to_owned());
-}
+                    self.undeletable.insert(path.to_owned());
+                }
                 // Another client has created a child.
                 None => self.needs_another_round = true,
             },

@@ -28,7 +28,8 @@ impl PrivateNodes {
         let ancestors: BTreeSet<_> = new_paths.flat_map(|path| path::ancestors(path).skip(1)).collect();
         let Session { without_chroot: client, request_timeout, .. } = session;
         let mut nodes = Self::default();
-        for (path, read) in pipelined(ancestors, |path| client.get_acl(path).resend().timeout(*request_timeout).send()) {
+        for (path, read) in pipelined(ancestors, |path| client.get_acl(path).resend().timeout(*request_timeout).send())
+        {
             match read {
                 Ok((acl, _)) => nodes.record_acl(path, &acl),
                 Err(Error::Server(ErrorCode::NoAuth)) => {

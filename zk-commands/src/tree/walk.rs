@@ -55,17 +55,17 @@ pub(crate) fn walked_nodes<N>(mut walk: TreeWalk<N>, path: &str) -> impl Iterato
         small_nodes::hint_if_long_walk(count);
         count += 1;
         let walked = match interrupt::check().and_then(|()| interrupt::wait(walk.next())) {
-Ok(Some(walked)) => walked,
-Ok(None) => return None,
-Err(interrupted) => return Some(Err(interrupted)),
-};
-match walked.map_err(ReadError).about(&root) {
-Ok(WalkedNode { path, depth, is_last, node, .. }) => {
-let node = node.map_err(ReadError).about(&path);
-Some(Ok((Position { path, depth, is_last }, node)))
-}
-Err(failure) => Some(Err(failure)),
-}
+            Ok(Some(walked)) => walked,
+            Ok(None) => return None,
+            Err(interrupted) => return Some(Err(interrupted)),
+        };
+        match walked.map_err(ReadError).about(&root) {
+            Ok(WalkedNode { path, depth, is_last, node, .. }) => {
+                let node = node.map_err(ReadError).about(&path);
+                Some(Ok((Position { path, depth, is_last }, node)))
+            }
+            Err(failure) => Some(Err(failure)),
+        }
     })
 }
 
@@ -130,11 +130,13 @@ impl ContentRequest {
     /// `BadVersion` if the node was recreated or its ACL changed between the two.
     pub(crate) fn wait(self) -> Result<Content, Error> {
         let node = self.node.wait()?;
-let Some(acl_reply) = self.acl else { return Ok(Content { node, acl: None }) };
-let (acl, stat) = acl_reply.wait()?;
-if !has_same_acl(&stat, &node.stat) { return Err(Error::Server(ErrorCode::BadVersion)); }
-// `effective` turns ClickHouse Keeper's empty ACL into the open ACL.
-Ok(Content { node, acl: Some(effective(acl)) })
+        let Some(acl_reply) = self.acl else { return Ok(Content { node, acl: None }) };
+        let (acl, stat) = acl_reply.wait()?;
+        if !has_same_acl(&stat, &node.stat) {
+            return Err(Error::Server(ErrorCode::BadVersion));
+        }
+        // `effective` turns ClickHouse Keeper's empty ACL into the open ACL.
+        Ok(Content { node, acl: Some(effective(acl)) })
     }
 }
 

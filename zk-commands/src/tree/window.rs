@@ -45,9 +45,9 @@ impl<L, T> Window<L, T> {
     /// Waits for the oldest request if there are too many in flight.
     pub(crate) fn wait_if_full(&mut self) -> Option<(L, Result<T, Error>)> {
         let newest = self.pending.back()?;
-let session_limit = newest.request.window();
-let is_full = self.pending.len() >= session_limit.min(MAX_REQUESTS) || self.bytes > MAX_BYTES;
-if is_full { self.next() } else { None }
+        let session_limit = newest.request.window();
+        let is_full = self.pending.len() >= session_limit.min(MAX_REQUESTS) || self.bytes > MAX_BYTES;
+        if is_full { self.next() } else { None }
     }
 }
 

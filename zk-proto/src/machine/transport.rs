@@ -84,14 +84,14 @@ impl<S: Read + Write> Transport<S> {
         Ok(())
     }
 
-/// Returns whether the stream has finished connecting. An empty write fails until then.
-fn check_connected(&mut self) -> io::Result<bool> {
-    match self.stream.write(&[]) {
-        Ok(_) => Ok(true),
-        Err(error) if is_would_block(&error) || error.kind() == ErrorKind::NotConnected => Ok(false),
-        Err(error) => Err(error),
+    /// Returns whether the stream has finished connecting. An empty write fails until then.
+    fn check_connected(&mut self) -> io::Result<bool> {
+        match self.stream.write(&[]) {
+            Ok(_) => Ok(true),
+            Err(error) if is_would_block(&error) || error.kind() == ErrorKind::NotConnected => Ok(false),
+            Err(error) => Err(error),
+        }
     }
-}
 
     /// Passes in the frames that were left over when the machine stopped taking input. Returns
     /// whether the machine may have processed any.
@@ -109,7 +109,12 @@ fn check_connected(&mut self) -> io::Result<bool> {
 
     /// Reads until the stream would block, the machine stops taking input, or the turn's limit is
     /// reached. Sets `has_work` if it has read anything.
-    fn read_available<M: Machine + ?Sized>(&mut self, machine: &mut M, now: Instant, has_work: &mut bool) -> io::Result<()> {
+    fn read_available<M: Machine + ?Sized>(
+        &mut self,
+        machine: &mut M,
+        now: Instant,
+        has_work: &mut bool,
+    ) -> io::Result<()> {
         let mut buffer = [0; READ_BYTES];
         // After a pause, read past the usual limit to empty the socket. Reads that do not fill
         // `buffer` are new input rather than that backlog, so the usual limit still applies to

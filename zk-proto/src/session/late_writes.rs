@@ -82,12 +82,10 @@ impl<T, W: Clone> Session<T, W> {
         let longest_stall = self.longest_stall();
         match (&self.phase, &mut self.late_writes) {
             // First condition: the link is lost with a write in flight.
-            (Phase::Ready(ready), late) if ready.in_flight.iter().any(|entry| entry.is_write()) => {
-                match late {
-                    Some(late) => late.last = this_link,
-                    None => *late = Some(Box::new(LateWrites { last: this_link, unsettled: None })),
-                }
-            }
+            (Phase::Ready(ready), late) if ready.in_flight.iter().any(|entry| entry.is_write()) => match late {
+                Some(late) => late.last = this_link,
+                None => *late = Some(Box::new(LateWrites { last: this_link, unsettled: None })),
+            },
             // Second condition: a later handshake is abandoned while the old server may still
             // stall.
             (Phase::Handshake { sent: Some(sent), .. }, Some(late)) => {

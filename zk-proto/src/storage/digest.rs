@@ -50,7 +50,8 @@ impl Tree {
             let rest = sum(not_ascii.iter().map(|(path, node)| (encode(path), *node)));
             ascii_sum.wrapping_add(rest) == expected.tree_digest
         };
-        let matches_builtin = [LAST_ASCII, LAST_ISO_8859_1].into_iter().any(|last| matches(&|path| encode_single_byte(path, last)));
+        let matches_builtin =
+            [LAST_ASCII, LAST_ISO_8859_1].into_iter().any(|last| matches(&|path| encode_single_byte(path, last)));
         Some(matches_builtin || other_charsets.iter().any(|encode| matches(encode)))
     }
 

@@ -61,7 +61,11 @@ pub(super) fn pair(
 
 /// Loads a private key. If the provider refuses a `BareEcKey`, retries with the public key of each
 /// certificate added.
-fn load_key(key: &PrivateKeyDer<'_>, chain: &[CertificateDer<'_>], provider: &CryptoProvider) -> Option<Arc<dyn SigningKey>> {
+fn load_key(
+    key: &PrivateKeyDer<'_>,
+    chain: &[CertificateDer<'_>],
+    provider: &CryptoProvider,
+) -> Option<Arc<dyn SigningKey>> {
     let load = |key| provider.key_provider.load_private_key(key).ok();
     if let Some(signer) = load(key.clone_key()) {
         return Some(signer);

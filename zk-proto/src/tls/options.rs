@@ -349,7 +349,10 @@ impl TlsBuilder {
         Ok(Arc::new(verifier))
     }
 
-    fn load_revocation_lists(&self, files: &LoadedFiles) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+    fn load_revocation_lists(
+        &self,
+        files: &LoadedFiles,
+    ) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
         // A file of roots may be a bundle that also contains revocation lists.
         let bundles = self.roots.iter().map(Roots::input);
         let bundles = bundles.filter(|input| pem::contains(input.contents(files), Kind::RevocationList));

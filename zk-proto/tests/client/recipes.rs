@@ -149,9 +149,9 @@ fn a_sequential_node_is_not_created_again_while_its_search_fails() {
 /// first request whose operation is `stop_at`.
 fn serve_lock(server: &mut ScriptedServer, nodes: &[(&str, i64)], stop_at: Option<OpCode>) {
     while let Some(request) = server.requests.front() {
-if Some(request.op) == stop_at {
-break;
-}
+        if Some(request.op) == stop_at {
+            break;
+        }
         let names: Vec<&str> = nodes.iter().map(|(name, _)| *name).collect();
         let node = nodes.iter().find(|(name, _)| request.path == format!("/lock/{name}"));
         let stat = node.map(|(_, czxid)| Stat { czxid: Zxid(*czxid), ephemeral_owner: SESSION, ..Stat::default() });

@@ -30,8 +30,8 @@ fn a_children_cache_publishes_a_removal_with_the_known_additions() {
             let view = cache.changed(&before).await.unwrap();
 
             assert!(view.get("old").is_none());
-assert!(view.get("a").is_some());
-assert!(view.get("b").is_some());
+            assert!(view.get("a").is_some());
+            assert!(view.get("b").is_some());
             assert!(!view.is_stale());
         });
     }
@@ -113,8 +113,8 @@ fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
                 assert!(!cache.snapshot().is_stale());
                 // The cache must show the deletion of `/t/old` within 30 iterations.
                 if number >= 130 {
-assert!(cache.get("old").is_none());
-}
+                    assert!(cache.get("old").is_none());
+                }
             }
         });
     }

@@ -178,11 +178,17 @@ fn a_malformed_vector_is_a_failure() {
     assert!(failure("\"\\ü".as_bytes()).starts_with("not JSON"));
     assert!(failure("[".repeat(100_000).as_bytes()).starts_with("not JSON"));
     assert!(failure(b"\xFF").starts_with("not UTF-8"));
-    assert_eq!(failure_after(&|json| json["hex"] = "00000000f".into()), r#"hex: expected hex digits, found "00000000f""#);
+    assert_eq!(
+        failure_after(&|json| json["hex"] = "00000000f".into()),
+        r#"hex: expected hex digits, found "00000000f""#
+    );
     assert_eq!(failure_after(&|json| json["hex"] = "+0".into()), r#"hex: expected hex digits, found "+0""#);
     assert_eq!(failure_after(&|json| json["hex"] = 5.into()), "hex: expected hex digits, found 5");
     assert_eq!(failure_after(&|json| json["hex"] = "".into()), "hex: 0 bytes, not even a length");
-    assert_eq!(failure_after(&|json| json["record"] = "Nothing".into()), r#"record: there is no record named "Nothing""#);
+    assert_eq!(
+        failure_after(&|json| json["record"] = "Nothing".into()),
+        r#"record: there is no record named "Nothing""#
+    );
     assert_eq!(failure_after(&|json| json["record"] = Json::Null), "record: expected a string, found null");
     assert_eq!(failure_after(&|json| json["fields"] = 1.into()), "fields: expected an object, found 1");
     for key in ["hex", "record", "fields"] {

@@ -30,8 +30,8 @@ pub(super) fn parse(name: &str, text: &str) -> Result<BTreeMap<String, Vec<Modul
         let line = parser.tokens.line;
         let section = parser.text("the name of a section")?;
         let modules = parser.modules()?;
-let is_duplicate = sections.insert(section, modules).is_some();
-if is_duplicate {
+        let is_duplicate = sections.insert(section, modules).is_some();
+        if is_duplicate {
             return Err(SettingsError::at_line(name, line, "an earlier section has the same name"));
         }
     }
@@ -137,15 +137,15 @@ impl Tokens<'_> {
     fn take(&mut self) -> Option<char> {
         let character = self.rest.next()?;
         if character == '\n' {
-self.line += 1;
-}
+            self.line += 1;
+        }
         Some(character)
     }
 
     /// Skips what follows a slash. In Java, a single slash begins a comment too.
     fn skip_comment(&mut self) {
         let is_line_comment = self.take() != Some('*');
-if is_line_comment {
+        if is_line_comment {
             while self.rest.next_if(|character| *character != '\n').is_some() {}
             return;
         }

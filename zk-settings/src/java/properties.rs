@@ -33,16 +33,27 @@ pub(super) struct Property {
 
 /// Parses a text whose lines end with LF. `name` is the file's name in errors.
 pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsError> {
-let mut properties = Vec::new();
-for (line, mut parts) in logical_lines(text) {
-let joined = parts.concat();
-let (raw_key, raw_value) = split(&joined);
-let (Some(key), Some(value)) = (unescape(raw_key), unescape(raw_value)) else {
-return Err(SettingsError::at_line(name, line, r"\u needs four hexadecimal digits; write a backslash as \\"));
-};
-properties.push(Property { line, key, intended_key: guess_intended_key(&joined, raw_key), value, raw_value: raw_value.into(), continuations: parts.split_off(1) });
-}
-Ok(properties)
+    let mut properties = Vec::new();
+    for (line, mut parts) in logical_lines(text) {
+        let joined = parts.concat();
+        let (raw_key, raw_value) = split(&joined);
+        let (Some(key), Some(value)) = (unescape(raw_key), unescape(raw_value)) else {
+            return Err(SettingsError::at_line(
+                name,
+                line,
+                r"\u needs four hexadecimal digits; write a backslash as \\",
+            ));
+        };
+        properties.push(Property {
+            line,
+            key,
+            intended_key: guess_intended_key(&joined, raw_key),
+            value,
+            raw_value: raw_value.into(),
+            continuations: parts.split_off(1),
+        });
+    }
+    Ok(properties)
 }
 
 /// Returns `Property::intended_key` for a line whose key, by Java's rules, is `key`.
@@ -122,7 +133,10 @@ fn unescape(text: &str) -> Option<String> {
 
 /// Reads the four hexadecimal digits of a `\u` escape.
 fn read_code_unit(characters: &mut Chars<'_>) -> Option<u16> {
-let mut unit: u32 = 0;
-for _ in 0..4 { let digit = characters.next()?.to_digit(16)?; unit = unit * 16 + digit; }
-u16::try_from(unit).ok()
+    let mut unit: u32 = 0;
+    for _ in 0..4 {
+        let digit = characters.next()?.to_digit(16)?;
+        unit = unit * 16 + digit;
+    }
+    u16::try_from(unit).ok()
 }

@@ -67,8 +67,8 @@ impl TlsSettings {
         if self.name.is_some() && self.dangerous_without_name_check == Some(true) {
             return Err(tls_error("set either tls.name or tls.dangerous_without_name_check, not both"));
         }
-Ok(())
-}
+        Ok(())
+    }
 
     /// Adds the client's certificate and key to `builder`.
     fn with_identity_files(&self, builder: TlsBuilder) -> Result<TlsBuilder, SettingsError> {
@@ -83,7 +83,7 @@ Ok(())
                 Err(tls_error("a key needs its certificate: set tls.cert, ZK_TLS_CERT or --tls-cert"))
             }
         }
-}
+    }
 
     /// Adds the trust store, the key store and the key's password to `builder`.
     #[cfg(feature = "tls-stores")]
@@ -109,9 +109,9 @@ Ok(())
         }
         // A password without a key has no effect.
         if self.key.is_none() && self.key_store.is_none() {
-return Ok(builder);
-}
-match &self.key_password {
+            return Ok(builder);
+        }
+        match &self.key_password {
             None => Ok(builder),
             Some(Password::Text(text)) => Ok(builder.key_password(text)),
             Some(Password::File(path)) => Ok(builder.key_password_file(path)),

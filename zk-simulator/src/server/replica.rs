@@ -186,10 +186,10 @@ impl Server {
     /// Returns whether `id` may be a local session that this server has created. Only then can a
     /// read-only server report an unknown session as expired: for others, it would need the leader.
     pub(super) fn may_be_local(&self, id: SessionId) -> bool {
-let Some(replica) = &self.replica else { return true };
-let Some(first_id) = replica.first_local else { return false };
-let next_id = self.sessions.peek_id();
-(first_id..next_id).contains(&id)
+        let Some(replica) = &self.replica else { return true };
+        let Some(first_id) = replica.first_local else { return false };
+        let next_id = self.sessions.peek_id();
+        (first_id..next_id).contains(&id)
     }
 
     /// Closes a new connection because there is no leader. If `input` begins with a four-letter
@@ -232,11 +232,11 @@ let next_id = self.sessions.peek_id();
             !received.is_throttled && self.read_only.is_none() && (is_write(op) || op == OpCode::CloseSession);
         let Some(connection) = self.connections.get_mut(slot) else { return };
         if !is_forwarded {
-if connection.waiting.is_empty() {
-self.serve_locally(slot, received);
-} else {
-connection.waiting.push_back(Waiting::Queued(received));
-}
+            if connection.waiting.is_empty() {
+                self.serve_locally(slot, received);
+            } else {
+                connection.waiting.push_back(Waiting::Queued(received));
+            }
             return;
         }
         let request = match op {

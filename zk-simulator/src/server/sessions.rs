@@ -123,9 +123,9 @@ impl Sessions {
     pub(super) fn touch(&mut self, id: SessionId, timeout_ms: i32, now_ms: u64) {
         let expires_ms = expiry_ms(now_ms, timeout_ms, self.tick_ms);
         let Some(session) = self.by_id.get_mut(&id) else { return };
-if session.expires_ms == expires_ms {
-return;
-}
+        if session.expires_ms == expires_ms {
+            return;
+        }
         let before = std::mem::replace(&mut session.expires_ms, expires_ms);
         self.leave_tick(before, id);
         self.ticks.entry(expires_ms).or_default().insert(id);

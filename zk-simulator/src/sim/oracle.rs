@@ -444,7 +444,10 @@ impl Oracle {
 
 fn changed_path(effect: &Effect) -> Option<&Arc<str>> {
     match effect {
-        Effect::Created { path, .. } | Effect::Deleted { path } | Effect::DataSet { path, .. } | Effect::AclSet { path, .. } => Some(path),
+        Effect::Created { path, .. }
+        | Effect::Deleted { path }
+        | Effect::DataSet { path, .. }
+        | Effect::AclSet { path, .. } => Some(path),
         Effect::Began { .. } | Effect::Ended => None,
     }
 }

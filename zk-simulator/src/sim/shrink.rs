@@ -14,9 +14,9 @@ pub fn shrink(failure: &Failure, config: &Config, workload: &dyn Workload) -> (C
     for _ in 0..2 {
         smallest.minimize_fault_limit();
         smallest.disable_unneeded_faults();
-smallest.minimize_clients(*config.clients.end());
-smallest.minimize_servers(*config.servers.end());
-smallest.end_faults_after_failure();
+        smallest.minimize_clients(*config.clients.end());
+        smallest.minimize_servers(*config.servers.end());
+        smallest.end_faults_after_failure();
     }
     let SmallestFailure { config, failure, workload } = smallest;
     let traced = Config { trace: true, ..config.clone() };

@@ -31,9 +31,9 @@ impl Admin {
                 .map(str::to_owned)
                 .to_vec();
         paths.extend((0..REGISTERS).map(|register| format!("/chaos/reg/{register}")));
-for process in 0..processes {
-paths.extend((0..clients).map(|client| format!("/chaos/own/{process}-{client}")));
-}
+        for process in 0..processes {
+            paths.extend((0..clients).map(|client| format!("/chaos/own/{process}-{client}")));
+        }
         paths.extend(LOCKS.map(|(_, guarded)| guarded.to_owned()));
         for path in paths {
             // The data of a node is the id of the operation that wrote it, or 0 for none.

@@ -123,7 +123,8 @@ fn run_clients(
         // Begins at the first signal, when the client processes have started.
         let server_faults = scope.spawn(move || {
             _ = progress.recv();
-            let outcome = if plan.has_server_faults { schedule.cause_server_faults(testbed, plan.seed) } else { Ok(()) };
+            let outcome =
+                if plan.has_server_faults { schedule.cause_server_faults(testbed, plan.seed) } else { Ok(()) };
             let outcome = schedule.record_outcome(outcome);
             // Waits until the other thread causes no more faults.
             _ = progress.recv();
@@ -187,7 +188,10 @@ fn hanging_ops(history: &History, process_index: usize) -> impl Iterator<Item = 
     // The history numbers processes from 1.
     let process = u32::try_from(process_index + 1).unwrap_or(0);
     let incarnation = latest_incarnation(&history.ops, process);
-    history.ops.values().filter(move |op| op.end.is_none() && op.process() == process && op.incarnation() == incarnation)
+    history
+        .ops
+        .values()
+        .filter(move |op| op.end.is_none() && op.process() == process && op.incarnation() == incarnation)
 }
 
 /// Returns how often a client process was started again.

@@ -63,12 +63,12 @@ fn run_in_parallel(cases: &[Vec<Fault>], rounds: u32, ensembles: u32) -> io::Res
 }
 
 fn run_case_with_retry(testbed: &mut Testbed, faults: &[Fault], round: u32) -> io::Result<Vec<ReportedCause>> {
-                let mut reported_causes = testbed.run_case(faults, round)?;
-                if reported_causes.is_empty() && !testbed.is_serving() {
-                    eprintln!("{faults:?}: the ensemble has not recovered; repeating the case on a new one");
-                    *testbed = Testbed::new()?;
-                    reported_causes = testbed.run_case(faults, round)?;
-                }
+    let mut reported_causes = testbed.run_case(faults, round)?;
+    if reported_causes.is_empty() && !testbed.is_serving() {
+        eprintln!("{faults:?}: the ensemble has not recovered; repeating the case on a new one");
+        *testbed = Testbed::new()?;
+        reported_causes = testbed.run_case(faults, round)?;
+    }
     Ok(reported_causes)
 }
 

@@ -83,15 +83,15 @@ pub(super) fn run(args: &Args, allocated_bytes: fn() -> usize) -> Vec<Sample> {
 
 /// Runs the scenarios on all three adapters at once, until the round ends.
 fn run_round(context: &SoakContext<'_>, tokio: &tokio::runtime::Runtime, round: u64) {
-        thread::scope(|scope| {
-            for task in 0..TASKS {
-                // Three consecutive seeds, one per adapter, unique to this round and task.
-                let seed = 3 * (TASKS * round + task);
-                scope.spawn(move || tokio.block_on(context.run(Tokio, seed, format!("tokio-{task}"))));
-                scope.spawn(move || block_on(context.run(AsyncStd, seed + 1, format!("async-std-{task}"))));
-                scope.spawn(move || Box::pin(context.run(Blocking, seed + 2, format!("blocking-{task}"))).wait());
-            }
-        });
+    thread::scope(|scope| {
+        for task in 0..TASKS {
+            // Three consecutive seeds, one per adapter, unique to this round and task.
+            let seed = 3 * (TASKS * round + task);
+            scope.spawn(move || tokio.block_on(context.run(Tokio, seed, format!("tokio-{task}"))));
+            scope.spawn(move || block_on(context.run(AsyncStd, seed + 1, format!("async-std-{task}"))));
+            scope.spawn(move || Box::pin(context.run(Blocking, seed + 2, format!("blocking-{task}"))).wait());
+        }
+    });
 }
 
 /// Waits until the server has at most `max_sessions` sessions and their connections, or until

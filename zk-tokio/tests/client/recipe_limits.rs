@@ -58,7 +58,10 @@ async fn holders_give_up_when_bytes_arrive_but_no_recent_request_is_answered() {
         replies.push(client.exists("/").send());
         sleep(SECOND / 2).await;
         let is_valid = client.valid_until().unwrap() > client.driver_time();
-        if !is_valid { assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed), "{step}"); assert!(!candidate.is_leading(), "{step}"); }
+        if !is_valid {
+            assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed), "{step}");
+            assert!(!candidate.is_leading(), "{step}");
+        }
     }
     assert!(matches!(client.state(), State::Connected { resumed: false, .. }));
     assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed));
@@ -376,7 +379,7 @@ async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
         writes.push(operator.multi().create(&path, b"").create(&state, b"").set_data("/jobs/old", b"", None).send());
         if let Ok(view) = timeout(SECOND / 100, cache.synced()).await {
             assert!(view.unwrap().get("/jobs/old/state").is_some());
-return;
+            return;
         }
     }
     panic!("not synced after 40 round trips");

@@ -67,8 +67,8 @@ impl Bench {
     /// When no selected client takes part, or the server does not start.
     pub(crate) fn start(options: &Options) -> Result<Self> {
         let is_requested_by_name = !options.workloads.is_empty();
-let has_variant = Variant::ALL.iter().any(|variant| variant.is_selected(options));
-if is_requested_by_name && !has_variant {
+        let has_variant = Variant::ALL.iter().any(|variant| variant.is_selected(options));
+        if is_requested_by_name && !has_variant {
             return Err(
                 format!("the clients of contention are {}", Variant::ALL.map(Variant::client).join(", ")).into()
             );
@@ -98,33 +98,33 @@ if is_requested_by_name && !has_variant {
             if measured.is_empty() {
                 self.warm_server_up(row, variant, &program)?;
             }
-let samples = self.measure_variant(row, variant, &program, options)?;
+            let samples = self.measure_variant(row, variant, &program, options)?;
             measured.push((variant.client().to_owned(), samples));
         }
         Ok(measured)
     }
 
     /// Runs a variant once for each number of workers.
-fn measure_variant(&self, row: &Row, variant: Variant, program: &[String], options: &Options) -> Result<Samples> {
-            let mut samples = Samples::new();
-            for &workers in row.workers {
-                eprint!("{} {} {workers}: ", row.name, variant.client());
-                let path = format!("/{}-{}-{workers}", row.name, variant.client());
-                let items = row.prepare(&self.client, &path, variant, workers)?;
-                let time = MEASURED_TIME.mul_f64(options.scale);
-                let mut command = with_timeout(program, time);
-                command.args([row.recipe(), &self.proxy.address().to_string(), &path, &workers.to_string()]);
-                match self.run(&mut command, workers, items, time) {
-                    Ok((rate, requests)) => {
-                        eprintln!("{rate:.0} a second, {requests:.2} requests each");
-                        samples.insert(report::rate_key(workers), vec![rate]);
-                        samples.insert(report::requests_key(workers), vec![requests]);
-                    }
-                    Err(error) => eprintln!("{error}"),
+    fn measure_variant(&self, row: &Row, variant: Variant, program: &[String], options: &Options) -> Result<Samples> {
+        let mut samples = Samples::new();
+        for &workers in row.workers {
+            eprint!("{} {} {workers}: ", row.name, variant.client());
+            let path = format!("/{}-{}-{workers}", row.name, variant.client());
+            let items = row.prepare(&self.client, &path, variant, workers)?;
+            let time = MEASURED_TIME.mul_f64(options.scale);
+            let mut command = with_timeout(program, time);
+            command.args([row.recipe(), &self.proxy.address().to_string(), &path, &workers.to_string()]);
+            match self.run(&mut command, workers, items, time) {
+                Ok((rate, requests)) => {
+                    eprintln!("{rate:.0} a second, {requests:.2} requests each");
+                    samples.insert(report::rate_key(workers), vec![rate]);
+                    samples.insert(report::requests_key(workers), vec![requests]);
                 }
+                Err(error) => eprintln!("{error}"),
             }
-Ok(samples)
-}
+        }
+        Ok(samples)
+    }
 
     /// Runs a row without the proxy, and measures nothing. Otherwise the server's JIT compiler
     /// takes a third of the processor time during the first measurements.

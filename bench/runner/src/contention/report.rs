@@ -123,7 +123,7 @@ pub(crate) fn picture(results: &Results) -> Option<String> {
          <text class=\"title\" x=\"8\" y=\"22\">{title}</text>\
          <text class=\"note\" x=\"8\" y=\"42\">Both axes are logarithmic: more is better</text>"
     );
-draw_legend(&mut svg);
+    draw_legend(&mut svg);
     for (index, row) in rows.into_iter().enumerate() {
         let x = PANEL_WIDTH * (index % COLUMNS) as f64;
         let y = HEADER_HEIGHT + PANEL_HEIGHT * (index / COLUMNS) as f64;

@@ -32,7 +32,9 @@ pub(crate) const EVENTS: &[Event] = &[
 ];
 
 pub(super) fn selected(options: &Options) -> Vec<&'static Event> {
-if !options.is_real { return Vec::new(); }
+    if !options.is_real {
+        return Vec::new();
+    }
     let is_named = |event: &Event| options.workloads.iter().any(|name| name == WORKLOAD || name == event.name);
     EVENTS.iter().filter(|event| options.workloads.is_empty() || is_named(event)).collect()
 }

@@ -66,7 +66,7 @@ pub(crate) fn run(options: &Options, machine: &str) -> Result<()> {
     let table = report::table(options.fleet_size, machine, &events, &measured);
     println!("{table}");
     let is_full_run = events.len() == EVENTS.len() && measured.len() == LIBRARIES.len();
-if is_full_run && options.has_default_out() {
+    if is_full_run && options.has_default_out() {
         let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md");
         fs::write(&page, report::replace_table(&fs::read_to_string(&page)?, &table)?)?;
     }

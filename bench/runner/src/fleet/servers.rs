@@ -86,7 +86,11 @@ impl Servers {
     }
 
     fn take_down(&mut self, index: usize, terminate: fn(&Server) -> io::Result<()>) -> Result<()> {
-        if index == self.leader { if let Some(writer) = self.writer.take() { writer.close().wait(); } }
+        if index == self.leader {
+            if let Some(writer) = self.writer.take() {
+                writer.close().wait();
+            }
+        }
         // Clients must see refused connections, as they would without a proxy.
         self.proxies[index].refuse();
         terminate(self.server(index))?;

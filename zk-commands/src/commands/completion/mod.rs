@@ -152,8 +152,8 @@ impl Complete {
         if last.has_expansion || !last.text.starts_with('/') {
             return Ok(());
         }
-let Some(line_options) = self.options_in_line(&last, syntax) else { return Ok(()) };
-let mut options = line_options.with_defaults_of(options)?;
+        let Some(line_options) = self.options_in_line(&last, syntax) else { return Ok(()) };
+        let mut options = line_options.with_defaults_of(options)?;
         options.timeout = Some(options.timeout().min(TIMEOUT));
         // Never send credentials in plain text: an alias, a variable assignment or a word after the
         // cursor may enable TLS, and none of these is visible here.
@@ -167,22 +167,22 @@ let mut options = line_options.with_defaults_of(options)?;
         })
     }
 
-/// Parses the options, such as servers and credentials, from the possibly incomplete line.
-/// Returns `None` unless all of them are known.
-fn options_in_line(&self, last: &LastWord, syntax: Command) -> Option<Options> {
+    /// Parses the options, such as servers and credentials, from the possibly incomplete line.
+    /// Returns `None` unless all of them are known.
+    fn options_in_line(&self, last: &LastWord, syntax: Command) -> Option<Options> {
         let before = &self.line[..last.start];
         let mut words = words(before).unwrap_or_else(|_| before.split_whitespace().map(Into::into).collect());
         words.push(last.text.clone().into());
 
-// A shell variable may expand to options, and clap does not parse past an unknown word.
+        // A shell variable may expand to options, and clap does not parse past an unknown word.
         let error = syntax.clone().try_get_matches_from(&words).err().map(|error| error.kind());
         let has_variable = words.iter().any(|word| word.as_encoded_bytes().starts_with(b"$"));
         if has_variable || matches!(error, Some(ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand)) {
             return None;
         }
-let matches = syntax.ignore_errors(true).try_get_matches_from(&words).ok()?;
-Options::from_arg_matches(&matches).ok()
-}
+        let matches = syntax.ignore_errors(true).try_get_matches_from(&words).ok()?;
+        Options::from_arg_matches(&matches).ok()
+    }
 
     /// Returns the text that the shell's script should insert for `path`, or `None` to omit the
     /// path.
@@ -190,13 +190,15 @@ Options::from_arg_matches(&matches).ok()
         if let Some(replaced) = &self.replacing {
             return LastWord::of(self.line.strip_suffix(replaced)?).rest_for_bash(&path);
         }
-if self.literal { return Some(path); }
+        if self.literal {
+            return Some(path);
+        }
 
         // Scripts of earlier releases pass neither `--replacing` nor `--literal`, and insert a path
         // into a quoted word without escaping it. There, only paths that need no escapes are safe.
         let is_quoted = self.line[last.start..].contains(['"', '\'']);
         let needs_escapes = quoting::escaped(&path, last.open_quote) != path;
-if is_quoted && needs_escapes { None } else { Some(path) }
+        if is_quoted && needs_escapes { None } else { Some(path) }
     }
 }
 

@@ -86,7 +86,7 @@ impl Elect {
             Suspend::Expired => OnSuspend::UntilExpired,
         };
         in_session(options, |session| {
-            self.run.reserve_grace(&session.client, &self.path);
+            self.run.add_grace_to_validity_margin(&session.client, &self.path);
             let latch = LeaderLatch::new(&session.client, &self.path).about(&self.path)?;
             let id = self.id.as_deref().unwrap_or_default();
             let candidacy = latch.layout(layout).on_suspend(on_suspend).data(id.as_bytes()).campaign();
@@ -117,7 +117,7 @@ impl Elect {
     }
 
     fn should_campaign_again(&self, ending: &Ending) -> bool {
-        let was_interrupted = child::forwarded().is_some();
+        let was_interrupted = child::last_forwarded_signal().is_some();
         self.again && !was_interrupted && matches!(ending, Ending::Exited(0) | Ending::Lost(_))
     }
 

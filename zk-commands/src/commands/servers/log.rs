@@ -93,10 +93,11 @@ impl Log {
         let replay = Replay::new(options, &files, scope, until);
         let mut is_first = true;
         let outcome = replay.run(|record, changes| {
-            if is_first { is_first = false;
+            if is_first {
+                is_first = false;
                 self.note_late_start(record, since);
             }
-self.print_if_selected(&mut printer, record, &changes, since)
+            self.print_if_selected(&mut printer, record, &changes, since)
         });
         let printed = printer.output.flush();
         let outcome = outcome.and_then(|replayed| {
@@ -117,24 +118,30 @@ self.print_if_selected(&mut printer, record, &changes, since)
         result_after_printing(printed, outcome.err())
     }
 
-/// Returns the nodes that `--path` and `--recursive` select.
-fn scope(&self) -> Result<Scope, Failure> {
-let Some(path) = &self.path else { return Ok(Scope::All) };
-path::validate(path).map_err(|error| Failure::usage(error).about(path))?;
-Ok(if self.recursive { Scope::Below(path.to_string()) } else { Scope::Node(path.to_string()) })
-}
+    /// Returns the nodes that `--path` and `--recursive` select.
+    fn scope(&self) -> Result<Scope, Failure> {
+        let Some(path) = &self.path else { return Ok(Scope::All) };
+        path::validate(path).map_err(|error| Failure::usage(error).about(path))?;
+        Ok(if self.recursive { Scope::Below(path.to_string()) } else { Scope::Node(path.to_string()) })
+    }
 
-/// Prints a transaction, unless `--session` or `--since` excludes it.
-fn print_if_selected(&self, printer: &mut Printer<'_>, record: &LogRecord, changes: &[Change], since: Option<Moment>) -> Result<(), Failure> {
-            let is_other_session = self.session.is_some_and(|session| session != record.header.client_id);
-if is_other_session || !is_since(record, since) {
-                return Ok(());
-            }
-            if self.path.is_none() {
-                printer.print_non_node_txn(record, self.refused)?;
-            }
-            changes.iter().try_for_each(|change| printer.print_change(record, change))
-}
+    /// Prints a transaction, unless `--session` or `--since` excludes it.
+    fn print_if_selected(
+        &self,
+        printer: &mut Printer<'_>,
+        record: &LogRecord,
+        changes: &[Change],
+        since: Option<Moment>,
+    ) -> Result<(), Failure> {
+        let is_other_session = self.session.is_some_and(|session| session != record.header.client_id);
+        if is_other_session || !is_since(record, since) {
+            return Ok(());
+        }
+        if self.path.is_none() {
+            printer.print_non_node_txn(record, self.refused)?;
+        }
+        changes.iter().try_for_each(|change| printer.print_change(record, change))
+    }
 
     /// Prints a note if the logs begin after `since`, as when the server has purged older ones.
     fn note_late_start(&self, first: &LogRecord, since: Option<Moment>) {
@@ -205,8 +212,8 @@ impl Printer<'_> {
             object.insert("by".into(), op.to_string().into());
             text = format!("{text} ({op})");
         }
-if let Some(node) = &change.after {
-let (mut fields, after) = describe_changed_part(change, node);
+        if let Some(node) = &change.after {
+            let (mut fields, after) = describe_changed_part(change, node);
             object.append(&mut fields);
             text = format!("{text} {after}");
         }
@@ -252,13 +259,13 @@ let (mut fields, after) = describe_changed_part(change, node);
 
 /// Describes the part of `node` that `change` affects, as JSON fields and as text.
 fn describe_changed_part(change: &Change, node: &Node) -> (Map<String, Value>, String) {
-let mut fields = Map::new();
-if matches!(change.kind, ChangeKind::AclSet) {
-let entries: Vec<String> = node.acl.iter().flat_map(|acl| acl.iter().map(ToString::to_string)).collect();
-fields.insert("acl".into(), json!(entries));
-return (fields, entries.join(","));
-}
-json::put_data(&mut fields, node.data.as_deref());
-fields.insert("version".into(), node.stat.version.into());
-(fields, preview(node.data.as_deref()))
+    let mut fields = Map::new();
+    if matches!(change.kind, ChangeKind::AclSet) {
+        let entries: Vec<String> = node.acl.iter().flat_map(|acl| acl.iter().map(ToString::to_string)).collect();
+        fields.insert("acl".into(), json!(entries));
+        return (fields, entries.join(","));
+    }
+    json::put_data(&mut fields, node.data.as_deref());
+    fields.insert("version".into(), node.stat.version.into());
+    (fields, preview(node.data.as_deref()))
 }

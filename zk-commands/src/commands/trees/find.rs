@@ -122,9 +122,9 @@ fn hexadecimal(text: &str) -> Result<SearchedBytes, &'static str> {
     };
     let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(pair).collect();
     match bytes {
-Some(bytes) if !bytes.is_empty() => Ok(SearchedBytes(bytes)),
-_ => Err(EXPECTED),
-}
+        Some(bytes) if !bytes.is_empty() => Ok(SearchedBytes(bytes)),
+        _ => Err(EXPECTED),
+    }
 }
 
 impl Find {
@@ -151,7 +151,10 @@ impl Find {
     /// Reads only those parts of the nodes that the conditions need, because data may be large.
     fn read_needed_parts(&self, walk: TreeWalk) -> Box<dyn Iterator<Item = Walked<NodeFields>>> {
         if self.acl.is_some() {
-            boxed_walk(walk.with_acl(), &self.path, |(node, acl)| NodeFields { acl: effective(acl), ..NodeFields::from_data(node) })
+            boxed_walk(walk.with_acl(), &self.path, |(node, acl)| NodeFields {
+                acl: effective(acl),
+                ..NodeFields::from_data(node)
+            })
         } else if self.searched_data().is_some() {
             boxed_walk(walk, &self.path, NodeFields::from_data)
         } else {

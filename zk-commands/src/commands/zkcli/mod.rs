@@ -70,7 +70,11 @@ impl Line {
             }
             "set" => {
                 let mut words = self.command("set", &[("v", "--version=")], version_at(2));
-                words.push(if self.has_option("b") { decode_base64(&self.text(1))? } else { self.arguments[1].clone() });
+                words.push(if self.has_option("b") {
+                    decode_base64(&self.text(1))?
+                } else {
+                    self.arguments[1].clone()
+                });
                 words
             }
             "setAcl" => {

@@ -1,6 +1,9 @@
 //! The syntax of zkCli's commands, as in ZooKeeper's package `org.apache.zookeeper.cli`.
 
-use std::{ffi::{OsStr, OsString}, ops::RangeInclusive};
+use std::{
+    ffi::{OsStr, OsString},
+    ops::RangeInclusive,
+};
 
 use crate::failure::Failure;
 

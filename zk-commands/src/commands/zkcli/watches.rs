@@ -47,10 +47,10 @@ impl Watches {
     pub(super) fn remove(&mut self, path: &str, kind: Option<WatchKind>) -> Result<(), Failure> {
         let before = self.all.len();
         let is_selected = |watch: &Watch| match kind {
-Some(kind) => watch.path == path && watch.kind == kind,
-None => watch.path == path,
-};
-self.all.retain(|watch| !is_selected(watch));
+            Some(kind) => watch.path == path && watch.kind == kind,
+            None => watch.path == path,
+        };
+        self.all.retain(|watch| !is_selected(watch));
         if self.all.len() == before {
             return Err(Failure::new(Exit::Other, "there is no such watch").about(path));
         }
@@ -73,12 +73,12 @@ self.all.retain(|watch| !is_selected(watch));
                     Poll::Ready(Some(Err(end))) => note(format_args!("zk: {}: {end}", watch.path)),
                 }
             };
-!has_ended
+            !has_ended
         });
         let mut output = Output::new(options);
         if self.are_silent {
-return Ok(());
-}
-events.iter().try_for_each(|event| PrintedEvent::new(event).print(&mut output))
+            return Ok(());
+        }
+        events.iter().try_for_each(|event| PrintedEvent::new(event).print(&mut output))
     }
 }

@@ -69,15 +69,15 @@ impl<'a> WritePlan<'a> {
     /// Fails if the plan deletes a node, but not all of its children.
     pub(crate) fn check_deletions(&self) -> Result<(), Failure> {
         let parents = self.parents().map_err(with_nothing_changed_note)?;
-for (path, stat) in &self.deletions {
-let deleted_children = parents.get(path).map_or(0, |changes| changes.deleted);
-if i64::from(stat.num_children) > i64::from(deleted_children) {
-let message = "the node cannot be deleted: it has children that are ephemeral, unreadable or new";
-return Err(with_nothing_changed_note(self.refusal(path, Exit::Conflict, message)));
-}
-}
-Ok(())
-}
+        for (path, stat) in &self.deletions {
+            let deleted_children = parents.get(path).map_or(0, |changes| changes.deleted);
+            if i64::from(stat.num_children) > i64::from(deleted_children) {
+                let message = "the node cannot be deleted: it has children that are ephemeral, unreadable or new";
+                return Err(with_nothing_changed_note(self.refusal(path, Exit::Conflict, message)));
+            }
+        }
+        Ok(())
+    }
 
     /// Groups the plan's creates and deletes by parent. Fails if a new node precedes its parent.
     pub(super) fn parents(&self) -> Result<Parents, Failure> {
@@ -104,8 +104,8 @@ Ok(())
         let size = |len: i32| usize::try_from(len).unwrap_or(0);
         let mut growth = Growth::new(self.session, self.quotas.iter().cloned());
         for write in self.writes.iter().filter(|write| write.old.is_none() || write.replaces_data()) {
-let old_size = write.old.as_ref().map(|old| size(old.stat.data_length));
-growth.add(&write.path, old_size, Some(write.size()));
+            let old_size = write.old.as_ref().map(|old| size(old.stat.data_length));
+            growth.add(&write.path, old_size, Some(write.size()));
         }
         if self.deletes_first() {
             for (path, stat) in &self.deletions {
@@ -143,16 +143,16 @@ growth.add(&write.path, old_size, Some(write.size()));
     /// Returns the existing nodes whose ACLs deny the command what it needs. Refuses parents that
     /// cannot have children.
     fn denied(&self, parents: &Parents) -> Result<BTreeSet<String>, Failure> {
-let candidates = self.paths_needing_trial(parents);
-let suspects = self.paths_in_refused_batches(&candidates, parents)?;
-// Test each suspect alone.
-let node_ops = |path: &str| {
-let deleted_child = parents.get(path).and_then(|changes| changes.first_deleted.clone());
-trial_ops(path, self.needed_perms(path, parents), deleted_child)
-};
-let mut denied = BTreeSet::new();
-for (path, refused) in trial::run_each(self.session, suspects.iter(), |path| node_ops(path))? {
-let created_child = parents.get(*path).and_then(|changes| changes.first_created.as_ref());
+        let candidates = self.paths_needing_trial(parents);
+        let suspects = self.paths_in_refused_batches(&candidates, parents)?;
+        // Test each suspect alone.
+        let node_ops = |path: &str| {
+            let deleted_child = parents.get(path).and_then(|changes| changes.first_deleted.clone());
+            trial_ops(path, self.needed_perms(path, parents), deleted_child)
+        };
+        let mut denied = BTreeSet::new();
+        for (path, refused) in trial::run_each(self.session, suspects.iter(), |path| node_ops(path))? {
+            let created_child = parents.get(*path).and_then(|changes| changes.first_created.as_ref());
             match (refused.map(|(_, error)| error), created_child) {
                 (Some(ErrorCode::NoAuth), _) => _ = denied.insert((*path).to_owned()),
                 (Some(ErrorCode::NoNode), Some(child)) => {
@@ -168,30 +168,32 @@ let created_child = parents.get(*path).and_then(|changes| changes.first_created.
         Ok(denied)
     }
 
-/// Returns the existing nodes on which the command needs permissions, except those known to
-/// grant them to all clients.
-fn paths_needing_trial<'p>(&'p self, parents: &'p Parents) -> Vec<&'p str> {
-let replaced = self.writes.iter().filter(|write| write.replaces_data()).map(|write| &*write.path);
-let mut paths: BTreeSet<&str> = replaced.chain(parents.keys().map(String::as_str)).collect();
-paths.retain(|path| {
-let Some(write) = self.write_at(path) else { return true };
-let Some(old) = &write.old else { return false };
-!grants_anyone(&old.acl, self.needed_perms(path, parents))
-});
-Vec::from_iter(paths)
-}
+    /// Returns the existing nodes on which the command needs permissions, except those known to
+    /// grant them to all clients.
+    fn paths_needing_trial<'p>(&'p self, parents: &'p Parents) -> Vec<&'p str> {
+        let replaced = self.writes.iter().filter(|write| write.replaces_data()).map(|write| &*write.path);
+        let mut paths: BTreeSet<&str> = replaced.chain(parents.keys().map(String::as_str)).collect();
+        paths.retain(|path| {
+            let Some(write) = self.write_at(path) else { return true };
+            let Some(old) = &write.old else { return false };
+            !grants_anyone(&old.acl, self.needed_perms(path, parents))
+        });
+        Vec::from_iter(paths)
+    }
 
-/// Tests `paths` in batches, and returns all paths of the batches that the server refuses.
-fn paths_in_refused_batches<'p>(&self, paths: &[&'p str], parents: &Parents) -> Result<Vec<&'p str>, Failure> {
-// Delete no existing child, because `NotEmpty` would abort the whole batch.
-let node_ops = |path: &str| trial_ops(path, self.needed_perms(path, parents), None);
-let batch_ops = |batch: &&[&str]| batch.iter().flat_map(|path| node_ops(path)).collect();
-let mut suspects = Vec::new();
-for (batch, refused) in trial::run_each(self.session, paths.chunks(NODES_PER_TRIAL), batch_ops)? {
-if refused.is_some() { suspects.extend_from_slice(batch); }
-}
-Ok(suspects)
-}
+    /// Tests `paths` in batches, and returns all paths of the batches that the server refuses.
+    fn paths_in_refused_batches<'p>(&self, paths: &[&'p str], parents: &Parents) -> Result<Vec<&'p str>, Failure> {
+        // Delete no existing child, because `NotEmpty` would abort the whole batch.
+        let node_ops = |path: &str| trial_ops(path, self.needed_perms(path, parents), None);
+        let batch_ops = |batch: &&[&str]| batch.iter().flat_map(|path| node_ops(path)).collect();
+        let mut suspects = Vec::new();
+        for (batch, refused) in trial::run_each(self.session, paths.chunks(NODES_PER_TRIAL), batch_ops)? {
+            if refused.is_some() {
+                suspects.extend_from_slice(batch);
+            }
+        }
+        Ok(suspects)
+    }
 
     /// Refuses a node that does not fit into a request, by the client's limit or by the server's.
     fn check_sizes(&self) -> Result<(), Failure> {
@@ -205,11 +207,11 @@ Ok(suspects)
         if bytes <= Limits::default().send_frame_bytes {
             return Ok(());
         }
-self.probe_server_size_limit(largest, bytes)
-}
+        self.probe_server_size_limit(largest, bytes)
+    }
 
-/// Fails if the server rejects a request of `bytes`, the size that `largest` needs.
-fn probe_server_size_limit(&self, largest: &NodeWrite, bytes: usize) -> Result<(), Failure> {
+    /// Fails if the server rejects a request of `bytes`, the size that `largest` needs.
+    fn probe_server_size_limit(&self, largest: &NodeWrite, bytes: usize) -> Result<(), Failure> {
         // A server does not publish its limit, but disconnects after a larger request. So send a
         // request of this size. Its version, `i32::MIN`, matches no node, so it changes nothing.
         let path = trial::child_of("/");

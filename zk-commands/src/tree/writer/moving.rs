@@ -65,14 +65,18 @@ impl<'a> Move<'a> {
         let session = checked.plan.session;
         let set_empty_data = |(path, _): &SourceNode| Op::set_data(path.as_str(), b"", None).into_owned();
         let batches = checked.plan.deletions.chunks(NODES_PER_TRIAL);
-let mut suspects: Vec<&SourceNode> = Vec::new();
-for (nodes, refused) in trial::run_each(session, batches, |nodes| nodes.iter().map(set_empty_data).collect())? {
-if refused.is_some() { suspects.extend(nodes); }
-}
-let mut read_only = HashSet::new();
-for ((path, _), refused) in trial::run_each(session, suspects, |node| vec![set_empty_data(node)])? {
-if refused.is_some() { read_only.insert(path.as_str()); }
-}
+        let mut suspects: Vec<&SourceNode> = Vec::new();
+        for (nodes, refused) in trial::run_each(session, batches, |nodes| nodes.iter().map(set_empty_data).collect())? {
+            if refused.is_some() {
+                suspects.extend(nodes);
+            }
+        }
+        let mut read_only = HashSet::new();
+        for ((path, _), refused) in trial::run_each(session, suspects, |node| vec![set_empty_data(node)])? {
+            if refused.is_some() {
+                read_only.insert(path.as_str());
+            }
+        }
         Ok(Self { checked, read_only, is_keeper: is_keeper(session)?, emptied: HashMap::new() })
     }
 

@@ -228,9 +228,9 @@ impl<'a> WritePlan<'a> {
     /// Returns whether the plan neither creates the node nor has an ACL for it.
     pub(super) fn keeps_existing_acl(&self, path: &str) -> bool {
         match self.write_at(path) {
-Some(write) => write.old.is_some() && write.acl.is_none(),
-None => true,
-}
+            Some(write) => write.old.is_some() && write.acl.is_none(),
+            None => true,
+        }
     }
 
     pub(super) fn refusal(&self, path: &str, exit: Exit, message: impl std::fmt::Display) -> Failure {
@@ -244,7 +244,7 @@ None => true,
             return Err(with_nothing_changed_note(self.refusal(&path, Exit::Conflict, RESERVED)));
         }
         let acl = if self.options.no_acl { None } else { node.acl.map(effective) };
-Ok(Node { path, acl, ..node })
+        Ok(Node { path, acl, ..node })
     }
 
     /// Reads the target path of each pending node, and turns the nodes into writes.

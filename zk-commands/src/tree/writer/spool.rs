@@ -36,34 +36,41 @@ impl Spool {
             self.memory.extend_from_slice(data);
             return Ok(Spooled { start: start as u64, len, is_in_file: false });
         }
-let start = self.append_to_file(data).map_err(failure)?;
-Ok(Spooled { start, len, is_in_file: true })
-}
+        let start = self.append_to_file(data).map_err(failure)?;
+        Ok(Spooled { start, len, is_in_file: true })
+    }
 
-/// Returns the offset at which `data` was written.
-fn append_to_file(&mut self, data: &[u8]) -> io::Result<u64> {
-let file = match &mut self.file {
-Some(file) => file,
-None => { let (path, file) = file::temporary("plan")?; fs::remove_file(path)?; self.file.insert(file) }
-};
-let start = file.seek(SeekFrom::End(0))?;
-file.write_all(data)?;
-Ok(start)
-}
+    /// Returns the offset at which `data` was written.
+    fn append_to_file(&mut self, data: &[u8]) -> io::Result<u64> {
+        let file = match &mut self.file {
+            Some(file) => file,
+            None => {
+                let (path, file) = file::temporary("plan")?;
+                fs::remove_file(path)?;
+                self.file.insert(file)
+            }
+        };
+        let start = file.seek(SeekFrom::End(0))?;
+        file.write_all(data)?;
+        Ok(start)
+    }
 
-pub(super) fn get(&self, Spooled { start, len, is_in_file }: Spooled) -> Result<Bytes, Failure> {
-match &self.file {
-Some(file) if is_in_file => read_at(file, start, len).map_err(failure),
-_ => { let start = usize::try_from(start).unwrap_or(0); Ok(Bytes::copy_from_slice(&self.memory[start..start + len])) }
-}
-}
+    pub(super) fn get(&self, Spooled { start, len, is_in_file }: Spooled) -> Result<Bytes, Failure> {
+        match &self.file {
+            Some(file) if is_in_file => read_at(file, start, len).map_err(failure),
+            _ => {
+                let start = usize::try_from(start).unwrap_or(0);
+                Ok(Bytes::copy_from_slice(&self.memory[start..start + len]))
+            }
+        }
+    }
 }
 
 fn read_at(mut file: &File, start: u64, len: usize) -> io::Result<Bytes> {
-let mut data = vec![0; len];
-file.seek(SeekFrom::Start(start))?;
-file.read_exact(&mut data)?;
-Ok(data.into())
+    let mut data = vec![0; len];
+    file.seek(SeekFrom::Start(start))?;
+    file.read_exact(&mut data)?;
+    Ok(data.into())
 }
 
 fn failure(error: io::Error) -> Failure {

@@ -73,7 +73,7 @@ pub(crate) fn run_each<I>(
             Ok(_) => None,
             // An index beyond `ops` is one of the version checks, so all of `ops` have passed.
             Err(Error::Multi(failure)) if failure.index >= ops.len() => None,
-Err(Error::Multi(failure)) => Some((failure.index, failure.error)),
+            Err(Error::Multi(failure)) => Some((failure.index, failure.error)),
             // The client has rejected the request unsent. Attribute that to the first operation.
             Err(Error::TooLarge { .. } | Error::Invalid(_)) => Some((0, ErrorCode::BadArguments)),
             Err(error) => return Err(failure_at(session, ops.first().map_or("/", Op::path), ReadError(error))),

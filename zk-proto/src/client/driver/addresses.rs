@@ -153,7 +153,9 @@ impl<F: Future<Output = io::Result<Vec<SocketAddr>>> + Unpin> Names<F> {
             }
             Some((Err(error), _)) if has_fallback => Ok(Resolved { addresses: name.known.clone(), error: Some(error) }),
             Some((Err(error), _)) => Err(error),
-            None if has_fallback && now >= name.fallback_at => Ok(Resolved { addresses: name.known.clone(), error: None }),
+            None if has_fallback && now >= name.fallback_at => {
+                Ok(Resolved { addresses: name.known.clone(), error: None })
+            }
             None => {
                 // The dial must be polled again, even if no lookup is in progress.
                 self.is_busy = true;

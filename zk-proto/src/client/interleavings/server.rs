@@ -93,14 +93,14 @@ impl Server {
 
     /// Sends an event for each watch on `path`, and removes those watches.
     fn fire_watches(&self, connection: &Connection, watched: &mut Vec<Option<Text>>, path: Option<Text>) {
-                    for _ in watched.iter().filter(|watched| **watched == path) {
-                        let path = path.clone();
-                        let event_type = EventType::NodeDataChanged;
-                        let event = WatcherEvent { event_type, state: KeeperState::SyncConnected, path };
-                        let header = ReplyHeader { xid: WATCH_EVENT_XID, zxid: Zxid(self.zxid), err: ErrorCode::Ok };
-                        connection.send(&encode(&[&header, &event]));
-                    }
-                    watched.retain(|watched| *watched != path);
+        for _ in watched.iter().filter(|watched| **watched == path) {
+            let path = path.clone();
+            let event_type = EventType::NodeDataChanged;
+            let event = WatcherEvent { event_type, state: KeeperState::SyncConnected, path };
+            let header = ReplyHeader { xid: WATCH_EVENT_XID, zxid: Zxid(self.zxid), err: ErrorCode::Ok };
+            connection.send(&encode(&[&header, &event]));
+        }
+        watched.retain(|watched| *watched != path);
     }
 
     fn reply_header(&self, request: &RequestHeader) -> ReplyHeader {

@@ -117,13 +117,15 @@ impl ClientState {
         let (request_id, watcher) = match submission {
             Submission::Plain => {
                 let max_bytes = max_node_bytes.unwrap_or(usize::MAX);
-                let request_id = session.submit_small(request, max_bytes, tag, options).map_err(|refused| refused.reason)?;
+                let request_id =
+                    session.submit_small(request, max_bytes, tag, options).map_err(|refused| refused.reason)?;
                 (request_id, None)
             }
             Submission::Watched { submit, events } => {
                 let events = events(request);
                 let watch_tag = WatchTag(watchers.next_key());
-                let (request_id, watch_id) = submit(session, request, tag, watch_tag, options).map_err(|refused| refused.reason)?;
+                let (request_id, watch_id) =
+                    submit(session, request, tag, watch_tag, options).map_err(|refused| refused.reason)?;
                 (request_id, Some(watchers.insert(events, watch_id)))
             }
         };

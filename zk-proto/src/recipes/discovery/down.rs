@@ -54,7 +54,8 @@ impl Errors {
 
     /// Returns whether an instance counts as down.
     pub(super) fn is_down(&self, instance: &Identity, now: Instant, policy: &DownPolicy) -> bool {
-        let errors = self.0.get(instance).into_iter().flatten().filter(|at| is_within_window(**at, now, policy)).count();
+        let errors =
+            self.0.get(instance).into_iter().flatten().filter(|at| is_within_window(**at, now, policy)).count();
         errors >= policy.errors.max(1)
     }
 }

@@ -80,24 +80,24 @@ impl GroupEvents {
 
     /// Queues an event for each member that differs between the last published view and `now`.
     fn queue_member_events(&mut self, now: &GroupView) {
-            // Compare only the changed nodes, or all nodes if the changes are not known.
-            let changed = self.published.as_ref().and_then(|before| self.members.changes(before, now));
-            let nothing = Values::default();
-            let before = self.published.as_ref().map_or(&nothing, GroupView::members);
-            let names: BTreeSet<&str> = match &changed {
-                Some(names) => names.iter().map(|name| &**name).collect(),
-                None => before.keys().chain(now.members().keys()).map(|name| &**name).collect(),
-            };
-            self.pending.extend(difference(before, now.members(), &names));
+        // Compare only the changed nodes, or all nodes if the changes are not known.
+        let changed = self.published.as_ref().and_then(|before| self.members.changes(before, now));
+        let nothing = Values::default();
+        let before = self.published.as_ref().map_or(&nothing, GroupView::members);
+        let names: BTreeSet<&str> = match &changed {
+            Some(names) => names.iter().map(|name| &**name).collect(),
+            None => before.keys().chain(now.members().keys()).map(|name| &**name).collect(),
+        };
+        self.pending.extend(difference(before, now.members(), &names));
     }
 
     /// Queues `Synced` or `Stale` if the status has changed.
     fn queue_status_event(&mut self, now: &GroupView) {
-            let is_synced = !now.is_stale();
-            if self.is_synced != is_synced {
-                self.is_synced = is_synced;
-                self.pending.push_back(if self.is_synced { GroupEvent::Synced } else { GroupEvent::Stale });
-            }
+        let is_synced = !now.is_stale();
+        if self.is_synced != is_synced {
+            self.is_synced = is_synced;
+            self.pending.push_back(if self.is_synced { GroupEvent::Synced } else { GroupEvent::Stale });
+        }
     }
 }
 

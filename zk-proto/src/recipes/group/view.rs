@@ -123,7 +123,12 @@ impl Members {
 
     /// Derives the index of `members` from that of `previous`. Returns `None` if the cache no
     /// longer knows which nodes have changed in between.
-    fn updated_index(&self, previous: &GroupView, children: &ChildrenView, members: &Values<Arc<Member>>) -> Option<MembersById> {
+    fn updated_index(
+        &self,
+        previous: &GroupView,
+        children: &ChildrenView,
+        members: &Values<Arc<Member>>,
+    ) -> Option<MembersById> {
         let changed = self.cache.changes(&previous.children, children)?;
         let mut by_id = previous.by_id.clone();
         for name in changed {

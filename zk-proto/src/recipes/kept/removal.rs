@@ -93,7 +93,8 @@ impl StepContext {
         }
         // The node is persistent. Reuse the tracker of the oldest lost create, to cover those too.
         let tracker = self.spec.lost_creates.oldest().unwrap_or_else(|| LateWriteTracker::begin(&client));
-        let remove = || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(tracker).await };
+        let remove =
+            || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(tracker).await };
         retry_in_any_session(&client, remove).await?;
         // If the node was already missing, a lost create can still land and bring it back. Wait
         // until that is no longer possible, and delete the node if it has such a create's data.

@@ -233,7 +233,8 @@ impl<C: ReleaseCodec> Follower<C> {
             }
             observed.revision = pointer_view.revision();
             published.is_initialized |= pointer_view.is_initialized() && is_read && !is_forbidden;
-            published.read_error = if is_forbidden { Some(Error::Server(ErrorCode::NoAuth)) } else { newest.trouble.clone() };
+            published.read_error =
+                if is_forbidden { Some(Error::Server(ErrorCode::NoAuth)) } else { newest.trouble.clone() };
             true
         });
     }

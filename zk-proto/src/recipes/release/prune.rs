@@ -138,7 +138,8 @@ impl Store {
                 ErrorCode::BadVersion | ErrorCode::NoNode | ErrorCode::NodeExists => return Ok(false),
                 code => Error::Server(code),
             };
-            let is_marker_over_quota = failure.index == CREATE_MARKER_INDEX && error.code() == Some(ErrorCode::QuotaExceeded);
+            let is_marker_over_quota =
+                failure.index == CREATE_MARKER_INDEX && error.code() == Some(ErrorCode::QuotaExceeded);
             if !is_marker_over_quota {
                 return Err(error);
             }

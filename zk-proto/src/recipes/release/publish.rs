@@ -60,7 +60,9 @@ impl Store {
             let attempt = match (pointer, &batches[..]) {
                 // The pointer's parent was deleted just now. The next attempt creates it again.
                 (None, _) => WriteAttempt::Conflict,
-                (Some(pointer), [] | [_]) => self.publish_in_one_transaction(&retries, pointer, &name, &manifest, &batches).await?,
+                (Some(pointer), [] | [_]) => {
+                    self.publish_in_one_transaction(&retries, pointer, &name, &manifest, &batches).await?
+                }
                 // Several batches: write them as a draft, and then set the pointer.
                 (Some(pointer), _) => {
                     let written_draft = match reused_draft {

@@ -128,7 +128,8 @@ impl Store {
             }
             // Set the release's node again, so that a client that is about to delete it as an old
             // one notices the change.
-            let touch_release = Op::SetData(SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) });
+            let touch_release =
+                Op::SetData(SetData { path: &path, data: data.into(), version: Version::Exactly(stat.version) });
             let attempt = match before {
                 // The pointer's parent was deleted just now. The next attempt creates it again.
                 None => WriteAttempt::Conflict,

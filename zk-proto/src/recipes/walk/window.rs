@@ -121,7 +121,8 @@ impl Window {
                 },
                 Item::Siblings { mut paths, depth } => {
                     // Always request the very next node, or the walk would stall.
-                    let has_room = scanned.is_empty() || (requested < max_requests && replies.bytes() < MAX_BYTES_AHEAD);
+                    let has_room =
+                        scanned.is_empty() || (requested < max_requests && replies.bytes() < MAX_BYTES_AHEAD);
                     if !has_room {
                         self.queue.push_front(Item::Siblings { paths, depth });
                         break;

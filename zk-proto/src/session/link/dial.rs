@@ -111,7 +111,8 @@ impl<T, W: Clone> Session<T, W> {
     /// Returns the time limit while a reconnect can still save the session.
     fn attempt_timeout_before_expiry(&self, time_left: Remainder) -> Duration {
         let servers = self.rotation.len();
-        let candidate = Candidate { is_silent: self.rotation.is_current_silent(), silent: self.rotation.silent_count(), servers };
+        let candidate =
+            Candidate { is_silent: self.rotation.is_current_silent(), silent: self.rotation.silent_count(), servers };
         let share_of_time_left = time_left.attempt(candidate, self.liveness.connect_time());
         // Later rounds give a slow server more time, but only if no other server waits its turn.
         let (rounds, _) = self.round_and_position();

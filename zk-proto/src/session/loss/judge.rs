@@ -165,7 +165,8 @@ struct Outage<'a> {
 
 impl<'a> Outage<'a> {
     fn new(facts: &'a [Fact], lost: &'a Lost, end: Option<End>, until: Instant) -> Self {
-        let is_failure = |attempts: &Attempts<'_>| !matches!(attempts.obstacle, Obstacle::UnknownSession | Obstacle::Left);
+        let is_failure =
+            |attempts: &Attempts<'_>| !matches!(attempts.obstacle, Obstacle::UnknownSession | Obstacle::Left);
         Self {
             lost,
             attempts: Attempts::since(facts, lost).filter(is_failure).collect(),
@@ -270,7 +271,8 @@ impl<'a> Outage<'a> {
         let has_lost_packets = self.lost.delivery.is_some_and(|delivery| delivery.is_cut_off());
         // Servers may be slow for a moment when the network works again.
         let is_slow_time_minor = self.slow_time() * 4 <= self.unreachable_time();
-        let proven = self.attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Unreachable && attempts.is_proven);
+        let proven =
+            self.attempts.iter().filter(|attempts| attempts.obstacle == Obstacle::Unreachable && attempts.is_proven);
         let unreachable_servers = count_servers(proven.map(|attempts| attempts.server).chain([&self.lost.server]));
         let are_all_unreachable = unreachable_servers >= self.lost.servers;
         has_lost_packets && is_slow_time_minor && are_all_unreachable && unreachable_servers > 1

@@ -155,12 +155,12 @@ impl<W: Clone> Registry<W> {
 
     /// Emits a `NodeChildrenChanged` to the persistent watches on a path.
     fn report_missed_change(&mut self, path: PathKey, server_path: &str, mut notify: impl FnMut(W, WatchedEvent)) {
-            let text = Text::from(server_path);
-            let is_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent;
-            self.slots.fire(&mut self.paths.get_mut(path).watches, is_persistent, |watch| {
-                let kind = WatchedEventKind::NodeChildrenChanged;
-                notify(watch.handle.clone(), WatchedEvent { kind, path: watch.path_of(&text), zxid: None });
-            });
+        let text = Text::from(server_path);
+        let is_persistent = |watch: &Watch<W>| watch.kind == WatchKind::Persistent;
+        self.slots.fire(&mut self.paths.get_mut(path).watches, is_persistent, |watch| {
+            let kind = WatchedEventKind::NodeChildrenChanged;
+            notify(watch.handle.clone(), WatchedEvent { kind, path: watch.path_of(&text), zxid: None });
+        });
     }
 
     /// Notes that the watch on the list is set, unless it has fired already.

@@ -59,7 +59,8 @@ impl Chunk {
     /// `lists` has the number of paths and their encoding for each `WatchKind`.
     fn encode(relative: Zxid, lists: &[(i32, BytesMut)]) -> Self {
         let (one_shot, persistent) = lists.split_at(ONE_SHOT_LIST_COUNT);
-        let (op, lists) = if has_paths(persistent) { (OpCode::SetWatches2, lists) } else { (OpCode::SetWatches, one_shot) };
+        let (op, lists) =
+            if has_paths(persistent) { (OpCode::SetWatches2, lists) } else { (OpCode::SetWatches, one_shot) };
         let path_bytes: usize = lists.iter().map(|(_, list)| list.len()).sum();
         let mut body = BytesMut::with_capacity(EMPTY_BODY_BYTES + path_bytes);
         body.put_i64(relative.0);

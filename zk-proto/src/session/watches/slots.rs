@@ -239,7 +239,9 @@ impl<W> Slots<W> {
     /// Notes for the set watches of a path whether others carry them. A kind for which `is_carried`
     /// returns `None` stays as it is.
     pub(super) fn set_carried(&mut self, chain: &mut Chain, is_carried: impl Fn(WatchKind) -> Option<bool>) {
-        let is_outdated = |head: &Watch<W>| head.stage == Stage::Set && is_carried(head.kind).is_some_and(|wanted| wanted != head.carried);
+        let is_outdated = |head: &Watch<W>| {
+            head.stage == Stage::Set && is_carried(head.kind).is_some_and(|wanted| wanted != head.carried)
+        };
         loop {
             let Some((index, _)) = self.heads(*chain).find(|(_, head)| is_outdated(head)) else { return };
             self.change_at(index, chain, |watch| watch.carried = !watch.carried);
@@ -303,7 +305,8 @@ impl<W> Slots<W> {
     fn join_group(&mut self, index: u32, chain: &mut Chain) {
         let old_head = core::mem::replace(self.link_to_group(index, chain), index);
         // The old head now points back to this watch, which takes over its link to the next group.
-        let next_group = if old_head == NONE { NONE } else { core::mem::replace(&mut self.at_mut(old_head).link, index) };
+        let next_group =
+            if old_head == NONE { NONE } else { core::mem::replace(&mut self.at_mut(old_head).link, index) };
         let watch = self.at_mut(index);
         watch.next = old_head;
         watch.link = next_group;

@@ -223,7 +223,7 @@ fn a_barrier() {
         let remove = async {
             scene.settle().await;
             let is_removed = scene.retry_once(async || ours.remove().await).await;
-        assert!(is_removed || !scene.can_determine_outcome());
+            assert!(is_removed || !scene.can_determine_outcome());
         };
         zip(wait, remove).await;
     });

@@ -119,7 +119,7 @@ async fn repeat_after_other_client(scene: &Scene, recipe: &Recipe) {
             let result = new(&scene.client)().await;
             let is_taken = |error: &Error| error.code() == Some(ErrorCode::NodeExists);
             let found_their_node = result.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(is_taken));
-if !found_their_node {
+            if !found_their_node {
                 effect_bounds(scene, result);
             }
         }
@@ -128,8 +128,8 @@ if !found_their_node {
             let (min, max) = effect_bounds(scene, new(&scene.client)().await);
             scene.settle().await;
             // One effect is the other client's.
-let own_effects = effects(scene) - 1;
-assert!((min..=max).contains(&own_effects), "{} effects", effects(scene));
+            let own_effects = effects(scene) - 1;
+            assert!((min..=max).contains(&own_effects), "{} effects", effects(scene));
         }
     }
 }
@@ -163,8 +163,8 @@ async fn take_and_release(scene: &Scene, recipe: &Exclusive) {
     let node = holder.node();
     if let Some(release) = holder.release() {
         if scene.ok_or_injected(release.await).is_some() {
-assert!(scene.data(&node).is_none(), "{node} is left");
-}
+            assert!(scene.data(&node).is_none(), "{node} is left");
+        }
     }
 
     let holder = take().await;
@@ -213,8 +213,8 @@ async fn keep_and_remove(scene: &Scene, keeper: Box<dyn Keeper>) {
     assert!(scene.czxid(&path) == created || scene.has_expired(), "it was replaced");
 
     if scene.ok_or_injected(keeper.remove().await).is_some() {
-assert!(scene.data(&path).is_none(), "{path} is left");
-}
+        assert!(scene.data(&path).is_none(), "{path} is left");
+    }
 }
 
 /// Changes the data and drops the handle while a fault may still delay the node.
@@ -231,8 +231,8 @@ async fn wait(scene: &Scene, recipe: &Waiting) {
     let ended_while_blocked = waiter.is_finished();
     (recipe.unblock)(&scene.other).await.unwrap();
     if scene.ok_or_injected(waiter.await).is_some() {
-assert!(!ended_while_blocked || scene.has_expired(), "it has not waited");
-}
+        assert!(!ended_while_blocked || scene.has_expired(), "it has not waited");
+    }
 }
 
 /// Checks that the number of effects on the server matches the reported outcomes. Makes two calls
@@ -241,7 +241,7 @@ async fn count(scene: &Scene, name: &str, new: fn(&Client) -> Calls, effects: fn
     let ours = new(&scene.client);
     let theirs = new(&scene.other);
     let first = effect_bounds(scene, ours().await);
-let second = effect_bounds(scene, ours().await);
+    let second = effect_bounds(scene, ours().await);
     if is_exact && scene.faults().len() == 1 && scene.is_in_doubt() && !scene.has_expired() {
         // Each call must know that it was applied exactly once. The exception is the first call of
         // `unique_updates` after a stall. That call is a create without a marker node, so nothing

@@ -181,7 +181,9 @@ impl Holder for (Candidate, Term) {
 
     fn wait_for_loss(&self) -> LocalFuture<'_> {
         let (candidate, term) = self;
-        Box::pin(async move { _ = zip(candidate.lost(term), candidate.changed(&Leadership::Leading(term.clone()))).await })
+        Box::pin(
+            async move { _ = zip(candidate.lost(term), candidate.changed(&Leadership::Leading(term.clone()))).await },
+        )
     }
 }
 

@@ -47,8 +47,9 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
         let node_survives = matches!(cause, Cause::Outage | Cause::BlockedDriver | Cause::ThrottledSyncs);
         // A leader with `OnSuspend::UntilExpired` leads for as long as its session exists.
         let keeps_holding = node_survives && name == "leader_until_expired";
-        let run =
-            |query| run_with_short_session(async |scene| lose_while_querying(&scene, recipe, cause, query, keeps_holding).await);
+        let run = |query| {
+            run_with_short_session(async |scene| lose_while_querying(&scene, recipe, cause, query, keeps_holding).await)
+        };
         let without_query = run(None);
         assert_eq!(without_query.has_node, node_survives, "{cause:?}");
 
@@ -66,7 +67,13 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
 
 /// Causes a loss while the query with index `query` runs continuously. `None` is the baseline
 /// without a query. `keeps_holding` says whether the query must still report the guard as held.
-async fn lose_while_querying(scene: &Scene, recipe: &Exclusive, cause: Cause, query: Option<usize>, keeps_holding: bool) -> Effects {
+async fn lose_while_querying(
+    scene: &Scene,
+    recipe: &Exclusive,
+    cause: Cause,
+    query: Option<usize>,
+    keeps_holding: bool,
+) -> Effects {
     let holder = scene.hold(recipe, &scene.client).await;
     let node = holder.node();
     let created = scene.czxid(&holder.node());

@@ -75,72 +75,72 @@ async fn script(scene: &Scene, recipe: &Recipe, damage: Damage) -> bool {
 }
 
 async fn check_exclusive(scene: &Scene, recipe: &Exclusive, damage: Damage) -> bool {
-            let holder = scene.hold(recipe, &scene.client).await;
-            let node = holder.node();
-            let created = scene.czxid(&holder.node());
-            let waiter = scene.expect_blocked(scene.contend(&recipe.rival, &scene.other)).await;
-            let was_applied = damage.apply(scene).await;
-            if holder.reports_held() {
-                assert_eq!(scene.czxid(&node), created);
-                assert!(!waiter.is_finished(), "there are two holders");
-            } else {
-                assert!(!damage.is_overwrite());
-                scene.expect_lost(&*holder).await;
-            }
-            drop(holder);
-            (recipe.prepare)(&scene.other).await.unwrap();
-            assert!(scene.expect_soon(waiter).await.unwrap().reports_held());
-            was_applied
+    let holder = scene.hold(recipe, &scene.client).await;
+    let node = holder.node();
+    let created = scene.czxid(&holder.node());
+    let waiter = scene.expect_blocked(scene.contend(&recipe.rival, &scene.other)).await;
+    let was_applied = damage.apply(scene).await;
+    if holder.reports_held() {
+        assert_eq!(scene.czxid(&node), created);
+        assert!(!waiter.is_finished(), "there are two holders");
+    } else {
+        assert!(!damage.is_overwrite());
+        scene.expect_lost(&*holder).await;
+    }
+    drop(holder);
+    (recipe.prepare)(&scene.other).await.unwrap();
+    assert!(scene.expect_soon(waiter).await.unwrap().reports_held());
+    was_applied
 }
 
 async fn check_followed(scene: &Scene, recipe: &Followed, damage: Damage) -> bool {
-            (recipe.write)(&scene.other, "good").await;
-            let view = (recipe.follow)(&scene.client);
-            scene.settle().await;
-            let was_applied = damage.apply(scene).await;
-            let fresh_view = (recipe.follow)(&scene.other);
-            scene.settle().await;
-            // The running view must agree with a new one. The exception is a `ConfigReleases`
-            // subscriber, which reads each release only once: it still shows "good" where a new
-            // subscriber finds the release damaged.
-            let state = (view.state)();
-            let found = (fresh_view.state)();
-            let kept_earlier_release = state == ViewState::text("good") && found == ViewState::Unreliable;
-            assert!(state == found || kept_earlier_release, "{state:?}, {found:?}");
-            delete_recursive(&scene.other, "/a").await.unwrap();
-            (recipe.write)(&scene.other, "next").await;
-            scene.settle().await;
-            assert_eq!((view.state)(), ViewState::text("next"));
-            was_applied
+    (recipe.write)(&scene.other, "good").await;
+    let view = (recipe.follow)(&scene.client);
+    scene.settle().await;
+    let was_applied = damage.apply(scene).await;
+    let fresh_view = (recipe.follow)(&scene.other);
+    scene.settle().await;
+    // The running view must agree with a new one. The exception is a `ConfigReleases`
+    // subscriber, which reads each release only once: it still shows "good" where a new
+    // subscriber finds the release damaged.
+    let state = (view.state)();
+    let found = (fresh_view.state)();
+    let kept_earlier_release = state == ViewState::text("good") && found == ViewState::Unreliable;
+    assert!(state == found || kept_earlier_release, "{state:?}, {found:?}");
+    delete_recursive(&scene.other, "/a").await.unwrap();
+    (recipe.write)(&scene.other, "next").await;
+    scene.settle().await;
+    assert_eq!((view.state)(), ViewState::text("next"));
+    was_applied
 }
 
 async fn check_kept(scene: &Scene, keep: fn(&Client) -> Box<dyn Keeper>, damage: Damage) -> bool {
-            let keeper = keep(&scene.client);
-            scene.expect_present(&*keeper).await;
-            let was_applied = damage.apply(scene).await;
-            scene.expect_present(&*keeper).await;
-            was_applied
+    let keeper = keep(&scene.client);
+    scene.expect_present(&*keeper).await;
+    let was_applied = damage.apply(scene).await;
+    scene.expect_present(&*keeper).await;
+    was_applied
 }
 
 async fn check_waiting(scene: &Scene, recipe: &Waiting, damage: Damage) -> bool {
-            (recipe.block)(&scene.other).await.unwrap();
-            let waiter = scene.expect_blocked(scene.spawn((recipe.wait)(&scene.client))).await;
-            let was_applied = damage.apply(scene).await;
-            if damage.is_overwrite() {
-assert!(!waiter.is_finished());
-}
-            (recipe.unblock)(&scene.other).await.unwrap();
-            scene.expect_soon(waiter).await.unwrap();
-            was_applied
+    (recipe.block)(&scene.other).await.unwrap();
+    let waiter = scene.expect_blocked(scene.spawn((recipe.wait)(&scene.client))).await;
+    let was_applied = damage.apply(scene).await;
+    if damage.is_overwrite() {
+        assert!(!waiter.is_finished());
+    }
+    (recipe.unblock)(&scene.other).await.unwrap();
+    scene.expect_soon(waiter).await.unwrap();
+    was_applied
 }
 
 async fn check_calls(scene: &Scene, new: fn(&Client) -> Calls, damage: Damage) -> bool {
-            let call = new(&scene.client);
-            call().await.unwrap();
-            scene.settle().await;
-            let was_applied = damage.apply(scene).await;
-            // A recipe may refuse foreign data.
-            let result = scene.expect_soon(call()).await;
-            assert!(result.is_ok() || damage.is_overwrite(), "{result:?}");
-            was_applied
+    let call = new(&scene.client);
+    call().await.unwrap();
+    scene.settle().await;
+    let was_applied = damage.apply(scene).await;
+    // A recipe may refuse foreign data.
+    let result = scene.expect_soon(call()).await;
+    assert!(result.is_ok() || damage.is_overwrite(), "{result:?}");
+    was_applied
 }

@@ -190,9 +190,9 @@ fn a_work_queue_with_receipts() {
             let requeued = scene.ok_or_injected(delivery.requeue_at_tail().await);
             let acked = scene.retry_once(async || ours.take().await?.ack().await).await;
             if scene.can_determine_outcome() {
-assert_eq!(requeued, Some(Settled::Done));
-assert_eq!(acked, Settled::Done);
-}
+                assert_eq!(requeued, Some(Settled::Done));
+                assert_eq!(acked, Settled::Done);
+            }
             assert_eq!(scene.retry_once(async || ours.len().await).await, 0);
         });
     }
@@ -218,8 +218,8 @@ fn workers_that_compete() {
         // Without faults, the loser must have tried several entries at once. Each of those
         // transactions checks an entry, and creates a claim node and a marker node.
         if scene.faults().is_empty() {
-assert!(scene.has_sent(&[Check, Create2, Create2]));
-}
+            assert!(scene.has_sent(&[Check, Create2, Create2]));
+        }
     });
 }
 
@@ -251,10 +251,10 @@ fn consumers_that_compete() {
             for _ in 0..3 {
                 let taken = scene.retry_once(async || queue.take().await).await;
                 if taken.is_certain() {
-items.push(taken.into_item().data()[0]);
-} else {
-assert!(scene.is_in_doubt());
-}
+                    items.push(taken.into_item().data()[0]);
+                } else {
+                    assert!(scene.is_in_doubt());
+                }
             }
             items
         };

@@ -56,7 +56,7 @@ impl Restore {
         scene.admit_all();
         scene.settle().await;
         let has_same_session = scene.client.session() == session;
- assert_eq!(has_same_session, self.keeps_sessions);
+        assert_eq!(has_same_session, self.keeps_sessions);
     }
 }
 
@@ -81,8 +81,8 @@ fn check_exclusive(recipe: &Exclusive) {
         assert_eq!(holder.reports_held(), restore.keeps_sessions);
         assert_eq!(scene.data(&own).is_some(), restore.keeps_sessions);
         if holder.reports_held() {
- assert!(!rival.is_finished());
-}
+            assert!(!rival.is_finished());
+        }
         drop(holder);
         scene.expect_soon(rival).await.unwrap();
     });
@@ -190,12 +190,12 @@ fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
         // Sequential nodes are exempt: their name repeats (as number 0) only because the server
         // deleted the empty parent.
         let has_same_path = scene.expect_present(&*second).await == path;
- let is_sequential = path.ends_with("0000000000");
+        let is_sequential = path.ends_with("0000000000");
         restore.apply(scene, backup).await;
         scene.expect_present(&*second).await;
         if has_same_path && !is_sequential && restore.keeps_sessions {
- assert_eq!(scene.czxid(&path), created, "it was replaced");
-}
+            assert_eq!(scene.czxid(&path), created, "it was replaced");
+        }
     });
     with_each_restore("a removed node comes back", async |scene, restore| {
         let keeper = keep(&scene.client);

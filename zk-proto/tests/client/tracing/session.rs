@@ -77,30 +77,30 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
 #[test]
 fn an_undeleted_node_is_traced_once_and_again_when_it_is_gone() {
     with_recorder(Recorder::default(), |recorder| {
-    let (mut server, client) = ScriptedServer::connected();
-    *recorder.client.lock().unwrap() = Some(client.clone());
-    let kept = KeptNode::new(&client, "/node").unwrap().keep();
-    let stat = Stat { ephemeral_owner: SESSION, ..Stat::default() };
-    server.run_until_idle();
-    server.answer(&Create2Response { path: Some("/node".into()), stat });
-    server.answer(&ExistsResponse { stat });
-    recorder.take();
+        let (mut server, client) = ScriptedServer::connected();
+        *recorder.client.lock().unwrap() = Some(client.clone());
+        let kept = KeptNode::new(&client, "/node").unwrap().keep();
+        let stat = Stat { ephemeral_owner: SESSION, ..Stat::default() };
+        server.run_until_idle();
+        server.answer(&Create2Response { path: Some("/node".into()), stat });
+        server.answer(&ExistsResponse { stat });
+        recorder.take();
 
-    drop(kept);
-    for _ in 0..3 {
-        server.advance(Duration::from_millis(500));
-        while !server.requests.is_empty() {
-            server.refuse(ErrorCode::ThrottledOp);
+        drop(kept);
+        for _ in 0..3 {
+            server.advance(Duration::from_millis(500));
+            while !server.requests.is_empty() {
+                server.refuse(ErrorCode::ThrottledOp);
+            }
         }
-    }
-    let warning = "WARN could not delete a node; retrying path=\"/node\" error=throttled, not executed";
-    assert_eq!(recorder.take(), [warning]);
+        let warning = "WARN could not delete a node; retrying path=\"/node\" error=throttled, not executed";
+        assert_eq!(recorder.take(), [warning]);
 
-    server.expire();
-    server.advance(Duration::from_secs(1));
-    server.connect(SessionId(0x78));
-    assert!(recorder.take().contains(&"INFO the node is gone path=\"/node\"".to_string()));
-    *recorder.client.lock().unwrap() = None;
+        server.expire();
+        server.advance(Duration::from_secs(1));
+        server.connect(SessionId(0x78));
+        assert!(recorder.take().contains(&"INFO the node is gone path=\"/node\"".to_string()));
+        *recorder.client.lock().unwrap() = None;
     });
 }
 

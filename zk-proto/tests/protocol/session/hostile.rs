@@ -45,8 +45,8 @@ fn a_frame_shorter_than_a_header_causes_a_disconnect() {
 #[test]
 fn an_event_that_ends_early_causes_a_disconnect() {
     let whole = event(EventType::NodeCreated, "/a", 7);
-let payload = &whole[LENGTH_BYTES..];
-for len in HEADER_BYTES..payload.len() {
+    let payload = &whole[LENGTH_BYTES..];
+    for len in HEADER_BYTES..payload.len() {
         let mut pair = Pair::connected();
         pair.deliver(&frame(&payload[..len]));
         assert!(pair.take_events()[0].starts_with("Suspended(Violation(Decode"), "{len}");

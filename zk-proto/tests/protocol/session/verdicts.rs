@@ -253,7 +253,7 @@ impl FaultySession {
             }
             let Wants::Link { id, .. } = self.session.wants() else { return };
             let is_dialed = self.link.as_ref().is_some_and(|link| link.id == id);
-if !is_dialed {
+            if !is_dialed {
                 self.link = Some(Link { id, is_open: false, has_session: false, sent: BytesMut::new() });
                 self.session.handle_wall_clock(self.wall, now);
                 self.dial(id, now);
@@ -345,9 +345,9 @@ fn simulate(faults: &[Fault], runs: u64) -> Tally {
         tally.total += 1;
         *tally.named.entry(name).or_default() += 1;
         if is_right {
-tally.right += 1;
-} else {
-tally.wrong_with_certainty += u32::from(report.is_certain);
+            tally.right += 1;
+        } else {
+            tally.wrong_with_certainty += u32::from(report.is_certain);
             println!("{faults:?}, seed {seed}: {report:#}\n");
         }
     }

@@ -64,12 +64,12 @@ impl Server {
     }
 
     fn reset_connection_statistics(&mut self) {
-                for slot in self.connections.slots() {
-                    if let Some(connection) = self.connections.get_mut(slot) {
-                        let established_ms = connection.record.established_ms;
-                        connection.record = super::Record { established_ms, ..Default::default() };
-                    }
-                }
+        for slot in self.connections.slots() {
+            if let Some(connection) = self.connections.get_mut(slot) {
+                let established_ms = connection.record.established_ms;
+                connection.record = super::Record { established_ms, ..Default::default() };
+            }
+        }
     }
 
     fn version_text(&self) -> &'static str {

@@ -55,10 +55,10 @@ impl Server {
     }
 
     fn serve_write_locally(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
-                let identities = self.connections.get(slot).map(|connection| connection.identities.clone());
-                let txn = self.decide(session, &identities.unwrap_or_default(), op, body);
-                let outcome = txn.and_then(|txn| self.apply_txn(txn));
-                self.answer_write(slot, xid, op, outcome);
+        let identities = self.connections.get(slot).map(|connection| connection.identities.clone());
+        let txn = self.decide(session, &identities.unwrap_or_default(), op, body);
+        let outcome = txn.and_then(|txn| self.apply_txn(txn));
+        self.answer_write(slot, xid, op, outcome);
     }
 
     fn serve_read(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {

@@ -62,7 +62,9 @@ impl<'a> Reader<'a, '_> {
     /// Carries out a read, or returns `None` if the operation is not a read.
     pub(crate) fn read(&mut self, op: OpCode, body: Bytes) -> Option<Read<'a>> {
         let read = match op {
-            OpCode::GetData | OpCode::Exists | OpCode::GetChildren | OpCode::GetChildren2 => self.read_with_watch_flag(op, body),
+            OpCode::GetData | OpCode::Exists | OpCode::GetChildren | OpCode::GetChildren2 => {
+                self.read_with_watch_flag(op, body)
+            }
             OpCode::GetAcl => decode(body).and_then(|request: GetAclRequest| self.acl(&request)).into(),
             OpCode::GetAllChildrenNumber => {
                 decode(body).and_then(|request: GetAllChildrenNumberRequest| self.descendants(&request)).into()

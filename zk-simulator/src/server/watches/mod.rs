@@ -156,7 +156,8 @@ impl Table {
         for (connection, modes) in self.by_path.get(path).into_iter().flatten() {
             // A recursive watch never reports `NodeChildrenChanged`, although 3.8 keeps it in the
             // child table.
-            let is_suppressed = *modes == Modes::of(WatchMode::PersistentRecursive) && event == EventType::NodeChildrenChanged;
+            let is_suppressed =
+                *modes == Modes::of(WatchMode::PersistentRecursive) && event == EventType::NodeChildrenChanged;
             if !is_suppressed {
                 reported.insert(*connection);
             }

@@ -37,7 +37,8 @@ impl Scope {
     /// Returns whether a refusal went to this call's client, for a node that the call uses.
     fn covers(&self, refused: &Refused) -> bool {
         let is_used = |root: &String| {
-            let is_descendant_or_sibling = refused.path.strip_prefix(root).is_some_and(|rest| rest.starts_with(['/', '-']));
+            let is_descendant_or_sibling =
+                refused.path.strip_prefix(root).is_some_and(|rest| rest.starts_with(['/', '-']));
             let is_root_or_ancestor = path::ancestors(root).any(|above| above == refused.path);
             is_descendant_or_sibling || is_root_or_ancestor
         };

@@ -55,24 +55,24 @@ impl Heartbeats {
     pub(crate) fn record_heartbeat(&mut self, session: SessionId, server: usize, at: Instant) {
         let is_lost = self.cut_off.contains(&server);
         let Some(heartbeat) = self.by_session.get_mut(&session) else { return };
-let silence = at.saturating_since(heartbeat.at);
-let was_long_silent = silence > heartbeat.timeout * LONG_SILENCE_PERCENT / 100;
-if heartbeat.is_lost || was_long_silent {
+        let silence = at.saturating_since(heartbeat.at);
+        let was_long_silent = silence > heartbeat.timeout * LONG_SILENCE_PERCENT / 100;
+        if heartbeat.is_lost || was_long_silent {
             heartbeat.resumed_at = at;
         }
-heartbeat.at = heartbeat.at.max(at);
-heartbeat.server = Some(server);
-heartbeat.is_lost = is_lost;
+        heartbeat.at = heartbeat.at.max(at);
+        heartbeat.server = Some(server);
+        heartbeat.is_lost = is_lost;
     }
 
     /// Records that a server has crashed, or is cut off from the others.
     pub(crate) fn lost_leader(&mut self, server: usize, at: Instant) {
         self.cut_off.insert(server);
-for heartbeat in self.by_session.values_mut() {
-let may_await_report = at.saturating_since(heartbeat.at) < REPORT_DELAY;
-if heartbeat.server == Some(server) && may_await_report {
-heartbeat.is_lost = true;
-}
+        for heartbeat in self.by_session.values_mut() {
+            let may_await_report = at.saturating_since(heartbeat.at) < REPORT_DELAY;
+            if heartbeat.server == Some(server) && may_await_report {
+                heartbeat.is_lost = true;
+            }
         }
     }
 
@@ -88,9 +88,9 @@ heartbeat.is_lost = true;
 
     /// Returns whether the leader may not have learned of the last heartbeat of a session.
     pub(crate) fn may_be_unreported(&self, session: SessionId, now: Instant) -> bool {
-let Some(heartbeat) = self.by_session.get(&session) else { return true };
-let has_just_resumed = now.saturating_since(heartbeat.resumed_at) <= REPORT_DELAY;
-heartbeat.is_lost || has_just_resumed
+        let Some(heartbeat) = self.by_session.get(&session) else { return true };
+        let has_just_resumed = now.saturating_since(heartbeat.resumed_at) <= REPORT_DELAY;
+        heartbeat.is_lost || has_just_resumed
     }
 }
 

@@ -87,29 +87,30 @@ impl Mechanism for Exchange {
     }
 
     fn deferred(&mut self) -> Option<Work> {
-if self.sasl != Sasl::Slow {
-return None;
-}
-Some(Box::pin(after_a_few_polls(Step::Send("token".into()))))
+        if self.sasl != Sasl::Slow {
+            return None;
+        }
+        Some(Box::pin(after_a_few_polls(Step::Send("token".into()))))
     }
 }
 
 /// Returns the step after a few polls.
 async fn after_a_few_polls(step: Step) -> Step {
     for _ in 0..3 {
-yield_once().await;
-}
-step
+        yield_once().await;
+    }
+    step
 }
 
 async fn yield_once() {
-let mut has_yielded = false;
-poll_fn(|cx| {
-cx.waker().wake_by_ref();
-if has_yielded {
-return Poll::Ready(());
-}
-has_yielded = true;
-Poll::Pending
-}).await;
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        cx.waker().wake_by_ref();
+        if has_yielded {
+            return Poll::Ready(());
+        }
+        has_yielded = true;
+        Poll::Pending
+    })
+    .await;
 }

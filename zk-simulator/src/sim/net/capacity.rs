@@ -180,7 +180,7 @@ impl Net {
                 }
             }
             if let Some(at) = connection.up.send(bytes.split_to(count), done + connection.latency) {
-                self.event_queue.add(at, SimEvent::ArriveUp(id));
+                self.event_queue.add(at, SimEvent::ArriveAtServer(id));
             }
         }
     }
@@ -200,7 +200,7 @@ impl Net {
                 self.traffic.held_bytes = self.traffic.held_bytes.max(connection.down.len() + count);
             }
             if let Some(at) = connection.down.send(bytes.split_to(count), done + connection.latency) {
-                self.event_queue.add(at, SimEvent::ArriveDown(id));
+                self.event_queue.add(at, SimEvent::ArriveAtClient(id));
             }
         }
     }

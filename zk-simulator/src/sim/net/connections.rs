@@ -78,7 +78,7 @@ impl Net {
         }
         let room = input.capacity() - input.len();
         let limit = piece_limit(connection.chunk_size, available);
-let count = available.min(room).min(self.rng.between(1, limit));
+        let count = available.min(room).min(self.rng.between(1, limit));
         let bytes = connection.down.arrived.split_to(count);
         input.put_slice(&bytes);
         let recorder = Recorder { now: self.now, coverage: &mut self.coverage, trace: &mut self.trace };
@@ -128,10 +128,14 @@ let count = available.min(room).min(self.rng.between(1, limit));
         connection.writer = None;
         let at = self.now + connection.latency;
         if let Some(at) = connection.up.close(Close::Fin, at) {
-            self.event_queue.add(at, SimEvent::ArriveUp(id));
+            self.event_queue.add(at, SimEvent::ArriveAtServer(id));
         }
         let process = connection.process;
-        if connection.down.closed.is_none() { if let Some(endpoint) = connection.endpoint { self.abandoned.insert(process, endpoint); } }
+        if connection.down.closed.is_none() {
+            if let Some(endpoint) = connection.endpoint {
+                self.abandoned.insert(process, endpoint);
+            }
+        }
         // The fault is forgotten with the connection, so record that it has hindered the process.
         if was_impeded {
             self.obstruct(process, now);
@@ -144,7 +148,7 @@ let count = available.min(room).min(self.rng.between(1, limit));
     /// Removes a connection that is closed on both sides.
     pub(crate) fn remove_if_closed(&mut self, id: u32) {
         let Some(connection) = self.connections.get(&id) else { return };
-if !connection.is_open_at_client && connection.endpoint.is_none() {
+        if !connection.is_open_at_client && connection.endpoint.is_none() {
             self.connections.remove(&id);
         }
     }
@@ -155,7 +159,7 @@ if !connection.is_open_at_client && connection.endpoint.is_none() {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let without_reply = if connection.drops_next_reply { without_first_reply(&bytes) } else { None };
         if let Some(remaining) = without_reply {
-bytes = remaining;
+            bytes = remaining;
             connection.drops_next_reply = false;
             self.wire.drop_reply(id);
             self.coverage.count("fault", Fault::Swallow.name());
@@ -171,7 +175,7 @@ bytes = remaining;
         let endpoint = connection.endpoint.take();
         connection.up.closed.get_or_insert(Close::Fin);
         if let Some(at) = connection.down.close(close, now + connection.latency) {
-            self.event_queue.add(at, SimEvent::ArriveDown(id));
+            self.event_queue.add(at, SimEvent::ArriveAtClient(id));
         }
         if let Some(endpoint) = endpoint {
             self.by_endpoint.remove(&endpoint);
@@ -181,7 +185,7 @@ bytes = remaining;
     }
 
     /// Delivers what has arrived at the client.
-    pub(crate) fn arrive_down(&mut self, id: u32) {
+    pub(crate) fn arrive_at_client(&mut self, id: u32) {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if connection.down.arrive(now) {
@@ -191,7 +195,7 @@ bytes = remaining;
     }
 
     /// Delivers what has arrived at the server. Returns whether anything has.
-    pub(crate) fn arrive_up(&mut self, id: u32) -> bool {
+    pub(crate) fn arrive_at_server(&mut self, id: u32) -> bool {
         let now = self.now;
         let Some(connection) = self.connections.get_mut(&id) else { return false };
         let has_arrived = connection.up.arrive(now);
@@ -199,7 +203,9 @@ bytes = remaining;
             if let Some(endpoint) = connection.endpoint {
                 self.wire.record_heartbeat(id, endpoint.server, now);
             }
-            if let Some(writer) = connection.writer.take() { writer.wake(); }
+            if let Some(writer) = connection.writer.take() {
+                writer.wake();
+            }
         }
         has_arrived
     }
@@ -217,8 +223,8 @@ bytes = remaining;
         connection.up.cut(kept_up, close, up_at);
         connection.down.cut(kept_down, close, down_at);
         let process = connection.process;
-        self.event_queue.add(up_at, SimEvent::ArriveUp(id));
-        self.event_queue.add(down_at, SimEvent::ArriveDown(id));
+        self.event_queue.add(up_at, SimEvent::ArriveAtServer(id));
+        self.event_queue.add(down_at, SimEvent::ArriveAtClient(id));
         self.obstruct(process, down_at);
     }
 
@@ -226,8 +232,8 @@ bytes = remaining;
     pub(crate) fn stall(&mut self, id: u32, direction: Direction, until: Instant) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let (pipe, event) = match direction {
-            Direction::Up => (&mut connection.up, SimEvent::ArriveUp(id)),
-            Direction::Down => (&mut connection.down, SimEvent::ArriveDown(id)),
+            Direction::Up => (&mut connection.up, SimEvent::ArriveAtServer(id)),
+            Direction::Down => (&mut connection.down, SimEvent::ArriveAtClient(id)),
         };
         let at = pipe.hold(until);
         self.event_queue.add(at, event);

@@ -54,9 +54,9 @@ const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) enum SimEvent {
     /// Bytes may have arrived at the server's side of the connection with this id.
-    ArriveUp(u32),
+    ArriveAtServer(u32),
     /// Bytes may have arrived at the client's side of the connection with this id.
-    ArriveDown(u32),
+    ArriveAtClient(u32),
     /// A dial has reached the server.
     Dialled(u32),
     /// A timer may be due.

@@ -302,7 +302,13 @@ impl Worker<Participants> {
 
     /// Checks the change from `known` to `current`: gains and losses of leadership must alternate,
     /// and fencing tokens must grow. Keeps the candidate's latest term in `newest`.
-    fn check_transition(&self, campaign: &Campaign, known: &Leadership, current: &Leadership, newest: &mut Option<Term>) {
+    fn check_transition(
+        &self,
+        campaign: &Campaign,
+        known: &Leadership,
+        current: &Leadership,
+        newest: &mut Option<Term>,
+    ) {
         let violation = |what: &str| self.fail("alternation", format!("{what}: {known:?}, then {current:?}"));
         match current {
             Leadership::Leading(term) => {

@@ -207,10 +207,12 @@ impl Audit {
     /// Compares the reported outcome of a change with the number of changes that the client's
     /// sessions have committed since the last call. Returns that number.
     fn check(&mut self, task: &Task, path: &'static str, reported: Reported, effect: Effect) -> usize {
-let has_met_stall = self.record_new_sessions(task);
-if has_met_stall { self.note_stall(path, reported, effect); }
-let kinds = self.take_committed_changes(task, path);
-let node = self.nodes.entry(path).or_default();
+        let has_met_stall = self.record_new_sessions(task);
+        if has_met_stall {
+            self.note_stall(path, reported, effect);
+        }
+        let kinds = self.take_committed_changes(task, path);
+        let node = self.nodes.entry(path).or_default();
         let changes = kinds.len();
         let stalled = match node.stalled {
             StalledWrite::Nothing => 0,
@@ -219,8 +221,8 @@ let node = self.nodes.entry(path).or_default();
         };
         task.note(|| format!("{reported:?} of {path}, changed {changes} times, {} may be late", node.late));
         // Some of the committed changes may be late writes of earlier calls.
-let max_late = (node.late + stalled).min(changes);
-let is_consistent = (0..=max_late).any(|late| reported.matches(changes - late, effect));
+        let max_late = (node.late + stalled).min(changes);
+        let is_consistent = (0..=max_late).any(|late| reported.matches(changes - late, effect));
         task.ensure(is_consistent, "outcome", || {
             format!("{reported:?} of {path}, which was carried out {changes} times")
         });
@@ -234,30 +236,30 @@ let is_consistent = (0..=max_late).any(|late| reported.matches(changes - late, e
         changes
     }
 
-/// Records the sessions since the last call. Returns whether one was on a stalled server.
-fn record_new_sessions(&mut self, task: &Task) -> bool {
-let mut has_met_stall = false;
-while let Some(Some(state)) = now_or_never(self.states.next()) {
-if let State::Connected { session, .. } = state {
-self.sessions.insert(session);
-has_met_stall |= task.oracle(|oracle| oracle.stalled == Some(session));
-}
-}
-has_met_stall
-}
+    /// Records the sessions since the last call. Returns whether one was on a stalled server.
+    fn record_new_sessions(&mut self, task: &Task) -> bool {
+        let mut has_met_stall = false;
+        while let Some(Some(state)) = now_or_never(self.states.next()) {
+            if let State::Connected { session, .. } = state {
+                self.sessions.insert(session);
+                has_met_stall |= task.oracle(|oracle| oracle.stalled == Some(session));
+            }
+        }
+        has_met_stall
+    }
 
-/// Returns the changes to `path` that the client's sessions have committed since the last call.
-fn take_committed_changes(&mut self, task: &Task, path: &'static str) -> Vec<WatchedEventKind> {
-let node = self.nodes.entry(path).or_default();
-let is_own = |oracle: &Oracle, zxid| oracle.deed(zxid).is_some_and(|txn| self.sessions.contains(&txn.session));
-let (kinds, last_zxid) = task.oracle(|oracle| {
-let changes = oracle.changes_since(node.counted).iter().filter(|change| &*change.path == path);
-let own = changes.filter(|change| is_own(oracle, change.zxid));
-(Vec::from_iter(own.map(|change| change.kind)), oracle.last())
-});
-node.counted = last_zxid;
-kinds
-}
+    /// Returns the changes to `path` that the client's sessions have committed since the last call.
+    fn take_committed_changes(&mut self, task: &Task, path: &'static str) -> Vec<WatchedEventKind> {
+        let node = self.nodes.entry(path).or_default();
+        let is_own = |oracle: &Oracle, zxid| oracle.deed(zxid).is_some_and(|txn| self.sessions.contains(&txn.session));
+        let (kinds, last_zxid) = task.oracle(|oracle| {
+            let changes = oracle.changes_since(node.counted).iter().filter(|change| &*change.path == path);
+            let own = changes.filter(|change| is_own(oracle, change.zxid));
+            (Vec::from_iter(own.map(|change| change.kind)), oracle.last())
+        });
+        node.counted = last_zxid;
+        kinds
+    }
 
     /// Records that the client has left a stalled server during this change.
     ///
@@ -383,7 +385,7 @@ impl Worker<Ledger> {
         let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
         let changes = audit.check(self, path, reported, effect);
         record.borrow_mut().settle(delta, reported);
-self.count_addition(reported, effect, changes);
+        self.count_addition(reported, effect, changes);
         if reported == Reported::Unknown && effect == Effect::ExactlyOnce {
             self.count("unknown, of what was to be once");
             // Only a policy that can give up refuses a retry after an endless time.
@@ -397,14 +399,14 @@ self.count_addition(reported, effect, changes);
         }
         if let Some(Ok(Outcome::Applied(counted))) = outcome {
             let is_new = record.borrow_mut().results.insert(counted.after);
-let is_valid = is_new && counted.after == counted.before + delta;
+            let is_valid = is_new && counted.after == counted.before + delta;
             self.require(is_valid, || {
                 format!("adding {delta} to {path} gives {counted:?}, which another client has got")
             });
         }
     }
 
-fn count_addition(&self, reported: Reported, effect: Effect, changes: usize) {
+    fn count_addition(&self, reported: Reported, effect: Effect, changes: usize) {
         match reported {
             Reported::Applied if effect == Effect::ExactlyOnce => self.count("added once"),
             Reported::Applied => self.count(if changes > 1 { "added twice" } else { "added" }),
@@ -414,7 +416,7 @@ fn count_addition(&self, reported: Reported, effect: Effect, changes: usize) {
             Reported::Dropped => self.count("change dropped"),
             Reported::Failed => {}
         }
-}
+    }
 
     /// Starts tasks that add to one number at about the same time, and with the same settings.
     fn spawn_concurrent_adds(&self) {
@@ -436,8 +438,8 @@ fn count_addition(&self, reported: Reported, effect: Effect, changes: usize) {
         record.borrow_mut().in_doubt += delta;
         let scope = self.scope(&[NUMBERS[SHARED].path]);
         let outcome = self.client.timeout(limit, number.add(delta)).await.ok();
-let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
-record.borrow_mut().settle(delta, reported);
+        let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
+        record.borrow_mut().settle(delta, reported);
         match outcome {
             Some(Ok(Outcome::Applied(counted))) => {
                 self.count("added beside others");

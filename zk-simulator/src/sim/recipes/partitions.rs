@@ -157,7 +157,8 @@ impl Shares {
         let assigned = self.assigned.all();
         let sets_in_use: BTreeSet<usize> = active.iter().map(|member| member.set).collect();
         for (index, name) in PARTITIONS.iter().enumerate() {
-            let expected_contenders = sets_in_use.iter().filter(|number| partition_set(**number).contains(name)).count();
+            let expected_contenders =
+                sets_in_use.iter().filter(|number| partition_set(**number).contains(name)).count();
             let contenders = oracle.children(&format!("{PATH}/locks/{name}")).count();
             ensure(contenders == expected_contenders, Self::CHECK, || {
                 format!("{contenders} have {name} or wait for it, and {expected_contenders} are to")
@@ -222,7 +223,10 @@ impl Worker<Shares> {
                     let state = member.share.state();
                     self.count("member at rest");
                     self.count_if(!state.dissenters.is_empty(), "dissent at rest");
-                    self.count_if(state.members.len() > partition_set(set_number).len(), "more members than partitions");
+                    self.count_if(
+                        state.members.len() > partition_set(set_number).len(),
+                        "more members than partitions",
+                    );
                     self.count_if(is_blocked, "blocked at rest");
                     until_phase(&self, Phase::Leaving, self.serve(&member)).await;
                     return self.wait_for_shutdown().await;
@@ -335,7 +339,10 @@ impl Worker<Shares> {
                 }
             }
             let status = held.status();
-            self.count_if(previous_status == LockStatus::Held && matches!(status, LockStatus::InDoubt { .. }), "in doubt");
+            self.count_if(
+                previous_status == LockStatus::Held && matches!(status, LockStatus::InDoubt { .. }),
+                "in doubt",
+            );
             self.count_if(previous_status != LockStatus::Held && status == LockStatus::Held, "held after all");
             previous_status = status;
             match self.with_random_timeout(4_000, partition.ended()).await {

@@ -190,7 +190,8 @@ impl Task {
 
     /// Checks a value against the committed history, and against the one that was known before.
     fn check_seen(&self, path: &str, previous: Option<Seen>, seen: Seen) {
-        let require = |holds, what: &str| self.require(holds, || format!("{path}: {what}: {seen:?} behind {previous:?}"));
+        let require =
+            |holds, what: &str| self.require(holds, || format!("{path}: {what}: {seen:?} behind {previous:?}"));
         let data = self.oracle(|oracle| oracle.node_at(path, seen.set_by).and_then(|node| node.data.clone()));
         require(data.is_some(), "a node that was not there");
         let is_invalid = data.as_deref() == Some(INVALID_DATA);
@@ -291,9 +292,9 @@ impl Worker<Values> {
                 2 => _ = self.count_outcome(&scope, "seeded", value.set_if_missing(&new).await),
                 3 => _ = self.count_outcome(&scope, "set", value.set(&new).await),
                 4 => {
-let is_cancelled = self.cancel_within_polls(8, value.set(&new)).await.is_none();
-_ = self.count_if(is_cancelled, "dropped");
-}
+                    let is_cancelled = self.cancel_within_polls(8, value.set(&new)).await.is_none();
+                    _ = self.count_if(is_cancelled, "dropped");
+                }
                 _ => {
                     let Some(zxid) = self.count_swap(&scope, value.compare_and_set(&seen, &new).await) else { return };
                     let is_valid = self.oracle(|oracle| was_as_expected(oracle, path, zxid, seen.set_by()));
@@ -373,9 +374,9 @@ impl Worker<Maps> {
                 2 => _ = self.count_outcome(&scope, "seeded", map.set_if_missing(key, &new).await),
                 3 => _ = self.count_outcome(&scope, "set", map.set(key, &new).await),
                 4 => {
-let is_cancelled = self.cancel_within_polls(8, map.set(key, &new)).await.is_none();
-_ = self.count_if(is_cancelled, "dropped");
-}
+                    let is_cancelled = self.cancel_within_polls(8, map.set(key, &new)).await.is_none();
+                    _ = self.count_if(is_cancelled, "dropped");
+                }
                 5 | 6 => {
                     // A node with children is emptied instead of deleted, and then has a `Stat`.
                     let emptied = self.count_outcome(&scope, "removed", map.remove(key).await).flatten();

@@ -261,44 +261,44 @@ impl Simulation {
 
     /// Returns false if those servers are all down already.
     fn crash_majority(&mut self) -> bool {
-                let majority = self.ensemble.len() / 2 + 1;
-                let mut has_crashed_any = false;
-                for server in 0..majority {
-                    has_crashed_any |= self.crash(Fault::Outage, server);
-                }
-                has_crashed_any
-            }
+        let majority = self.ensemble.len() / 2 + 1;
+        let mut has_crashed_any = false;
+        for server in 0..majority {
+            has_crashed_any |= self.crash(Fault::Outage, server);
+        }
+        has_crashed_any
+    }
 
     /// Returns false if the chosen server is down or isolated already.
     fn isolate_random_server(&mut self) -> bool {
-                let server = self.rng.below(self.ensemble.len());
-                if self.down.contains(&server) || !self.isolated.insert(server) {
-                    return false;
-                }
-                self.record_fault(Fault::Isolation, |_| format!("S{server} is cut off from the others"));
-                self.net.borrow_mut().obstruct_all();
-                let now = self.now();
-                self.ensemble.isolate(server, now);
-                self.net.borrow_mut().wire.heartbeats.lost_leader(server, now);
-                let after = self.rng.millis(100, 10_000);
-                self.schedule(after, SimEvent::Recovery(Recovery::Rejoin(server)));
-                true
-            }
+        let server = self.rng.below(self.ensemble.len());
+        if self.down.contains(&server) || !self.isolated.insert(server) {
+            return false;
+        }
+        self.record_fault(Fault::Isolation, |_| format!("S{server} is cut off from the others"));
+        self.net.borrow_mut().obstruct_all();
+        let now = self.now();
+        self.ensemble.isolate(server, now);
+        self.net.borrow_mut().wire.heartbeats.lost_leader(server, now);
+        let after = self.rng.millis(100, 10_000);
+        self.schedule(after, SimEvent::Recovery(Recovery::Rejoin(server)));
+        true
+    }
 
     /// Returns whether it has expired a session.
     fn expire_random_session(&mut self) -> bool {
-                let sessions: Vec<SessionId> = self.ensemble.sessions().iter().map(|session| session.id).collect();
-                if sessions.is_empty() {
-                    return false;
-                }
-                let session = self.rng.choose(&sessions);
-                if !self.ensemble.expire(session) {
-                    return false;
-                }
-                self.expired_by_fault.insert(session);
-                self.record_fault(Fault::Expiry, |_| format!("{session} is expired"));
-                true
-            }
+        let sessions: Vec<SessionId> = self.ensemble.sessions().iter().map(|session| session.id).collect();
+        if sessions.is_empty() {
+            return false;
+        }
+        let session = self.rng.choose(&sessions);
+        if !self.ensemble.expire(session) {
+            return false;
+        }
+        self.expired_by_fault.insert(session);
+        self.record_fault(Fault::Expiry, |_| format!("{session} is expired"));
+        true
+    }
 
     /// Ends a fault.
     pub(super) fn recover(&mut self, recovery: Recovery) {

@@ -34,7 +34,7 @@ use super::{
 use crate::server::{self, ReadOnly, Version};
 use late_handshake::LateHandshake;
 use processes::Running;
-use refusals::Refusals;
+use refusals::RefusalInjector;
 
 /// How long clients may take to become idle once all faults have ended.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
@@ -53,7 +53,7 @@ pub(super) struct Simulation {
     executor: Executor,
     rng: Rng,
     /// Makes servers reject requests for a while, through overload, a quota or an ACL.
-    refusals: Refusals,
+    refusals: RefusalInjector,
     application: Box<dyn Application>,
     /// The phase of the run, and other state that all processes share.
     common: Rc<Common>,
@@ -96,7 +96,7 @@ impl Simulation {
         let clients = rng.between(*config.clients.start(), *config.clients.end());
         let faults_end_at = Instant::ORIGIN + config.trouble;
         schedule_first_events(&mut net, clients, faults_end_at, &mut rng);
-        let mut refusals = Refusals::new(seed);
+        let mut refusals = RefusalInjector::new(seed);
         if let Some(delay) = refusals.pause() {
             net.event_queue.add(Instant::ORIGIN + delay, SimEvent::NextRefusal);
         }
@@ -220,8 +220,8 @@ impl Simulation {
 
     fn handle_event(&mut self, event: SimEvent) {
         match event {
-            SimEvent::ArriveUp(id) => self.arrive_up(id),
-            SimEvent::ArriveDown(id) => self.net.borrow_mut().arrive_down(id),
+            SimEvent::ArriveAtServer(id) => self.arrive_at_server(id),
+            SimEvent::ArriveAtClient(id) => self.net.borrow_mut().arrive_at_client(id),
             SimEvent::Dialled(id) => self.dialled(id),
             SimEvent::Timer(timer) => self.net.borrow_mut().fire_timer(timer),
             SimEvent::NextFault => self.inject_next_fault(),
@@ -267,7 +267,13 @@ fn schedule_first_events(net: &mut Net, clients: usize, faults_end_at: Instant, 
 fn draw_capacity(is_load_test: bool, seed: u64) -> Option<Capacity> {
     // A separate generator, so that these draws do not affect the others of the run.
     let rng = &mut Rng::new(seed).fork().fork();
-    if is_load_test { Some(Capacity::slow(rng)) } else if rng.once_in(2) { Some(Capacity::fast(rng)) } else { None }
+    if is_load_test {
+        Some(Capacity::slow(rng))
+    } else if rng.once_in(2) {
+        Some(Capacity::fast(rng))
+    } else {
+        None
+    }
 }
 
 /// Draws the properties of the ensemble.

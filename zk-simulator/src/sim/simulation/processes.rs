@@ -68,7 +68,7 @@ impl Simulation {
             return Err(Violation::new("bounds", format!("client P{process} has {open} connections open")));
         }
         let remaining_tasks = self.executor.count(process);
- if remaining_tasks == 0 {
+        if remaining_tasks == 0 {
             self.finish(process);
             if !self.is_healed {
                 self.schedule_replacement();

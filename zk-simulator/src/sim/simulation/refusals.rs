@@ -31,7 +31,7 @@ const DENIED: [i32; 6] = {
 };
 
 /// The refusals of one run.
-pub(super) struct Refusals {
+pub(super) struct RefusalInjector {
     /// The kinds that the seed has chosen.
     kinds: Vec<Refusal>,
     rng: Rng,
@@ -48,7 +48,7 @@ enum Restriction {
     Quota([String; 3]),
 }
 
-impl Refusals {
+impl RefusalInjector {
     pub(super) fn new(seed: u64) -> Self {
         // The inverted seed gives other numbers than the run's main generator.
         let mut rng = Rng::new(!seed);

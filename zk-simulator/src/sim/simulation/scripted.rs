@@ -96,7 +96,7 @@ impl Controls {
     /// Those of [`Client::connected`].
     pub async fn connect_with(&self, configure: impl FnOnce(Builder) -> Builder) -> Result<Client, Error> {
         let process = self.next_process.get();
-self.next_process.set(process + 1);
+        self.next_process.set(process + 1);
         let (client, mut driver) = configure(Builder::new(SERVERS)?).build(self.rng.borrow_mut().seed());
         let io = self.io(process);
         io.lend_clock(&mut driver);
@@ -170,9 +170,13 @@ self.next_process.set(process + 1);
     /// Applies `fault` to each open connection except the operator's.
     fn for_each_connection(&self, fault: impl Fn(&mut Net, u32)) {
         let net = &mut *self.net.borrow_mut();
-let operator_connections = net.live(Some(OPERATOR));
-let all_connections = net.live(None);
-for id in all_connections { if !operator_connections.contains(&id) { fault(net, id); } }
+        let operator_connections = net.live(Some(OPERATOR));
+        let all_connections = net.live(None);
+        for id in all_connections {
+            if !operator_connections.contains(&id) {
+                fault(net, id);
+            }
+        }
     }
 
     fn io(&self, process: u32) -> SimIo {

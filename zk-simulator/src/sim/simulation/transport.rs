@@ -24,8 +24,8 @@ impl Simulation {
     }
 
     /// Passes the bytes that have arrived on a connection to its server.
-    pub(super) fn arrive_up(&mut self, id: u32) {
-        if !self.net.borrow_mut().arrive_up(id) {
+    pub(super) fn arrive_at_server(&mut self, id: u32) {
+        if !self.net.borrow_mut().arrive_at_server(id) {
             return;
         }
         let mut net = self.net.borrow_mut();

@@ -36,7 +36,7 @@ async fn steady<T>(run: &Run, send: impl Fn() -> ResponseFuture<T>) -> Fallible<
         join_all((0..run.scaled(9)).map(|_| run.call(send()))).await
     };
     let calls_by_tick = join_all((0..500).map(tick)).await;
-Ok(calls_by_tick.iter().map(Vec::len).sum())
+    Ok(calls_by_tick.iter().map(Vec::len).sum())
 }
 
 pub(super) async fn read_burst(run: &Run, client: &Client) -> Fallible {
@@ -69,7 +69,7 @@ pub(super) async fn small_then_large(run: &Run, client: &Client) -> Fallible {
     join_all(paths.iter().map(|path| run.call(client.get_data(path).send()))).await;
     join_all((0..120).map(|_| run.call(client.get_data("/large").send()))).await;
     let has_kept_lock = !matches!(guard.status(), LockStatus::Lost(_));
-run.note_call(has_kept_lock);
+    run.note_call(has_kept_lock);
     Ok(())
 }
 
@@ -116,6 +116,6 @@ pub(super) async fn close(run: &Run, client: &Client) -> Fallible {
         ensure(run.now() < began + Duration::from_secs(8), "the session was left to expire")
     };
     let (_closed, takeover) = join(client.close(), run.timed(successor)).await;
-takeover?;
+    takeover?;
     ensure(run.operator.exists("/checkpoint").await?.is_some(), "the last write was dropped")
 }

@@ -105,12 +105,12 @@ impl Link {
         for chunk in chunks {
             self.input.extend_from_slice(chunk);
         }
-let previous_write = self.last_write.replace(now);
-if previous_write.is_none() && self.input.first() == Some(&TLS_HANDSHAKE) {
-return Err(io::Error::other("a Cluster has no TLS: leave it out of the builder, or use a TestServer"));
-}
-let is_back_to_back = previous_write.is_some_and(|previous| now <= previous + BUSY_GAP + self.polling_delay());
-self.writes_in_a_row = if is_back_to_back { self.writes_in_a_row.saturating_add(1) } else { 0 };
+        let previous_write = self.last_write.replace(now);
+        if previous_write.is_none() && self.input.first() == Some(&TLS_HANDSHAKE) {
+            return Err(io::Error::other("a Cluster has no TLS: leave it out of the builder, or use a TestServer"));
+        }
+        let is_back_to_back = previous_write.is_some_and(|previous| now <= previous + BUSY_GAP + self.polling_delay());
+        self.writes_in_a_row = if is_back_to_back { self.writes_in_a_row.saturating_add(1) } else { 0 };
         Ok(self.input.len() - before)
     }
 

@@ -137,7 +137,14 @@ impl Tap {
     }
 
     /// Applies a fault, and then holds back, forwards or drops the request in `frame`.
-    fn inject_at_request(&mut self, injection: Injection, mut frame: BytesMut, server: &mut Server, link: &mut Link, now: Instant) {
+    fn inject_at_request(
+        &mut self,
+        injection: Injection,
+        mut frame: BytesMut,
+        server: &mut Server,
+        link: &mut Link,
+        now: Instant,
+    ) {
         let zxid_before = server.zxid();
         self.inject(injection, server, link, now);
         let delays_request = injection.fault == Fault::Slow && !injection.is_after;

@@ -321,10 +321,7 @@ impl Explorer {
 fn warn_if_nested_result<T>() {
     if type_name::<T>().starts_with("core::result::Result<core::result::Result<") {
         // Unlike `eprintln!`, this shows also when the test passes.
-        _ = writeln!(
-            io::stderr(),
-            "explore: the test returns a Result in a Result, whose error is ignored: add `?`"
-        );
+        _ = writeln!(io::stderr(), "explore: the test returns a Result in a Result, whose error is ignored: add `?`");
     }
 }
 

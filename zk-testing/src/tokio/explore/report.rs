@@ -123,7 +123,8 @@ impl Report<'_> {
         let mut lines = Vec::new();
         // The test may have checked its result before the client had recovered from a fault. That
         // does not explain a run that loops or is stuck.
-        let lasting_fault = if matches!(cause, Cause::StepLimit(_) | Cause::Stalled(_)) { None } else { self.run.unhealed };
+        let lasting_fault =
+            if matches!(cause, Cause::StepLimit(_) | Cause::Stalled(_)) { None } else { self.run.unhealed };
         if let Some(difference) = difference {
             lines.push("the run also differs from an earlier one before its fault, so it may not repeat:".to_owned());
             lines.extend(describe_difference(difference));
@@ -197,7 +198,8 @@ impl Report<'_> {
 
     /// Describes the run's planned faults.
     pub(super) fn faults(&self) -> String {
-        let faults = self.run.plan.0.iter().map(|injection| injection.describe(&self.describe_moment(injection.moment)));
+        let faults =
+            self.run.plan.0.iter().map(|injection| injection.describe(&self.describe_moment(injection.moment)));
         faults.reduce(|earlier, fault| format!("{earlier}; then {fault}")).unwrap_or("without any fault".to_owned())
     }
 
@@ -223,7 +225,8 @@ impl Report<'_> {
     pub(super) fn steps(&self) -> Vec<String> {
         // Idle periods and first connects appear only if they have a fault.
         let is_routine = |step: &Step| matches!(step.kind(), Some(MomentKind::Idle | MomentKind::Start));
-        let steps: Vec<&Step> = self.run.steps.iter().filter(|step| step.fault.is_some() || !is_routine(step)).collect();
+        let steps: Vec<&Step> =
+            self.run.steps.iter().filter(|step| step.fault.is_some() || !is_routine(step)).collect();
         let mut shown: Vec<_> = steps.iter().copied().enumerate().collect();
         if !self.shows_all_steps && steps.len() > SHORT_RUN_STEPS {
             let faults = shown.iter().filter(|(_, step)| step.fault.is_some()).map(|(index, _)| *index);

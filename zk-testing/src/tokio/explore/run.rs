@@ -80,16 +80,16 @@ impl Run {
 
     /// Returns whether a client that is subject to faults has done more than close its session.
     pub(super) fn has_targets(&self) -> bool {
-self.steps.iter().any(|step| match step.kind() {
-None | Some(MomentKind::Start) => false,
-Some(_) => !step.situation.is_reliable && !step.situation.is_closing,
-})
+        self.steps.iter().any(|step| match step.kind() {
+            None | Some(MomentKind::Start) => false,
+            Some(_) => !step.situation.is_reliable && !step.situation.is_closing,
+        })
     }
 
     /// Returns a planned fault whose moment the run never reached.
     pub(super) fn missed(&self) -> Option<Injection> {
         let was_injected = |injection: Injection| self.steps.iter().any(|step| step.fault == Some(injection));
-self.plan.0.iter().copied().find(|injection| !was_injected(*injection))
+        self.plan.0.iter().copied().find(|injection| !was_injected(*injection))
     }
 
     /// Returns how many steps lead up to the last fault, including its own.

@@ -177,7 +177,10 @@ fn describe_result(op: OpCode, frame: &mut Decoder, is_lost: bool) -> Result<Str
         OpCode::Multi => multi_failure(&frame.get()?).unwrap_or_else(applied),
         OpCode::GetData => {
             let data = frame.buffer()?.unwrap_or_default();
-            match as_decimal(&data) { Some(number) => format!("= {number}"), None => count(data.len(), "byte", "bytes") }
+            match as_decimal(&data) {
+                Some(number) => format!("= {number}"),
+                None => count(data.len(), "byte", "bytes"),
+            }
         }
         OpCode::GetChildren | OpCode::GetChildren2 => count(frame.length()?.unwrap_or(0), "child", "children"),
         _ => "ok".to_owned(),

@@ -312,7 +312,8 @@ impl Recording {
 
     /// Records a watch event. Returns its fault.
     pub(super) fn event(&self, client: usize, situation: Situation, frame: Decoder) -> Option<Injection> {
-        let (_, fault) = self.add_moment(&mut self.log(), client, MomentKind::Event, situation, describe::event(frame))?;
+        let (_, fault) =
+            self.add_moment(&mut self.log(), client, MomentKind::Event, situation, describe::event(frame))?;
         fault
     }
 
@@ -348,7 +349,8 @@ impl Recording {
         let number = log.client_mut(client).count_moment(kind);
         let moment = Moment { client, kind, number };
         let fault = self.planned_fault(moment, situation);
-        let step = Step { at: self.elapsed(), client, moment: Some(moment), situation, fault, what, outcome: String::new() };
+        let step =
+            Step { at: self.elapsed(), client, moment: Some(moment), situation, fault, what, outcome: String::new() };
         Some((self.push(log, step)?, fault))
     }
 

@@ -59,11 +59,11 @@ fn random_operations_have_the_same_outcome_as_on_a_real_server() {
     // `sized` selects the full length only if `ZK_TEST_FULL` is set.
     let operations = env_number("ZOOKEEPER_RANDOM_OPERATIONS")
         .map_or(sized(2_000, FULL_RUN_OPERATIONS), |number| number.try_into().unwrap());
-let second_seed = env_number("ZOOKEEPER_RANDOM_SEED");
-run(SEED, operations);
-if let Some(seed) = second_seed {
-run(seed, operations);
-}
+    let second_seed = env_number("ZOOKEEPER_RANDOM_SEED");
+    run(SEED, operations);
+    if let Some(seed) = second_seed {
+        run(seed, operations);
+    }
 }
 
 fn run(seed: u64, operations: usize) {
@@ -71,8 +71,8 @@ fn run(seed: u64, operations: usize) {
     let mut coverage = Coverage::default();
     let mut version = Version::default();
     let mut all_settings = Settings::all();
-let is_full_run = operations >= FULL_RUN_OPERATIONS;
-if !is_full_run {
+    let is_full_run = operations >= FULL_RUN_OPERATIONS;
+    if !is_full_run {
         // Starting more servers would take longer than the operations.
         all_settings.truncate(1);
     }
@@ -88,10 +88,10 @@ if !is_full_run {
     println!("{coverage}");
     let rare = coverage::rare(&coverage, version);
     println!("rare: {rare:#?}");
-if is_full_run {
-    let missing: Vec<_> = rare.iter().filter(|(_, count)| *count == 0).collect();
-    assert!(missing.is_empty(), "seed {seed}: did not occur: {missing:#?}");
-}
+    if is_full_run {
+        let missing: Vec<_> = rare.iter().filter(|(_, count)| *count == 0).collect();
+        assert!(missing.is_empty(), "seed {seed}: did not occur: {missing:#?}");
+    }
 }
 
 /// Sends this many operations to two servers with these settings. Returns what occurred, and the

@@ -100,14 +100,13 @@ fn four_letter_words_are_answered_as_by_a_real_server() {
 
 /// Returns the lines of `mntr` that must match exactly, and the keys of those whose values vary.
 fn comparable_metrics(text: &str) -> Vec<String> {
-        let line = |name| text.lines().find(|line| line.starts_with(&format!("zk_{name}\t"))).unwrap_or_default();
-        let exact = ["server_state", "znode_count", "ephemerals_count", "watch_count", "global_sessions"];
-        let latencies = ["min_latency", "max_latency", "avg_latency"];
-        let varying =
-            ["version", "num_alive_connections", "outstanding_requests", "uptime"].into_iter().chain(latencies);
-        let exact_lines = exact.map(|name| line(name).to_owned());
-        let varying_keys = varying.flat_map(|name| keys(line(name)));
-        exact_lines.into_iter().chain(varying_keys).collect()
+    let line = |name| text.lines().find(|line| line.starts_with(&format!("zk_{name}\t"))).unwrap_or_default();
+    let exact = ["server_state", "znode_count", "ephemerals_count", "watch_count", "global_sessions"];
+    let latencies = ["min_latency", "max_latency", "avg_latency"];
+    let varying = ["version", "num_alive_connections", "outstanding_requests", "uptime"].into_iter().chain(latencies);
+    let exact_lines = exact.map(|name| line(name).to_owned());
+    let varying_keys = varying.flat_map(|name| keys(line(name)));
+    exact_lines.into_iter().chain(varying_keys).collect()
 }
 
 /// Asserts that both servers answer a word with the same relevant parts.

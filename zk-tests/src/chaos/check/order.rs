@@ -44,45 +44,45 @@ pub(super) fn check_versions(history: &History, violations: &mut Vec<Violation>)
                 zxid: revision.mzxid,
                 op,
             });
-check_expected_version(op, path, revision.version, violations);
+            check_expected_version(op, path, revision.version, violations);
         }
     }
     let mut compared = 0;
     for ((path, _), mut writes) in nodes {
         compared += writes.len();
-check_versions_follow_zxids(path, &mut writes, violations);
+        check_versions_follow_zxids(path, &mut writes, violations);
     }
     compared
 }
 
 /// A write to one node, with the version that it produced.
-    struct Write<'a> {
-        version: i32,
-        zxid: i64,
-        op: &'a Op,
-    }
+struct Write<'a> {
+    version: i32,
+    zxid: i64,
+    op: &'a Op,
+}
 
 fn check_expected_version(op: &Op, path: &str, version: i32, violations: &mut Vec<Violation>) {
-            let Call::Set(sets) = &op.call else { return };
-            let expected = sets.iter().find(|set| set.path == path).and_then(|set| set.expected);
-            if expected.is_some_and(|expected| expected.wrapping_add(1) != version) {
-                let what = format!("{path} has version {version} where {expected:?} was expected");
-                violations.push(Violation::new("compare and set", what, [op]));
-            }
+    let Call::Set(sets) = &op.call else { return };
+    let expected = sets.iter().find(|set| set.path == path).and_then(|set| set.expected);
+    if expected.is_some_and(|expected| expected.wrapping_add(1) != version) {
+        let what = format!("{path} has version {version} where {expected:?} was expected");
+        violations.push(Violation::new("compare and set", what, [op]));
+    }
 }
 
 fn check_versions_follow_zxids(path: &str, writes: &mut [Write<'_>], violations: &mut Vec<Violation>) {
-        writes.sort_by_key(|write| (write.version, write.zxid));
-        for pair in writes.windows(2) {
-            let [write, next] = pair else { continue };
-            if write.version == next.version || write.zxid >= next.zxid {
-                let what = format!(
-                    "{path} has version {} by {:#x}, and version {} by {:#x}",
-                    write.version, write.zxid, next.version, next.zxid
-                );
-                violations.push(Violation::new("versions", what, [write.op, next.op]));
-            }
+    writes.sort_by_key(|write| (write.version, write.zxid));
+    for pair in writes.windows(2) {
+        let [write, next] = pair else { continue };
+        if write.version == next.version || write.zxid >= next.zxid {
+            let what = format!(
+                "{path} has version {} by {:#x}, and version {} by {:#x}",
+                write.version, write.zxid, next.version, next.zxid
+            );
+            violations.push(Violation::new("versions", what, [write.op, next.op]));
         }
+    }
 }
 
 /// Returns the zxid of an acknowledged write.

@@ -107,7 +107,7 @@ fn newest_writes_by_path(history: &History) -> BTreeMap<&str, Vec<Completed<'_, 
 fn known_changes(history: &History) -> BTreeMap<&str, Vec<(i64, &Op)>> {
     let mut known_changes: BTreeMap<&str, Vec<(i64, &Op)>> = BTreeMap::new();
     for op in history.ops.values() {
-        for (path, revision) in op.writes(){
+        for (path, revision) in op.writes() {
             known_changes.entry(path).or_default().push((revision.mzxid, op));
         }
         if let Some((path, Some(revision))) = op.read() {

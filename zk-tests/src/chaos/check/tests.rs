@@ -143,7 +143,10 @@ fn an_ephemeral_node_exists_until_it_is_deleted_or_its_session_ends() {
         (0, vec![deleted(), absent((4, 6)), present((4, 6))]),
         (1, vec![deleted(), present((6, 7))]),
         // The node is left at the end.
-        (1, vec![op(3, 1, (4, 5), set("/a"), unknown()), edit_final_state(|state| state.ephemerals.insert("1".into()))]),
+        (
+            1,
+            vec![op(3, 1, (4, 5), set("/a"), unknown()), edit_final_state(|state| state.ephemerals.insert("1".into()))],
+        ),
     ] {
         // Session 1 creates a node, and lives until the tenth second.
         steps.push(op(1, 1, (1, 2), create("/e/1", Kind::Ephemeral), created("/e/1", 10)));

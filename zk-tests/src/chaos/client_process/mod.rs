@@ -98,15 +98,15 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
         runtime.spawn(tasks::states(client));
     }
 
-// The workers end after `FINISH`.
-wait_for_tasks(&workers);
-recorder.send(&Record::PhaseDone);
-phases.wait(Phase::Compare);
+    // The workers end after `FINISH`.
+    wait_for_tasks(&workers);
+    recorder.send(&Record::PhaseDone);
+    phases.wait(Phase::Compare);
 
-// The cache tasks end after `COMPARE`.
-wait_for_tasks(&cache_tasks);
-recorder.send(&Record::PhaseDone);
-phases.wait(Phase::Exit);
+    // The cache tasks end after `COMPARE`.
+    wait_for_tasks(&cache_tasks);
+    recorder.send(&Record::PhaseDone);
+    phases.wait(Phase::Exit);
 
     runtime.close(clients);
     Ok(())
@@ -118,7 +118,11 @@ async fn counted(_reference: Arc<()>, task: tasks::Task) {
 }
 
 /// Waits until all `counted` tasks with a clone of `reference` have ended.
-fn wait_for_tasks(reference: &Arc<()>) { while Arc::strong_count(reference) > 1 { thread::sleep(Duration::from_millis(20)); } }
+fn wait_for_tasks(reference: &Arc<()>) {
+    while Arc::strong_count(reference) > 1 {
+        thread::sleep(Duration::from_millis(20));
+    }
+}
 
 /// Reads commands in the background.
 fn read_commands(stream: TcpStream, phases: Arc<Phases>) {

@@ -75,9 +75,9 @@ fn an_interrupted_import_is_open_to_its_own_credentials_and_no_others() {
     assert_eq!(acl_of(&server, "/t/a"), [owned_by("bob"), owned_by("eve")]);
     zk.ok(&format!("{EVE} rm -r /t/a"));
     zk.run_with_stdin(&format!("{SUPER} import --overwrite /t"), export).ok();
-for path in ["/t", "/t/a", "/t/a/b"] {
-assert_eq!(acl_of(&server, path), [owned_by("bob")], "{path}");
-}
+    for path in ["/t", "/t/a", "/t/a/b"] {
+        assert_eq!(acl_of(&server, path), [owned_by("bob")], "{path}");
+    }
 }
 
 #[test]

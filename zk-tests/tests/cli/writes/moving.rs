@@ -84,20 +84,25 @@ fn has_their_data(server: &TestServer, path: &str) -> bool {
 
 /// Runs `mv /a /b`, and calls `apply` after one of its requests. Also returns that request's
 /// operation, or `None` if `mv` sent fewer requests or `/a/q` was already gone.
-fn move_with_change(server: &TestServer, options: &str, change_after_request: usize, apply: fn(&Client) -> bool) -> (Outcome, Option<OpCode>) {
-            let other = zk_blocking::connect(&server.connect_string()).unwrap();
-            let mut requests = 0;
-            let (sender, changes) = std::sync::mpsc::channel();
-            let relay = relay(server.address(), move |op| {
-                requests += 1;
-                if requests == change_after_request && apply(&other) {
-                    sender.send(op).unwrap();
-                }
-                Reply::Pass
-            });
+fn move_with_change(
+    server: &TestServer,
+    options: &str,
+    change_after_request: usize,
+    apply: fn(&Client) -> bool,
+) -> (Outcome, Option<OpCode>) {
+    let other = zk_blocking::connect(&server.connect_string()).unwrap();
+    let mut requests = 0;
+    let (sender, changes) = std::sync::mpsc::channel();
+    let relay = relay(server.address(), move |op| {
+        requests += 1;
+        if requests == change_after_request && apply(&other) {
+            sender.send(op).unwrap();
+        }
+        Reply::Pass
+    });
 
-            let outcome = Zk::on(relay.connect_string()).run(&format!("{BOB} {options} mv /a /b"));
-(outcome, changes.try_recv().ok())
+    let outcome = Zk::on(relay.connect_string()).run(&format!("{BOB} {options} mv /a /b"));
+    (outcome, changes.try_recv().ok())
 }
 
 /// Runs `mv /a /b` repeatedly, and applies the change after a later request each time. Checks that
@@ -108,9 +113,9 @@ fn change_during_moves(Change { apply, has_change, may_be_reported }: Change) {
             let (server, zk) = in_memory();
             create_tree(&zk);
 
-let (outcome, changed_after) = move_with_change(&server, options, change_after_request, apply);
+            let (outcome, changed_after) = move_with_change(&server, options, change_after_request, apply);
 
-let Some(preceding_op) = changed_after else {
+            let Some(preceding_op) = changed_after else {
                 outcome.ok();
                 break;
             };
@@ -122,9 +127,7 @@ let Some(preceding_op) = changed_after else {
                 );
             } else {
                 let final_path = if outcome.code == Some(0) { "/b/q" } else { "/a/q" };
-assert!(has_change(&server, final_path),
-                    "{change_after_request}: {outcome}"
-                );
+                assert!(has_change(&server, final_path), "{change_after_request}: {outcome}");
             }
         }
     }

@@ -44,9 +44,9 @@ fn every_page_is_checked_and_linked_from_the_index() {
 
     for entry in fs::read_dir(root().join("docs/embedding")).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
-if name == "README.md" {
-continue;
-}
+        if name == "README.md" {
+            continue;
+        }
         assert!(PAGES.iter().any(|page| page.name == name), "{name} is not in `PAGES`");
         assert!(index.contains(&format!("({name})")), "{name}");
     }

@@ -117,15 +117,15 @@ fn run(mut command: Command) {
     let mut process = Process::start(command);
     let mut done = Vec::new();
     while let Some(line) = process.line() {
-if let Some(step) = line.strip_prefix("ok: ") {
-done.push(step.to_owned());
-continue;
-}
-match line.as_str() {
-"? cut" => server.cut_connections(),
-"? expire" => server.expire_sessions(),
-_ => continue,
-}
+        if let Some(step) = line.strip_prefix("ok: ") {
+            done.push(step.to_owned());
+            continue;
+        }
+        match line.as_str() {
+            "? cut" => server.cut_connections(),
+            "? expire" => server.expire_sessions(),
+            _ => continue,
+        }
         process.send("done");
     }
     let status = process.end();

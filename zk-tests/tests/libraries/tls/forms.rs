@@ -150,13 +150,13 @@ fn a_self_signed_certificate_is_trusted_when_it_is_given_itself() {
 
 /// Returns `text` itself, and copies that are damaged in various ways.
 fn damaged_variants(text: &[u8]) -> Vec<Vec<u8>> {
-        // Intact, without the first byte, and doubled.
-        let mut variants = vec![text.to_vec(), text[1..].to_vec(), text.repeat(2)];
-        // Without the first line.
-        variants.extend(text.iter().position(|byte| *byte == b'\n').map(|end| text[end + 1..].to_vec()));
-        // Truncated, and with one byte replaced. The strides only limit the number of cases.
-        variants.extend((0..text.len()).step_by(31).map(|end| text[..end].to_vec()));
-        variants.extend((0..text.len()).step_by(23).map(|at| [&text[..at], b"-", &text[at + 1..]].concat()));
+    // Intact, without the first byte, and doubled.
+    let mut variants = vec![text.to_vec(), text[1..].to_vec(), text.repeat(2)];
+    // Without the first line.
+    variants.extend(text.iter().position(|byte| *byte == b'\n').map(|end| text[end + 1..].to_vec()));
+    // Truncated, and with one byte replaced. The strides only limit the number of cases.
+    variants.extend((0..text.len()).step_by(31).map(|end| text[..end].to_vec()));
+    variants.extend((0..text.len()).step_by(23).map(|at| [&text[..at], b"-", &text[at + 1..]].concat()));
     variants
 }
 

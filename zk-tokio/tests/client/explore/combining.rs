@@ -195,23 +195,23 @@ async fn run(feature: Feature, mode: Mode, seed: u64) -> (Duration, Vec<CallResu
 
 /// Starts the calls `spacing` apart. Returns the results of those without `dropped_after`.
 async fn run_round(caller: &Caller, round: Vec<Call>, spacing: Duration) -> Vec<CallResult> {
-        let mut tasks = Vec::new();
-        for call in round {
-            let future = caller(call);
-            let limit = call.dropped_after.unwrap_or(Duration::from_secs(3_600));
-            tasks.push((call, tokio::spawn(timeout(limit, future))));
-            if !spacing.is_zero() {
-                sleep(spacing).await;
-            }
+    let mut tasks = Vec::new();
+    for call in round {
+        let future = caller(call);
+        let limit = call.dropped_after.unwrap_or(Duration::from_secs(3_600));
+        tasks.push((call, tokio::spawn(timeout(limit, future))));
+        if !spacing.is_zero() {
+            sleep(spacing).await;
         }
-let mut seen = Vec::new();
-for (call, task) in tasks {
-            let result = task.await.unwrap();
-            if call.dropped_after.is_none() {
-                seen.push(result.expect("the call ends"));
-            }
+    }
+    let mut seen = Vec::new();
+    for (call, task) in tasks {
+        let result = task.await.unwrap();
+        if call.dropped_after.is_none() {
+            seen.push(result.expect("the call ends"));
         }
-seen
+    }
+    seen
 }
 
 async fn vary_latency(cluster: Cluster, round_trip: Duration, jitter: Duration, mut rng: Rng) {

@@ -163,7 +163,7 @@ fn a_task_that_panics_fails_the_run_although_the_program_has_replaced_the_hook()
         let mut child = Command::new(env::current_exe().unwrap());
         let output = child.arg("has_replaced_the_hook").env(IS_CHILD, "1").env_remove("ZK_EXPLORE").output().unwrap();
         assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
-return;
+        return;
     }
     let after_set_hook = failure_report(async |cluster: Cluster| {
         std::panic::set_hook(Box::new(|_| {}));

@@ -432,22 +432,22 @@ fn set_watch(pair: &mut Pair, request: &impl Watched, error: ErrorCode) {
 
 /// Returns a session that has set data, exist and recursive watches on `paths`, in turn.
 fn with_three_kinds_of_watches(paths: &[String]) -> NumberedPair {
-        let mut pair = NumberedPair::connected_with(without_window());
-        for (index, path) in paths.iter().enumerate() {
-            let index = index as u32;
-            match index % 3 {
-                0 => drop(pair.watch(&GetData::new(path), index, index)),
-                1 => drop(pair.watch(&Exists::new(path), index, index)),
-                _ => drop(pair.watch(&recursive(path), index, index)),
-            }
+    let mut pair = NumberedPair::connected_with(without_window());
+    for (index, path) in paths.iter().enumerate() {
+        let index = index as u32;
+        match index % 3 {
+            0 => drop(pair.watch(&GetData::new(path), index, index)),
+            1 => drop(pair.watch(&Exists::new(path), index, index)),
+            _ => drop(pair.watch(&recursive(path), index, index)),
         }
-        for request in pair.take_requests() {
-            let missing = request.op == OpCode::Exists;
-            let error = if missing { ErrorCode::NoNode } else { ErrorCode::Ok };
-            pair.zxid += 1;
-            pair.deliver(&reply(request.xid, pair.zxid, error, &[]));
-            pair.take_events();
-        }
+    }
+    for request in pair.take_requests() {
+        let missing = request.op == OpCode::Exists;
+        let error = if missing { ErrorCode::NoNode } else { ErrorCode::Ok };
+        pair.zxid += 1;
+        pair.deliver(&reply(request.xid, pair.zxid, error, &[]));
+        pair.take_events();
+    }
     pair
 }
 

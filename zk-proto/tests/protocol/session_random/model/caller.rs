@@ -68,7 +68,8 @@ impl RandomRun {
         let options = self.options(read.is_some());
         let read = read.map(|(read, path)| (read, self.server_path(&options, path)));
         // Reads with a small declared size may be batched.
-        let max_node_bytes = if options.resend { self.rng.choose(&[0, 1000, 1000, NEVER_BATCHED]) } else { NEVER_BATCHED };
+        let max_node_bytes =
+            if options.resend { self.rng.choose(&[0, 1000, 1000, NEVER_BATCHED]) } else { NEVER_BATCHED };
         if let Ok(id) = self.session.submit_small(request, max_node_bytes, tag, options) {
             self.ledger.on_submit(tag, PendingRequest { id: Some(id), read, watch: None });
         }

@@ -271,7 +271,11 @@ impl Ensemble {
         let path = required_path(path);
         let node = self.nodes.get(&path).cloned();
         if watch && (node.is_some() || received.op == OpCode::Exists) {
-            let list = if received.op == OpCode::GetChildren2 { &mut connection.child_watches } else { &mut connection.data_watches };
+            let list = if received.op == OpCode::GetChildren2 {
+                &mut connection.child_watches
+            } else {
+                &mut connection.data_watches
+            };
             add_mode(list, &path, ONCE, self.is_before_3_9);
         }
         let node = node.ok_or(ErrorCode::NoNode)?;
@@ -358,7 +362,9 @@ impl Ensemble {
                 };
                 match missed {
                     Some(event_type) => connection.send(&event(event_type, path, -1)),
-                    None if kind == WatchKind::Child => add_mode(&mut connection.child_watches, path, ONCE, self.is_before_3_9),
+                    None if kind == WatchKind::Child => {
+                        add_mode(&mut connection.child_watches, path, ONCE, self.is_before_3_9)
+                    }
                     None => add_mode(&mut connection.data_watches, path, ONCE, self.is_before_3_9),
                 }
             }

@@ -266,7 +266,11 @@ impl Ledger {
             if only_children_differ && shown_pzxid.is_some_and(|zxid| self.hidden_zxids.contains(&zxid)) {
                 self.overdue_watches.insert(*tag);
             } else {
-                assert_eq!((known_mzxid, known_pzxid), (shown_mzxid, shown_pzxid), "{watch:?} missed a change of {path}");
+                assert_eq!(
+                    (known_mzxid, known_pzxid),
+                    (shown_mzxid, shown_pzxid),
+                    "{watch:?} missed a change of {path}"
+                );
             }
         }
     }

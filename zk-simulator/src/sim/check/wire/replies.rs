@@ -56,7 +56,15 @@ impl Link {
         recorder.note(|| format!("{self} < connect response {session}, {timeout_ms} ms"));
         self.is_read_only = response.read_only == Some(true);
         let is_refused = timeout_ms <= 0;
-        let name = if self.is_read_only { "read-only" } else if is_refused { "refused" } else if session == requested { "resumed" } else { "new" };
+        let name = if self.is_read_only {
+            "read-only"
+        } else if is_refused {
+            "refused"
+        } else if session == requested {
+            "resumed"
+        } else {
+            "new"
+        };
         recorder.coverage.count("connect response", name);
         if is_refused {
             self.stage = Stage::Refused;
@@ -136,7 +144,12 @@ impl Link {
     }
 
     /// Checks that a session's zxids do not decrease, and records the latest.
-    fn check_zxid_order(&self, session: SessionId, header: &ReplyHeader, history: &mut History) -> Result<(), Violation> {
+    fn check_zxid_order(
+        &self,
+        session: SessionId,
+        header: &ReplyHeader,
+        history: &mut History,
+    ) -> Result<(), Violation> {
         let ReplyHeader { xid, zxid, .. } = *header;
         let last = history.reported.entry(session).or_default();
         let has_zxid = zxid.0 > 0;
@@ -228,7 +241,13 @@ fn check_against_history(
 }
 
 /// Checks the listed children against those that `path` had at `zxid`.
-fn check_children(op: OpCode, path: &str, reply: GetChildren2Response, zxid: Zxid, oracle: &Oracle) -> Result<(), String> {
+fn check_children(
+    op: OpCode,
+    path: &str,
+    reply: GetChildren2Response,
+    zxid: Zxid,
+    oracle: &Oracle,
+) -> Result<(), String> {
     let node = oracle.node_at(path, zxid);
     let names: Vec<_> = reply.children.into_iter().flatten().flatten().collect();
     let prefix = if path == "/" { "" } else { path };
@@ -251,6 +270,8 @@ fn has_taken_effect(oracle: &Oracle, zxid: Zxid, session: SessionId) -> bool {
 fn check_committed(oracle: &Oracle, zxid: Zxid, session: SessionId, path: &str) -> Result<(), String> {
     match oracle.deed(zxid) {
         Some(transaction) if transaction.session == session && transaction.paths.contains(path) => Ok(()),
-        transaction => Err(format!("a write of {path} was answered with {zxid}, of which the history says {transaction:?}")),
+        transaction => {
+            Err(format!("a write of {path} was answered with {zxid}, of which the history says {transaction:?}"))
+        }
     }
 }

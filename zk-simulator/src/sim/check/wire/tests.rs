@@ -153,8 +153,8 @@ fn watches_that_were_not_set_on_the_last_connection_may_be_set_from_an_earlier_z
         tap.send_connect_request(SESSION, if is_answered { 7 } else { 5 }).unwrap();
         tap.accept_session().unwrap();
 
-let is_violation = tap.request(SET_WATCHES, OpCode::SetWatches, &watches(5)).is_err();
-assert_eq!(is_violation, is_answered, "{is_answered}");
+        let is_violation = tap.request(SET_WATCHES, OpCode::SetWatches, &watches(5)).is_err();
+        assert_eq!(is_violation, is_answered, "{is_answered}");
     }
 }
 

@@ -122,34 +122,33 @@ impl Actor {
         }
     }
 
-            
-async fn watch_data(&self, path: &str, before: &KnownBeforeCall) {
-                let call = self.client.get_data(path).watch();
-                if let Some((data, stat, watcher)) = self.call_ok(&format!("watch data of {path}"), call).await {
-                    self.track_watch(path, watcher, KnownState::Data(stat.mzxid), before);
-                    self.check_reply_state(path, Some(&stat), Some(&data), before);
-                }
-            }
-            
-async fn watch_existence(&self, path: &str, before: &KnownBeforeCall) {
-                let call = self.client.exists(path).watch();
-                if let Some((stat, watcher)) = self.call_ok(&format!("watch {path}"), call).await {
-                    let known = match &stat {
-                        Some(stat) => KnownState::Data(stat.mzxid),
-                        None => KnownState::Missing(self.client.last_zxid()),
-                    };
-                    self.track_watch(path, watcher, known, before);
-                    self.check_reply_state(path, stat.as_ref(), None, before);
-                }
-            }
-            
-async fn watch_children(&self, path: &str, before: &KnownBeforeCall) {
-                let call = self.client.get_children(path).watch();
-                if let Some((_, stat, watcher)) = self.call_ok(&format!("watch children of {path}"), call).await {
-                    self.track_watch(path, watcher, KnownState::Children(stat.czxid, stat.pzxid), before);
-                    self.check_reply_state(path, Some(&stat), None, before);
-                }
-            }
+    async fn watch_data(&self, path: &str, before: &KnownBeforeCall) {
+        let call = self.client.get_data(path).watch();
+        if let Some((data, stat, watcher)) = self.call_ok(&format!("watch data of {path}"), call).await {
+            self.track_watch(path, watcher, KnownState::Data(stat.mzxid), before);
+            self.check_reply_state(path, Some(&stat), Some(&data), before);
+        }
+    }
+
+    async fn watch_existence(&self, path: &str, before: &KnownBeforeCall) {
+        let call = self.client.exists(path).watch();
+        if let Some((stat, watcher)) = self.call_ok(&format!("watch {path}"), call).await {
+            let known = match &stat {
+                Some(stat) => KnownState::Data(stat.mzxid),
+                None => KnownState::Missing(self.client.last_zxid()),
+            };
+            self.track_watch(path, watcher, known, before);
+            self.check_reply_state(path, stat.as_ref(), None, before);
+        }
+    }
+
+    async fn watch_children(&self, path: &str, before: &KnownBeforeCall) {
+        let call = self.client.get_children(path).watch();
+        if let Some((_, stat, watcher)) = self.call_ok(&format!("watch children of {path}"), call).await {
+            self.track_watch(path, watcher, KnownState::Children(stat.czxid, stat.pzxid), before);
+            self.check_reply_state(path, Some(&stat), None, before);
+        }
+    }
 
     /// Hands a watcher to the `WatchSet`, which checks its events against the `known` state.
     fn track_watch(&self, path: &str, watcher: Watcher, known: KnownState, before: &KnownBeforeCall) {

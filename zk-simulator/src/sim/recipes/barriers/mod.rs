@@ -208,7 +208,8 @@ impl Worker<Rooms> {
         let scope = self.scope(&[ROOMS[room].0]);
         let entered = match self.below(6) {
             0 => {
-                let entered = until_phase(self, Phase::Leaving, self.cancel_within_polls(MAX_POLLS, barrier.enter())).await?;
+                let entered =
+                    until_phase(self, Phase::Leaving, self.cancel_within_polls(MAX_POLLS, barrier.enter())).await?;
                 self.count_if(entered.is_none(), "gave up entering");
                 entered?.map(Some)
             }
@@ -232,7 +233,9 @@ impl Worker<Rooms> {
         let member = self.shared.rooms.borrow()[room].members.get(own.as_str()).copied();
         let open_states = self.oracle(|oracle| open_states_since(oracle, path, began));
         let is_admitted = member.is_some_and(|member| member.is_admitted);
-        self.require(is_admitted && !open_states.is_empty(), || format!("{own} has entered an empty room before its time"));
+        self.require(is_admitted && !open_states.is_empty(), || {
+            format!("{own} has entered an empty room before its time")
+        });
 
         let is_latecomer = open_states.iter().all(|state| member.is_some_and(|member| member.since >= state.opened_by));
         self.count(if is_latecomer { "entered late" } else { "entered" });

@@ -61,38 +61,44 @@ impl Replay {
         }
     }
 
-            fn add_node(&mut self, oracle: &Oracle, path: &Arc<str>, node: Arc<CachedNode>) -> Result<(), String> {
-                self.check_node(oracle, path, &node)?;
-                let parent = path::parent(path).unwrap_or("/");
-                let is_top_level = level(self.root, path) == Some(*self.levels.start());
-if !is_top_level && !self.nodes.contains_key(parent) {
-                    return Err(format!("{path} is added before its parent"));
-                }
-                match self.nodes.insert(path.clone(), node) {
-                    None => Ok(()),
-                    Some(old) => Err(format!("{path} is added, and there is {old:?}")),
-                }
-            }
-            
-fn update_node(&mut self, oracle: &Oracle, path: &Arc<str>, old: &CachedNode, node: Arc<CachedNode>) -> Result<(), String> {
-                self.check_node(oracle, path, &node)?;
-                let is_later = old.stat.czxid == node.stat.czxid && old.stat.mzxid < node.stat.mzxid;
-                match self.nodes.insert(path.clone(), node) {
-                    Some(reported) if *reported == *old && is_later => Ok(()),
-                    reported => Err(format!("{path} is updated from {old:?}, and there was {reported:?}")),
-                }
-            }
-            
-fn remove_node(&mut self, path: &str, node: &CachedNode) -> Result<(), String> {
-                let prefix = format!("{path}/");
-                if let Some(below) = self.nodes.keys().find(|other| other.starts_with(&prefix)) {
-                    return Err(format!("{path} is removed before {below}"));
-                }
-                match self.nodes.remove(path) {
-                    Some(reported) if *reported == *node => Ok(()),
-                    reported => Err(format!("{path} is removed as {node:?}, and there was {reported:?}")),
-                }
-            }
+    fn add_node(&mut self, oracle: &Oracle, path: &Arc<str>, node: Arc<CachedNode>) -> Result<(), String> {
+        self.check_node(oracle, path, &node)?;
+        let parent = path::parent(path).unwrap_or("/");
+        let is_top_level = level(self.root, path) == Some(*self.levels.start());
+        if !is_top_level && !self.nodes.contains_key(parent) {
+            return Err(format!("{path} is added before its parent"));
+        }
+        match self.nodes.insert(path.clone(), node) {
+            None => Ok(()),
+            Some(old) => Err(format!("{path} is added, and there is {old:?}")),
+        }
+    }
+
+    fn update_node(
+        &mut self,
+        oracle: &Oracle,
+        path: &Arc<str>,
+        old: &CachedNode,
+        node: Arc<CachedNode>,
+    ) -> Result<(), String> {
+        self.check_node(oracle, path, &node)?;
+        let is_later = old.stat.czxid == node.stat.czxid && old.stat.mzxid < node.stat.mzxid;
+        match self.nodes.insert(path.clone(), node) {
+            Some(reported) if *reported == *old && is_later => Ok(()),
+            reported => Err(format!("{path} is updated from {old:?}, and there was {reported:?}")),
+        }
+    }
+
+    fn remove_node(&mut self, path: &str, node: &CachedNode) -> Result<(), String> {
+        let prefix = format!("{path}/");
+        if let Some(below) = self.nodes.keys().find(|other| other.starts_with(&prefix)) {
+            return Err(format!("{path} is removed before {below}"));
+        }
+        match self.nodes.remove(path) {
+            Some(reported) if *reported == *node => Ok(()),
+            reported => Err(format!("{path} is removed as {node:?}, and there was {reported:?}")),
+        }
+    }
 
     /// Checks that a reported node existed.
     fn check_node(&self, oracle: &Oracle, path: &str, node: &CachedNode) -> Result<(), String> {
@@ -119,7 +125,7 @@ fn remove_node(&mut self, path: &str, node: &CachedNode) -> Result<(), String> {
             // A node that was deleted since may be missing, even if another one was created in its
             // place.
             let is_same_node = at_sync.czxid == now.czxid;
-if is_same_node && !is_reported && !may_be_refused(path) {
+            if is_same_node && !is_reported && !may_be_refused(path) {
                 return Err(format!(
                     "it is as of {zxid}, when {path} was {at_sync:?}, but it has {:?}",
                     self.nodes.get(path)
@@ -142,10 +148,10 @@ if is_same_node && !is_reported && !may_be_refused(path) {
         for path in self.paths(oracle) {
             let node = self.nodes.get(path);
             let is_current = match (oracle.node(path), node) {
-(Some(state), Some(node)) => self.matches(state, node),
-_ => false,
-};
-if !is_current {
+                (Some(state), Some(node)) => self.matches(state, node),
+                _ => false,
+            };
+            if !is_current {
                 return Err(format!("{path} is {:?}, but the events reported {node:?}", oracle.node(path)));
             }
         }

@@ -67,7 +67,9 @@ struct Hold {
 }
 
 #[derive(Default)]
-struct Holders { beliefs: Beliefs<Hold> }
+struct Holders {
+    beliefs: Beliefs<Hold>,
+}
 
 impl Holders {
     /// Returns how many clients hold a lock, and how many of them are writers.
@@ -202,8 +204,8 @@ impl Worker<Holders> {
             Some(Ok(read)) => {
                 self.count("went on as reader");
                 self.note(|| format!("goes on as {}", read.path()));
-let has_same_token = token == read.fencing_token();
-self.check_downgrade(&writer, has_same_token, &read);
+                let has_same_token = token == read.fencing_token();
+                self.check_downgrade(&writer, has_same_token, &read);
                 return Some(read);
             }
             Some(Err(Error::SessionChanged)) => self.count("could not go on as reader"),
@@ -213,17 +215,17 @@ self.check_downgrade(&writer, has_same_token, &read);
         None
     }
 
-/// Checks that one transaction replaced the writer's node with the reader's, and that the
-/// reader has kept the fencing token.
-fn check_downgrade(&self, writer: &str, has_same_token: bool, read: &LockGuard) {
-let is_atomic = self.oracle(|oracle| {
-// The node may be gone by now, with its session.
-let Some(node) = oracle.node(read.path()) else { return true };
-let Some(transaction) = oracle.deed(node.czxid) else { return true };
-transaction.paths.contains(writer)
-});
-self.ensure(is_atomic && has_same_token, "downgrade", || {
-format!("{} takes the place of {writer} with token {}", read.path(), read.fencing_token())
-});
-}
+    /// Checks that one transaction replaced the writer's node with the reader's, and that the
+    /// reader has kept the fencing token.
+    fn check_downgrade(&self, writer: &str, has_same_token: bool, read: &LockGuard) {
+        let is_atomic = self.oracle(|oracle| {
+            // The node may be gone by now, with its session.
+            let Some(node) = oracle.node(read.path()) else { return true };
+            let Some(transaction) = oracle.deed(node.czxid) else { return true };
+            transaction.paths.contains(writer)
+        });
+        self.ensure(is_atomic && has_same_token, "downgrade", || {
+            format!("{} takes the place of {writer} with token {}", read.path(), read.fencing_token())
+        });
+    }
 }

@@ -108,7 +108,7 @@ fn highest_limit_since(since: Zxid, oracle: &Oracle) -> u32 {
 
 #[derive(Default)]
 struct Holders {
-beliefs: Beliefs<Hold>,
+    beliefs: Beliefs<Hold>,
 }
 
 impl Script for Holders {
@@ -117,7 +117,7 @@ impl Script for Holders {
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().change_limit());
         let max_tasks = 3;
-spawn_contenders(&worker, max_tasks, &[GUARDED], Worker::<Self>::acquire_once);
+        spawn_contenders(&worker, max_tasks, &[GUARDED], Worker::<Self>::acquire_once);
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
@@ -143,12 +143,12 @@ impl Worker<Holders> {
             self.count_if(set.is_ok(), "changed how many there are");
         }
         self.reached(Phase::Settling).await;
-while !self.has_ended() {
-let is_set = client.set_data(LIMIT_NODE, &most).await.is_ok();
-if is_set || client.create(LIMIT_NODE, &most).await.is_ok() {
-break;
-}
-}
+        while !self.has_ended() {
+            let is_set = client.set_data(LIMIT_NODE, &most).await.is_ok();
+            if is_set || client.create(LIMIT_NODE, &most).await.is_ok() {
+                break;
+            }
+        }
         self.wait_for_shutdown().await;
     }
 
@@ -163,15 +163,15 @@ break;
         let semaphore = if stays_in_session { semaphore.stay_in_session() } else { semaphore };
         let requested_after = self.last_committed();
         let count = self.draw_count(spec.max.unwrap_or(MAX_LEASES));
-let choices = 9;
-let max_polls = 20;
-let attempt = self.draw_attempt(choices, max_polls);
-// `Wait` holds the drawn choice, so this is true in one of nine attempts.
-let operator_interferes = matches!(attempt, Attempt::Wait(3));
-if operator_interferes {
-let longest_pause_ms = 500;
-self.spawn(self.task.clone().delete_a_node(longest_pause_ms, |_| spec.directories.to_vec()));
-}
+        let choices = 9;
+        let max_polls = 20;
+        let attempt = self.draw_attempt(choices, max_polls);
+        // `Wait` holds the drawn choice, so this is true in one of nine attempts.
+        let operator_interferes = matches!(attempt, Attempt::Wait(3));
+        if operator_interferes {
+            let longest_pause_ms = 500;
+            self.spawn(self.task.clone().delete_a_node(longest_pause_ms, |_| spec.directories.to_vec()));
+        }
         let call = async {
             match attempt {
                 Attempt::Try => semaphore.try_acquire_many(count).await,
@@ -194,9 +194,9 @@ self.spawn(self.task.clone().delete_a_node(longest_pause_ms, |_| spec.directorie
         }
         let mut held: Vec<_> =
             leases.iter().map(|lease| beliefs.hold(lease.path(), Hold { index, requested_after })).collect();
-self.check_limit(index);
+        self.check_limit(index);
         while let Some(lease) = leases.pop() {
-self.use_lease(&lease).await;
+            self.use_lease(&lease).await;
             // Drop the belief in this lease before another client can acquire it.
             held.pop();
             let by_drop = self.once_in(2);
@@ -204,28 +204,28 @@ self.use_lease(&lease).await;
         }
     }
 
-fn check_limit(&self, index: usize) {
-let beliefs = &self.shared.beliefs;
-let path = SEMAPHORES[index].path;
+    fn check_limit(&self, index: usize) {
+        let beliefs = &self.shared.beliefs;
+        let path = SEMAPHORES[index].path;
         let (count, max) = self.oracle(|oracle| held_and_limit(&beliefs.with_existing_node(oracle), index, oracle));
         self.count_if(count == max, "got the last one");
         self.ensure(count <= max, "too many", || format!("{count} leases of {path} are held, and there are {max}"));
-}
+    }
 
-async fn use_lease(&self, lease: &Lease) {
-            let hold_time = self.millis(0, 3_000);
-            // Once faults have ended, holders release at once so that all waiters finish.
-            if !self.is_settling() {
-                match self.below(8) {
-                    // An operator deletes the holder's node.
-                    0 => _ = self.client.delete(lease.path()).await,
-                    1..3 => self.count_guarded_write(lease.transaction().set_data(GUARDED, b"", None).await),
-                    _ => {}
-                }
-                _ = self.client.timeout(hold_time, lease.lost()).await;
+    async fn use_lease(&self, lease: &Lease) {
+        let hold_time = self.millis(0, 3_000);
+        // Once faults have ended, holders release at once so that all waiters finish.
+        if !self.is_settling() {
+            match self.below(8) {
+                // An operator deletes the holder's node.
+                0 => _ = self.client.delete(lease.path()).await,
+                1..3 => self.count_guarded_write(lease.transaction().set_data(GUARDED, b"", None).await),
+                _ => {}
             }
-            if let LockStatus::Lost(loss) = lease.status() {
-                self.count_loss(loss);
-            }
-}
+            _ = self.client.timeout(hold_time, lease.lost()).await;
+        }
+        if let LockStatus::Lost(loss) = lease.status() {
+            self.count_loss(loss);
+        }
+    }
 }

@@ -208,7 +208,10 @@ fn matches_node(member: &Member, name: &str, node: &NodeState, layout: GroupLayo
         // In kazoo's `ShallowParty`, the id follows the first hyphen of the name.
         _ => (name.split_once('-').map(|(_, id)| id.to_string()).unwrap_or_default(), data),
     };
-    member.id == id && member.payload == payload && member.joined == Some(node.czxid) && member.updated == Some(node.mzxid)
+    member.id == id
+        && member.payload == payload
+        && member.joined == Some(node.czxid)
+        && member.updated == Some(node.mzxid)
 }
 
 impl Worker<Memberships> {
@@ -247,15 +250,8 @@ impl Worker<Memberships> {
                 }
                 let max_polls = 6;
                 let counters = ["dropped", "left"];
-                self.give_up(
-                    &[group.path()],
-                    membership,
-                    self.choose(&EXITS),
-                    max_polls,
-                    counters,
-                    Membership::leave,
-                )
-                .await;
+                self.give_up(&[group.path()], membership, self.choose(&EXITS), max_polls, counters, Membership::leave)
+                    .await;
             }
             if !self.sleep_up_to(700).await {
                 return;

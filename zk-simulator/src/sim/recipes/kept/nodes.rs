@@ -134,7 +134,7 @@ impl Script for Keepers {
     fn killed(&self, process: u32) {
         self.owners.borrow_mut().retain(|_, (owner, path)| {
             let is_killed = owner.number() == process;
-if is_killed {
+            if is_killed {
                 self.orphans.borrow_mut().push((path.clone(), owner.client.session()));
             }
             !is_killed
@@ -301,23 +301,23 @@ impl Worker<Keepers> {
                     }
                 }
                 history.last_present = Some((path, presence.created));
-                    self.count_if(kind == Kind::Shared(OnForeign::Steal), "stolen");
-                }
-                KeptState::Blocked { .. } => {
-                    history.was_blocked = true;
-                    self.count("blocked");
-                }
-                KeptState::Failed(error) => {
-                    self.note(|| format!("fails: {error}"));
-                    self.count_if(kind == Kind::Shared(OnForeign::Fail), "refused");
-                }
-                KeptState::Pending | KeptState::Ended => {}
-                other => self.report_violation(format!("an unknown state: {other:?}")),
+                self.count_if(kind == Kind::Shared(OnForeign::Steal), "stolen");
             }
-            // The keeper's own data always ends with the node's number. Other data was accepted
-            // from another writer.
-            let has_own_data = node.kept.data().ends_with(format!(" of {}", node.number).as_bytes());
-self.count_if(!has_own_data, "accepted");
+            KeptState::Blocked { .. } => {
+                history.was_blocked = true;
+                self.count("blocked");
+            }
+            KeptState::Failed(error) => {
+                self.note(|| format!("fails: {error}"));
+                self.count_if(kind == Kind::Shared(OnForeign::Fail), "refused");
+            }
+            KeptState::Pending | KeptState::Ended => {}
+            other => self.report_violation(format!("an unknown state: {other:?}")),
+        }
+        // The keeper's own data always ends with the node's number. Other data was accepted
+        // from another writer.
+        let has_own_data = node.kept.data().ends_with(format!(" of {}", node.number).as_bytes());
+        self.count_if(!has_own_data, "accepted");
     }
 
     /// Deletes or changes the node of another process, as operators do.
@@ -341,12 +341,12 @@ self.count_if(!has_own_data, "accepted");
                 self.count("left");
             }
             0 => {
-let is_cancelled = self.cancel_within_polls(6, kept.remove()).await.is_none();
-self.count_if(is_cancelled, "removal given up");
-}
+                let is_cancelled = self.cancel_within_polls(6, kept.remove()).await.is_none();
+                self.count_if(is_cancelled, "removal given up");
+            }
             1 | 2 => {
                 let root = if kind == Kind::Sequential { EPHEMERAL_PARENT } else { &path };
-let is_removed = self.call_and_count(&[root], "removed", kept.remove()).await;
+                let is_removed = self.call_and_count(&[root], "removed", kept.remove()).await;
                 // An operator's write may still arrive, but the keeper does not recreate the node.
                 if is_removed && kind == Kind::Persistent {
                     self.require(self.czxid_of(&path).is_none(), || format!("{path} was removed, and is there"));

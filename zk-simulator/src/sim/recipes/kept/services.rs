@@ -110,7 +110,8 @@ fn check_registered(entry: &Entry<Registered>, oracle: &Oracle) -> Result<String
             let has_right_owner = is_permanent || node.owner == session;
             has_right_owner && node.czxid == presence.created
         });
-        let has_wanted_data = ServiceInstance::from_json(oracle.data(&presence.path)).is_ok_and(|found| found == *wanted);
+        let has_wanted_data =
+            ServiceInstance::from_json(oracle.data(&presence.path)).is_ok_and(|found| found == *wanted);
         if is_own_node && has_wanted_data {
             return Ok(presence.path.to_string());
         }
@@ -228,7 +229,13 @@ impl Worker<Registrations> {
     }
 
     /// Drops or unregisters a registration, at random. An unregistered node must be gone.
-    async fn end_registration(&self, registration: ServiceRegistration, service_type: ServiceType, path: &str, id: &str) {
+    async fn end_registration(
+        &self,
+        registration: ServiceRegistration,
+        service_type: ServiceType,
+        path: &str,
+        id: &str,
+    ) {
         // A permanent instance outlives its session, so always wait until it is unregistered.
         let exit = self.choose(if service_type == ServiceType::Permanent { &[Exit::Wait] } else { &EXITS });
         let root = match service_type {
@@ -237,7 +244,8 @@ impl Worker<Registrations> {
         };
         let counters = ["dropped", "unregistered"];
         let max_polls = 6;
-        let was_unregistered = self.give_up(&[root], registration, exit, max_polls, counters, ServiceRegistration::unregister).await;
+        let was_unregistered =
+            self.give_up(&[root], registration, exit, max_polls, counters, ServiceRegistration::unregister).await;
         if was_unregistered {
             self.require(self.czxid_of(path).is_none(), || format!("{id} was unregistered, and is there"));
         }

@@ -100,11 +100,11 @@ impl Clients {
         if !self.rushes {
             return task.sleep_up_to(longest_ms).await;
         }
-let now_ms = task.now().as_nanos() / 1_000_000;
-let since_rush_start_ms = now_ms % RUSH_INTERVAL_MS;
-let is_in_rush = since_rush_start_ms < RUSH_MS;
-let sleep_ms = if is_in_rush { 1 } else { RUSH_INTERVAL_MS - since_rush_start_ms };
-task.sleep(Duration::from_millis(sleep_ms)).await
+        let now_ms = task.now().as_nanos() / 1_000_000;
+        let since_rush_start_ms = now_ms % RUSH_INTERVAL_MS;
+        let is_in_rush = since_rush_start_ms < RUSH_MS;
+        let sleep_ms = if is_in_rush { 1 } else { RUSH_INTERVAL_MS - since_rush_start_ms };
+        task.sleep(Duration::from_millis(sleep_ms)).await
     }
 
     /// Awaits `call`, which takes an item, and counts the outcome. Cancels it if `attempt` says so,
@@ -128,10 +128,10 @@ task.sleep(Duration::from_millis(sleep_ms)).await
             }
         };
         let taken = match finished {
-Some(result) => result?,
-// The call was cancelled.
-None => None,
-};
+            Some(result) => result?,
+            // The call was cancelled.
+            None => None,
+        };
         match (attempt, &taken) {
             (Attempt::Try, Some(_)) => task.count("tried and taken"),
             (Attempt::Try, None) => task.count("tried in vain"),
@@ -192,14 +192,16 @@ impl Task {
         self.reached(Phase::Settling).await;
         let child = format!("{container}/{FOREIGN_CHILD}");
         while !self.has_ended() {
-let container_exists = ensure_path(&self.client, &container, None).await.is_ok();
-let child_exists = match self.client.create(&child, b"").await {
-Ok(_) => true,
-Err(error) => error.code() == Some(ErrorCode::NodeExists),
-};
-if container_exists && child_exists { break; }
-let is_running = self.sleep(Duration::from_millis(100)).await;
-if !is_running {
+            let container_exists = ensure_path(&self.client, &container, None).await.is_ok();
+            let child_exists = match self.client.create(&child, b"").await {
+                Ok(_) => true,
+                Err(error) => error.code() == Some(ErrorCode::NodeExists),
+            };
+            if container_exists && child_exists {
+                break;
+            }
+            let is_running = self.sleep(Duration::from_millis(100)).await;
+            if !is_running {
                 break;
             }
         }

@@ -70,8 +70,11 @@ pub async fn a_slow_reader_gets_the_newest_state_of_each_child(context: TestCont
         client.create("/parent/short", b"").await.unwrap();
         client.delete("/parent/short").await.unwrap();
     }
-    while wait_for_children(&cache, ["anew"]).await.get("anew").unwrap().data != "100" {
-        let view = cache.snapshot();
+    loop {
+        let view = wait_for_children(&cache, ["anew"]).await;
+        if view.get("anew").unwrap().data == "100" {
+            break;
+        }
         in_time(cache.changed(&view)).await.unwrap();
     }
 

@@ -52,7 +52,8 @@ pub async fn a_value_is_computed_from_the_current_one(context: TestContext) {
     }
     assert_eq!(in_time(one.update(|_| None)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
     // The count is 3, so the function fails. `Error::Full` stands for any error of the caller.
-    let refused = in_time(two.try_update(|count| if count.unwrap_or(0) < 3 { Ok(count) } else { Err(Error::Full) })).await;
+    let refused =
+        in_time(two.try_update(|count| if count.unwrap_or(0) < 3 { Ok(count) } else { Err(Error::Full) })).await;
 
     assert_eq!(refused, Err(Error::Full));
     assert_eq!(client.get_data("/count").await.unwrap().0, Count.write(&3));

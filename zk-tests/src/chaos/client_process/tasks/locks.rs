@@ -80,7 +80,13 @@ async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str
 
 /// Writes a few times, and returns why the lock was lost, if it was. Records until when the guard
 /// claims to be valid, and when it reports a loss.
-async fn write_while_held(client: &RecordedClient, path: &str, guarded: &str, guard: &LockGuard, rng: &mut Rng) -> Option<Loss> {
+async fn write_while_held(
+    client: &RecordedClient,
+    path: &str,
+    guarded: &str,
+    guard: &LockGuard,
+    rng: &mut Rng,
+) -> Option<Loss> {
     let token = guard.fencing_token().0;
     let mut loss = None;
     for _ in 0..rng.between(1, 6) {
@@ -93,7 +99,7 @@ async fn write_while_held(client: &RecordedClient, path: &str, guarded: &str, gu
             });
         }
         let is_certainly_lost = false;
-write(client, guarded, guard, is_certainly_lost).await;
+        write(client, guarded, guard, is_certainly_lost).await;
         let pause = rng.millis(5, 250);
         if let Ok(lost) = client.zk.timeout(pause, guard.lost()).await {
             client.record_observation(Observation::LockLost { token, at: now() });

@@ -53,12 +53,12 @@ pub(super) async fn states(client: Arc<RecordedClient>) {
         let client_id = client.client_id;
         if let State::Connected { session, .. } = &state {
             // A new session id means that the previous session has ended.
-let previous = last_session.unwrap_or(*session);
-if previous != *session {
-client.record_observation(Observation::SessionEnded { client_id, at, session: previous.0 });
-}
-last_session = Some(*session);
-}
+            let previous = last_session.unwrap_or(*session);
+            if previous != *session {
+                client.record_observation(Observation::SessionEnded { client_id, at, session: previous.0 });
+            }
+            last_session = Some(*session);
+        }
         client.record_observation(Observation::State { client_id, at, state: format!("{state:?}") });
         if client.phase() >= Phase::Exit {
             return;

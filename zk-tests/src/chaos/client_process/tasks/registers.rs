@@ -43,10 +43,8 @@ pub(super) async fn read_and_write(client: Arc<RecordedClient>, mut rng: Rng) {
 /// Sets two registers in one transaction, if `first` still has `version`.
 async fn set_two(client: &RecordedClient, session: SessionId, first: &str, version: i32, second: &str) {
     let (id, data) = client.next_op();
-    let sets = vec![
-        Set { path: first.to_owned(), expected: Some(version) },
-        Set { path: second.to_owned(), expected: None },
-    ];
+    let sets =
+        vec![Set { path: first.to_owned(), expected: Some(version) }, Set { path: second.to_owned(), expected: None }];
     let multi = client.zk.multi().set_data(first, data.as_bytes(), version);
     let multi = multi.set_data(second, data.as_bytes(), None).in_session(session).timeout(REQUEST_TIMEOUT);
     let to_outcome = |results: &Vec<OpResult>| {

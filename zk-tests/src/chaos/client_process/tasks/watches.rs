@@ -53,7 +53,7 @@ async fn count_events(
         let before = take_buffered(watcher, path);
         let reading = client.get(session, path).await;
         let after = take_buffered(watcher, path);
-let has_watch_ended = before.is_over || after.is_over;
+        let has_watch_ended = before.is_over || after.is_over;
         let Ok(revision) = reading else {
             if has_watch_ended || !client.is_working() {
                 return;
@@ -91,8 +91,8 @@ let has_watch_ended = before.is_over || after.is_over;
 
 /// The number of change events since the node had `since_version`.
 struct EventCount {
-since_version: i32,
-events: i32,
+    since_version: i32,
+    events: i32,
 }
 
 /// The events that a watcher had buffered.
@@ -109,21 +109,21 @@ struct BufferedEvents {
 /// Takes the buffered events of a watcher, without waiting.
 fn take_buffered(watcher: &mut Watcher, path: &str) -> BufferedEvents {
     let mut drained = BufferedEvents::default();
-while let Some(next) = now_or_never(watcher.next()) {
-let Some(Ok(event)) = next else {
-drained.is_over = true;
-break;
-};
-match event.kind {
-WatchedEventKind::NodeDataChanged if event.path.as_str() == path => drained.changes += 1,
-WatchedEventKind::Resync => {
-drained.changes = 0;
-drained.has_gap = true;
-}
-_ => {}
-}
-}
-drained
+    while let Some(next) = now_or_never(watcher.next()) {
+        let Some(Ok(event)) = next else {
+            drained.is_over = true;
+            break;
+        };
+        match event.kind {
+            WatchedEventKind::NodeDataChanged if event.path.as_str() == path => drained.changes += 1,
+            WatchedEventKind::Resync => {
+                drained.changes = 0;
+                drained.has_gap = true;
+            }
+            _ => {}
+        }
+    }
+    drained
 }
 
 /// Sets one-shot watches, and records whether each has fired and whether its node has changed.
@@ -158,9 +158,9 @@ pub(super) async fn watch_once(client: Arc<RecordedClient>, mut rng: Rng) {
             None => false,
         };
         client.record_observation(Observation::OneShotWatch {
-client_id: client.client_id,
-at: now(),
-session: session.0,
+            client_id: client.client_id,
+            at: now(),
+            session: session.0,
             path,
             what: format!("{kind:?}"),
             left: when_set,

@@ -30,19 +30,21 @@ impl Random {
         &from[self.below(from.len() as u64) as usize]
     }
 
-fn command_kind(&mut self) -> CommandKind { match self.below(25) {
-0..3 => CommandKind::MirrorBetweenServers,
-3..5 => CommandKind::MirrorWithChroots,
-5..7 => CommandKind::Mirror,
-7..10 => CommandKind::Copy,
-10..13 => CommandKind::Import,
-13 => CommandKind::Remove,
-14 => CommandKind::SetAcls,
-15 => CommandKind::CreateOrSet,
-16..19 => CommandKind::Move,
-19..23 => CommandKind::Upload,
-23.. => CommandKind::Download,
-} }
+    fn command_kind(&mut self) -> CommandKind {
+        match self.below(25) {
+            0..3 => CommandKind::MirrorBetweenServers,
+            3..5 => CommandKind::MirrorWithChroots,
+            5..7 => CommandKind::Mirror,
+            7..10 => CommandKind::Copy,
+            10..13 => CommandKind::Import,
+            13 => CommandKind::Remove,
+            14 => CommandKind::SetAcls,
+            15 => CommandKind::CreateOrSet,
+            16..19 => CommandKind::Move,
+            19..23 => CommandKind::Upload,
+            23.. => CommandKind::Download,
+        }
+    }
 
     fn acl(&mut self) -> Vec<Acl> {
         let user = |name, perms| Acl::digest(perms, &digest_id(name, "pw"));
@@ -79,17 +81,17 @@ fn command_kind(&mut self) -> CommandKind { match self.below(25) {
 /// A `Command` whose arguments are yet to be drawn.
 #[derive(Clone, Copy, PartialEq)]
 enum CommandKind {
-MirrorBetweenServers,
-MirrorWithChroots,
-Mirror,
-Copy,
-Import,
-Remove,
-SetAcls,
-CreateOrSet,
-Move,
-Upload,
-Download,
+    MirrorBetweenServers,
+    MirrorWithChroots,
+    Mirror,
+    Copy,
+    Import,
+    Remove,
+    SetAcls,
+    CreateOrSet,
+    Move,
+    Upload,
+    Download,
 }
 
 pub(super) type Nodes = BTreeMap<String, NodeInfo>;
@@ -158,9 +160,10 @@ impl Case {
             clients.push(client);
             server
         };
-let kind = random.command_kind();
+        let kind = random.command_kind();
         let source_server = start(random);
-        let target_server = if kind == CommandKind::MirrorBetweenServers { start(random) } else { source_server.clone() };
+        let target_server =
+            if kind == CommandKind::MirrorBetweenServers { start(random) } else { source_server.clone() };
         let source_before = nodes_of(&source_server);
         let target_before = nodes_of(&target_server);
         let mut source = near_the_root(random, &source_before);
@@ -170,7 +173,9 @@ let kind = random.command_kind();
         }
         let overwrites = random.below(4) > 0;
         let command = match kind {
-            CommandKind::MirrorBetweenServers | CommandKind::MirrorWithChroots => Command::Mirror { chroots: Some([0; 2].map(|_| random.below(3) as usize)) },
+            CommandKind::MirrorBetweenServers | CommandKind::MirrorWithChroots => {
+                Command::Mirror { chroots: Some([0; 2].map(|_| random.below(3) as usize)) }
+            }
             CommandKind::Mirror => Command::Mirror { chroots: None },
             CommandKind::Copy => Command::Copy { is_recursive: random.below(5) > 0, overwrites },
             CommandKind::Import => {

@@ -61,18 +61,10 @@ impl Case {
         let old = self.target_before.get(path);
         // A temporary ACL must leave the command the permission to replace it.
         let has_old_or_final_acl = node.acl == expected.acl || old.is_some_and(|old| old.acl == node.acl);
-        ensure(
-            has_old_or_final_acl || self.is_granted(&node.acl, Perms::ADMIN),
-            path,
-            "has locked the command out",
-        )?;
+        ensure(has_old_or_final_acl || self.is_granted(&node.acl, Perms::ADMIN), path, "has locked the command out")?;
         let is_within_old_acl = |perms| old.is_some_and(|old| self.grants_no_more(&node.acl, &old.acl, perms));
         let is_within_final_acl = |perms| self.grants_no_more(&node.acl, &expected.acl, perms);
-        ensure(
-            is_within_final_acl(Perms::ALL) || is_within_old_acl(Perms::ALL),
-            path,
-            "is more open than either ACL",
-        )?;
+        ensure(is_within_final_acl(Perms::ALL) || is_within_old_acl(Perms::ALL), path, "is more open than either ACL")?;
         // New data may be read only as the final ACL allows, and old data as the old ACL did.
         let has_old_data = old.is_some_and(|old| old.data == node.data);
         if !has_old_data {
@@ -265,7 +257,8 @@ impl Case {
                     let children = self.source_before.keys().filter(|child| path::parent(child) == Some(&parent.path));
                     children.filter_map(|child| path::sequence(child)).max().map_or(0, |last| last as i32 + 1)
                 };
-                let acl_for = |old: &NodeInfo| if old.path == *given_path { given_acl.clone() } else { old.acl.clone() };
+                let acl_for =
+                    |old: &NodeInfo| if old.path == *given_path { given_acl.clone() } else { old.acl.clone() };
                 source.map(|(path, old)| (in_target(path), node(&old.data, &acl_for(old), min_counter(old)))).collect()
             }
             Command::Copy { .. } => {

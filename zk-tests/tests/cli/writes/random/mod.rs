@@ -67,10 +67,10 @@ fn run(seed: u64, interruption: Option<(u64, Interruption)>) -> Run {
             if state.violation.is_none() {
                 state.violation = case.check_at_any_time().err();
             }
-match interruption {
-Some((at_request, kind)) if at_request == state.requests => interrupt(kind, &process),
-_ => Reply::Pass,
-}
+            match interruption {
+                Some((at_request, kind)) if at_request == state.requests => interrupt(kind, &process),
+                _ => Reply::Pass,
+            }
         })
     });
 
@@ -106,16 +106,18 @@ _ => Reply::Pass,
 
 /// Interrupts the command. Returns what the relay does with the pending reply.
 fn interrupt(kind: Interruption, process: &OnceLock<Pid>) -> Reply {
-let signal = match kind {
-Interruption::Terminate => Signal::TERM,
-Interruption::Kill => Signal::KILL,
-Interruption::Cut => return Reply::Cut,
-Interruption::Outage => return Reply::CutPermanently,
-};
-// The request may arrive before the test thread has stored the process id.
-while process.get().is_none() { thread::yield_now(); }
-_ = kill_process(*process.get().unwrap(), signal);
-Reply::Pass
+    let signal = match kind {
+        Interruption::Terminate => Signal::TERM,
+        Interruption::Kill => Signal::KILL,
+        Interruption::Cut => return Reply::Cut,
+        Interruption::Outage => return Reply::CutPermanently,
+    };
+    // The request may arrive before the test thread has stored the process id.
+    while process.get().is_none() {
+        thread::yield_now();
+    }
+    _ = kill_process(*process.get().unwrap(), signal);
+    Reply::Pass
 }
 
 /// Runs each case undisturbed, and then interrupted. Returns the undisturbed runs.

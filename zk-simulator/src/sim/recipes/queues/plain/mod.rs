@@ -148,7 +148,11 @@ impl AnyQueue {
 }
 
 /// A queue configured for one take, and the options that the checks depend on.
-struct TakeOptions { queue: AnyQueue, is_exact: bool, is_ordered: bool }
+struct TakeOptions {
+    queue: AnyQueue,
+    is_exact: bool,
+    is_ordered: bool,
+}
 
 impl Worker<Plain> {
     fn queue(&self, name: &str, wall_clock: WallClock) -> AnyQueue {
@@ -188,7 +192,9 @@ impl Worker<Plain> {
             }
             let item = ItemRecord { queue: name, process: self.number(), may_duplicate, rank, ..ItemRecord::default() };
             let data = self.shared.history.borrow_mut().add(item);
-            let outcome = self.put(&[name], queue.put(rank, data.as_bytes()), self.draw_poll_limit(CANCEL_PUT_ONCE_IN, MAX_PUT_POLLS)).await;
+            let outcome = self
+                .put(&[name], queue.put(rank, data.as_bytes()), self.draw_poll_limit(CANCEL_PUT_ONCE_IN, MAX_PUT_POLLS))
+                .await;
             if let Some(item) = self.shared.history.borrow_mut().items.get_mut(&data) {
                 self.count_if(item.puts > 1, "put twice on demand");
                 item.outcome = outcome;
@@ -196,7 +202,7 @@ impl Worker<Plain> {
             }
         };
         let max_pause_ms = if self.shared.clients.rushes { 300 } else { 800 };
-self.repeat(max_pause_ms, put).await;
+        self.repeat(max_pause_ms, put).await;
         self.wait_for_shutdown().await;
     }
 
@@ -204,7 +210,7 @@ self.repeat(max_pause_ms, put).await;
     async fn consume(self, name: &'static str, base_queue: AnyQueue, wall_clock: WallClock) {
         let mut last = LastTaken::default();
         while self.is_taking() {
-self.take_once(name, &base_queue, &wall_clock, &mut last).await;
+            self.take_once(name, &base_queue, &wall_clock, &mut last).await;
             // Once faults have ended, processes only take.
             if !self.is_settling() {
                 self.interfere(name, &base_queue).await;
@@ -216,70 +222,72 @@ self.take_once(name, &base_queue, &wall_clock, &mut last).await;
         self.wait_for_shutdown().await;
     }
 
-/// Takes an item in a random way, and checks the result.
-async fn take_once(&self, name: &'static str, base_queue: &AnyQueue, wall_clock: &WallClock, last: &mut LastTaken) {
+    /// Takes an item in a random way, and checks the result.
+    async fn take_once(&self, name: &'static str, base_queue: &AnyQueue, wall_clock: &WallClock, last: &mut LastTaken) {
         let update_clock = || wall_clock.store(self.now().as_nanos(), Ordering::Relaxed);
-update_clock();
-let TakeOptions { queue, is_exact, is_ordered } = self.draw_take_options(base_queue);
-            let committed_before = self.last_committed();
-            let seen_before = self.client.last_zxid();
-            let sessions_before = self.session_count();
-            let attempt = self.draw_take();
-            let mut polls = 0;
-            let call = async {
-                with_queue!(&queue, Fifo | Priority | Delay, queue => match attempt {
-                    Attempt::Try => queue.try_take().await,
-                    Attempt::Timeout(limit) => queue.take_timeout(limit).await,
-                    Attempt::Cancel(_) | Attempt::Wait(_) => queue.take().await.map(Some),
-                })
-            };
-            let on_poll = || {
-                polls += 1;
-                update_clock();
-            };
-            let taken = self.call(&[name], self.shared.clients.take(self, name, attempt, call, on_poll)).await;
-            // More than a few polls indicate that the call had to wait for an item.
-            self.count_if(matches!(taken, Some(Some(_))) && polls > 6, "taken after waiting");
-            match taken {
-                Some(Some(Taken::Item(item))) => {
-                    self.check_taken(name, &item);
-                    match name {
-                        FIFO if is_ordered => last.check(self, &item),
-                        PRIORITY if is_ordered => self.check_priority_order(&item, committed_before, seen_before, sessions_before),
-                        _ => {}
+        update_clock();
+        let TakeOptions { queue, is_exact, is_ordered } = self.draw_take_options(base_queue);
+        let committed_before = self.last_committed();
+        let seen_before = self.client.last_zxid();
+        let sessions_before = self.session_count();
+        let attempt = self.draw_take();
+        let mut polls = 0;
+        let call = async {
+            with_queue!(&queue, Fifo | Priority | Delay, queue => match attempt {
+                Attempt::Try => queue.try_take().await,
+                Attempt::Timeout(limit) => queue.take_timeout(limit).await,
+                Attempt::Cancel(_) | Attempt::Wait(_) => queue.take().await.map(Some),
+            })
+        };
+        let on_poll = || {
+            polls += 1;
+            update_clock();
+        };
+        let taken = self.call(&[name], self.shared.clients.take(self, name, attempt, call, on_poll)).await;
+        // More than a few polls indicate that the call had to wait for an item.
+        self.count_if(matches!(taken, Some(Some(_))) && polls > 6, "taken after waiting");
+        match taken {
+            Some(Some(Taken::Item(item))) => {
+                self.check_taken(name, &item);
+                match name {
+                    FIFO if is_ordered => last.check(self, &item),
+                    PRIORITY if is_ordered => {
+                        self.check_priority_order(&item, committed_before, seen_before, sessions_before)
                     }
+                    _ => {}
                 }
-                Some(Some(Taken::Unknown(item))) => {
-                    self.count("taken perhaps");
-                    self.shared.history.borrow_mut().maybe_taken.insert(Entry::of(&item));
-                }
-                // The queue was empty, or the take timed out or was cancelled.
-                Some(None) => match attempt {
-                    Attempt::Try => {}
-                    // A take that times out puts its item back, like a cancelled `exact` take.
-                    Attempt::Timeout(_) => self.note_cancelled(sessions_before, true),
-                    Attempt::Cancel(_) | Attempt::Wait(_) => self.note_cancelled(sessions_before, is_exact),
-                },
-                // The take has failed, and `call` has checked its error.
-                None => {}
             }
-}
+            Some(Some(Taken::Unknown(item))) => {
+                self.count("taken perhaps");
+                self.shared.history.borrow_mut().maybe_taken.insert(Entry::of(&item));
+            }
+            // The queue was empty, or the take timed out or was cancelled.
+            Some(None) => match attempt {
+                Attempt::Try => {}
+                // A take that times out puts its item back, like a cancelled `exact` take.
+                Attempt::Timeout(_) => self.note_cancelled(sessions_before, true),
+                Attempt::Cancel(_) | Attempt::Wait(_) => self.note_cancelled(sessions_before, is_exact),
+            },
+            // The take has failed, and `call` has checked its error.
+            None => {}
+        }
+    }
 
-fn draw_take_options(&self, base_queue: &AnyQueue) -> TakeOptions {
-            let mut queue = base_queue.clone();
-            let is_exact = self.once_in(2);
-            let is_ordered = !self.once_in(6);
-            if is_exact {
-                queue = map!(queue, Fifo | Priority | Delay, queue => queue.exact());
-            }
-            if !is_ordered {
-                queue = map!(queue, Fifo | Priority | Delay, queue => queue.among(3));
-            }
-            if self.once_in(6) {
-                queue = map!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
-            }
-TakeOptions { queue, is_exact, is_ordered }
-}
+    fn draw_take_options(&self, base_queue: &AnyQueue) -> TakeOptions {
+        let mut queue = base_queue.clone();
+        let is_exact = self.once_in(2);
+        let is_ordered = !self.once_in(6);
+        if is_exact {
+            queue = map!(queue, Fifo | Priority | Delay, queue => queue.exact());
+        }
+        if !is_ordered {
+            queue = map!(queue, Fifo | Priority | Delay, queue => queue.among(3));
+        }
+        if self.once_in(6) {
+            queue = map!(queue, Fifo | Priority | Delay, queue => queue.in_turn());
+        }
+        TakeOptions { queue, is_exact, is_ordered }
+    }
 
     /// Interferes as other programs and operators do.
     async fn interfere(&self, name: &str, queue: &AnyQueue) {

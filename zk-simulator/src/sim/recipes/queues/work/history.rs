@@ -230,8 +230,7 @@ impl Worker<Work> {
         let former_holder_can_ack = !is_counted && history.operator_deletes.contains(delivery.claim());
         // Second, with counted claims, a new entry that reuses a name may get the data of the old
         // one. The worker then holds the new entry.
-        let is_new_entry =
-            is_counted && self.czxid_of(entry).is_some_and(|id| id != delivery.item().id());
+        let is_new_entry = is_counted && self.czxid_of(entry).is_some_and(|id| id != delivery.item().id());
         let is_acked = history.acked.contains(&(entry.to_owned(), delivery.item().id()));
         if is_acked && !former_holder_can_ack && !is_new_entry {
             self.fail("delivered again", format!("{entry} was acked"));

@@ -137,8 +137,8 @@ impl Script for Work {
                 worker.spawn(worker.clone().produce(index, queue.clone()));
             }
             let min_consumers = usize::from(worker.shared.clients.rushes);
-let consumers = min_consumers + worker.below(3);
-for _ in 0..consumers {
+            let consumers = min_consumers + worker.below(3);
+            for _ in 0..consumers {
                 worker.spawn(worker.clone().work(index, queue.clone()));
             }
         }
@@ -195,7 +195,7 @@ impl Worker<Work> {
             }
         };
         let max_pause_ms = if self.shared.clients.rushes { 400 } else { 1_000 };
-self.repeat(max_pause_ms, put).await;
+        self.repeat(max_pause_ms, put).await;
         self.wait_for_shutdown().await;
     }
 
@@ -274,11 +274,11 @@ self.repeat(max_pause_ms, put).await;
             }
             if !self.is_settling() {
                 if self.once_in(20) {
-self.remove_by_id(&queue).await;
-}
-if self.once_in(10) {
-self.take_dead_letter(&queue).await;
-}
+                    self.remove_by_id(&queue).await;
+                }
+                if self.once_in(10) {
+                    self.take_dead_letter(&queue).await;
+                }
                 if !self.shared.clients.sleep_between_takes(&self, 500).await {
                     break;
                 }
