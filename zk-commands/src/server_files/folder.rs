@@ -91,7 +91,8 @@ impl Files {
             match zxid_in_name(&path) {
                 Some(zxid) if has_prefix(&path, "snapshot") => self.snapshots.push((zxid, path)),
                 Some(zxid) if has_prefix(&path, "log") => {
-                    if self.add(path.clone()).is_err() {
+                    let added = self.add(path.clone());
+                    if added.is_err() {
                         self.logs.push((zxid, path));
                     }
                 }

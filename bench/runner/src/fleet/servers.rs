@@ -86,10 +86,9 @@ impl Servers {
     }
 
     fn take_down(&mut self, index: usize, terminate: fn(&Server) -> io::Result<()>) -> Result<()> {
-        if index == self.leader {
-            if let Some(writer) = self.writer.take() {
-                writer.close().wait();
-            }
+        let writer_to_close = if index == self.leader { self.writer.take() } else { None };
+        if let Some(writer) = writer_to_close {
+            writer.close().wait();
         }
         // Clients must see refused connections, as they would without a proxy.
         self.proxies[index].refuse();
