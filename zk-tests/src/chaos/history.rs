@@ -259,7 +259,7 @@ impl Op {
     }
 
     /// Returns when the operation was acknowledged.
-    pub(crate) fn acked(&self) -> Option<Time> {
+    pub(crate) fn acked_at(&self) -> Option<Time> {
         match &self.end {
             Some((at, Outcome::Done(_))) => Some(*at),
             Some((_, Outcome::Refused(_) | Outcome::Unknown(_))) | None => None,

@@ -44,7 +44,7 @@ fn child_lists(history: &History) -> Vec<ChildList<'_>> {
     let mut lists = Vec::new();
     for op in history.ops.values() {
         let (Call::List { .. }, Some(Returned::Names(names))) = (&op.call, op.returned()) else { continue };
-        let Some(end_time) = op.acked() else { continue };
+        let Some(end_time) = op.acked_at() else { continue };
         let nodes = names.iter().map(|name| creator_of(name)).collect();
         lists.push(ChildList { op, end_time, nodes });
     }
@@ -55,13 +55,13 @@ fn child_lists(history: &History) -> Vec<ChildList<'_>> {
 /// Returns the creates of ephemeral nodes in the order in which they were acknowledged.
 fn acknowledged_creates(history: &History) -> Vec<&Op> {
     let creates = history.ops.values().filter(|op| matches!(op.call, Call::Create { kind: Kind::Ephemeral, .. }));
-    let mut acknowledged: Vec<&Op> = creates.filter(|op| op.acked().is_some()).collect();
-    acknowledged.sort_by_key(|op| op.acked());
+    let mut acknowledged: Vec<&Op> = creates.filter(|op| op.acked_at().is_some()).collect();
+    acknowledged.sort_by_key(|op| op.acked_at());
     acknowledged
 }
 
 fn is_acknowledged_before(op: &Op, time: Time) -> bool {
-    op.acked().is_some_and(|acknowledged_at| acknowledged_at < time)
+    op.acked_at().is_some_and(|acknowledged_at| acknowledged_at < time)
 }
 
 /// What the history proves about how long sessions and nodes have lived.
@@ -79,7 +79,7 @@ impl<'a> Lifetimes<'a> {
         let mut alive_until: BTreeMap<i64, Time> = BTreeMap::new();
         let mut deletes = BTreeMap::new();
         for op in history.ops.values() {
-            if op.acked().is_some() && op.call.is_write() {
+            if op.acked_at().is_some() && op.call.is_write() {
                 let latest = alive_until.entry(op.session).or_default();
                 *latest = op.start_time.max(*latest);
             }

@@ -25,7 +25,7 @@ impl<'a> Leaders<'a> {
     pub(super) fn of(history: &'a History) -> Self {
         let mut terms = BTreeMap::new();
         for op in history.ops.values() {
-            let Some(acked_at) = op.acked() else { continue };
+            let Some(acked_at) = op.acked_at() else { continue };
             for (_, revision) in op.writes() {
                 let epoch = revision.mzxid >> 32;
                 let term = terms.entry(epoch).or_insert(Term { first_acked: acked_at, last_begun: 0 });

@@ -15,7 +15,7 @@ pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize
     let mut locks: BTreeMap<&str, Vec<Acquisition<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
         if let (Call::Acquire { lock }, Some(Returned::Token(token))) = (&op.call, op.returned()) {
-            let end = op.acked().unwrap_or(op.start_time);
+            let end = op.acked_at().unwrap_or(op.start_time);
             locks.entry(lock).or_default().push(Completed { op, end, number: *token });
         }
     }

@@ -13,7 +13,7 @@ use crate::chaos::history::{Call, History, Op, Returned};
 /// the number of acknowledged writes.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
     let writes: Vec<_> =
-        history.ops.values().filter_map(|op| Some(Completed { op, end: op.acked()?, number: zxid(op)? })).collect();
+        history.ops.values().filter_map(|op| Some(Completed { op, end: op.acked_at()?, number: zxid(op)? })).collect();
 
     let mut by_zxid: BTreeMap<i64, &Op> = BTreeMap::new();
     for Completed { op, number: zxid, .. } in &writes {

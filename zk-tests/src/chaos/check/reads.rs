@@ -50,7 +50,7 @@ pub(super) fn check_syncs(history: &History, violations: &mut Vec<Violation>) ->
     for op in history.ops.values() {
         let Call::Get { sync: true, .. } = &op.call else { continue };
         let Some((path, Some(revision))) = op.read() else { continue };
-        let Some(end) = op.acked() else { continue };
+        let Some(end) = op.acked_at() else { continue };
         if leaders.is_in_doubt(op.start_time, end) {
             continue;
         }
@@ -73,7 +73,7 @@ fn ops_by_session(history: &History) -> BTreeMap<i64, Vec<Completed<'_, i64>>> {
     let mut sessions: BTreeMap<i64, Vec<Completed<'_, i64>>> = BTreeMap::new();
     // Session 0 marks an operation that was recorded without a session.
     for op in history.ops.values().filter(|op| op.session != 0) {
-        if let Some(end) = op.acked() {
+        if let Some(end) = op.acked_at() {
             sessions.entry(op.session).or_default().push(Completed { op, end, number: highest_zxid(op) });
         }
     }
@@ -86,7 +86,7 @@ fn newest_writes_by_path(history: &History) -> BTreeMap<&str, Vec<Completed<'_, 
     let mut by_path: BTreeMap<&str, Vec<Completed<'_, i64>>> = BTreeMap::new();
     for op in history.ops.values() {
         for (path, revision) in op.writes() {
-            let end = op.acked().unwrap_or(Time::MAX);
+            let end = op.acked_at().unwrap_or(Time::MAX);
             by_path.entry(path).or_default().push(Completed { op, end, number: revision.mzxid });
         }
     }
