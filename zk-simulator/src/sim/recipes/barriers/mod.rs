@@ -29,7 +29,7 @@ const ROOMS: [(&str, usize); 2] = [("/rooms/two", 2), ("/rooms/three", 3)];
 
 const LAYOUTS: [DoubleBarrierLayout; 2] = [DoubleBarrierLayout::Curator, DoubleBarrierLayout::Kazoo];
 
-/// The most polls that a call gets before it is cancelled.
+/// A call that is cancelled gets fewer polls than this.
 const MAX_POLLS: usize = 12;
 
 workload! {
