@@ -65,6 +65,7 @@ where
     }
 
     fn start(&self, mut driver: Driver) {
+        // `io` supplies the clock and timers. `ConnectorIo` adds the caller's connect function.
         let io = AsyncStdIo::for_driver(&mut driver);
         async_std::task::spawn(drive(driver, ConnectorIo::new(io, self.0.clone())));
     }
@@ -73,11 +74,13 @@ where
         let connect = self.0.clone();
         OwnThread::start(driver, move |mut driver| {
             let io = AsyncStdIo::for_driver(&mut driver);
+            // The `OwnThread` wrapper tells the driver that it need not yield to callers.
             _ = async_std::task::block_on(drive(driver, OwnThread(ConnectorIo::new(io, connect))))
         });
     }
 }
 
+// Enables `Builder::dedicated_thread`.
 impl<C> OffersThread for Connector<C> where Self: Runtime {}
 
 #[doc(hidden)]

@@ -6,6 +6,9 @@
 //! * With only a named keytab, in a `MemoryCache` that this crate owns.
 //!
 //! * With neither, in the user's default cache.
+//!
+//! `CredentialStore` has the library's functions that open a keytab or cache by name. They are
+//! looked up at run time, and `CredentialStore::get` returns `None` if the library lacks them.
 
 use std::{
     env,

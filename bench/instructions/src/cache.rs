@@ -35,6 +35,7 @@ pub(crate) fn cache_nodes(iterations: usize) {
     let mut synced = pin!(cache.synced());
     let cx = &mut Context::from_waker(Waker::noop());
     loop {
+        // Runs the cache's background task. The clock stays at zero throughout.
         while driver.poll_work(cx, Instant::ORIGIN).is_ready() {}
         if let Poll::Ready(view) = synced.as_mut().poll(cx) {
             assert_eq!(black_box(view).expect("the client is open").len(), iterations + 1);

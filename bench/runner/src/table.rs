@@ -26,9 +26,11 @@ pub(crate) fn render(results: &Results) -> String {
 /// to the best client of another project, if those were measured.
 fn append_table(results: &Results, plan: &Plan, text: &mut String) {
     let (primary, secondary) = plan.metrics.split_first().expect("a workload has a metric");
+    // A spread is the median, the minimum and the maximum of a metric's samples.
     let spread = |client, key| results.spread(plan.name, client, key);
     let is_measured = |key| results.clients(plan.name).any(|client| spread(client, key).is_some());
     let secondary: Vec<_> = secondary.iter().filter(|metric| is_measured(metric.key)).collect();
+    // The baseline sends pre-encoded requests without a client library.
     let baseline = spread(BASELINE, primary.key).map(|spread| spread.median);
     let best = results.best_peer(plan.name, primary.key);
 

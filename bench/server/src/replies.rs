@@ -151,6 +151,7 @@ impl<'a> Responder<'a> {
         let reported;
         let data: &[u8] = match path {
             path if path == LARGE_NODE.as_bytes() => &[b'y'; LARGE_BYTES],
+            // The milliseconds from the last forced disconnect until all watches were set again.
             path if path == REWATCHED.as_bytes() => {
                 let time = self.state.rewatch_time();
                 reported = time.map_or(String::new(), |time| (time.as_secs_f64() * 1e3).to_string());

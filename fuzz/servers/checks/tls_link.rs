@@ -62,6 +62,7 @@ pub fn check(data: &[u8]) {
 
 /// A session behind TLS, and the server's end of its connection.
 struct TlsPair {
+    /// The client: a sans-IO session inside its TLS layer.
     machine: Secured<Session<u32>>,
     /// Whether the server has a certificate and speaks TLS.
     has_certificate: bool,

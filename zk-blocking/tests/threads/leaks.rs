@@ -79,6 +79,7 @@ fn clients_that_are_dropped_leave_nothing() {
     });
     assert_no_leak("a client that is dropped by a background task", &server, || {
         let client = connect(&server);
+        // A task of a second client drops this handle.
         let last = client.clone();
         let task_owner = connect(&server);
         task_owner.spawn(|_| async move { drop(last) });
@@ -111,6 +112,7 @@ fn clients_that_are_dropped_leave_nothing() {
         drop(builder("no-such-host.invalid").connect_lazy());
     });
     assert_no_leak("a client that is handed over", &server, || {
+        // `detach` stops the client, but leaves its session open for another client to resume.
         let credentials = connect(&server).detach().unwrap();
         let resumed = builder(&servers).resume(credentials).connect().wait().unwrap();
         resumed.close().wait();

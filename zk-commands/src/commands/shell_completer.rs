@@ -79,6 +79,8 @@ impl ShellCompleter {
 
     /// Returns the nodes that complete a path. They are relative if the path is.
     fn nodes(&self, prefix: &str) -> Vec<String> {
+        // After `cd /app`, the prefix `db/co` gives `typed` = `db/`, `name` = `co` and `folder` =
+        // `/app/db/`.
         let (typed, name) = prefix.split_at(prefix.rfind('/').map_or(0, |slash| slash + 1));
         let parent = node_path::resolve(&node_path::current_node(), typed);
         let folder = if parent == "/" { parent } else { format!("{parent}/") };

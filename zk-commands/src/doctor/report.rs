@@ -1,4 +1,4 @@
-//! Prints the measurements and the findings.
+//! Prints the report of `zk doctor`: each server's measurements, and the problems that it found.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -116,6 +116,7 @@ fn summary(report: &ServerReport) -> String {
             text.push_str(&format!("  {name} {}", ShortDuration(took)));
         }
     };
+    // A measurement is the latencies of one kind of request, or its error.
     let median = |measurement: Option<&Measurement>| Some(measurement?.as_ref().ok()?.median);
     let timings = report.timings.as_ref();
     let session = report.session.as_ref().ok();
@@ -191,6 +192,7 @@ fn measurement_value(measurement: &Measurement) -> Value {
     }
 }
 
+/// Returns how far another machine's clock is ahead of ours, and the uncertainty of that figure.
 fn clock_value(clock: &Clock) -> Value {
     json!({ "aheadMs": clock.ahead_ms, "errorMs": clock.error_ms })
 }

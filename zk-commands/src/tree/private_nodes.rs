@@ -3,6 +3,8 @@
 //! With `zookeeper.set.acl`, new nodes get that ACL. A node is *private* if Kafka stores secrets at
 //! its path, or if its nearest existing ancestor is not world-readable. It gets a creator-only ACL
 //! instead.
+//!
+//! All paths here are *server paths*: they include the chroot.
 
 use std::collections::{BTreeSet, HashMap};
 

@@ -71,9 +71,9 @@ impl Io for ToyIo {
     /// Resolves the name in a thread, because the system's resolver blocks. The thread wakes the
     /// task when it has finished.
     async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        let mut thread = None;
+        let mut lookup = None;
         poll_fn(|cx| {
-            let found = thread.get_or_insert_with(|| {
+            let found = lookup.get_or_insert_with(|| {
                 let (sender, found) = mpsc::channel();
                 // All wakers of a task are equivalent in this executor, so the thread can keep the
                 // waker of the first poll.

@@ -1,6 +1,9 @@
 //! The nodes that calls and recipes create: their access control lists, and which are containers.
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//!
+//! `scene.acls()` returns the path and ACL of every node except the server's own.
+//! `with_default_acl` makes `marked_acl(0)` the default of `scene.client`.
 
 use zk_proto::{
     recipes::discovery::{Discovery, ServiceInstance},
@@ -250,6 +253,7 @@ fn a_recipe_acl_applies_to_parents_except_the_chroot_and_paths_with_a_rule() {
 
 #[test]
 fn a_default_that_the_server_refuses_creates_nothing() {
+    // `creator_all` is invalid here, because the client has not authenticated.
     for acl in [Vec::new(), Acl::creator_all()] {
         run_with(
             |builder| builder.default_acl(&acl),

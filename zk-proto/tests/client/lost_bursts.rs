@@ -3,6 +3,9 @@
 //! The *window* is the limit on requests in flight. It bounds how many outcomes become unknown.
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//!
+//! `scene.client` is under test, and `scene.other` is a client without faults. A *put* adds an item
+//! to a `Queue`. By default it is not retried; with `exact` or `put_again` it is.
 
 use crate::prelude::*;
 
@@ -68,6 +71,7 @@ fn puts_that_are_retried_use_the_whole_window_and_all_arrive() {
     for setting in [Queue::exact, Queue::put_again] {
         run_with_short_session(async |scene| {
             let queue = setting(idle_queue(&scene).await);
+            // An `exact` put also creates a node below this one, which proves that it was applied.
             scene.other.create("/q-receipts", b"").await.unwrap();
             stall_at_next_write(&scene);
 
@@ -287,6 +291,7 @@ fn close_counts_neither_earlier_losses_nor_writes_that_a_recipe_retries() {
 #[test]
 fn puts_that_closing_keeps_from_creating_a_parent_count_as_abandoned() {
     run_with_short_session(async |scene| {
+        // `exact` puts need the parent `/q-receipts`, which does not exist yet.
         let queue = idle_queue(&scene).await.exact();
         let mut puts = Box::pin(futures_util::future::join_all((0..20).map(|_| queue.put(b"item"))));
         assert!(poll_once(&mut puts).await.is_none());

@@ -39,7 +39,7 @@ async fn peak_bytes(scene: &Scene, work: impl Future<Output = ()>) -> usize {
     peak.get()
 }
 
-/// Returns an exact queue whose parents exist.
+/// Creates the parents of items and receipts. Returns a queue that writes receipts (`exact`).
 async fn exact_queue(client: &Client, path: &str) -> Queue {
     client.multi().create(path, b"").create(&format!("{path}-receipts"), b"").await.unwrap();
     Queue::new(client, path).unwrap().exact()
@@ -96,6 +96,7 @@ fn the_receipts_of_takes_stay_few_below_a_chroot() {
 #[test]
 fn a_marker_is_deleted_right_after_its_reply_only_in_a_session_with_many_ephemerals() {
     run(async |scene| {
+        // Updates of `/n` create their markers below `/n-ops`.
         scene.other.multi().create("/n", b"").create("/n-ops", b"").await.unwrap();
         let update = Update::new(&scene.client, "/n").unwrap().effect(Effect::ExactlyOnce);
         let request_after_write = async || {
@@ -136,6 +137,7 @@ fn the_receipt_of_a_resent_put_stays_to_make_the_late_copy_fail() {
     run_with_short_session(async |scene| {
         let queue = exact_queue(&scene.client, "/q").await;
         create_many_ephemerals(&scene).await;
+        // A stalled server keeps the first copy of the put, and may still apply it later.
         scene.lose_next(OpCode::Multi, Lost::RequestInStall);
 
         put_all(&queue, 1).await;

@@ -2,6 +2,9 @@
 //! `NoAuth`.
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//!
+//! `scene.client` runs the recipe, and `scene.other` prepares the nodes. `on_3_8_and_3_9` runs a
+//! test twice: on a server that allows every `exists`, and on one that checks the ACL.
 
 use crate::{prelude::*, withheld::on_3_8_and_3_9};
 
@@ -38,6 +41,7 @@ fn for_denied_views(script: impl AsyncFn(&Scene, &str, Call)) {
     ];
     for (path_suffix, start) in views {
         on_3_8_and_3_9(async |scene| {
+            // Creates `/t`, `/t/current`, and a node for the setting `key`.
             let settings = Settings::from([("key".into(), Bytes::new())]);
             _ = ConfigReleases::new(&scene.other, "/t", RawSettings).unwrap().publish(&settings).await.unwrap();
             let path = scene.acls().into_keys().find(|path| path.ends_with(path_suffix)).unwrap();
@@ -65,6 +69,7 @@ fn a_repeated_call_makes_a_new_attempt_twice_a_second() {
 
         assert_eq!(call().await, Ok(()));
         assert_eq!(scene.now().saturating_since(began).as_secs(), 5, "{path}");
+        // Each of the ten attempts takes at least one request, and on average fewer than four.
         assert!((10..40).contains(&requests), "{path}: {requests}");
     });
 }

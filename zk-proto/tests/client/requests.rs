@@ -1,5 +1,10 @@
 //! The life of a request: ordering, error messages, cancellation, resending, timeouts, and waiting
 //! for room in a full send queue.
+//!
+//! With a `ScriptedServer`, the test sees each request and chooses its reply. `Task::pending` polls
+//! a call once and asserts that it waits; `server.start` also runs the driver, which sends the
+//! request. `wakes.take()` returns and resets a task's count of wake-ups. Tests with a `scene` use
+//! an in-memory server instead.
 
 use zk_proto::{client::CallError, record::SetDataResponse, request::GetChildren2};
 

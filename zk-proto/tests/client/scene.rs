@@ -49,7 +49,7 @@ pub(crate) struct Scene {
 
 struct Shared {
     server: RefCell<JournaledServer>,
-    /// The drivers, in the order of their clients.
+    /// The driver and connection of each client: `Scene::client` first, then `Scene::other`.
     processes: RefCell<Vec<Process>>,
     executor: LocalExecutor<'static>,
     now: Clock,
@@ -226,6 +226,7 @@ impl Scene {
         self.shared.excluded_clients.set(self.shared.processes.borrow().len());
     }
 
+    /// Lets all clients reach the server again.
     pub(crate) fn admit_all(&self) {
         self.shared.excluded_clients.set(0);
         self.shared.is_cut_off.set(false);
@@ -309,7 +310,8 @@ impl Drop for ReportOnPanic {
 
 /// Runs a script to completion.
 ///
-/// The clients' periodic checks for withheld events are off, because they could mask a lost watch.
+/// Clients normally reread watched nodes periodically, in case an ACL has made the server withhold
+/// an event. That is off here, because it could mask a lost watch.
 pub(crate) fn run<F: Future>(script: impl FnOnce(Scene) -> F) -> F::Output {
     run_with(|builder| builder, script)
 }
@@ -429,6 +431,7 @@ impl Shared {
         config.recheck_interval = None;
         let builder = Builder::from_config(config).session_timeout(Duration::from_secs(60)).read_only();
         let mut processes = self.processes.borrow_mut();
+        // Each client gets a different, fixed random seed.
         let (client, mut driver) = configure(builder).build([u8::try_from(processes.len() + 1).unwrap(); 32]);
         let clock = self.now.clone();
         driver.set_clock(move || clock.get());
@@ -472,6 +475,7 @@ impl Process {
         if is_busy {
             driver.handle_timeout(now);
         }
+        // Open or close the connection, as the driver wants. `former` is the previous one.
         if let Some(former) = link.follow_wants(driver, now) {
             server.close(former);
             is_busy = true;

@@ -38,6 +38,7 @@ fn every_vector_decodes_and_encodes_as_described() {
 fn every_flipped_byte_of_every_vector_is_found() {
     for vector in frames() {
         let digits = text(&vector["hex"]);
+        // Two hex digits make a byte. Unless `ZK_TEST_FULL` is set, flip only every 13th byte.
         for at in (0..digits.len()).step_by(2 * sized(13, 1)) {
             let byte = u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
             let mut flipped = vector.clone();
@@ -357,7 +358,7 @@ fn different_value(value: &Json) -> Json {
     }
 }
 
-/// Returns pointers to all fields without fields of their own.
+/// Returns JSON pointers, such as `/fields/header/xid`, to all fields that are not objects.
 fn leaves(vector: &Json) -> Vec<String> {
     let is_leaf = |pointer: &String| !matches!(vector.pointer(pointer), Some(Json::Object(_)));
     members(vector).into_iter().map(|(object, key)| format!("{object}/{key}")).filter(is_leaf).collect()

@@ -60,6 +60,7 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsErr
 fn guess_intended_key(line: &str, key: &str) -> String {
     // A security key is recognized even without `=` or `:`, as in `zookeeper.client secure true`.
     let letters = line.replace(BLANKS, "").replace('.', "");
+    // Find a security prefix that the line spells out, but that is longer than Java's key.
     let broken_prefix = SECURITY_PREFIXES
         .into_iter()
         .find(|prefix| key.len() < prefix.len() && letters.starts_with(&prefix.replace('.', "")));

@@ -86,6 +86,8 @@ impl Admin {
         }
     }
 
+    /// Adds each node of a tree to `nodes`, with its version, its zxids and the id of the operation
+    /// that wrote its data.
     fn read_tree(&self, path: &str, nodes: &mut BTreeMap<String, NodeRevision>) -> io::Result<()> {
         let (data, stat) = self.client.get_data(path).resend().wait().map_err(io::Error::other)?;
         nodes.insert(path.to_owned(), NodeRevision::new(&stat, writer_of(&data)));
@@ -95,6 +97,7 @@ impl Admin {
         Ok(())
     }
 
+    /// Takes all items, and returns the ids of the operations that put them.
     fn drain_queue(&self) -> io::Result<Vec<u64>> {
         let queue = Queue::new(&self.client, FIFO).map_err(io::Error::other)?;
         let mut items = Vec::new();

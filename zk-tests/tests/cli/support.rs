@@ -327,6 +327,7 @@ pub(crate) fn on_each_server(name: &str, test: impl Fn(&Zk)) {
         return;
     }
     println!("on a real server");
+    // The tests share one real server.
     test(&Zk::on(format!("{}{}", shared().connect_string(), shared().chroot(name).unwrap())));
 }
 

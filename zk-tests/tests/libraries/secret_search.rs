@@ -43,6 +43,7 @@ impl Printed {
 /// hexadecimal.
 pub(crate) fn shows(text: &str, secret: &[u8]) -> bool {
     assert!(secret.len() >= PIECE, "it is too short to be searched for");
+    // Without whitespace, `{:?}` and `{:#?}` print the items of a list alike.
     let dense: String = text.chars().filter(|c| !c.is_whitespace()).collect::<String>().to_lowercase();
     secret.windows(PIECE).step_by(PIECE / 2).any(|piece| {
         let numbers = piece.iter().map(u8::to_string).collect::<Vec<_>>().join(",");

@@ -47,6 +47,8 @@ struct Program {
     outcome: Outcome,
 }
 
+/// The enums below explain the columns. For example, in the second row a mutex holder never checks
+/// its guard and finishes its job, while other tasks of its client call `try_acquire`.
 const PROGRAMS: &[Program] = &[
     // A holder that never checks its guard keeps its node, whatever its client does.
     Program { recipe: Mutex, notice: Never, reaction: Finish, others: None, outcome: Fine },
@@ -134,7 +136,7 @@ enum Notice {
     LostOfOneLock,
     /// It stops at the first status other than held.
     Doubt,
-    /// It sleeps until the `valid_until` of `InDoubt`.
+    /// When the status becomes `InDoubt`, it sleeps until that status's `valid_until` deadline.
     DeadlineOfDoubt,
     /// It waits for the client's `State::PresumedLost`, and never asks the guard.
     ClientState,

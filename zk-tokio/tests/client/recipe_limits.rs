@@ -5,6 +5,10 @@
 //! is the node with which a worker reserves an item. An `exact` queue writes a *receipt* node with
 //! each operation, to learn its outcome after a lost reply. A *release* is one version of the
 //! settings in `ConfigReleases`, and the *pointer* is the node that names the current release.
+//!
+//! A `Cluster` is an in-memory server. `cut_after(op)` makes it apply the next such request and
+//! disconnect without a reply. `expire_before(op)` expires the session instead of applying the
+//! request.
 
 use std::{
     pin::pin,
@@ -139,6 +143,7 @@ async fn after_sequence_overflow_a_waiter_gets_the_lock_while_later_ones_keep_le
     let lock = Lock::new(&client, "/lock").unwrap();
     let mut next = pin!(lock.acquire());
     assert!(timeout(MINUTE, &mut next).await.is_err());
+    // Later contenders come and go several times within each round trip of `next`.
     tokio::spawn(async move { while let Ok(None) = impatient.acquire_timeout(SECOND * 2 / 7).await {} });
     sleep(SECOND).await;
 
@@ -273,6 +278,7 @@ async fn a_worker_without_an_acl_keeps_moved_items_protected() {
     client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
     let producer = WorkQueue::new(&client, "/queue").unwrap().acl(&Acl::creator_all());
     _ = producer.put(b"private").await.unwrap();
+    // After one failed delivery, this worker moves an item to the dead-letter queue.
     let worker = WorkQueue::new(&client, "/queue").unwrap().divert_after(1);
 
     assert_eq!(worker.take().await.unwrap().requeue_at_tail().await, Ok(Settled::Done));
@@ -399,6 +405,7 @@ async fn an_unreadable_value_reports_no_auth() {
     assert_eq!(timeout(SECOND, value.ready()).await.map(|view| view.map(drop)), refused);
     assert_eq!(timeout(SECOND, followed.ready()).await.map(|view| view.map(drop)), refused);
 
+    // Now the pointer is readable, but the release that it names is not.
     let releases = |client| ConfigReleases::new(client, "/open-pointer", RawSettings).unwrap();
     let Outcome::Applied(name) = releases(&operator).publish(&settings()).await.unwrap() else { panic!() };
     operator.set_acl(&format!("/open-pointer/releases/{name}"), &Acl::creator_all()).await.unwrap();

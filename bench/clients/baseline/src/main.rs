@@ -40,6 +40,7 @@ fn main() -> io::Result<()> {
 /// Measures a workload of reads or writes.
 fn calls<S: Read + Write>(mut connection: Connection<S>, args: &Args) {
     let reads_of_nodes = || NODES.iter().flat_map(|path| requests::get_data(path)).collect();
+    // The encoded requests, which are sent in a cycle, and how many may be in flight.
     let (bytes, window) = match args.workload {
         Workload::OneByOne => (requests::get_data(SMALL_NODE), 1),
         Workload::Reads | Workload::TlsReads => (reads_of_nodes(), WINDOW),
@@ -79,6 +80,7 @@ fn idle(args: &Args) -> io::Result<()> {
     for _ in 0..args.operations {
         connections.push(Connection::connect_small(&args.server)?);
     }
+    // The benchmark's server reports its count of pings as the data of the node `PINGS`.
     let pings_before = connections[0].read_number(PINGS)?.unwrap_or_default();
     let cpu_before = cpu_time();
     for _ in 0..IDLE_PINGS {
@@ -110,6 +112,7 @@ fn rewatch(args: &Args) -> io::Result<()> {
     let mut connection = Connection::connect(&args.server)?;
     connection.send_in_batches(&set_watches.concat(), set_watches.len(), set_watches.len())?;
     let (cpu, _) = measurement.end();
+    // The server has measured the time from the disconnect until all watches were set again.
     print_metric("rewatch_ms", connection.read_number(REWATCHED)?.unwrap_or(f64::NAN));
     print_metric("rewatch_cpu_ms", cpu.as_secs_f64() * 1e3);
     connection.send(&requests::set_data(FIRE, b""))?;

@@ -16,6 +16,7 @@ use zookeeper_client::{Client, EventType, OneshotWatcher};
 struct Peer(Client);
 
 impl bench_harness::Client for Peer {
+    // Tells the harness that a call is sent before it is awaited.
     const EAGER: bool = true;
     type Data = Vec<u8>;
     type Watcher = OneshotWatcher;
@@ -56,6 +57,7 @@ impl bench_harness::Client for Peer {
 async fn run(args: Args) {
     let connect = Peer::connect(&args.server, Duration::from_secs(30));
     match args.workload {
+        // These three measure reading a whole tree, batched reads, and batched creates and deletes.
         Workload::Tree => trees::cache(&connect.await.0).await,
         Workload::Bundles => trees::bundles(&connect.await.0, &args).await,
         Workload::Bulk => trees::bulk(&connect.await.0, &args).await,

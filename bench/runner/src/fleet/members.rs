@@ -36,6 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const QUIET_REQUESTS: u64 = 12;
 const QUIET_TIME: Duration = Duration::from_secs(2);
 
+/// One process with `size` clients, their servers, and the tree that they cache.
 pub(super) struct Fleet {
     process: Process,
     pub(super) servers: Servers,
@@ -47,6 +48,8 @@ impl Fleet {
     /// Starts servers and clients. The clients start one after the other, as in a deploy.
     pub(super) fn start(program: &[String], size: usize) -> Result<Self> {
         let mut servers = Servers::start()?;
+        // With the runner's own client, create the parents of each client's lock, its registration,
+        // and the state node that it reads and writes.
         let writer = servers.writer()?;
         write_in_bulk(writer, [LOCKS, MEMBERS, STATES].into_iter().map(|path| Op::create(path, b"")))?;
         write_in_bulk(writer, (0..size).map(|number| Op::create(format!("{STATES}/{number}"), &SMALL_DATA)))?;
@@ -86,6 +89,7 @@ impl Fleet {
         let [locks_lost, presumed_lost, failed_calls, slowest_us] = self.process.ask("counts")?[..] else {
             return Err("the client did not answer with four counts".into());
         };
+        // Check the contents of the caches too, not only the views built from their events.
         let wrong = self.count_wrong("caches")?;
         // Hashing all caches has delayed the clients' periodic calls. Lets those calls finish, so
         // that they do not count as slow calls of the next event.

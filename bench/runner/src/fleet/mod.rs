@@ -21,6 +21,7 @@ use crate::{Result, clients, options::Options, round::rotation};
 
 pub(crate) const WORKLOAD: &str = "fleet";
 
+/// This project's client, on tokio's current-thread runtime.
 const OURS: &str = "zk-tokio-ct";
 const LIBRARIES: [&str; 2] = [OURS, "curator"];
 
@@ -57,6 +58,7 @@ pub(crate) fn run(options: &Options, machine: &str) -> Result<()> {
             // A round takes minutes, so show the results so far in case this one fails.
             eprintln!("{}", report::table(options.fleet_size, machine, &events, &measured));
         }
+        // The order of the libraries changes from round to round.
         for index in rotation(programs.len(), round) {
             let results = &mut measured[index];
             eprintln!("{WORKLOAD} {} {}/{}", results.library, round + 1, options.rounds);

@@ -98,6 +98,7 @@ enum Shell {
 }
 
 impl Completion {
+    /// `syntax` is clap's definition of all `zk` commands.
     pub(crate) fn run(self, syntax: Command) -> Result<(), Failure> {
         let script = match self.shell {
             Shell::Bash => script(Bash, syntax) + BASH,
@@ -188,6 +189,7 @@ impl Complete {
     /// path.
     fn insertion(&self, last: &LastWord, path: String) -> Option<String> {
         if let Some(replaced) = &self.replacing {
+            // Bash keeps the part of the word before `replaced`. Return the rest of `path`, quoted.
             return LastWord::of(self.line.strip_suffix(replaced)?).rest_for_bash(&path);
         }
         if self.literal {

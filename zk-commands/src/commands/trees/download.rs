@@ -73,6 +73,7 @@ impl Download {
             let message = "the directory is not empty (--overwrite replaces its files)";
             return Err(Failure::new(Exit::Conflict, message).about(self.directory.display()));
         }
+        // The message if an error or a signal ends the download early.
         let describe = |written| format!("{written} nodes were written, and the directory lacks the others");
         session::run(options, |session| unfinished::count(describe, |written| self.copy(session, options, written)))
     }
@@ -81,7 +82,9 @@ impl Download {
     fn copy(&self, session: &mut Session, options: &Options, written: &Done) -> Result<(), Failure> {
         let mut progress = Progress::of_walk("downloading", session, &self.path);
         let walk = walk_tree(&session.client, session, &self.path)?;
+        // Skip the servers' own nodes, such as `/zookeeper`.
         let walk = walk.filter(Reserved::in_tree(session, &self.path)?.filter());
+        // The walk borrows a second handle of the session, so that `session.output` stays writable.
         let reader = session.with_own_output(options);
         let with_acl = true;
         let mut nodes = skip_unreadable(self.acls.contents(&reader, walk, &self.path, with_acl), session).peekable();

@@ -55,12 +55,15 @@ impl<'a> WritePlan<'a> {
     }
 
     fn check_all(mut self, max_counter_steps: u64) -> Result<CheckedPlan<'a>, Failure> {
+        // Read what the target has at the paths that were added last.
         self.resolve_pending()?;
         let mut parents = self.parents()?;
+        // Find how many steps each sequence counter still needs once the new nodes exist.
         let counter_gaps = self.counter_gaps(&mut parents, max_counter_steps)?;
         self.check_quotas(&parents)?;
         let denied = self.denied(&parents)?;
         self.assign_default_acls(&parents)?;
+        // Validate the new ACLs, and decide when to set each.
         let acls = self.schedule_acls(&parents, &denied)?;
         self.check_sizes()?;
         Ok(CheckedPlan { plan: self, counter_gaps, acls })
@@ -82,6 +85,7 @@ impl<'a> WritePlan<'a> {
     /// Groups the plan's creates and deletes by parent. Fails if a new node precedes its parent.
     pub(super) fn parents(&self) -> Result<Parents, Failure> {
         let mut parents = Parents::new();
+        // `old` is the target's existing node, so a write without one is a create.
         for (position, write) in self.writes.iter().enumerate().filter(|(_, write)| write.old.is_none()) {
             let parent = path::parent(&write.path).unwrap_or("/");
             if self.is_new(parent) && self.positions[parent] > position {
@@ -102,6 +106,7 @@ impl<'a> WritePlan<'a> {
     /// Fails if the writes, or the temporary child of a counter step, would exceed a hard quota.
     fn check_quotas(&self, parents: &Parents) -> Result<(), Failure> {
         let size = |len: i32| usize::try_from(len).unwrap_or(0);
+        // Adds up how the plan changes the node count and the bytes under each quota.
         let mut growth = Growth::new(self.session, self.quotas.iter().cloned());
         for write in self.writes.iter().filter(|write| write.old.is_none() || write.replaces_data()) {
             let old_size = write.old.as_ref().map(|old| size(old.stat.data_length));

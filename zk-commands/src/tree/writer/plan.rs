@@ -87,6 +87,7 @@ pub(super) enum Data {
     /// An existing node keeps its data, and a new one is empty.
     Kept,
     Null,
+    /// The place of the new data in `WritePlan::spool`.
     New(Spooled),
 }
 
@@ -96,6 +97,7 @@ pub(super) struct ExistingNode {
     pub(super) stat: Stat,
     /// Empty unless the plan has an ACL for the node.
     pub(super) acl: Vec<Acl>,
+    /// Whether the node already has the data that the command wants to write.
     has_same_data: bool,
 }
 
@@ -261,6 +263,7 @@ impl<'a> WritePlan<'a> {
         let Session { without_chroot: client, request_timeout: timeout, .. } = self.session;
         let fail = |node: &Node, error| failure_at(self.session, &node.path, ReadError(error));
         let mut found: Vec<Option<ExistingNode>> = nodes.iter().map(|_| None).collect();
+        // A node cannot exist yet if the plan creates its parent.
         let may_exist = |node: &Node| !path::parent(&node.path).is_some_and(|parent| self.is_new(parent));
         let mut needs_get_acl = Vec::new();
 
@@ -302,6 +305,8 @@ impl<'a> WritePlan<'a> {
     ) -> Result<Option<ExistingNode>, Error> {
         match reply {
             Ok((acl, stat)) => {
+                // The comparison of the data holds only if the node has not changed between the two
+                // reads.
                 let has_same_data = found.is_some_and(|found| found.has_same_data && found.stat.mzxid == stat.mzxid);
                 Ok(Some(ExistingNode { stat, acl: effective(acl), has_same_data }))
             }

@@ -162,6 +162,8 @@ fn run() -> Result<End, String> {
     session.submit(&create, Step::Create, SubmitOptions::default()).map_err(|error| alloc::format!("{error}"))?;
 
     let mut has_read = false;
+    // `drive` moves bytes between the session and `Stdio` until the session ends, and passes each
+    // event to the closure.
     let end = drive(&mut session, &mut Stdio { is_used: false }, |event, session| match event {
         Event::Reply { tag: Step::Create, result: Ok(_) } => {
             // A read changes nothing, so it may be sent again when the connection is lost.

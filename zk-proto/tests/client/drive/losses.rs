@@ -1,4 +1,8 @@
 //! How `Client::last_loss` and the error of `connect` diagnose each kind of connection failure.
+//!
+//! A `DrivenClient` is a client and its driver on a simulated `Network`, in virtual time that
+//! advances by `STEP` (20 ms). `three_hosts` has the hosts `h1` to `h3` at `ADDRESSES`. A
+//! `Listener` decides what happens to the connections to an address.
 
 use zk_proto::{client::ConnectFailure, session::SessionReport};
 
@@ -226,6 +230,7 @@ fn a_name_that_does_not_resolve_is_reported_as_a_failed_lookup() {
 #[test]
 fn a_failed_lookup_is_not_certain_where_the_known_addresses_fail_too() {
     let mut driven = connected(Config::new("h1".parse().unwrap()));
+    // From now on, no name resolves.
     driven.net.state().names.clear();
     driven.net.set_listener(&ADDRESSES, Listener::Refusing);
 

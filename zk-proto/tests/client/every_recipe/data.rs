@@ -5,6 +5,10 @@
 //! `scene.client`. [`Scene::retry_once`] retries the call that the fault made fail.
 //! `ok_or_injected` returns `None` for such a call instead. `scene.other` is a client without
 //! faults, and `settle` waits until all retries are over.
+//!
+//! `with_each_refusal` injects only error replies, lost replies and late writes. `is_in_doubt`
+//! tells whether a fault has broken the connection. `can_determine_outcome` tells whether the
+//! client must know the outcome of its write, as it must after a single lost reply.
 
 use super::each_request::{with_each_fault, with_each_refusal};
 use crate::prelude::*;

@@ -1,5 +1,10 @@
 //! The list of all recipes. Each entry of `recipes!` describes one as a [`Recipe`], and becomes a
 //! test that runs [`check`](super::check) on it.
+//!
+//! The helpers after the list build the entries. The main ones are `exclusive` for a recipe with
+//! one holder at a time, `view_of` for one that observes a node's data, `waiting` for one that
+//! blocks, and `counted` for a write. A `View` gives all observers one interface: the text that
+//! they show, and a wait for the end of the client.
 
 use std::{cell::Cell, num::NonZeroU32};
 
@@ -338,6 +343,7 @@ recipes! {
     }));
 }
 
+/// Erases the types of an acquire function and of the guard that it returns.
 fn holders<H: Holder + 'static>(take: impl AsyncFn(Client) -> Fallible<H> + Copy + 'static) -> Action<Box<dyn Holder>> {
     action(async move |client| Ok(Box::new(take(client).await?) as Box<dyn Holder>))
 }
@@ -383,6 +389,7 @@ async fn lead(latch: LeaderLatch) -> Fallible<(Candidate, Term)> {
     Ok((candidate, term))
 }
 
+/// An observing recipe: `write` publishes a text, and `follow` starts the observer.
 fn followed(write: impl AsyncFn(Client, &'static str) + Copy + 'static, follow: fn(&Client) -> View) -> Recipe {
     let write = move |client: &Client, text| {
         let client = client.clone();
@@ -444,6 +451,7 @@ fn waiting(
     Recipe::Waiting(Waiting { block: action(block), wait: action(wait), unblock: action(unblock) })
 }
 
+/// Returns a function that runs `call` each time it is invoked, always on the same `handle`.
 fn calls<H: 'static>(handle: H, call: impl AsyncFn(&H) -> Fallible + Copy + 'static) -> Calls {
     let handle = Rc::new(handle);
     Rc::new(move || {
@@ -469,10 +477,12 @@ fn require_written<T>(result: Result<T, Error>) -> Fallible {
     if matches!(result, Err(Error::Lost)) { Err(Unconfirmed::Unknown.into()) } else { discard_value(result) }
 }
 
+/// A write. `effects` reads from the server how often it was applied.
 fn counted(new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize) -> Recipe {
     Recipe::Counted { new, effects, is_exact: false }
 }
 
+/// As `counted`, for a write that knows its outcome even after a lost connection.
 fn counted_exactly(new: fn(&Client) -> Calls, effects: fn(&Scene) -> usize) -> Recipe {
     Recipe::Counted { new, effects, is_exact: true }
 }

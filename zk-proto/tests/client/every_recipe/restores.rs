@@ -1,4 +1,8 @@
 //! Each [kind of recipe](Recipe) adapts when the servers are restored from an older backup.
+//!
+//! A `Scene` has an in-memory server and two clients, `client` and `other`, in virtual time.
+//! `settle` lets 12 s pass. `expect_soon` asserts that a future ends within that time, and
+//! `expect_blocked` that a task keeps waiting.
 
 use super::{
     CaseLabel,
@@ -23,6 +27,7 @@ fn with_each_restore(name: &str, script: impl AsyncFn(&Scene, Restore)) {
         Restore { is_ensemble: false, keeps_sessions: true },
         Restore { is_ensemble: false, keeps_sessions: false },
     ];
+    // Only the first kind runs unless `ZK_TEST_FULL` is set.
     for restore in kinds.into_iter().take(sized(1, kinds.len())) {
         let _label = CaseLabel(format!("{name}, {restore:?}"));
         run(async |scene| script(&scene, restore).await);
@@ -70,6 +75,8 @@ pub(super) fn check(recipe: &Recipe) {
     }
 }
 
+/// Checks a recipe with one holder at a time. `hold` acquires it, and `contend` starts to acquire
+/// it in a task.
 fn check_exclusive(recipe: &Exclusive) {
     with_each_restore("the holder is in the backup", async |scene, restore| {
         let holder = scene.hold(recipe, &scene.client).await;
@@ -110,6 +117,7 @@ fn check_exclusive(recipe: &Exclusive) {
         let backup = scene.backup();
         scene.set_cut_off(true);
         scene.sleep_ms(1).await;
+        // Pass the recipe on to `second`, while `first` is disconnected and cannot notice.
         scene.other.delete(&first.node()).await.unwrap();
         let second = scene.expect_soon(second).await.unwrap();
         restore.apply(scene, backup).await;
@@ -119,6 +127,7 @@ fn check_exclusive(recipe: &Exclusive) {
     });
 }
 
+/// Checks a recipe that observes a text which another client writes, such as a cache.
 fn check_followed(recipe: &Followed) {
     // Write with a new client, as `apply_and_refill` does. A write after the restore then gets the
     // same zxids as the one that was undone.
@@ -161,6 +170,8 @@ fn check_followed(recipe: &Followed) {
     });
 }
 
+/// Checks a recipe that keeps a node alive. `expect_present` asserts that the node exists, and
+/// returns its path.
 fn check_kept(keep: fn(&Client) -> Box<dyn Keeper>) {
     with_each_restore("the node is missing", async |scene, restore| {
         let backup = scene.backup();

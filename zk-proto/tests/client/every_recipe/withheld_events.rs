@@ -1,5 +1,12 @@
 //! Each [kind of recipe](Recipe) notices a change even if the server sends no watch event for it,
 //! because the client may not read the node. See [`crate::withheld`].
+//!
+//! The recipe runs on `scene.client`, and must notice the change within `DETECTION_MS`.
+//! `change_without_events` hides all nodes from that client by ACLs, while another client, `owner`,
+//! makes a change. `assert_notices` does the same, and asserts that a waiting future completes.
+//!
+//! `on_3_8_and_3_9` runs a test twice: on a server that allows every `exists`, and on one that
+//! checks the ACL.
 
 use super::{
     CaseLabel,
@@ -25,6 +32,8 @@ pub(super) fn check(recipe: &Recipe) {
     }
 }
 
+/// Checks that a waiter notices when its rival releases, and then, as the holder, notices that its
+/// own node is deleted.
 async fn notices_release_and_loss(scene: &Scene, recipe: &Exclusive) {
     (recipe.prepare)(&scene.other).await.unwrap();
     let rival_guard = (recipe.rival)(&scene.other).await.unwrap();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Completed, Violation, with_latest_before};
 use crate::chaos::history::{Call, History, Observation, Op, Returned, Time, seconds};
 
-/// A successful acquisition. Its number is the fencing token.
+/// A successful acquisition. Its `number` is the fencing token, and `end` is when it returned.
 type Acquisition<'a> = Completed<'a, u64>;
 
 /// Runs all checks of locks. Returns the number of acquisitions and writes checked.
@@ -171,6 +171,7 @@ fn check_tokens(lock: &str, acquisitions: &[Acquisition<'_>], violations: &mut V
             violations.push(Violation::new("tokens", format!("two hold {lock} by {token}"), [other, op]));
         }
     }
+    // `earlier` has the highest token of the acquisitions that had returned before `later` began.
     for (later, earlier) in with_latest_before(acquisitions) {
         if earlier.number >= later.number {
             let what = format!("{lock} was asked for after {} had it, and is had by {}", earlier.number, later.number);

@@ -12,6 +12,7 @@ use crate::chaos::history::{Call, History, Op, Returned};
 /// Checks that zxids agree with real time, and that no two operations have the same zxid. Returns
 /// the number of acknowledged writes.
 pub(super) fn check(history: &History, violations: &mut Vec<Violation>) -> usize {
+    // Each acknowledged write, with the time of its reply (`end`) and its zxid (`number`).
     let writes: Vec<_> =
         history.ops.values().filter_map(|op| Some(Completed { op, end: op.acked_at()?, number: zxid(op)? })).collect();
 
@@ -38,6 +39,7 @@ pub(super) fn check_versions(history: &History, violations: &mut Vec<Violation>)
     // Keyed by path and czxid, because the versions of a recreated node begin anew.
     let mut nodes: BTreeMap<(&str, i64), Vec<Write<'_>>> = BTreeMap::new();
     for op in history.ops.values() {
+        // A `revision` has the version and zxids that the write gave the node.
         for (path, revision) in op.writes() {
             nodes.entry((path, revision.czxid)).or_default().push(Write {
                 version: revision.version,

@@ -109,6 +109,7 @@ fn check_final_items(history: &History, queue: &str, queue_ops: &QueueHistory<'_
     }
     let mut lost: Vec<&Op> = Vec::new();
     for (item, &put) in &queue_ops.puts {
+        // `acked_at` is the time of the server's reply to the put, not of a consumer's `ack`.
         let was_stored = put.acked_at().is_some();
         let may_be_consumed = consumed.contains_key(item) || queue_ops.consumed_in_doubt().contains(item);
         if was_stored && !may_be_consumed && !remaining.contains_key(item) {

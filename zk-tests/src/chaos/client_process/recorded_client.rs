@@ -168,13 +168,15 @@ impl RecordedClient {
         None
     }
 
-    /// Returns the number of a new operation, and the data that identifies its write.
+    /// Returns the id of a new operation, and that id as text. A write stores the text as its data,
+    /// so a reader can tell which operation wrote a node (`writer_of`).
     pub(super) fn next_op(&self) -> (OpId, String) {
         let id = self.recorder.next_op_id.fetch_add(1, Ordering::Relaxed);
         (id, id.to_string())
     }
 
-    /// Runs an operation, and records it before and after.
+    /// Runs `work`, and records its start and its end. For the history, `call` describes the
+    /// operation, and `to_outcome` a successful result.
     pub(super) async fn record<T>(
         &self,
         id: OpId,
@@ -211,7 +213,7 @@ impl RecordedClient {
         result
     }
 
-    /// Creates a node, whose path may contain the operation's number. Returns the path.
+    /// Creates a node, whose path may contain the operation's id. Returns the path.
     pub(super) async fn create(
         &self,
         session: SessionId,
@@ -240,7 +242,7 @@ impl RecordedClient {
         _ = self.record(id, Some(session), call, delete, |()| Outcome::Done(Returned::Nothing)).await;
     }
 
-    /// Sets a register. The operation's number is the data.
+    /// Sets a register. The operation's id is the data.
     pub(super) async fn set(&self, session: SessionId, path: &str, expected: Option<i32>) -> Result<Stat, Error> {
         let (id, data) = self.next_op();
         let set = Set { path: path.to_owned(), expected };

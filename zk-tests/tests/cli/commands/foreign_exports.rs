@@ -1,4 +1,7 @@
 //! `import` with compressed files, and with the exports of other programs.
+//!
+//! `zk.run` runs a `zk` command line in a child process, and `fails` asserts its exit code and
+//! parts of its standard error. `zk.ok` asserts success, and returns the output.
 
 use flate2::{Compression, write::GzEncoder};
 
@@ -80,6 +83,7 @@ fn other_formats_and_invalid_files_are_named_and_write_nothing() {
         (br#"[{"name": "a"}]"#.to_vec(), "unknown format of JSON"),
         (br#"[{"path": "/a", "children": []}]"#.to_vec(), "unknown format"),
         (br#"{"/a": "value"}"#.to_vec(), "/a: unknown format"),
+        // A small file that unpacks to one node with 8 MiB of data.
         ([gzip(br#"[{"path":"/"},{"data":""#), gzip(&vec![b'x'; 1 << 20]).repeat(8)].concat(), "for a node in JSON"),
         (gzip(&snapshot), "zk snapshot --export"),
         (compressed[..compressed.len() - 6].to_vec(), "standard input: "),

@@ -1,4 +1,11 @@
 //! Commands that run while `zk` holds a lock or leads: `lock` and `elect`.
+//!
+//! `zk.run` runs a `zk` command line in a child process, and `fails` asserts its exit code and
+//! parts of its standard error. `zk.ok` asserts success, and returns the output. `on_each_server`
+//! runs a test on an in-memory server and on a real one, below a chroot with the given name.
+//!
+//! A test reads a script's first line to wait until it runs under the lock, and drops its standard
+//! input to end it.
 
 use crate::prelude::*;
 

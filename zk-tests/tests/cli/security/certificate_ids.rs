@@ -1,4 +1,7 @@
 //! The ids of certificates in access control lists.
+//!
+//! `zk.run` runs a `zk` command line in a child process, and `fails` asserts its exit code and
+//! parts of its standard error. `zk.ok` asserts success, and returns the output.
 
 use crate::prelude::*;
 
@@ -22,6 +25,7 @@ fn certificate(subject: &str, format: &str) -> Vec<u8> {
     output.stdout
 }
 
+/// Returns an in-memory server that accepts `x509` ACL entries, and a `Zk` that connects to it.
 fn with_certificates() -> (TestServer, Zk) {
     let server = TestServer::builder().options(|options| options.certificates = true).start().unwrap();
     let zk = Zk::on(server.connect_string());

@@ -1,4 +1,8 @@
 //! Commands validate the whole tree before they write, so a failed check changes nothing.
+//!
+//! `zk.run` runs a `zk` command line in a child process, and `fails` asserts its exit code and
+//! parts of its standard error. `zk.ok` asserts success, and returns the output. `on_each_server`
+//! runs a test on an in-memory server and on a real one, below a chroot with the given name.
 
 use super::{BOB, Reply, owned_by, relay, stderr_of_success, strict_server};
 use crate::{prelude::*, server_files::empty_folder};
@@ -6,6 +10,7 @@ use crate::{prelude::*, server_files::empty_folder};
 /// Returns an export that changes the root, adds many nodes, and ends with `last`. In a full-size
 /// run, the added nodes exceed one write batch.
 fn ending_with(last: Value) -> String {
+    // 1,100 nodes if `ZK_TEST_FULL` is set, and otherwise 50.
     let filling = (0..sized(50, 1100)).map(|number| json!({ "path": format!("/{number}") }));
     [json!({ "path": "/", "data": "new" })].into_iter().chain(filling).chain([last]).collect::<Value>().to_string()
 }
@@ -21,6 +26,7 @@ fn an_error_in_the_last_node_of_an_import_changes_nothing() {
         zk.ok("create /t old");
         zk.ok("create /t/fixed old --acl world:anyone:r");
         zk.ok("create /t/mine old");
+        // The ephemeral node exists for as long as this process runs.
         let mut holder = zk.start("create -e /t/member");
         holder.stdout_line();
         let before = [zk.ok("--json stat /t"), zk.ok("ls -l -R /t")];
@@ -155,6 +161,8 @@ fn an_acl_without_permissions_is_refused() {
 #[test]
 fn nodes_that_shrink_make_room_in_a_quota_for_those_that_grow() {
     for line in ["mirror /new /t", "cp -r --overwrite /new /t"] {
+        // This server enforces quotas. Both trees have 11 bytes, but writing `a` first would need
+        // 20.
         let (_server, zk) = strict_server();
         zk.run_with_stdin("multi", "create /new\ncreate /new/a 1234567890\ncreate /new/b 1\n").ok();
         zk.run_with_stdin("multi", "create /t\ncreate /t/a 1\ncreate /t/b 1234567890\n").ok();

@@ -2,6 +2,10 @@
 //! `DoubleBarrier`.
 //!
 //! A *peer* is a Curator or kazoo client in another process, which takes requests as text.
+//!
+//! `request` waits for the peer's answer, and `start_request` does not. A `PolledFuture` is a call
+//! of our client that runs only while the test polls it: in `assert_waiting` until it blocks, and
+//! in `finish` to its end.
 
 use std::fmt::Debug;
 
@@ -93,6 +97,7 @@ fn all_enter_and_leave_together_whichever_library_is_last() {
 #[test]
 fn a_member_whose_session_ended_has_left() {
     for_each(&Library::ALL, |library, context, client| {
+        // First the peer's session ends, while our client waits to leave.
         let proxied_client = context.proxied_client();
         let killable_peer = context.killable_peer(library);
         let entering = killable_peer.start_request("double enter /double 2");
@@ -104,6 +109,7 @@ fn a_member_whose_session_ended_has_left() {
         killable_peer.kill();
         leaving.finish();
 
+        // Then our client's session ends, because its proxy cuts it off, while a peer waits.
         let peer = context.peer(library);
         // The peer enters first. If Curator entered last, it would mistake the event of its own
         // `ready` node for the event that it waits for when it leaves.

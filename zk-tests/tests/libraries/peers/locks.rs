@@ -3,6 +3,10 @@
 //! A *peer* is a Curator or kazoo client in another process, which takes requests as text. In
 //! `lock acquire /lock kazoo lock-`, the last two words are kazoo's identifier and an extra lock
 //! pattern, with which it recognizes Curator's nodes. A *layout* is a library's way to name nodes.
+//!
+//! `request` waits for the peer's answer, and `start_request` does not. A `PolledFuture` is a call
+//! of our client that runs only while the test polls it: in `assert_waiting` until it blocks, and
+//! in `finish` to its end.
 
 use zk_blocking::{
     Client, Wait,
@@ -293,6 +297,7 @@ fn contender(context: &TestContext, kind: Kind) -> Contender {
 
 #[test]
 fn contenders_wait_for_each_other_as_documented() {
+    // Tries each pair of kinds as holder and challenger, and compares the result with `waits_for`.
     assert_exclusion(&KINDS, contender, waits_for);
 }
 

@@ -49,6 +49,7 @@ pub(super) struct Network {
 }
 
 struct State {
+    /// Limits the bytes that the client may send in one write, and in one pass.
     conditions: Conditions,
     server: Server,
     connection: ConnectionId,
@@ -99,6 +100,7 @@ impl Network {
             concurrent_call: None,
             writer: crate::virtual_server::session("zk1"),
         };
+        // Connect the writer, and let it create the two nodes.
         state.writer.handle_timeout(now);
         let Wants::Link { id, .. } = state.writer.wants() else { panic!("a new session wants a link") };
         state.writer.handle_connected(id, now);

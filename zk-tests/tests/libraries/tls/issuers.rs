@@ -2,6 +2,9 @@
 //!
 //! `zk-proto/tests/data/stores/make` generates the named files. "Version 1" is X.509 v1, which has
 //! no extensions. A certificate is *pinned* if the client trusts it directly, although it is no CA.
+//!
+//! `connect(host, options, server)` opens a session with an in-memory server under the name `host`,
+//! or returns the error. An `Authority` is a CA that the test generates.
 
 use std::sync::Arc;
 

@@ -2,6 +2,9 @@
 //!
 //! A `Pair` is a session and an in-memory server. Its reads and writes all address one node, and
 //! each has a number that identifies its result.
+//!
+//! `pair.machine` is the sans-IO session with its TLS layer. A *transmit* is the bytes that it
+//! hands to the transport at once, and a *link* is one connection.
 
 use allocation_counter::measure;
 use bytes::Bytes;

@@ -95,6 +95,7 @@ impl Peer {
 
 /// A client session and its server. [`run`](Self::run) moves bytes between them.
 pub(crate) struct Pair {
+    /// The sans-IO session inside its TLS layer. Each request is tagged with a `u32` number.
     pub(crate) machine: Secured<Session<u32>>,
     protocol: ServerProtocol,
     server: Server,
@@ -211,6 +212,7 @@ impl Pair {
 
     /// Exchanges bytes once, and records the session's events. Returns whether anything happened.
     pub(crate) fn step(&mut self) -> bool {
+        // The TLS layer's last error.
         if let Some(failure) = self.machine.last_failure() {
             self.failure = Some(failure.to_owned());
         }

@@ -4,6 +4,9 @@
 //! `explore` reruns a test with a fault injected at each request. `assert_fault_finds_bug` checks
 //! that the given fault fails the buggy version with the given message, and that the corrected
 //! version survives all faults.
+//!
+//! `prepare` creates nodes with a client that gets no faults. `retry` retries a call for as long as
+//! its error comes from a fault (`is_fault`).
 
 use std::sync::{Arc, Mutex};
 
@@ -45,6 +48,7 @@ fn a_read_without_a_sync_submits_a_job_twice() {
         assert_eq!(child_count(&cluster, "/jobs"), 1, "one job");
         Ok(())
     };
+    // The connection breaks, and the create is applied only after the client has reconnected.
     assert_fault_finds_bug(test, Fault::LateCommit, "left 2, right 1: one job");
 }
 
@@ -73,6 +77,7 @@ fn a_retried_addition_is_counted_twice() {
         assert_eq!(node_text(&cluster, "/count").as_deref(), Some("1"), "one addition");
         Ok(())
     };
+    // The write is applied, but the connection breaks before its reply.
     assert_fault_finds_bug(test, Fault::Lost, "one addition");
 }
 
@@ -118,6 +123,7 @@ fn a_check_before_an_unfenced_write_loses_a_deposit() {
         assert_eq!(account.lock().unwrap().balance, 20, "two deposits");
         Ok(())
     };
+    // The client gets a reply only after a pause in which its session has expired.
     assert_fault_finds_bug(test, Fault::Paused, "left 10, right 20: two deposits");
 }
 

@@ -4,6 +4,10 @@
 //! An addition takes two round trips: a read, and then a conditional write. So half a `ROUND_TRIP`
 //! after its start the read is in flight, and after one and a half the write. A `WriteBatcher`
 //! sends queued writes as one transaction (`multi`).
+//!
+//! A `Cluster` is an in-memory server, which here delays each reply by `ROUND_TRIP`. `cut_after`
+//! makes it apply the next request of a kind and disconnect without a reply. `throttle_request`
+//! makes it refuse that request with `ThrottledOp`.
 
 use std::{
     future::poll_fn,
@@ -168,6 +172,7 @@ async fn an_addition_that_comes_after_a_failed_attempt_has_attempts_of_its_own()
     let rival = cluster.connect().await.unwrap();
     let first = spawn_add(&number, 1);
     sleep(ROUND_TRIP / 2).await;
+    // This changes the version that `first` has read, so its only attempt fails.
     rival.set_data("/n", b"50").await.unwrap();
 
     assert_eq!(number.add(2).await, applied(50, 52));

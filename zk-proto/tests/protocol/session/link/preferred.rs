@@ -44,6 +44,7 @@ fn preferred_servers_are_dialled_before_the_others() {
 fn a_session_returns_to_a_preferred_server_that_serves_again() {
     let mut pair = on_fallback_server();
     let before = pair.now;
+    // Waits until the session wants a second link, `probe`, on which it will send `srvr`.
     let (probe, server) = next_probe(&mut pair);
     assert_eq!(&*server.host, "c");
     assert!(pair.now.saturating_since(before) >= Duration::from_secs(10));
@@ -76,6 +77,7 @@ fn a_session_stays_while_no_preferred_server_serves() {
 #[test]
 fn a_preferred_server_that_lags_is_not_the_cause_of_a_later_loss() {
     let mut pair = on_fallback_server();
+    // After this reply, the session has seen a zxid above the 0 that `c` reports below.
     pair.complete_read("/a", 'a');
     let (probe, _) = next_probe(&mut pair);
     pair.open_link(probe);

@@ -47,6 +47,7 @@ fn the_window_doubles_with_each_round_trip_and_shrinks_when_idle() {
 fn the_window_grows_on_a_link_that_is_slower_than_a_sixteenth_of_the_timeout() {
     let mut pair = Pair::new(default_config());
     pair.start_handshake();
+    // The handshake takes 3 s, as does each round trip below.
     pair.advance(3 * SECOND);
     pair.deliver(&Handshake::default().frame());
     queue_reads(&mut pair, 1_000);
@@ -147,6 +148,7 @@ fn a_read_that_keeps_causing_disconnects_is_sent_alone_and_then_fails() {
     pair.answer_next(&data(b""));
 
     let mut replies = pair.take_events();
+    // Keep the results of requests, and drop the state changes.
     replies.retain(|line| line.contains(':'));
     assert_eq!(replies, ["b: Ok", "f: LostRepeatedly { connections: 7 }", "a: Ok"]);
 }
@@ -157,6 +159,7 @@ fn a_read_without_a_caller_is_not_sent_again() {
     let [early, late] = ['e', 'l'].map(|tag| pair.submit_with(&GetData::new("/a"), tag, with_resend()).unwrap());
     pair.flush();
 
+    // Cancel one read before the disconnect, and one after it.
     pair.with_session(|session| session.withdraw(early));
     pair.disconnect();
     pair.with_session(|session| session.withdraw(late));
