@@ -1,6 +1,9 @@
 //! Generates the seed inputs of all fuzz targets, including those in `servers`.
 //!
 //! The module docs of each check describe its input format.
+//!
+//! Many inputs start with a `choice` byte, which selects a record type or a parser. A seed with
+//! "claim" in its name announces far more bytes than it contains.
 
 use std::{
     collections::BTreeMap,

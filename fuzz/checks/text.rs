@@ -41,6 +41,7 @@ pub fn check(data: &[u8]) {
     }
 }
 
+/// Checks that UTF-16 input is decoded whole. `mark_bytes` is the length of its byte-order mark.
 fn check_utf_16(data: &[u8]) {
     let Some(encoding) = Utf16::detect(data) else { return };
     let Some(text) = encoding.decode(data) else { return };

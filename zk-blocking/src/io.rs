@@ -2,6 +2,9 @@
 //!
 //! A *turn* is one call of [`MioDriver::turn`](crate::MioDriver::turn), which polls the driver.
 //! The loop turns the driver after every mio event, so the `poll_*` methods register no wakers.
+//!
+//! A *read-ahead* is a short blocking read that the loop makes instead of a mio poll. The socket
+//! keeps its result until the driver's next `poll_read`.
 
 use std::{
     future::poll_fn,
@@ -188,6 +191,7 @@ impl<const BY_NAME: bool> MioIo<BY_NAME> {
         self.reactor.state().sockets.push(socket.clone());
         let connection = Connection { reactor: self.reactor.clone(), socket, drained_at, has_filled_buffer: false };
         poll_fn(|_| {
+            // The socket is checked only after the first event since its registration.
             if self.reactor.state().events == drained_at {
                 return Poll::Pending;
             }
@@ -270,6 +274,7 @@ impl<const BY_NAME: bool> Io for MioIo<BY_NAME> {
             return Poll::Ready(read);
         }
         let State { events, last_close_event, .. } = *self.reactor.state();
+        // Nothing has happened since the socket was last found empty.
         if connection.drained_at == events {
             return Poll::Pending;
         }

@@ -8,6 +8,8 @@
 //! lock.
 //!
 //! `zk` never signals a process after reaping it, because its id may have been reused.
+//!
+//! A *loss* always means that of the lock or leadership, not of a connection.
 
 use std::{
     ffi::OsString,
@@ -110,6 +112,7 @@ impl Run {
     ) -> Result<Ending, Failure> {
         let command = self.build_command(options, held_node)?;
         // A full pipe on standard error must not delay the signals to the command.
+        // So messages are printed in the background while this guard lives.
         let _notes = note::in_background()?;
         let mut descendants = Descendants::track();
         let running = start(command)?;
@@ -320,6 +323,7 @@ pub(crate) fn forward(interrupt: Interrupt, ends_process: bool) -> bool {
 
 /// A running command.
 struct Running {
+    /// Where signals go: the command's process, or its process group if it has its own.
     target: Target,
     exit_state: Arc<Mutex<ExitState>>,
 }

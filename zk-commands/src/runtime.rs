@@ -1,4 +1,6 @@
 //! The adapter that the program has passed to `main`: it drives clients, and waits for futures.
+//!
+//! An *adapter* runs the sans-IO client on an I/O runtime, as `zk-tokio` and `zk-blocking` do.
 
 use std::{
     pin::{Pin, pin},
@@ -79,6 +81,7 @@ pub(crate) struct Elapsed;
 
 impl From<Elapsed> for Error {
     fn from(Elapsed: Elapsed) -> Self {
+        // The dropped future may already have sent its request.
         Self::TimedOut { sent: Sent::Perhaps }
     }
 }

@@ -5,6 +5,9 @@
 //! cargo run -q -p zk-tests --example calloop_loop # on an in-memory server
 //! ZK_SERVERS=localhost:2181 cargo run -q -p zk-tests --example calloop_loop # on yours
 //! ```
+//!
+//! The `Driver` is the client's state machine, and does no I/O. A `Pump` moves bytes between it and
+//! the sockets, which a `Dialer` opens. A *link* is one connection to a server.
 
 use std::{
     env,

@@ -82,6 +82,7 @@ async fn set_watches<C: Client>(client: &C, paths: &[String]) -> Vec<C::Watcher>
     let mut paths = paths.iter();
     let count = paths.len();
     let call = || client.start_watch(paths.next().expect("as many calls as paths"));
+    // Makes `count` calls, at most `WINDOW` of them in flight.
     windowed::<C, _, _>(count, WINDOW, call, |watcher| watchers.push(watcher)).await;
     watchers
 }

@@ -24,6 +24,7 @@ enum Rewatch {
     NotStarted,
     InProgress {
         began: Instant,
+        /// How many watches the cut connection had.
         watches: usize,
     },
     Finished(Duration),

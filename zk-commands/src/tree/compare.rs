@@ -105,6 +105,8 @@ fn differs(first: &Content, second: &Content) -> bool {
         return true;
     }
     let (Some(first_acl), Some(second_acl)) = (&first.acl, &second.acl) else { return false };
+    // A password hash that is masked in the first ACL counts as equal to that user's hash in the
+    // second.
     unmasked(first_acl, second_acl) != *second_acl
 }
 
@@ -151,6 +153,7 @@ type Node = (String, Option<Content>);
 /// Reads a tree, in the order of names.
 fn tree_nodes(tree: TreeRoot<'_>, with_acl: bool) -> Result<impl Iterator<Item = Result<Node, Failure>>, Failure> {
     let TreeRoot { session, path: root } = tree;
+    // The walk skips the servers' own nodes.
     let start = || Ok(walk_tree(&session.client, session, root)?.filter(Reserved::in_tree(session, root)?.filter()));
     let walk = start().map_err(|failure| session.add_context(failure))?;
     let node = move |walked: Walked<Content>| {
@@ -165,6 +168,7 @@ fn tree_nodes(tree: TreeRoot<'_>, with_acl: bool) -> Result<impl Iterator<Item =
         };
         Ok((relative_path(&position.path, root).unwrap_or(&position.path).to_string(), content))
     };
+    // Reads each node's data, and its ACL if `with_acl` is set, without opening more connections.
     let nodes = AclOptions::ONE_CONNECTION.contents(session, walk, root, with_acl);
     Ok(nodes.map(move |walked| node(walked).map_err(|failure| session.add_context(failure))))
 }

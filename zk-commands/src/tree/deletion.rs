@@ -26,6 +26,7 @@ const MAX_ROUNDS: u32 = 16;
 pub(crate) struct Deletion<'a> {
     session: &'a Session,
     progress: &'a mut Progress,
+    /// The number of deleted nodes, which the signal-handling thread can read too.
     deleted: &'a Done,
     needs_another_round: bool,
     /// Nodes without permission to list their children. They can be deleted if they have none.
@@ -76,6 +77,7 @@ impl<'a> Deletion<'a> {
     fn run_round(&mut self, root: &str) -> Result<(), Failure> {
         let Session { client, .. } = self.session;
         let walk = walk_tree(client, self.session, root)?.paths_only().children_first();
+        // Skips the servers' own nodes.
         let walk = walk.filter(Reserved::in_tree(self.session, root)?.filter());
         let mut batch = Vec::new();
         for walked in walked_nodes(walk, root) {
@@ -112,6 +114,7 @@ impl<'a> Deletion<'a> {
             }
             Err(Error::Server(ErrorCode::NoNode)) => {}
             Err(Error::Server(ErrorCode::NotEmpty)) => match self.unlistable.remove(path) {
+                // The node has children that this session may not list, so they cannot be deleted.
                 Some(failure) => {
                     self.session.failures.report(failure);
                     self.undeletable.insert(path.to_owned());

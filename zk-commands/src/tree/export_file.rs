@@ -25,6 +25,7 @@ pub(crate) struct Entry {
     pub(crate) counter: Option<u32>,
 }
 
+/// The fields of a node. Text or null is stored in `data`, and binary data in `base64`.
 pub(super) const FIELDS: &[&str] = &["path", "data", "base64", "acl", "counter"];
 
 /// Encodes a node.
@@ -54,6 +55,7 @@ pub(crate) fn read(input: impl Read, mut on_entry: impl FnMut(Entry) -> Result<(
     }
 }
 
+/// Passes each node to a callback as soon as it is parsed. An `Err` from it stops the parser.
 struct ArrayVisitor<F>(F);
 
 impl<'de, F: FnMut(Entry) -> Result<(), ()>> Visitor<'de> for ArrayVisitor<F> {

@@ -32,6 +32,7 @@ pub(crate) async fn wait_for_retries(client: &Client) {
 
 pub(crate) async fn every_login_outlives_tickets_of_a_minute_and_an_outage(adapter: impl Adapter, realm: &Realm) {
     let [cache, filled_by_keytab] = ["cache", "filled"].map(|name| realm.directory.join(name));
+    // The first login has no keytab, so it depends on `kinit` to fill its cache.
     let renew = || realm.kinit_into("minute", &cache);
     let by_keytab = || Gssapi::new().keytab(&realm.keytab).principal("minute@EXAMPLE.COM");
     let logins = || {
@@ -106,7 +107,7 @@ fn keytab_logins(realm: &Realm) -> [Gssapi; 3] {
     [named(), named().ticket_cache(realm.directory.join("filled")), Gssapi::new()]
 }
 
-/// Connects with each login, in less time than the library waits for a silent KDC.
+/// Connects with each login, in less time than the GSS library waits for a silent KDC.
 async fn connect_each(adapter: impl Adapter, realm: &Realm, logins: &[Gssapi]) -> Vec<Client> {
     let mut clients = Vec::new();
     for gssapi in logins {

@@ -1,4 +1,7 @@
 //! The scenario in which the server gets a new key. It starts its own KDC and server.
+//!
+//! A *login* is a `Gssapi` configuration. It keeps its tickets in memory, unless it names a cache
+//! file such as `realm.users_cache()`, the user's default ticket cache.
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 

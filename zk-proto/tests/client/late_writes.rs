@@ -2,6 +2,13 @@
 //! and continues, and only then is the request applied.
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//!
+//! Faults affect only `scene.client`; `scene.other` is a second client. `run_with_short_session`
+//! gives `scene.client` a session timeout of 10 s instead of 60 s.
+//!
+//! `lose_next(op, ..)` breaks the connection at the next request of `op`. With `RequestInStall`,
+//! the request is applied at `end_stall`. With `ReplyInStall`, it is applied at once but not
+//! answered.
 
 use smol::future::FutureExt;
 
@@ -185,6 +192,8 @@ fn an_ack_that_may_be_applied_late_still_reports_a_deleted_item() {
 
 #[test]
 fn a_late_proclamation_does_not_replace_the_next_one() {
+    // `proclaim` sets the data of the leader's node. The reconnect takes 2 s, so a limit of 1 s
+    // ends the first call early.
     for (limit, is_in_time) in [(SECOND, false), (SECOND * 5, true)] {
         run_with_short_session(async |scene| {
             let leader = LeaderLatch::new(&scene.client, "/e").unwrap().campaign();
@@ -225,6 +234,8 @@ fn a_late_create_does_not_leave_a_kept_node_after_its_removal() {
 fn an_exact_update_does_not_bring_a_deleted_node_back() {
     for has_parent in [false, true] {
         run_with_short_session(async |scene| {
+            // With its write, an exactly-once update creates a marker node below `/x-ops`. After a
+            // lost reply, the marker shows whether the write was applied.
             if has_parent {
                 scene.other.create("/x-ops", b"").await.unwrap();
             }

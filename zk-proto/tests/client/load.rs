@@ -4,6 +4,9 @@
 //! a lock valid.
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//!
+//! Faults affect only `scene.client`; `scene.other` is a second client. `run_with_short_session`
+//! gives `scene.client` a session timeout of 10 s instead of 60 s.
 
 use crate::prelude::*;
 
@@ -23,6 +26,8 @@ async fn create_tree(scene: &Scene, nodes: usize) {
 
 #[test]
 fn a_busy_holder_keeps_its_lock_only_with_the_window() {
+    // The reads take 15 s, longer than the session timeout. Sent all at once, they delay the
+    // replies that confirm the lock, so the holder presumes it lost.
     const UNLIMITED_WINDOW: usize = usize::MAX;
     for (min_window, status) in [(32, LockStatus::Held), (UNLIMITED_WINDOW, LockStatus::Lost(Loss::Presumed))] {
         let mut limits = zk_proto::Limits::default();
@@ -189,6 +194,7 @@ fn a_lost_multi_read_is_judged_by_the_sizes_of_all_its_nodes() {
 fn a_lost_write_fails_later_writes_but_not_reads() {
     run(async |scene| {
         create_tree(&scene, 0).await;
+        // The first 50 creates are applied. Then the connection breaks.
         scene.set_fault_filter(|position, _| (position == 50).then_some(Fault::Lose(Lost::Request)));
 
         let writes = Vec::from_iter((0..2_000).map(|number| scene.client.create(&format!("/t/{number}"), b"").send()));

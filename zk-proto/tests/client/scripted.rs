@@ -44,6 +44,7 @@ pub(crate) struct ScriptedServer {
     pub(crate) now: Instant,
     /// The waker of the driver's task.
     pub(crate) driver_wakes: Arc<WakeCounter>,
+    /// The in-memory connection. Its `follow_wants` opens or closes it, as the driver asks.
     link: Link,
     /// The connect request, while it is unanswered.
     pub(crate) handshake: Option<ConnectRequest>,
@@ -96,6 +97,7 @@ impl ScriptedServer {
 
     /// Opens a link and reads the connect request.
     pub(crate) fn dial(&mut self) {
+        // Jumps from timer to timer until the client dials. The bound turns a hang into a panic.
         for _ in 0..100 {
             self.run_until_idle();
             if self.handshake.is_some() {

@@ -1,5 +1,8 @@
 //! Decodes transaction logs and snapshots that real servers wrote (`tests/data/storage`), both
 //! intact and damaged. `zk-tests/tests/libraries/storage.rs` tests the files of running servers.
+//!
+//! A `Tree` replays the records for the nodes in its `Scope`. `Tree::fresh` starts as the tree of a
+//! new server, and `apply` returns the changes that one record makes.
 
 use std::{fs, path::Path};
 
@@ -102,6 +105,7 @@ fn digests_match_although_the_server_hashes_names_in_ascii() {
         tree.apply(&record);
 
         let mut digest = record.digest.unwrap();
+        // `matches_digest` tries the names in UTF-8, ASCII and ISO 8859-1.
         assert_eq!(tree.matches_digest(digest, &[]), Some(true), "after {}", record.header.zxid);
         // The plain `digest` differs from the logged one while a non-ASCII name exists.
         if tree.get("/zürich").is_some() {
@@ -194,6 +198,7 @@ fn no_changed_byte_of_a_log_goes_unnoticed() {
         assert_eq!(end, Ok(()));
         let boundaries = boundaries(&whole);
         // The eight bytes of `dbid` in the header have no meaning.
+        // `sized` tests every 13th byte, or every byte if `ZK_TEST_FULL` is set.
         for at in (0..8).chain(16..whole.len()).step_by(sized(13, 1)) {
             let mut changed = whole.clone();
             changed[at] ^= 1 << (at % 8);

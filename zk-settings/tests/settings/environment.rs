@@ -56,6 +56,7 @@ fn an_invalid_variable_is_named() {
     }
     assert_refused(from_variables(&[("ZK_AUTH", "digest:bob:")]), &["ZK_AUTH", "the password is empty"]);
     // The last two have the length of a Base64 hash, but one lacks the padding and one is hex.
+    // All three must be refused: a digest ACL takes a hash, not a password.
     for password in ["secret".into(), "Zz".repeat(14), "0a".repeat(32)] {
         let with_password = from_variables(&[("ZK_DEFAULT_ACL", &format!("digest:bob:{password}:cdrwa"))]).unwrap();
         assert_refused(with_password.resolve(), &["ZK_DEFAULT_ACL", "not a password"]);
@@ -66,6 +67,7 @@ fn an_invalid_variable_is_named() {
 #[test]
 fn each_adapter_reads_the_environment() {
     let server = TestServer::builder().sasl_user("bob", "secret").required_sasl().start().unwrap();
+    // Runs the ignored test below in a child process, which inherits no `ZK_…` variable.
     let mut process = own_process("environment::connects_by_each_adapter");
     process.env("ZK_SERVERS", server.connect_string()).env("ZK_SASL", "digest-md5:bob:secret");
 

@@ -1,4 +1,8 @@
 //! The settings of a run, and the flags that set them.
+//!
+//! A *run* injects faults into real servers and clients, and checks the clients' results. An
+//! *adapter* is the I/O runtime of a client, a *register* is a node that clients overwrite, and a
+//! *mistake* is an injected bug that the checks should find.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -20,11 +20,13 @@ const PROCESS_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct Testbed {
     pub(crate) ensemble: Ensemble,
     pub(crate) processes: Vec<ClientProcess>,
+    /// Receives the *records* in which client processes report their operations.
     pub(crate) collector: Arc<Collector>,
 }
 
 /// A process with clients, and its own proxy to each server.
 pub(crate) struct ClientProcess {
+    /// The I/O runtime of its clients, such as tokio. Each adapter has one process.
     pub(crate) adapter: Adapter,
     pub(crate) proxies: Vec<Proxy>,
     config: ProcessConfig,

@@ -218,6 +218,7 @@ fn an_exported_snapshot_names_the_quotas_that_it_lacks() {
 
 #[test]
 fn differences_are_printed_node_by_node() {
+    // One folder gets the log of `NEW`, and the other its snapshot. Both give the same tree.
     let old = empty_folder("old");
     let new = empty_folder("new");
     fs::copy(Path::new(&stored_files(NEW)).join("log.1"), old.join("log.1")).unwrap();
@@ -226,6 +227,7 @@ fn differences_are_printed_node_by_node() {
     let new = new.to_str().unwrap();
     assert_eq!(offline(&["snapshot", "--diff", old, &format!("{new}/snapshot.20")]).ok(), "");
 
+    // Up to transaction 0x8, the files of both releases have the same nodes.
     let differences = offline(&["snapshot", "--diff", "--at", "0x8", old, &stored_files(OLD)]).ok();
     assert_eq!(differences, "");
     let before = Path::new(&stored_files(OLD)).join("snapshot.14");

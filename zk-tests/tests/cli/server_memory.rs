@@ -95,6 +95,7 @@ fn run_clients(name: &str, servers: &[&Server], work: impl Fn(usize, &Client, &s
         let threads: Vec<_> = (0..CLIENTS).map(run).collect();
         while !threads.iter().all(|thread| thread.is_finished()) {
             if clients.iter().any(|client| client.metrics().links_lost > 0) {
+                // Stop the clients, so that their calls fail and the scope can join its threads.
                 clients.iter().for_each(|client| _ = client.detach());
                 panic!("{name}: a connection was lost");
             }

@@ -41,6 +41,8 @@ pub(crate) async fn cache(client: &Client, args: &Args) {
     }
 }
 
+/// Fills a `TreeCache`, and prints the cost. The closure counts the nodes that have the expected
+/// data.
 async fn fill(client: &Client) {
     let measurement = Measurement::begin();
     let cache = TreeCache::new(client, TREE).expect("the path is valid");

@@ -31,7 +31,8 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// Returns the counters in the order of the command `counts`, and resets them.
+    /// Returns the counters in the order that the runner expects for its command `counts`,
+    /// and resets them.
     pub(crate) fn take(&self) -> [u64; 4] {
         [&self.locks_lost, &self.presumed_lost, &self.failed_calls, &self.slowest_us]
             .map(|count| count.swap(0, Relaxed))
@@ -39,6 +40,7 @@ impl Counts {
 }
 
 pub(crate) struct Member {
+    /// Keeps this member's node below `MEMBERS` alive until it is dropped.
     _registration: Kept,
     cache: TreeCache,
     /// The XOR of the hashes of all nodes, according to the cache's events.

@@ -37,7 +37,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a row runs before its first measurement, to warm up the server's JVM.
 const SERVER_WARM_UP: Duration = Duration::from_secs(6);
 
-/// How long workers run before and during the measurement, unless their queue runs low earlier.
+/// How long workers run before and during the measurement. Workers of a queue recipe consume
+/// prepared items, so both phases end early when those run low.
 const WARM_UP: Duration = Duration::from_millis(500);
 const WARM_UP_PER_WORKER: Duration = Duration::from_millis(30);
 const MEASURED_TIME: Duration = Duration::from_secs(2);
@@ -66,6 +67,7 @@ impl Bench {
     ///
     /// When no selected client takes part, or the server does not start.
     pub(crate) fn start(options: &Options) -> Result<Self> {
+        // Having no variant to run is an error only if the command line names this workload.
         let is_requested_by_name = !options.workloads.is_empty();
         let has_variant = Variant::ALL.iter().any(|variant| variant.is_selected(options));
         if is_requested_by_name && !has_variant {
@@ -138,6 +140,7 @@ impl Bench {
         self.wait(&mut Workers::start(&mut command)?, SERVER_WARM_UP, items / 10 * 9).map(drop)
     }
 
+    /// Returns the command line of a variant's workers, or why it is unavailable.
     fn program(&self, variant: Variant) -> Result<Vec<String>, String> {
         let flavour = match variant {
             Variant::Curator => return self.curator.clone(),

@@ -1,4 +1,6 @@
 //! Three servers, each behind a proxy that counts the fleet's traffic.
+//!
+//! The *fleet* is the many clients under test. The *runner* is this process, which injects outages.
 
 use std::{cmp::Reverse, io, sync::Arc, time::Duration};
 
@@ -20,6 +22,7 @@ pub(super) struct Servers {
     writer: Option<Client>,
     proxies: Vec<Proxy>,
     ensemble: Ensemble,
+    /// The index of the current leader.
     leader: usize,
 }
 

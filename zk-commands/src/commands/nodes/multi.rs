@@ -94,6 +94,7 @@ impl Multi {
         }
         let lines = read(&source, node_limit(options))?;
         session::run(options, |session| {
+            // The paths as the server sees them, with the chroot.
             let paths: Vec<_> =
                 lines.iter().map(|(_, operation)| session.client.root().to_server(operation.path())).collect();
             // For each path, the ACL that a new node gets instead of the default ACL, if any.
@@ -102,13 +103,15 @@ impl Multi {
             for ((_, operation), acl) in lines.iter().zip(&acls) {
                 multi = multi.op(operation.as_op(acl.as_deref()));
             }
+            // If a signal interrupts the wait, `transaction` tells the user that a `multi` is
+            // atomic.
             let results =
                 unfinished::transaction(|| multi.wait()).map_err(|error| describe_error(error, &lines, &source))?;
             for (result, (number, operation)) in results.iter().zip(&lines) {
-                let value = || result_json(*number, operation, result);
+                let as_json = || result_json(*number, operation, result);
                 match result {
-                    OpResult::Created { path, .. } => session.output.result(value, || path.clone())?,
-                    _ => session.output.result_in_json(value)?,
+                    OpResult::Created { path, .. } => session.output.result(as_json, || path.clone())?,
+                    _ => session.output.result_in_json(as_json)?,
                 }
             }
             Ok(())

@@ -59,6 +59,7 @@ impl Diff {
             let second = TreeRoot { session: second, path: &self.second };
             let mut differs = false;
             let printed = self.print(output, first, second, &mut differs);
+            // A difference gives exit code 4 without a message, even if the output pipe is closed.
             result_after_printing(printed, differs.then_some(Failure::Silent(Exit::Conflict as u8)))
         })
     }
@@ -112,6 +113,8 @@ pub(crate) fn with_two_sessions(
     let mut is_connected = false;
     let outcome = session::run(options, |session| {
         is_connected = true;
+        // Each tree gets its own handle, so that `work` can read while it prints to
+        // `session.output`.
         let first = session.with_own_output(options).on_side(first_side);
         let second = match other {
             Some(servers) => session.connect_to(options, servers).map_err(|failure| failure.on_side(second_side))?,
@@ -139,6 +142,8 @@ pub(crate) fn difference(compared: &Compared) -> Option<(&str, Option<change::St
             Some((path, Some(state(first)), second.as_ref().map(state)))
         }
         Compared::OnlyInSecond { path, second } => Some((path, None, Some(state(second)))),
+        // `Occupied` is a node that is ephemeral only in the second tree. `compare` has reported
+        // it.
         Compared::Equal { .. } | Compared::Ephemeral | Compared::Occupied => None,
     }
 }

@@ -152,6 +152,8 @@ impl Find {
     fn read_needed_parts(&self, walk: TreeWalk) -> Box<dyn Iterator<Item = Walked<NodeFields>>> {
         if self.acl.is_some() {
             boxed_walk(walk.with_acl(), &self.path, |(node, acl)| NodeFields {
+                // ClickHouse Keeper returns an empty ACL for an open node; this makes it the open
+                // ACL.
                 acl: effective(acl),
                 ..NodeFields::from_data(node)
             })
@@ -225,7 +227,8 @@ fn boxed_walk<N: 'static>(
     }))
 }
 
-/// Returns whether `acl` grants all entries of one of the possible `readings` of `--acl`.
+/// Returns whether `acl` grants all entries of one of the possible `readings` of `--acl`. A comma
+/// in that option may separate two entries, or be part of one id.
 fn matches_acl(acl: &[Acl], readings: Option<&[Vec<Acl>]>) -> bool {
     let Some(readings) = readings else { return true };
     let is_granted = |searched: &Acl| acl.iter().any(|entry| grants(entry, searched));

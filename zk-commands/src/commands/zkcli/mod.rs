@@ -3,6 +3,9 @@
 //! Commands that write nodes are translated to `zk` commands, so that the same checks apply:
 //! `delete -v 3 /a` becomes `rm --version=3 -- /a`. Those without an equivalent run directly on the
 //! session. Some need both: `ls -w` sets its watch directly, and lists with `zk ls`.
+//!
+//! A `Line` is one parsed zkCli command. `text(n)` returns its positional argument `n`, and
+//! `value("v")` the value of its option `-v`.
 
 mod syntax;
 mod watches;
@@ -138,6 +141,8 @@ impl Line {
             "stat" => {
                 let (_, watcher) = session.read(client.exists(&path).watch()).about(&path)?;
                 watches.add(&path, WatchKind::Data, watcher);
+                // Warns if the session may not read the node, because the server may then withhold
+                // its events.
                 ReadPermission::new(session, &path).check()?;
             }
             "config" => self.get_config(session, watches)?,

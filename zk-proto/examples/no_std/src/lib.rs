@@ -1,5 +1,8 @@
 //! A ZooKeeper session on a target without the standard library. `docs/embedding/bare-protocol.md`
 //! explains it.
+//!
+//! A *link* is one connection to a server. In `Session<T, W>`, the caller tags its requests with
+//! `T` and its watches with `W`, and gets the tags back in events.
 #![no_std]
 
 use core::{fmt, time::Duration};

@@ -4,6 +4,9 @@
 //! A `Silent` address accepts TCP connections but never answers. An `Unreachable` one drops all
 //! packets. Each address gets a *head start* of 250 ms before the next is dialled in parallel. Time
 //! is virtual, and a `TICK` is 50 ms.
+//!
+//! `driven` is a client on a simulated network. Its `connect` runs it until it has a connection,
+//! and returns the time that took. `config()` names one host, `h1`.
 
 use std::{collections::BTreeMap, net::SocketAddr, task::Poll, time::Duration};
 

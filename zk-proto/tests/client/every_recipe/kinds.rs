@@ -1,6 +1,9 @@
 //! Groups the recipes into kinds with a common interface, so that one suite can test them all.
 //!
 //! Every recipe under test keeps its nodes at and below `/a`.
+//!
+//! A `Scene` is an in-memory server with two clients, in virtual time: `client` is under test, and
+//! `other` prepares nodes and competes.
 
 use smol::{Task, future::FutureExt};
 use zk_proto::{recipes::discovery::ServiceRegistration, request::OpResult};
@@ -163,6 +166,7 @@ impl Holder for MultiLockGuard {
     }
 }
 
+/// A leader: its candidate in the election, and its current term.
 impl Holder for (Candidate, Term) {
     fn node(&self) -> String {
         let (_, term) = self;
@@ -187,6 +191,8 @@ impl Holder for (Candidate, Term) {
     }
 }
 
+/// The owner of a partition, with its membership (`Share`). `held` returns the partition's lock
+/// guard.
 impl Holder for (Partition, Share) {
     fn node(&self) -> String {
         self.0.held().node()

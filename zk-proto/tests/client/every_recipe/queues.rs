@@ -4,6 +4,13 @@
 //! `scene.client`. [`Scene::retry_once`] retries the call that the fault made fail.
 //! `ok_or_injected` returns `None` for such a call instead. `scene.other` is a client without
 //! faults, and `settle` waits until all retries are over.
+//!
+//! `is_in_doubt` is true once a fault has broken a connection. `can_determine_outcome` is true
+//! without faults, or after a single lost reply.
+//!
+//! With `exact`, a queue writes *receipt* nodes, which show the outcome of a call whose reply was
+//! lost. `keep_list_above(0)` caches the child list between takes. `divert_after(n)` moves an item
+//! to the dead letters after `n` deliveries.
 
 use zk_proto::code::OpCode::{self, Check, Create2};
 

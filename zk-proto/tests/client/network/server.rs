@@ -76,13 +76,14 @@ pub(crate) enum Lost {
     ReplyInStall,
 }
 
+/// A recorded call of the server, which `restore` replays.
 type Input = Box<dyn Fn(&mut Server)>;
 
 /// The in-memory server with a journal of its inputs, from which a backup can be restored.
 pub(crate) struct JournaledServer {
     server: Server,
     journal: Vec<Input>,
-    /// How often it was restored. The ids of earlier connections mean nothing afterwards.
+    /// How often it was restored. A restore invalidates the ids of earlier connections.
     restores: usize,
     /// The request that a stalled server holds. `Some` during a stall, and empty for
     /// `ReplyInStall`.
@@ -121,6 +122,7 @@ impl JournaledServer {
         filter: impl Fn(&Request) -> Option<Fault>,
         now: Instant,
     ) -> bool {
+        // Accepts the connection on first use, with a made-up client address.
         let connect = move |server: &mut Server| server.connect(([127, 0, 0, 1], 50_000).into(), now);
         let (id, _) = *connection.accepted.get_or_insert_with(|| (self.apply(connect), self.restores));
         loop {

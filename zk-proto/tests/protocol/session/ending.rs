@@ -7,6 +7,9 @@
 //! watch is tagged with a string, which prefixes its events. A *link* is one connection to a
 //! server. The session timeout is 30 s unless a test sets another. `Handshake::default()` grants
 //! the session id `0x5E55`.
+//!
+//! `Handshake::refused()` answers "session expired". `renew` then starts a new session. `detach`
+//! stops without closing the session, and returns a *ticket*: the credentials to resume it.
 
 use crate::session::support::*;
 

@@ -65,6 +65,7 @@ fn trailing_bytes_after_a_record_are_ignored() {
 
 #[test]
 fn a_claimed_length_costs_little_memory_and_a_large_frame_is_not_copied_over_and_over() {
+    // Connect a single session by hand, and send one read, which gets the xid 1.
     let mut session: Session<char> = Session::new(default_config(), [0; 32]);
     let now = Instant::ORIGIN;
     session.handle_timeout(now);
@@ -99,6 +100,7 @@ fn a_path_of_a_million_levels_does_not_take_quadratic_time() {
     pair.watch(&AddWatch { path: "/app", mode: AddWatchMode::PersistentRecursive }, 'a', "w");
     pair.answer_next(&stat());
     pair.take_events();
+    // `sized` picks the million only if `ZK_TEST_FULL` is set. Quadratic time would show as a hang.
     let deep = "/app".to_owned() + &"/a".repeat(sized(50_000, 1_000_000));
 
     pair.deliver(&event(EventType::NodeDataChanged, &deep, 7));

@@ -1,6 +1,9 @@
 //! Checks that every acknowledged write was applied, no refused one, and none twice. The data of
 //! each write is the id of its operation, so a read identifies the writer: `NodeRevision::value`
 //! is that id, or 0 for the initial data. A write is *in doubt* if its outcome is unknown.
+//!
+//! A *revision* is one state of a node: its czxid, mzxid, version and data. The first argument of
+//! `Violation::new` names the broken rule, such as "once" or "lost".
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -137,6 +140,7 @@ fn check_value(history: &History, op: &Op, path: &str, revision: NodeRevision, v
 fn written_paths(call: &Call) -> impl Iterator<Item = &str> {
     let (sets, one) = match call {
         Call::Set(sets) => (sets.as_slice(), None),
+        // `Guarded` sets data in a transaction that fails unless a lock is still held.
         Call::Guarded { path, .. } | Call::Create { path, .. } => (&[][..], Some(path.as_str())),
         _ => (&[][..], None),
     };

@@ -74,6 +74,7 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
     }
     let stream = TcpStream::connect(config.address)?;
     let recorder = Arc::new(Recorder::new(stream.try_clone()?, config)?);
+    // The current phase, which `read_commands` advances and the tasks read.
     let phases = Arc::new(Phases::default());
     read_commands(stream, phases.clone());
 
@@ -88,6 +89,7 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
         let builder = builder.session_timeout(config.session_timeout).random_seed(rng.seed());
         let client = runtime.client(builder);
         clients.push(client.clone());
+        // The wrapper reports the start and the result of each operation to the main process.
         let client = Arc::new(RecordedClient::new(client, number, config, recorder.clone(), phases.clone()));
         for task in tasks::all(&client, &mut rng) {
             runtime.spawn(counted(workers.clone(), task));

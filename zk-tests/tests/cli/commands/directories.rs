@@ -1,4 +1,8 @@
 //! `upload` and `download`.
+//!
+//! `on_each_server` runs a test on an in-memory server and on a real one. `zk.ok` runs a command
+//! that must succeed, and returns its output. `warns` expects success with these texts on standard
+//! error.
 
 use std::{
     fs::{self, Permissions},
@@ -81,6 +85,8 @@ fn nothing_is_replaced_without_overwrite() {
 fn a_download_stays_in_its_directory_and_reports_nodes_that_cannot_be_files() {
     let (_server, zk) = in_memory();
     let long = "x".repeat(300);
+    // `dir` and `file` will meet symlinks, `zknode.data` is reserved, and `long` is too long for a
+    // file name. The other names are valid.
     for path in ["dir/file", "file", "zknode.data/a", "..\\..\\up", "~", &long, "z"] {
         zk.ok(&format!("create -p /t/{path} new"));
     }

@@ -1,4 +1,8 @@
 //! `watch` and `wait`.
+//!
+//! `on_each_server` runs a test on an in-memory server and on a real one. `zk.ok` runs a command
+//! that must succeed, and returns its output. `zk.start` runs one in the background. A bare
+//! `stderr_line()` after it waits for "zk: watching …", which means that the watch is set.
 
 use crate::prelude::*;
 
@@ -56,6 +60,7 @@ fn watch_reports_a_disconnect_and_an_expiry_and_continues() {
     let mut watch = zk.start("watch /a");
     watch.stderr_line();
 
+    // After a reconnect, `Resync` says that events may have been missed.
     server.cut_connections();
     assert_eq!(watch.stdout_line(), "Resync /a");
     zk.ok("create /a");

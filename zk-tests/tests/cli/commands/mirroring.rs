@@ -1,4 +1,7 @@
 //! `diff` and `mirror`, between two trees and two ensembles.
+//!
+//! `on_each_server` runs a test on an in-memory server and on a real one. `zk.ok` runs a command
+//! that must succeed, and returns its output.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -82,6 +85,7 @@ fn ephemeral_nodes_are_neither_copied_nor_deleted() {
         }
         let mut one = zk.start("create -e /a/members/1");
         let mut two = zk.start("create -e /b/members/2");
+        // Each command prints the path once its node exists, and keeps its session open.
         one.stdout_line();
         two.stdout_line();
 
@@ -144,6 +148,7 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
         return;
     }
     let old = TestServer::start().unwrap();
+    // The target is a chroot on the real server that all tests share.
     let new_root = shared().chroot("mirror-move").unwrap();
     let new = format!("{}{new_root}", shared().connect_string());
     let zk = Zk::on(old.connect_string());

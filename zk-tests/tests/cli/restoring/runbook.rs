@@ -99,6 +99,7 @@ fn a_restore_brings_back_the_data_and_fencing_tokens_keep_growing() {
             assert_eq!(Zk::on(server.connect_string()).json("get /config"), node);
         }
     };
+    // `lost` is the number of servers that lose their disks.
     for lost in 0..=3 {
         let backup = format!("{}/the backup", empty_folder("runbook").display());
         let summary = Step::BackUp.run(ensemble.server(0), &[("BACKUP", &backup)]);

@@ -1,4 +1,7 @@
 //! Nodes that the credentials do not allow to read, or to create children of.
+//!
+//! `on_each_server` runs a test on an in-memory server and on a real one. `zk.ok` runs a command
+//! that must succeed, and returns its output.
 
 use crate::prelude::*;
 
@@ -7,6 +10,7 @@ fn create_nodes(zk: &Zk) {
     for line in ["create /t top", "create /t/a 1", "create /t/b 2", "create /t/b/x", "create /t/c 3", "create /t/c/y"] {
         zk.ok(line);
     }
+    // Runs `acl set`, and expects the warning that the caller cannot undo it.
     zk.lock_out("/t/b", "digest:bob:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
 }
 
@@ -52,6 +56,7 @@ fn a_partial_deletion_reports_the_deleted_nodes() {
     on_each_server("closed-rm", |zk| {
         create_nodes(zk);
 
+        // `/t/b` cannot be listed, so it and `/t` stay. `/t/a`, `/t/c` and `/t/c/y` are deleted.
         zk.run("rm -r /t").fails(
             exit::NO_AUTH,
             &["zk: /t/b: permission missing", "/t: 2 nodes could not be deleted; 3 nodes were deleted"],

@@ -71,6 +71,7 @@ fn in_each_pair(zk: &Zk, name: &str, higher: &Setting, lower: &Setting) -> Vec<O
 fn only_the_identity_of_the_higher_layer_reaches_the_server() {
     let server = TestServer::builder().sasl_user("high", "p").sasl_user("low", "p").start().unwrap();
     let zk = Zk::on(server.connect_string());
+    // Each closure makes a setting that logs in as `user`, by another mechanism.
     let auth = |user: &str| setting("--auth digest:VALUE:p", "ZK_AUTH=digest:VALUE:p", "", user);
     let auth_file =
         |user| setting("--auth-file VALUE", "", "", &temp_file(user, format!("digest:{user}:p").as_bytes()));
@@ -107,6 +108,7 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
     let ca = temp_file("layers-ca.pem", authority.pem().as_bytes());
     let own = temp_file("layers-own.pem", authority.issue(["a client"]).key_store().as_bytes());
     let crl = temp_file("layers.crl", authority.revoke([]).as_bytes());
+    // Java properties that turn TLS on, and trust the file `VALUE`.
     let trusting = "zookeeper.client.secure=true\nzookeeper.ssl.trustStore.location=VALUE";
     let working = Setting {
         options: format!("--tls-ca {ca} --tls-crl {crl} --tls-key-store {own} --tls-name 127.0.0.1"),
@@ -151,7 +153,7 @@ fn each_setting_of_tls_takes_effect_over_a_lower_layer_that_works() {
     let output = shell.env("ZK_TLS", "false").stdin(fs::File::open(script).unwrap()).output().unwrap();
     Outcome::of(output).fails(exit::USAGE, &["TLS: ", "/no/such"]);
 
-    // So does an option, even if a variable has the same value.
+    // `--tls-ca` overrides `ZK_TLS=false` too, even if `ZK_TLS_CA` names the same file.
     let same = [("ZK_TLS", "false"), ("ZK_TLS_CA", "/no/such")];
     run_with_env(&plain, "--tls-ca /no/such whoami", &same).fails(exit::USAGE, &["/no/such"]);
     let shell = secure.run_with_stdin(&format!("{} shell", working.options), "whoami --tls-name 127.0.0.1\n");

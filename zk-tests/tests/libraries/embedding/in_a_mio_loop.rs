@@ -1,5 +1,8 @@
 //! Tests of the example `mio_loop`: a TCP echo service that shares a mio loop with the client, and
 //! sends the data of `/greeting` to its visitors.
+//!
+//! The service creates `/greeting` with the data "hello". `assert_nothing_is_left` checks that the
+//! server has no session, and no node except `/zookeeper`.
 
 use std::{
     io::{BufRead, BufReader, ErrorKind, Write},

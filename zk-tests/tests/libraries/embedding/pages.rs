@@ -68,6 +68,8 @@ fn the_part_of_an_example_that_users_copy_stays_short() {
         "zk-tests/examples/printing_proxy.rs",
     ] {
         let text = read(example);
+        // Two marker comments split an example. Users copy "the loop's part", which drives the
+        // client.
         let part =
             text.split_once("// The loop's part.").unwrap_or_else(|| panic!("{example} marks the loop's part")).1;
         let count = code_lines(part.split("// The program's part.").next().unwrap_or_default());

@@ -30,6 +30,7 @@ fn the_command_line_runs_its_commands() {
     shell.run("getAllChildrenNumber /cli", "5");
     shell.run("getEphemerals", "[/cli/e, /cli/s-0000000001]");
     shell.run("stat /cli", "dataVersion = 0");
+    // Watches. After a write, the expected line is the event that it triggers.
     shell.run("get -w /cli", "one");
     shell.run("set /cli two", "type:NodeDataChanged path:/cli");
     shell.run("set -v 0 /cli three", "version No is not valid : /cli");
@@ -48,6 +49,7 @@ fn the_command_line_runs_its_commands() {
     shell.send("delete /cli/acl");
     shell.send("setquota -n 9 /cli");
     shell.run("listquota /cli", "Output stat for /cli count=5,bytes=7");
+    // A watch survives a reconnect.
     shell.run("get -w /cli", "three");
     server.cut_connections();
     shell.expect("state:Disconnected type:None path:null");
@@ -66,6 +68,7 @@ fn the_command_line_runs_its_commands() {
     assert!(server.get("/gone").is_none() && server.sessions().is_empty(), "the session was closed");
 }
 
+/// A running zkCli, driven through its standard input and output.
 struct Shell(Process);
 
 impl Shell {

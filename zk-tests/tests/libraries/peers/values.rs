@@ -4,6 +4,9 @@
 //! The other libraries run in their own processes, and take text requests of the form `RECIPE
 //! OPERATION PATH ARGUMENTS`. `hear` waits until Curator has seen a value, and `try` is its
 //! compare-and-set.
+//!
+//! `connected()` returns our client, and a `context` that opens Curator and kazoo sessions. The
+//! recipe `curator-counter` is kazoo's `Counter` in Curator's data format.
 
 use std::fmt::Debug;
 

@@ -1,4 +1,8 @@
 //! Servers whose certificates have only a common name.
+//!
+//! `connect(host, options, server)` connects to an in-memory TLS server, and returns the error text
+//! on failure. `read`, `path` and `store` take the name of a test certificate or key store.
+//! `trusting_root()` returns options that trust `root.pem`.
 
 use zk_proto::tls::Tls;
 use zk_testing::{Authority, ensemble};

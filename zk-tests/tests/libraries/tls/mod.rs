@@ -2,6 +2,9 @@
 //!
 //! A `Pair` is a session and an in-memory server, in virtual time. A *link* is one connection
 //! between them.
+//!
+//! `pair.machine` is the session with its TLS layer. `ServerProtocol::Raw` is a server that only
+//! sends the given bytes, so it is silent if there are none.
 
 mod common_names;
 mod files;
@@ -192,6 +195,8 @@ fn a_server_that_is_silent_in_the_handshake_loses_the_link() {
     let (authority, _) = certified(["zk1", "zk2"]);
     let mut pair = Pair::new("zk1:2281,zk2:2281", Some(trusting(&authority)), ServerProtocol::Raw(Vec::new()));
     pair.run();
+    // `wants` names the link that the session asks for, so it changes when the session gives one
+    // up.
     let first_link = pair.machine.wants();
 
     let due = pair.machine.poll_timeout().expect("it does not wait for ever");

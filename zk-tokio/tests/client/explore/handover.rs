@@ -5,6 +5,9 @@
 //! Normally, a waiter lists the queue after its predecessor's node is deleted. With the *fast
 //! hand-over*, it lists the queue and reads its own node beforehand, so the deletion event alone
 //! gives it the lock. It trusts that read for 20 round trips, and only on the same connection.
+//!
+//! A `Cluster` is an in-memory ensemble. In `distant_cluster()`, each reply and event takes one
+//! `ROUND_TRIP` of virtual time.
 
 use std::{
     sync::{
@@ -344,11 +347,14 @@ async fn a_holder_that_has_waited_learns_what_happens_to_its_node() {
     let (cluster, client, guard) = held_lock().await;
     let first = Waiter::join(&cluster).await;
     let second = Waiter::join(&cluster).await;
+    // Ask `second` to give up the lock while it still waits. It must see that once it holds the
+    // lock.
     revoke(&client, &second.node).await.unwrap();
     let session = first.client.session().unwrap();
     drop(guard);
     let (guard, _) = first.acquired().await;
 
+    // A disconnect puts the lock of `first` in doubt until the client has reconnected.
     cluster.cut_session(session);
     let doubt = guard.changed(LockStatus::Held).await;
     assert!(matches!(doubt, LockStatus::InDoubt { .. }), "{doubt:?}");

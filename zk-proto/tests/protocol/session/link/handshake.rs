@@ -4,6 +4,10 @@
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
 //! `Handshake::default()` grants the session id `0x5E55`.
+//!
+//! `Handshake` is the server's connect response, and `Handshake::refused()` means "session
+//! expired". `reply(xid, zxid, error, body)` builds a reply frame. `Unasked(xid)` reports a reply
+//! that matches no request.
 
 use crate::session::support::*;
 

@@ -3,6 +3,8 @@
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
+//!
+//! `without_window()` turns off the adaptive limit on requests in flight.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -304,6 +306,7 @@ fn withdraw(pair: &mut Pair, request: RequestId) -> Option<char> {
     pair.with_session(|session| session.withdraw(request))
 }
 
+/// Asserts that the queue refuses one more read.
 fn assert_full(pair: &mut Pair) {
     let refused = pair.submit_with(&GetData::new("/a"), 'f', Default::default()).unwrap_err();
     assert_eq!((refused.tag, refused.reason), ('f', SubmitErrorKind::Full));

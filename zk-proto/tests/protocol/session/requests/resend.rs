@@ -58,6 +58,7 @@ fn a_lost_read_of_more_than_32_nodes_asks_for_their_sizes_first() {
 
 #[test]
 fn a_read_is_not_sent_again_after_its_reply_has_broken_two_links() {
+    // The test breaks a link by answering with the invalid frame length -1.
     let broken = "Suspended(Violation(Frame(Negative(-1))))";
     let mut pair = Pair::connected();
     pair.submit_with(&GetData::new("/bad"), 'b', with_resend()).unwrap();
@@ -118,6 +119,7 @@ fn expiry_fails_a_read_that_awaits_its_resend_and_frees_its_bytes() {
 
     let reported = ["Suspended(Hangup)", "1: Ended { end: Expired, sent: Perhaps }", "Ended(Expired)"];
     assert_eq!(pair.take_events(), reported);
+    // In the next session, the 100 bytes again have room for exactly one such read.
     assert!(pair.with_session(|session| session.renew()));
     pair.submit(&GetData::new(&path), '2');
     let refused = pair.submit_with(&GetData::new(&path), '3', with_resend());

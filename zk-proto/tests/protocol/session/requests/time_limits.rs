@@ -3,6 +3,10 @@
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
+//!
+//! `advance` lets time pass and runs the session's timers. `advance_quietly` also asserts that no
+//! event comes early. `advance_clock_only` does not tell the session, which learns the time at the
+//! next `tick` or I/O.
 
 use crate::session::support::*;
 

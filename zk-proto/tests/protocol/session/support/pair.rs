@@ -81,7 +81,7 @@ pub(crate) struct Harness<T, W> {
     pub(crate) zxid: i64,
 }
 
-/// A transport.
+/// The buffered bytes of one link, in both directions.
 #[derive(Default)]
 struct Wire {
     /// What `Harness::whole` has received and not consumed yet.

@@ -75,7 +75,8 @@ impl Connection {
     /// Returns whether some watch on the server gets the events that a watch of this kind needs.
     pub(crate) fn has_watch(&self, path: &str, kind: WatchKind) -> bool {
         let has = |list: &BTreeMap<String, u8>, modes: u8| list.get(path).is_some_and(|present| present & modes != 0);
-        // A recursive watch gets no events of hidden children.
+        // A recursive watch cannot replace a child watch: it gets no event when an unreadable
+        // (`HIDDEN`) child is created or deleted.
         let children = has(&self.child_watches, ONCE | PERSISTENT);
         match kind {
             WatchKind::Data | WatchKind::Exist => has(&self.data_watches, ONCE | PERSISTENT | RECURSIVE),
@@ -315,6 +316,7 @@ impl Ensemble {
 
     fn add_watch(&self, connection: &mut Connection, request: &AddWatchRequest) -> Bytes {
         let path = required_path(request.path.clone());
+        // Before 3.9, a recursive watch is stored among the child watches too.
         let (mode, watches_children) = match request.mode {
             AddWatchMode::PersistentRecursive => (RECURSIVE, self.is_before_3_9),
             _ => (PERSISTENT, true),

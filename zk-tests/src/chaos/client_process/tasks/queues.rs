@@ -1,4 +1,7 @@
 //! Producers and consumers of a [`Queue`] and a [`WorkQueue`].
+//!
+//! `client.record` awaits a call, and reports its start and its `Outcome` for the final checks. An
+//! item's data is the id of the operation that put it, which `writer_of` parses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +25,7 @@ const ITEM_TIMEOUT: Duration = Duration::from_secs(3);
 /// A consumer chooses among this many of the oldest items.
 const CANDIDATES: usize = 4;
 
-/// Puts items into both queues. The data of an item is the id of the operation that put it.
+/// Puts items into both queues.
 pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
     let (Ok(fifo), Ok(work)) = (Queue::new(&client.zk, FIFO), WorkQueue::new(&client.zk, WORK)) else { return };
     let fifo = maybe_with_receipts(&client, fifo).limit(MAX_ITEMS, WhenFull::Refuse);

@@ -64,6 +64,7 @@ pub(crate) fn acquire_by_peer(peer: &Peer, acquire: &str, release: String) -> Ac
 }
 
 impl Acquisition {
+    /// Runs until the request is granted (`false`), or blocked on a ZooKeeper event (`true`).
     #[track_caller]
     pub(crate) fn is_waiting(&mut self) -> bool {
         match self {
@@ -101,6 +102,7 @@ pub(crate) fn assert_exclusion<K: Copy + Debug>(
     contender: impl Fn(&TestContext, K) -> Contender,
     waits_for: impl Fn(K, K) -> bool,
 ) {
+    // Each pair of kinds competes at a path of its own.
     let context = TestContext::new();
     let contenders = || kinds.iter().map(|kind| (*kind, contender(&context, *kind))).collect::<Vec<_>>();
     let holders = contenders();

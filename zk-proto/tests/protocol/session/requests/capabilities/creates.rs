@@ -5,6 +5,10 @@
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
 //! The session timeout is 30 s unless a test sets another. `Handshake::default()` grants the
 //! session id `0x5E55`.
+//!
+//! `refuse_unknown` answers `Unimplemented`, as an old server does. The client then closes the
+//! connection itself, which shows as `Suspended(Left)`. `on_an_old_server` returns a session that
+//! has already been through this.
 
 use zk_proto::record::CreateRequest;
 
