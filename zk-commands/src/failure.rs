@@ -61,7 +61,7 @@ pub(crate) enum Exit {
     Connection = 6,
     /// `doctor` has found a problem.
     ProblemsFound = 7,
-    /// `import` has written all nodes, but has skipped a counter.
+    /// `import` has written all nodes, but has not restored a parent's next sequence number.
     CounterSkipped = 8,
     // Commands such as `lock` pass on the exit code of a child process. Their own codes, below, are
     // high so that they are unlikely to clash with the child's.
@@ -129,8 +129,8 @@ impl Failure {
     pub(crate) fn explain_loss(mut self, client: &Client) -> Self {
         let Self::Details(details) = &mut self else { return self };
         let is_outage = matches!(client.state(), State::Suspended { .. } | State::PresumedLost);
-        // If `server` is set, the failure has already been explained, possibly with another client:
-        // some commands use two.
+        // Some commands use two clients. If `server` is set, the failure has already been
+        // attributed to one of them, and this client's outage may be unrelated.
         let is_timeout_in_outage = is_outage && details.exit == Exit::Connection && details.server.is_none();
         let needs_cause = details.is_caused_by_loss || is_timeout_in_outage;
         details.is_caused_by_loss = false;

@@ -1,4 +1,5 @@
-//! Lookups at a DNS server on loopback.
+//! SRV lookups at a DNS server on loopback. `DnsServer::list` sets its records, as `(target,
+//! port)`.
 
 mod support;
 
@@ -36,6 +37,7 @@ fn a_service_that_is_not_available_has_no_servers() {
     let server = DnsServer::start(NAME).unwrap();
     assert_eq!(servers(&server, NAME).unwrap(), [""; 0]);
 
+    // In an SRV record, the target `.` means that the service is not available.
     server.list(&[(".", 0)]);
     assert_eq!(servers(&server, NAME).unwrap(), [""; 0]);
 }
@@ -43,6 +45,7 @@ fn a_service_that_is_not_available_has_no_servers() {
 #[test]
 fn unusable_records_do_not_hide_the_others() {
     let server = DnsServer::start(NAME).unwrap();
+    // Unusable are port 0, a comma in the name, and the target `.`.
     server.list(&[("zk1.example.com", 0), ("zk2.example.com", 2181), ("zk,3.example.com", 2181), (".", 2181)]);
 
     assert_eq!(servers(&server, NAME).unwrap(), ["zk2.example.com:2181"]);

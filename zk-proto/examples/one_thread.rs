@@ -50,6 +50,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 /// Creates a session, and drives it until it has ended. Returns how it ended.
 pub(crate) fn run(servers: &str) -> Result<End, Box<dyn Error>> {
     let config = Config::from(servers.parse::<ConnectString>()?);
+    // Requests are tagged with a `Step`. The only watch needs no tag, hence `()`.
     let mut session: Session<Step, ()> = Session::new(config, seed());
     let mut path = String::new();
     let create = Create2::new("/one-thread-", b"hello").mode(CreateMode::EphemeralSequential);
@@ -66,6 +67,7 @@ pub(crate) fn drive<T, W: Clone>(
 ) -> Result<End, Box<dyn Error>> {
     let start = SystemInstant::now();
     let now = || Instant::ORIGIN + start.elapsed();
+    // The pump moves bytes between the session and its sockets, and the dialer opens those sockets.
     let mut pump = Pump::default();
     let mut dialer = Dialer::new();
     loop {

@@ -56,6 +56,7 @@ pub enum Sasl {
 impl Sasl {
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
         const EXPECTED: &str = "expected digest-md5:USER:PASSWORD or kerberos";
+        // Drop the final line breaks that `echo` and editors add.
         let text = value::secret(text);
         if text.contains(['\r', '\n']) {
             return Err(SEVERAL_LINES);
@@ -73,6 +74,7 @@ impl Sasl {
         }
     }
 
+    /// Returns the factory that starts a SASL exchange on each new connection.
     pub(crate) fn factory(&self, kerberos: &KerberosSettings) -> Result<Arc<dyn Factory>, SettingsError> {
         match self {
             Self::DigestMd5 { user, password } => Ok(Arc::new(DigestMd5::new(user, password))),

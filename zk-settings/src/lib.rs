@@ -1,8 +1,9 @@
 //! Settings of a ZooKeeper client from a file, the environment, or the Java client's own files.
 //!
-//! Each source gives a [`Settings`], [`Settings::or`] puts one over another, and
-//! [`Settings::builder`] makes a builder. The adapters export this crate as `settings`, and add
-//! their runtime by `builder_from_settings` and `builder_from_env`.
+//! Each source gives a [`Settings`]. [`Settings::or`] merges two, of which the first takes
+//! precedence, and [`Settings::builder`] makes a client builder. The runtime adapters, such as
+//! `zk-tokio`, export this crate as `settings`. Their `builder_from_settings` and
+//! `builder_from_env` also set the builder's runtime.
 //!
 //! ```no_run
 //! # #[cfg(feature = "toml")]

@@ -61,7 +61,8 @@ impl Settings {
         Err(SettingsError::new(refused.join(", "), reason))
     }
 
-    /// Returns whether a variable only enables something that these settings already enable.
+    /// Returns whether a variable only enables something that these settings already enable. For
+    /// example, `ZK_USE_SSL=true` is redundant if TLS is on.
     fn is_redundant_switch(&self, name: &str) -> bool {
         let has_login = self.sasl.is_some() || self.jaas.is_some();
         let is_on = |word| match word {
@@ -104,6 +105,7 @@ fn has_value(name: &str, values: &[&str]) -> bool {
 fn belongs_to_another_program(name: &str) -> bool {
     // `_AUTHOR` is the start of `_AUTHORIZATION`, which would otherwise match `_AUTH`.
     let rest = name.replace("_ACL", "").replace("_AUTHOR", "");
+    // A name with `_DEFAULT_ACL` resembles this client's own `ZK_DEFAULT_ACL`.
     !name.contains("_DEFAULT_ACL") && !SECURITY_WORDS.iter().any(|word| rest.contains(word))
 }
 

@@ -92,8 +92,8 @@ fn measure_server(server: &ServerProcess) -> Outcome<()> {
     Ok(())
 }
 
-/// Compares a client that is a task among others with one in its own thread. They alternate,
-/// because the load of the machine changes.
+/// Compares a client whose driver is a tokio task with one whose driver has a dedicated thread.
+/// Their rounds alternate, so that changes in the machine's load affect both.
 async fn measure_own_thread(server: &str) -> Outcome<()> {
     const IDLE_CLIENTS: usize = 200;
     const ROUNDS: usize = 9;
@@ -155,7 +155,7 @@ fn path(number: usize) -> String {
     format!("/n/{:04}/{:04}", number % parents, number / parents)
 }
 
-/// Serves until the input ends.
+/// The child process: prints the server's address, and serves until stdin closes.
 fn serve() -> Outcome<()> {
     let server = TestServer::start()?;
     println!("{}", server.connect_string());

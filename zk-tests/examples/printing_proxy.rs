@@ -132,6 +132,7 @@ fn reply(frame: &mut Decoder, pending: &Pending) -> Description {
     let mut pending = pending.lock().unwrap();
     let index = pending.iter().position(|(sent, _)| *sent == xid);
     let op = index.map_or(OpCode::Notification, |index| pending.remove(index).1);
+    // Only a successful reply has a body.
     Ok(format!("{xid} {op}: {err} {}", record(op.response_record().filter(|_| err == ErrorCode::Ok), frame)?))
 }
 

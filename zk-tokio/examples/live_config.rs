@@ -31,6 +31,8 @@ impl Default for Settings {
 /// Follows the settings, and passes them on to the rest of the program. Ends only with an error.
 pub(crate) async fn follow(client: &Client, settings: watch::Sender<Settings>) -> Result<(), zk_tokio::Error> {
     let shared = SharedValue::new(client, "/search/settings", Json::<Settings>::new())?;
+    // A view is a snapshot of the node. `value` is `None` if the node does not exist, and
+    // `rejected` has the parse error if its data is invalid.
     let mut view = shared.ready().await?;
     loop {
         match view.rejected() {
@@ -57,6 +59,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("changed     {changed:?}");
     assert_eq!(changed.log_level, "info");
 
+    // `follow` rejects the first of these writes, and applies the second.
     client.set_data(path, br#"{"requests_per_second": "many"}"#).await?;
     client.set_data(path, br#"{"log_level": "debug"}"#).await?;
     let changed = settings.wait_for(|settings| settings.log_level == "debug").await?.clone();

@@ -37,7 +37,7 @@ pub static LARGE_DATA: [u8; LARGE_BYTES] = [b'z'; LARGE_BYTES];
 pub const LARGE_BYTES: usize = 512 * 1024;
 /// The number of requests in flight in pipelined workloads.
 pub const WINDOW: usize = 1000;
-/// The number of operations in a request, for clients that leave combining them to the program.
+/// The number of operations per `multi`, for client libraries that do not batch by themselves.
 pub const BATCH: usize = 250;
 /// The number of tasks or threads that share a session.
 pub const TASKS: usize = 256;

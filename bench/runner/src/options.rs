@@ -57,7 +57,7 @@ impl Options {
         self.clients.is_empty() || self.clients.iter().any(|name| name == client)
     }
 
-    /// Returns whether the results replace those of the repository.
+    /// Returns whether `out` is `bench/results`, so that a run replaces the repository's results.
     pub(crate) fn has_default_out(&self) -> bool {
         self.out == default_out()
     }

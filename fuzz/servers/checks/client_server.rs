@@ -82,6 +82,7 @@ impl SessionAndServer {
         let mut options = Options::default();
         options.version = rng.choose(&[server::Version::V3_8, server::Version::V3_9]);
         let server_seed = 7;
+        // The server follows the protocol, so the ledger can trust its replies.
         let is_server_honest = true;
         Self {
             session: Session::new(config, rng.seed()),
@@ -257,7 +258,7 @@ impl SessionAndServer {
         self.session.handle_input(link.id, &mut link.client_input, self.now);
     }
 
-    /// Takes what the server has to send.
+    /// Puts the server's output in transit, and closes the connections that the server has ended.
     fn drain_server(&mut self) {
         while let Some(id) = self.server.poll_ready() {
             while let Some(bytes) = self.server.poll_transmit(id) {
@@ -385,6 +386,7 @@ impl SessionAndServer {
             self.run_once();
             self.drain_events();
             if let Wants::Nothing(_) = self.session.wants() {
+                // The session has ended. `renew` starts a new one in the same `Session`.
                 assert!(self.session.renew(), "an expired session is renewed");
                 self.drain_events();
             }

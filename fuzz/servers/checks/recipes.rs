@@ -109,13 +109,14 @@ pub fn check(data: &[u8]) {
     assert!(served.is_ok(), "after recipe {choice}: {served:?}");
 }
 
-/// Calls those methods of a recipe that read nodes.
+/// Runs the recipe that `choice` selects, and cancels it if it still waits after 30 s.
 async fn call_with_timeout(client: &Client, choice: u8) {
     let limit = Duration::from_secs(30);
     // Any result is acceptable, since the nodes are arbitrary.
     let _ = client.timeout(limit, call_recipe(client, choice)).await;
 }
 
+/// Calls those methods of a recipe that read nodes.
 async fn call_recipe(client: &Client, choice: u8) -> core::result::Result<(), Box<dyn std::error::Error>> {
     let clock = || SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000);
     let timeout = Duration::from_secs(1);
@@ -339,6 +340,7 @@ impl ClientAndServer {
         let mut to_client = BytesMut::new();
         while let Some(ready) = self.server.poll_ready() {
             while let Some(bytes) = self.server.poll_transmit(ready) {
+                // Discard the replies to the session of `create_foreign_nodes`.
                 if ready == connection {
                     to_client.extend_from_slice(&bytes);
                 }

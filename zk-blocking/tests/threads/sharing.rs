@@ -124,7 +124,8 @@ fn the_background_thread_takes_over_again_after_a_slow_reply() {
 
     server.cut_connections();
 
-    // No caller drives the client now, so only the background thread can notice the disconnect.
+    // No caller drives the client now, so only the background thread can notice the disconnect, and
+    // record it in `last_loss`.
     eventually(|| client.last_loss().is_some());
 }
 

@@ -64,7 +64,8 @@ const CERTIFICATE_SOON: Duration = DAY.saturating_mul(30);
 const NEAR_LIMIT_PERCENT: i64 = 80;
 const LONG_PAUSE_MS: i64 = 1_000;
 
-/// Returns all findings, the most severe first.
+/// Returns all findings, the most severe first. `split` is set if the servers of the connect string
+/// have turned out to belong to separate ensembles.
 pub(crate) fn find_problems(reports: &[ServerReport], split: Option<&Split>, client: &ClientFacts) -> Vec<Finding> {
     let mut findings = Vec::from_iter(split.map(split_finding));
     check_servers_down(reports, &mut findings);
@@ -104,6 +105,7 @@ fn check_servers_down(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let serving = reports.iter().filter(|report| report.session.is_ok()).count();
     let members = Members::of(reports);
     let voting = || reports.iter().filter(|report| members.votes(report) == Some(true));
+    // Take the number of voters from the ensemble's configuration, or else count the probed ones.
     let voters = members.voters().unwrap_or_else(|| voting().count());
     let voters_down = voting().filter(|report| report.session.is_err()).count();
     if serving == 0 && reports.len() > 1 {
@@ -383,6 +385,8 @@ fn check_sync_limit(reports: &[ServerReport], client: &ClientFacts, findings: &m
     findings.push(finding(Severity::Note, "long-sync-limit", None, text, advice));
 }
 
+/// Reports if the two clocks that are furthest apart, of the servers and this machine, differ by
+/// too much. Each offset (`ahead_ms`) has a measurement error (`error_ms`), which is deducted.
 fn check_clocks(reports: &[ServerReport], findings: &mut Vec<Finding>) {
     let of_server = |report: &ServerReport| Some((report.server.to_string(), report.clock?));
     let leader = |report: &ServerReport| Some(("the leader".to_string(), report.session.as_ref().ok()?.leader_clock?));

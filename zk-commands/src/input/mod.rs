@@ -39,10 +39,11 @@ pub(crate) fn node_limit(options: &Options) -> Limit {
     Limit::new(options.max_size().unwrap_or(Limits::default().send_frame_bytes), "for a request (--max-size)")
 }
 
-/// Whether the shell reads its lines from standard input.
+/// Whether `zk shell` reads a script from standard input.
 static IS_SCRIPT: AtomicBool = AtomicBool::new(false);
 
-/// Takes standard input for the lines of the shell. Programs that the shell runs find it empty.
+/// Reserves standard input for the script of `zk shell`. Programs that the script runs find it
+/// empty.
 pub(crate) fn take_script() -> io::Result<impl Read> {
     IS_SCRIPT.store(true, Ordering::Relaxed);
     platform::take_standard_input()
@@ -194,6 +195,7 @@ impl<R: Read> Input<R> {
 
     /// Converts `bytes` to UTF-8, and appends them to `decoded`.
     fn decode(&mut self, bytes: &[u8]) {
+        // `unit_of` joins two bytes in the detected byte order. UTF-8 needs no conversion.
         let Some(Utf16 { unit: unit_of, .. }) = self.utf_16 else { return self.decoded.extend_from_slice(bytes) };
         for byte in bytes {
             let Some(first) = self.odd_byte.take() else {

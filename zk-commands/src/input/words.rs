@@ -30,7 +30,9 @@ pub(crate) fn shell_words(line: &str) -> Result<Vec<OsString>, String> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Dialect {
+    /// Refuses all quotes inside a word.
     Strict,
+    /// For `zk shell`: allows them in JSON data and in secrets.
     Shell,
 }
 
@@ -93,6 +95,7 @@ fn expects_data(words: &[OsString]) -> bool {
     }
     let is_command = |word: &OsString| word == "create" || word == "set" || word == "addauth";
     let Some(command) = words.iter().position(is_command) else { return false };
+    // A line may begin with `zk` and options, as in `zk -s host set /a x`.
     let first = words.iter().find(|word| *word != "zk").unwrap_or(&words[command]);
     // In `rm set`, for example, `set` is a node's name.
     let belongs_to_other_command = !is_command(first) && !is_option(first);

@@ -3,6 +3,9 @@
 //! On Linux, `zk` becomes a subreaper, so that it adopts the command's orphans, and finds all
 //! descendants in `/proc`. An orphan that has started its own Unix session (`setsid`) is taken for
 //! a daemon and left alone. On other systems, only the command's own process group is known.
+//!
+//! A `Target` identifies the command's process. Its `own_group` is `None` if the command was not
+//! started in a process group of its own.
 
 use std::{
     collections::BTreeSet,
@@ -31,8 +34,8 @@ pub(crate) struct Descendants {
     known: BTreeSet<Identity>,
 }
 
-/// The descendants when a signal was forwarded. The signal may end their parents, and they must not
-/// be mistaken for daemons then.
+/// The descendants at the time when `zk` forwarded a signal. If the signal kills a parent, a child
+/// with its own Unix session becomes an orphan, and looks like a daemon. This set keeps it tracked.
 static KNOWN_BEFORE_SIGNAL: Mutex<BTreeSet<Identity>> = Mutex::new(BTreeSet::new());
 
 /// A process id with the time of the start, because ids are reused.

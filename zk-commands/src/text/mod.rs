@@ -42,7 +42,7 @@ pub(crate) fn size(text: &str) -> Result<usize, String> {
         return Err(EXPECTED.into());
     }
     let number: usize = digits.parse().map_err(|_| EXPECTED)?;
-    // The length of a frame is an `i32`.
+    // A size must fit the `i32` length prefix of a ZooKeeper frame.
     number.checked_mul(unit).filter(|size| i32::try_from(*size).is_ok()).ok_or_else(|| "the size is too large".into())
 }
 

@@ -76,6 +76,8 @@ macro_rules! scenarios {
     };
 }
 
+// Each scenario names its source of tickets: an empty ticket cache (`Cache`), a default keytab with
+// all users (`Keytab`), or only the files that the scenario itself names (`Named`).
 scenarios! {
     a_ticket_authenticates_every_connection: Tickets::Cache,
     the_principal_selects_the_key_of_a_keytab: Tickets::Keytab,

@@ -117,6 +117,7 @@ pub(crate) async fn a_named_keytab_outlives_its_tickets_and_a_kdc_outage(adapter
     adapter.connect(&realm.servers, during_outage.clone()).await.unwrap();
     let client = adapter.connect(&realm.servers, after_outage.clone()).await.unwrap();
     let configuration = realm.directory.join("krb5.conf");
+    // Simulate the outage: point `krb5.conf` at a closed port, and wait until the tickets expire.
     let closed = ClosedPort::new();
     let original_config = closed.replace_kdc(&configuration);
     client.sleep(SHORT_LIFETIME + SHORT_LIFETIME / 4).await.unwrap();

@@ -3,6 +3,9 @@
 //!
 //! `main.rs` lists the scenarios, and gives each either an empty ticket cache or a default keytab.
 //! Tickets of the principal `short` expire after `SHORT_LIFETIME`.
+//!
+//! `adapter` is the runtime under test. `realm` has the address of a ZooKeeper server, and
+//! `realm.kinit` puts a user's tickets into the default cache.
 
 use std::{sync::Arc, time::Duration};
 
@@ -156,6 +159,7 @@ pub(crate) async fn a_server_with_another_principals_key_fails_the_login(adapter
 pub(crate) async fn without_a_kdc_the_client_keeps_retrying(adapter: impl Adapter, realm: &Realm) {
     realm.kinit("bob");
     let closed = ClosedPort::new();
+    // Point `krb5.conf` at a closed port, so that Bob cannot get a ticket for the server.
     closed.replace_kdc(&realm.directory.join("krb5.conf"));
     let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter);
     let builder = builder.sasl(Arc::new(Gssapi::new())).connect_timeout(Duration::from_secs(3));

@@ -1,4 +1,8 @@
 //! The exact requests that recipes and `follow_ensemble` send, and the node names that they choose.
+//!
+//! Through a `ScriptedServer`, each test plays the server: `requests` has the unanswered requests,
+//! and `answer` and `refuse` reply to the oldest. `run_until_idle` runs the client's driver. A
+//! `Task` is a future that the test polls by hand, for example with `is_pending`.
 
 use zk_proto::{
     Zxid,
@@ -177,6 +181,7 @@ fn serve_lock(server: &mut ScriptedServer, nodes: &[(&str, i64)], stop_at: Optio
 fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted() {
     let (mut server, client) = ScriptedServer::connected();
     let lock = Lock::new(&client, "/lock").unwrap().node_prefix("job_").unwrap();
+    // With a fixed prefix, a name does not show which contender has created the node.
     let first = "job_0000000000";
     let second = "job_0000000001";
     let mut holder = server.start(lock.acquire());
@@ -344,6 +349,7 @@ fn a_client_follows_the_configuration_until_it_is_closed() {
 
     server.run_until_idle();
     server.answer(&configuration(1, &["a", "b", "c"]));
+    // The configuration changes: one of the other two servers leaves.
     server.fire(EventType::NodeDataChanged, CONFIG_NODE);
     server.run_until_idle();
     server.answer(&configuration(2, &[&*current_host, other_hosts[0]]));

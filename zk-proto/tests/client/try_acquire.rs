@@ -2,6 +2,10 @@
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time. `scene.client`
 //! is the client under test, and `scene.other` has a separate session.
+//!
+//! Dropping a guard deletes its node in the background. A try must not fail just because its own
+//! client's deletion is still pending. Replies take no virtual time, so a duration of zero means
+//! that the try has waited for no timer.
 
 use crate::prelude::*;
 
@@ -163,6 +167,7 @@ fn assert_only_winners_create<T>(winners: usize, try_acquire: impl AsyncFn(&Clie
             scene.requests().iter().filter(|request| request.op.is_write()).count()
         })
     };
+    // Each winner writes as much as a lone try, which leaves no writes for the losers.
     assert_eq!(count_writes(20), winners * count_writes(1));
 }
 

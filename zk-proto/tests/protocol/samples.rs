@@ -48,6 +48,8 @@ fn top_level_samples() -> Vec<Sample> {
     samples
 }
 
+/// Adds a sample for record types that never stand alone in a frame. For example, it takes a `Stat`
+/// out of a captured `ExistsResponse`.
 fn add_nested_samples(samples: &mut Vec<Sample>) {
     /// A record type `inner` that occurs only inside others, and its field path in `outer`.
     struct Nested {
@@ -88,6 +90,7 @@ pub(crate) fn frames() -> Vec<CapturedFrame> {
         let text = |key: &str| json[key].as_str().unwrap_or_else(|| panic!("{}: no {key}", json["name"]));
         let mut bytes = BytesMut::from(&unhex(text("hex"))[..]);
         let frame = split_frame(&mut bytes, usize::MAX).expect("a good length").expect("a whole frame");
+        // For example, `RequestHeader+GetDataRequest`.
         let records = text("record").split('+').map(|name| record_type(name).expect("a known record")).collect();
         CapturedFrame { name: text("name").to_owned(), body: frame, records }
     };

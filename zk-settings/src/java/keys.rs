@@ -105,8 +105,10 @@ impl<'a> Keys<'a> {
         Ok(self.take(key, str::parse::<String>)?.filter(|text| !text.is_empty()))
     }
 
-    /// Fails if a security setting is left.
+    /// Fails if a security setting is left after the caller has taken all supported ones.
     pub(super) fn refuse_unsupported(&self) -> Result<(), SettingsError> {
+        // `intended_key` repairs a stray blank: `zookeeper.client secure=true` has the key
+        // `zookeeper.client`, but was meant as `zookeeper.client.secure`.
         let is_refused =
             |property: &&Property| is_security_setting(&property.key) || is_security_setting(&property.intended_key);
         match self.remaining.values().filter(is_refused).min_by_key(|property| property.line) {

@@ -95,7 +95,8 @@ impl TlsSettings {
         self.enabled.or(needs_tls.then_some(true))
     }
 
-    /// Takes unset fields from `lower`, except those that conflict with a field of `self`.
+    /// Merges two sources of settings, of which `lower` has the lower precedence. Takes unset
+    /// fields from `lower`, except those that conflict with a field of `self`.
     pub(crate) fn or(self, mut lower: Self) -> Self {
         let enabled = self.decision().or(lower.enabled);
         self.unset_conflicts_in(&mut lower);
@@ -131,6 +132,7 @@ impl TlsSettings {
                 lower.accept_common_name = None;
             }
         }
+        // The value now comes from `self`, so it no longer depends on the trust store of `lower`.
         if self.accept_common_name.is_some() {
             lower.is_common_name_implied = false;
         }

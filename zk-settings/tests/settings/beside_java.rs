@@ -30,6 +30,7 @@ fn jaas_is_read_as_java_reads_it() {
         "{", "}",
     ];
     let start = "Client { org.apache.zookeeper.server.auth.DigestLoginModule required username=bob password=";
+    // The password without quotes, and in quotes.
     let files = [random_files([start, "\n;};"], &pieces), random_files([&format!("{start}\""), "\";};"], &pieces)];
 
     compare("jaas", &files.concat(), |file| match Sasl::from_jaas(file, "Client").ok()? {
@@ -46,7 +47,8 @@ fn random_files([start, end]: [&str; 2], pieces: &[&str]) -> Vec<String> {
     (0..FILES).map(|_| format!("{start}{}{end}", middle())).collect()
 }
 
-/// Asserts that `read` finds the same password as `Read.java`, which prints it in hex.
+/// Asserts that `read` finds the same password in each file as `Read.java`, which prints it in hex.
+/// For an invalid file, `read` returns `None`, and Java prints `refused`.
 fn compare(format: &str, files: &[String], read: fn(&[u8]) -> Option<String>) {
     let directory = Directory::new(format);
     directory.write("Read.java", include_str!("Read.java"));

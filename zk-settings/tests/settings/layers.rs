@@ -1,4 +1,7 @@
 //! Precedence of security settings: each setting is tried in every pair of sources (layers).
+//!
+//! `higher.or(lower)` merges two layers. `resolve` then reads the Java properties and the JAAS file
+//! that the result names.
 
 use zk_settings::{Settings, SettingsError};
 
@@ -66,6 +69,7 @@ const TRUST_STORE: Setting = Setting {
 /// A trust store without `accept_common_name`.
 const ONLY_TRUST_STORE: Setting =
     Setting { toml: "tls.trust_store = '<value>'", env: "ZK_TLS_TRUST_STORE=<value>", property: "" };
+/// A trust store that is given only in Java properties.
 const JAVA_TRUST_STORE: Setting = Setting { toml: "", env: "", property: TRUST_STORE.property };
 const CERT: Setting = Setting {
     toml: "tls = { cert = '<value>', key = '<value>' }",

@@ -51,6 +51,7 @@ const DEBIAN_JARS: [&str; 5] =
 #[test]
 #[ignore = "another test runs this as a process"]
 fn process() {
+    // True only if `Service::start` has launched this test binary, not under `--include-ignored`.
     if is_own_process() {
         example::main().unwrap();
     }

@@ -20,7 +20,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(120);
 /// A fault from its beginning to its end.
 pub(crate) struct FaultPeriod {
     fault: Fault,
-    /// "servers", or the adapter name of the affected client process.
+    /// "servers", or the runtime of the affected client process, such as tokio.
     target: &'static str,
     from: Time,
     /// When the fault and its consequences ended: for servers, when there was a quorum again.
@@ -89,6 +89,8 @@ impl FaultSchedule {
         while self.wait(rng.millis(1_000, 5_000)) {
             let fault = draw(&mut deck, &Fault::SERVER_FAULTS, &mut rng);
             self.record(fault, "servers", || {
+                // This is the function in `faults`, which injects one fault. It sleeps through the
+                // closure, so that `end` can cut the fault short.
                 let outcome = cause_server_faults(testbed, fault, &mut rng, |span| _ = self.wait(span));
                 // If the fault's own steps failed, restore the servers instead of giving up.
                 if outcome.is_err() {

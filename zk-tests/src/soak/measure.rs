@@ -1,4 +1,4 @@
-//! Measures the process and the server at one moment.
+//! Samples the resource use of the soak test's process and of its server.
 
 use std::{
     fs,
@@ -51,7 +51,7 @@ fn count_entries(path: &str) -> f64 {
     fs::read_dir(path).map_or(0.0, |entries| entries.count() as f64)
 }
 
-/// Reads the counters of a server.
+/// Reads the counters of a server with the four-letter word `mntr`.
 pub(crate) fn server_counters(server: SocketAddr) -> io::Result<ServerCounters> {
     let mut stream = TcpStream::connect(server)?;
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;

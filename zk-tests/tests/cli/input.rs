@@ -1,5 +1,8 @@
 //! How `zk` treats its input: text encodings, malformed files, empty pipes, and alternative
 //! spellings of options.
+//!
+//! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
+//! and returns stdout. `fails` asserts an exit code and parts of stderr.
 
 use crate::prelude::*;
 
@@ -119,5 +122,6 @@ fn zkclis_server_flag_works_and_a_bare_host_gets_a_hint() {
     for host in [zk.servers(), "localhost", "zk1"] {
         zk.run(&format!("{host} ls /")).fails(exit::USAGE, &[&format!("zk -s {host} ")]);
     }
+    // A mistyped command gets a spelling hint instead.
     zk.run("acls get /").fails(exit::USAGE, &["'acl'"]);
 }

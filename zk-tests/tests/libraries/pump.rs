@@ -3,6 +3,9 @@
 //! A *turn* is one call of `Pump::turn`. `VirtualServer::run` takes turns against an in-memory
 //! server until the machine is idle or has ended, and returns the last `Next` and the number of
 //! dials. Time passes only in `VirtualServer::advance`.
+//!
+//! A machine is a sans-IO `Session`, or the driver of a client. By default, about every other call
+//! of a test stream returns `WouldBlock`; `blocks: false` turns that off.
 
 use std::{
     io::ErrorKind,

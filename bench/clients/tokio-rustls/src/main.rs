@@ -82,7 +82,8 @@ impl Connection {
         self.stream.read_exact(&mut self.frame[..length]).await.map(|_| ())
     }
 
-    /// Makes `count` requests. Sends half a window at once when there is room for it.
+    /// Makes `count` requests, with at most `window` in flight. Refills the window whenever it is
+    /// half empty.
     async fn pipeline(&mut self, request: &[u8], count: usize, window: usize) -> io::Result<()> {
         let mut to_send = count;
         let mut in_flight = 0;

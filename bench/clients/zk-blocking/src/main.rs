@@ -1,6 +1,7 @@
 //! Benchmarks this project's blocking client.
 //!
-//! Small reads and writes use blocking calls. The other workloads block on the shared async code.
+//! Small reads and writes use blocking calls. The other workloads run the async benchmark code of
+//! `zk_client`, and block on it with `wait()`.
 
 use std::{collections::VecDeque, future::Future, thread, time::Duration};
 

@@ -65,6 +65,7 @@ async fn main() -> Result {
             ("recipe", "lock") => running.spawn(recipes::lock(worker, Lock::fast_handover)),
             ("recipe", "semaphore") => running.spawn(recipes::semaphore(worker)),
             ("recipe", "work-queue") => running.spawn(recipes::work_queue(worker, None)),
+            // Each worker takes a random one of the first 64 items.
             ("recipe", "work-queue-among") => running.spawn(recipes::work_queue(worker, Some(64))),
             ("recipe", "queue") => running.spawn(recipes::queue(worker)),
             ("recipe", "number") => running.spawn(recipes::number(worker)),

@@ -10,7 +10,8 @@ use std::{
 
 use zookeeper_async::{WatchedEvent, Watcher, ZooKeeper};
 
-/// The number of events. Watchers of this crate are functions.
+/// The number of watch events so far. A watcher of `zookeeper-async` is a callback that cannot be
+/// awaited, so `all_fired` polls this counter.
 static EVENTS: AtomicUsize = AtomicUsize::new(0);
 
 struct IgnoreEvents;
@@ -23,6 +24,7 @@ impl Watcher for IgnoreEvents {
 struct Peer(Arc<ZooKeeper>);
 
 impl bench_harness::Client for Peer {
+    // This client sends a request only once its future is polled.
     const EAGER: bool = false;
     type Data = Vec<u8>;
     type Watcher = ();

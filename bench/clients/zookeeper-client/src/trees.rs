@@ -1,5 +1,8 @@
 //! The workloads on many nodes, written with plain calls, because the crate `zookeeper-client`
 //! has no recipes for them.
+//!
+//! `pipeline(items, window, send, on_result)` sends a request for each item, with up to `window` in
+//! flight. Batches use a window of `WINDOW / BATCH`, which keeps as many operations in flight.
 
 use std::{collections::HashMap, time::Instant};
 

@@ -1,4 +1,5 @@
-//! Shows the results of `contention` as a table and as a diagram.
+//! Shows the results of the benchmark `contention`, in which workers compete for a recipe, as a
+//! table and as an SVG diagram.
 //!
 //! A `Row` is a recipe with one set of options. A `Variant` is a client that implements it.
 
@@ -156,6 +157,8 @@ fn draw_panel(row: &Row, series: &[(Variant, Vec<Point>)], svg: &mut String) {
     let right = PANEL_WIDTH - 20.0;
     let top = 32.0;
     let bottom = PANEL_HEIGHT - 30.0;
+    // A decade is an exponent of ten: rates from 30 to 4,000 give an axis from decade 1 to decade
+    // 4.
     let decades = || series.iter().flat_map(|(_, points)| points).map(|point| point.rate.log10());
     let first_decade = decades().fold(f64::MAX, f64::min).floor();
     let last_decade = decades().fold(first_decade + 1.0, f64::max).ceil();

@@ -1,6 +1,8 @@
 //! The events of the workload `fleet`: restarts, a pause, outages and a burst of writes.
 //!
-//! Each changes the cached tree, and measures how long the clients' views of it take to catch up.
+//! A `Fleet` is an ensemble with many clients, each of which caches the same tree. Each event
+//! changes that tree through the runner's own client (`writer`). Its result, `Views`, says how long
+//! the caches took to catch up, or how many stayed wrong.
 
 use std::{
     thread,
@@ -59,6 +61,7 @@ fn killed_leader(fleet: &mut Fleet) -> Result<Views> {
 
 /// Changes nodes while a server is down, waits for the views, and starts the server again.
 fn change_while_down(fleet: &mut Fleet, server: usize) -> Result<Views> {
+    // The caller's `stop` or `kill` has just waited until the remaining servers serve.
     let quorum_formed = Instant::now();
     fleet.tree.change(fleet.servers.writer()?)?;
     let views = fleet.wait_for_views(quorum_formed)?;
@@ -74,6 +77,8 @@ fn paused_follower(fleet: &mut Fleet) -> Result<Views> {
     fleet.wait_for_views(Instant::now())
 }
 
+/// Disconnects all caching clients for `length`. The servers keep running, and `writer` still
+/// reaches them.
 fn outage(fleet: &mut Fleet, length: Duration) -> Result<Views> {
     fleet.servers.cut_off();
     change_during(fleet, length)?;

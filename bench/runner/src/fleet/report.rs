@@ -8,7 +8,7 @@ use std::{fmt::Write, time::Duration};
 use super::events::Event;
 use crate::{Result, results::Spread};
 
-/// The lines around the table in `bench/README.md`.
+/// The marker lines between which `replace_table` puts the table in `bench/README.md`.
 const BEGIN: &str = "<!-- bench/run writes the table of fleet below -->\n";
 const END: &str = "<!-- end of the table -->\n";
 

@@ -124,6 +124,7 @@ impl Admin {
                 }
             }
         }
+        // A server's failure decides the exit code even if stdout was closed early, as by `head`.
         result_after_printing(printed.and_then(|()| output.flush()), last_failure)
     }
 
@@ -151,6 +152,7 @@ fn query(server: &Server, word: Word, timeout: Duration) -> Result<String, Failu
     let received = ServerConnection::open(server, None, timeout)
         .and_then(|connection| connection.query(word))
         .map_err(|error| Failure::new(Exit::Connection, error))?;
+    // The server may have refused the word, for example because it is not on the whitelist.
     match word.text(&received) {
         Ok(text) => Ok(text.to_string()),
         Err(why) => Err(Failure::new(Exit::Other, format_args!("{word}: {why}"))),

@@ -67,6 +67,8 @@ impl Du {
             for walked in walked_nodes(walk, &self.path) {
                 let (Position { path, depth, .. }, stat) = walked?;
                 progress.step();
+                // An unreadable root ends the command. Any other unreadable node is reported, and
+                // counts as empty.
                 let data_bytes = match stat {
                     Ok(stat) => u64::try_from(stat.data_length).unwrap_or_default(),
                     Err(failure) if depth == 0 => return Err(failure),
@@ -77,8 +79,8 @@ impl Du {
                 };
                 let TreeSize { bytes, nodes } = totals.add_node(depth, data_bytes);
                 if depth <= self.depth {
-                    let value = || json!({ "path": path, "bytes": bytes, "nodes": nodes });
-                    session.output.result(value, || format!("{bytes:>10} {nodes:>7} {path}"))?;
+                    let as_json = || json!({ "path": path, "bytes": bytes, "nodes": nodes });
+                    session.output.result(as_json, || format!("{bytes:>10} {nodes:>7} {path}"))?;
                 }
             }
             Ok(())

@@ -11,6 +11,10 @@
 //!    `--no-acl`, nor if the plan has an ACL from the source for that ancestor or for a node in
 //!    between.
 //! 4. The open ACL. Without `--no-acl`, the command warns if the node's parent is protected.
+//!
+//! A node is *private* if Kafka stores secrets at its path, or if its nearest existing ancestor is
+//! not world-readable. The *plan* has a `NodeWrite` for each node to write; its `old` is `None` if
+//! the node is new.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -64,6 +68,7 @@ impl WritePlan<'_> {
         let open_nodes = self.writes.iter().filter(|write| is_new_without_acl(write));
         let mut parents = open_nodes.filter_map(|write| self.write_at(path::parent(&write.path)?));
         if let Some(parent) = parents.find(is_protected) {
+            // Show the path without the chroot.
             warn_of_open_nodes_below(self.session.client.root().to_client(&parent.path).unwrap_or(&parent.path));
         }
     }
@@ -73,6 +78,7 @@ impl WritePlan<'_> {
         let new_paths = self.writes.iter().filter(|write| write.old.is_none()).map(|write| &*write.path);
         // The topmost new nodes: those whose parents exist already.
         let new_subtrees = new_paths.filter(|path| !path::parent(path).is_some_and(|parent| self.is_new(parent)));
+        // Read the ACLs of their existing ancestors.
         let mut private = PrivateNodes::above(self.session, new_subtrees)?;
         let creator_only: Rc<[Acl]> = Acl::creator_all().into();
         for write in &mut self.writes {

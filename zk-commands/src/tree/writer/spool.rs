@@ -45,6 +45,7 @@ impl Spool {
         let file = match &mut self.file {
             Some(file) => file,
             None => {
+                // "plan" only labels the file's name.
                 let (path, file) = file::temporary("plan")?;
                 fs::remove_file(path)?;
                 self.file.insert(file)

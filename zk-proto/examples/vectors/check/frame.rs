@@ -48,6 +48,8 @@ struct DecodedVector<'a> {
 
 impl<'a> DecodedVector<'a> {
     fn new(vector: &'a Map<String, Json>) -> Result<Self, String> {
+        // The third argument describes the expected type, for the error message. `buffer` decodes
+        // hex.
         let bytes = required(vector, "hex", "hex digits", buffer)?;
         let names = required(vector, "record", "a string", Json::as_str)?;
         let fields = required(vector, "fields", "an object", Json::as_object)?;

@@ -1,6 +1,9 @@
 //! Tests each cause of losing a guard with each [`Query`]: a method, such as `status` or `lost`,
 //! that reports whether the guard is still held. The query must report the loss in time. Only
 //! `lost`, which releases the guard's node, may change anything on the server.
+//!
+//! A `Scene` has an in-memory server in virtual time. `scene.client` holds the guard, with a
+//! session timeout of 10 s, and `scene.other` has a separate session.
 
 use std::{cell::Cell, future::pending};
 
@@ -33,6 +36,8 @@ struct Effects {
     has_node: bool,
 }
 
+/// Runs each cause once without a query and once with each, and compares the effects on the server.
+/// Skips recipes that do not have one holder at a time.
 pub(super) fn check(name: &str, recipe: &Recipe) {
     let Recipe::Exclusive(recipe) = recipe else { return };
     let causes =
@@ -145,6 +150,7 @@ async fn cause_loss(scene: &Scene, cause: Cause, node: &str) {
         }
         Cause::Closed => return scene.client.close().await,
     }
+    // With the first three causes, the guard is lost once the session could have expired.
     while let Some(valid_until) = scene.client.valid_until().filter(|until| *until > scene.now()) {
         scene.other.sleep_until(valid_until).await.unwrap();
     }

@@ -24,6 +24,7 @@ pub(crate) struct Connection {
     pub(crate) to_server: BytesMut,
     to_client: BytesMut,
     has_handshake: bool,
+    /// Whether the in-memory server has stopped answering on this connection, as an injected fault.
     is_stalled: bool,
     /// The connection's id on the in-memory server, and how often that server had been restored
     /// from a backup when it assigned the id. A further restore invalidates the id.
@@ -88,7 +89,7 @@ impl Link {
         Some(mem::take(&mut self.connection))
     }
 
-    /// Takes the driver's output. Returns whether there was any.
+    /// Appends the driver's output to `to_server`. Returns whether the server has bytes to read.
     pub(crate) fn transmit(&mut self, driver: &mut Driver, now: Instant) -> bool {
         while let Some(transmit) = self.id.and_then(|id| driver.poll_transmit(id, now)) {
             self.connection.to_server.put(transmit);

@@ -30,6 +30,7 @@ fn validity_counts_from_when_the_last_answered_request_was_sent() {
     pair.answer(&sent, &data(b""));
     assert_eq!(validity_of(&pair), sent_at + VALID, "a request");
 
+    // After 10 s without a request, a ping is due. `flush` sends it, and `pong` answers it.
     pair.advance(9 * SECOND);
     pair.flush();
     let pinged = pair.now;
@@ -42,6 +43,7 @@ fn validity_counts_from_when_the_last_answered_request_was_sent() {
 fn events_auth_replies_and_partial_frames_do_not_extend_validity() {
     let mut pair = Pair::connected();
     pair.watch(&AddWatch { path: "/a", mode: Default::default() }, 'a', "w");
+    // The body of an `addWatch` reply is an error code of 0.
     pair.answer_next(&[0; 4]);
     let before = validity_of(&pair);
     pair.advance(5 * SECOND);
@@ -110,8 +112,8 @@ fn the_margin_can_be_chosen() {
         valid_secs: u32,
         disconnects_after_ms: u32,
     }
-    // The validity is the timeout minus the margin. A larger margin also makes the session leave a
-    // silent server sooner. For that, a margin above half the timeout counts as half.
+    // The session is valid for 30 s minus the margin. A larger margin also makes it leave a silent
+    // server sooner, but that effect stops growing at a margin of 15 s.
     let cases = [
         Case { margin_secs: 0, valid_secs: 30, disconnects_after_ms: 20_000 },
         Case { margin_secs: 10, valid_secs: 20, disconnects_after_ms: 17_500 },

@@ -154,7 +154,8 @@ impl FaultySession {
         Instant::ORIGIN + (self.wall - self.asleep)
     }
 
-    /// Runs until the first loss is over, and returns the report on it.
+    /// Runs until the session has lost a connection, and has then reconnected or ended. Returns its
+    /// report.
     fn run(&mut self) -> Option<SessionReport> {
         let end = self.periods.last()?.to + 3 * self.timeout;
         while self.wall < end {
@@ -236,6 +237,7 @@ impl FaultySession {
         self.is_killed || self.wall.saturating_sub(self.last_contact) > self.timeout
     }
 
+    /// Closes the connection from the server's side, if it is open.
     fn close(&mut self) {
         if let Some(link) = self.link.take_if(|link| link.is_open) {
             self.session.handle_disconnected(link.id, self.now());
@@ -279,6 +281,8 @@ impl FaultySession {
         self.session.handle_delivery(id, Delivery { unacknowledged, retransmissions, last_acknowledged });
     }
 
+    /// Reports the stages of a connection attempt to the session. Returning early leaves the
+    /// attempt hanging at that stage.
     fn dial(&mut self, id: LinkId, now: Instant) {
         self.session.handle_stage(id, Stage::Lookup, now);
         if self.has(Fault::NoDns) {
@@ -331,7 +335,8 @@ struct Tally {
     total: u32,
 }
 
-/// Returns the number of runs for each fault. Pairs of faults get a tenth.
+/// Returns the number of runs for each fault: by default 10, or 100 in CI. Pairs of faults get a
+/// tenth.
 fn runs_per_fault() -> u64 {
     std::env::var("VERDICTS").map_or(sized(10, 100), |runs| runs.parse().expect("VERDICTS is a number"))
 }

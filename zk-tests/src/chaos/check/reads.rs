@@ -7,6 +7,9 @@
 //! ZooKeeper answers a sync without a quorum (ZOOKEEPER-1675), so a replaced leader that has not
 //! noticed yet may answer with stale state. The check therefore skips reads during faults that
 //! replace a leader, and for some seconds after the first write of a new epoch.
+//!
+//! The `History` records each operation (`Op`) of a chaos run. A *revision* is the state of a node
+//! that an operation has read or written. `Completed::number` is a zxid here.
 
 use std::collections::BTreeMap;
 
@@ -92,6 +95,7 @@ fn newest_writes_by_path(history: &History) -> BTreeMap<&str, Vec<Completed<'_, 
     }
     for writes in by_path.values_mut() {
         writes.sort_by_key(|write| write.end);
+        // Keep a running maximum: writes acknowledged in the order 5, 9, 7 become 5, 9, 9.
         for index in 1..writes.len() {
             let previous = writes[index - 1];
             if previous.number > writes[index].number {

@@ -1,4 +1,7 @@
 //! Scripts for `zk shell`: error handling, and compatibility with scripts for zkCli.
+//!
+//! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
+//! and returns stdout. `fails` asserts an exit code and parts of stderr.
 
 use crate::prelude::*;
 
@@ -151,6 +154,7 @@ fn a_script_continues_after_a_lock_and_after_failures_if_wanted() {
     let outcome = zk.run_with_stdin("shell --keep-going", "create /a\nget /none\ncreate /b\n");
 
     outcome.fails_with_output(exit::CONFLICT, "/b\n", &["line 1: /a", "line 2: /none"]);
+    // A failed `cd` or `connect` ends the script despite `--keep-going`, so `/b` survives.
     zk.run_with_stdin("shell --keep-going", "cd /none\nrm b\n").fails(exit::NO_NODE, &[]);
     zk.run_with_stdin("shell --keep-going", "connect other\nrm /b\n").fails(exit::USAGE, &[]);
     zk.ok("stat /b");
@@ -248,6 +252,7 @@ fn a_script_ends_when_the_session_of_its_ephemeral_node_has_expired() {
     assert_eq!([shell.stdout_line(), shell.stdout_line()], ["/me", "/"]);
 
     server.expire_sessions();
+    // Wait until the shell has opened a new session.
     wait_until(|| !server.sessions().is_empty());
     input.write_all(b"create /after\n").unwrap();
 

@@ -2,6 +2,9 @@
 //!
 //! A node's *counter* is the number that its next sequential child gets. `import` advances it in
 //! *steps*, each of which creates and deletes a child.
+//!
+//! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
+//! and returns stdout. `fails` asserts an exit code and parts of stderr.
 
 use super::*;
 
@@ -42,6 +45,7 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
     let back_up = |zk: &Zk| {
         let drained = "create -p -s /t/q/\ncreate -s /t/q/\nrm /t/q/0000000000 /t/q/0000000001\n";
         let in_use = "create -p -s /t/r/\ncreate -s /t/r/\nrm /t/r/0000000000\n";
+        // Neither a name that only looks sequential nor a `set` may affect an exported counter.
         let phone_number_and_sets = "create -p /t/phones/0987654321\nset /t/r a\nset /t/r b\n";
         zk.run_with_stdin("shell", [drained, in_use, phone_number_and_sets].concat()).ok();
 
@@ -51,6 +55,7 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
         assert!(!plain.text().contains("counter") && plain.text() == zk.run("export --no-counters /t").text());
         assert!(plain.stderr.contains("/t/phones: an import skips this counter"), "{plain}");
         assert!(stderr_of_success(plain).starts_with("zk: 1 counter is lost, that of /t/q: "));
+        // Each counter is the number of children ever created under the original node.
         for (parent, next) in [("/u", 3), ("/u/q", 2), ("/u/r", 2), ("/u/phones", 1)] {
             assert_eq!(zk.ok(&format!("create -s {parent}/")), format!("{parent}/{next:010}\n"));
         }
@@ -83,6 +88,7 @@ fn with_lock_and_queue(acquisitions: i32) -> (TestServer, Zk) {
 
 #[test]
 fn a_costly_counter_is_named_by_the_export_and_skipped_by_the_import() {
+    // This counter needs more steps than the default `--max-counter-steps` allows.
     let (_server, zk) = with_lock_and_queue(1_000_100);
 
     let exported = zk.run("export --counters /t");

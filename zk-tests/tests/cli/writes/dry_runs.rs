@@ -1,4 +1,7 @@
 //! `--dry-run` prints what a command would do, and changes nothing.
+//!
+//! In the output, `+` marks a new node and `~` a change. A *counter* is the number that a node's
+//! next sequential child gets. `BOB` is the `--auth` option of a user.
 
 use super::*;
 
@@ -64,6 +67,8 @@ fn a_dry_run_refuses_the_arguments_that_the_real_run_refuses() {
     zk.ok("create -p /t/a");
     at_other.ok("create /kept");
     let before = server.dump("/");
+    // The mistakes: a final slash, which may come from an unset variable; a negative version; and
+    // mirroring over the root of an ensemble that has other nodes.
     for line in [
         "acl set -R /t/ world:anyone:ra",
         "acl set --version=-1 /t world:anyone:ra",

@@ -1,5 +1,8 @@
 //! Imports of *joined* exports, which have the notes from stderr mixed into their JSON, as under
 //! `ssh -t` or `2>&1`.
+//!
+//! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
+//! and returns stdout. `fails` asserts an exit code and parts of stderr.
 
 use super::*;
 
@@ -56,6 +59,8 @@ fn an_export_that_skipped_a_snapshot_is_imported_only_if_it_is_complete() {
     let stored = crate::server_files::stored_files("3.8.0");
     let copy = crate::server_files::empty_folder("joined");
     let run = |script: &str| zk.in_shell(&format!("cd '{}' && {script}", copy.display()));
+    // Damage the newest snapshot. An older one and the logs still give the whole tree, until the
+    // second import below deletes the newer logs.
     run(&format!("cp '{stored}'/* . && truncate -s 200 snapshot.200000003")).ok();
     let import = "zk snapshot --export . 2>&1 | zk import --no-acl";
 
@@ -96,6 +101,7 @@ fn a_failed_truncated_or_ambiguous_export_is_refused() {
 
     zk.in_shell("zk export /t 2>&1 | zk import /u").fails(exit::ERROR, &["an error message"]);
     zk.run_with_stdin("import /u", format!("[\n{{\"path\":\"/\"}}\n{NOTE}")).fails(exit::ERROR, &["EOF"]);
+    // The data contains `zk: ` too, so it is unclear where the note begins.
     zk.run_with_stdin("import /u", format!(r#"[{{"path":"/","data":"zk: 10.{NOTE}0"}}]"#)).fails(exit::ERROR, &[]);
 
     assert!(server.get("/u").is_none());

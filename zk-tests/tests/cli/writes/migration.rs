@@ -3,6 +3,9 @@
 //!
 //! A node's *counter* is the number that its next sequential child gets. `zk` advances a counter in
 //! *steps*, each of which creates and deletes a child.
+//!
+//! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
+//! and returns stdout. `fails` asserts an exit code and parts of stderr.
 
 use zk_blocking::{
     Error, ErrorCode,
@@ -102,6 +105,7 @@ fn trees_move_between_keeper_and_zookeeper_with_acls_and_counters() {
         stderr_of_success(on_keeper.run(&format!("mirror /old /new --other {}", zookeeper.connect_string())));
         zk.run_with_stdin("import /imported", on_keeper.run("export --acl --no-counters /old").ok_with_version_note())
             .ok();
+        // Keeper reports an open ACL as an empty one, so an import must treat `[]` as open.
         zk.run_with_stdin("import /released", r#"[{"path":"/","acl":[]}]"#).ok();
         on_keeper.ok("cp -r /old /copy");
 
@@ -118,6 +122,7 @@ fn trees_move_between_keeper_and_zookeeper_with_acls_and_counters() {
 
 #[test]
 fn quotas_are_compared_and_copied_with_their_protection() {
+    // Both servers enforce quotas, and have the super user of `SUPER`.
     let [(_old, zk), (new, on_new)] = [strict_server(), strict_server()];
     zk.ok("create -p /app/jobs/x");
     zk.ok("quota /app/jobs --hard-nodes 2");

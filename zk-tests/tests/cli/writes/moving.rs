@@ -1,4 +1,7 @@
 //! `zk mv`, also while another client changes the tree, or the connection is lost.
+//!
+//! A `relay` is a proxy that calls a closure before it forwards each reply. `BOB` is the `--auth`
+//! option of a user. A node's *counter* is the number that its next sequential child gets.
 
 use zk_blocking::acl::Perms;
 
@@ -109,6 +112,7 @@ fn move_with_change(
 /// the change is kept or reported. Stops when the change comes too late to find `/a/q`.
 fn change_during_moves(Change { apply, has_change, may_be_reported }: Change) {
     for options in ["", SMALL_REQUESTS] {
+        // Try every seventh request in a quick run, and each one in CI.
         for change_after_request in (1..).step_by(sized(7, 1)) {
             let (server, zk) = in_memory();
             create_tree(&zk);
@@ -120,6 +124,8 @@ fn change_during_moves(Change { apply, has_change, may_be_reported }: Change) {
                 break;
             };
             assert!([Some(0), Some(exit::CONFLICT)].contains(&outcome.code), "{outcome}");
+            // `mv` may report a change instead of keeping it only if it came right after an
+            // `exists`.
             if outcome.stderr.contains("/a/q: another client has replaced the node") {
                 assert!(
                     may_be_reported && preceding_op == OpCode::Exists && outcome.code == Some(exit::CONFLICT),

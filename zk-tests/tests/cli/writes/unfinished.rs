@@ -1,4 +1,7 @@
 //! The messages and exit codes of commands that end early.
+//!
+//! `in_memory` returns a server and `zk`, which runs command lines against it. `ok` asserts success
+//! and returns stdout. `fails` asserts an exit code and parts of stderr.
 
 use std::{
     os::{fd::OwnedFd, unix::net::UnixStream},
@@ -16,6 +19,7 @@ fn create_tree(zk: &Zk, children: usize) {
 fn recursive_acl_set_skips_a_node_that_it_may_not_change() {
     let (_server, zk) = in_memory();
     create_tree(&zk, 400);
+    // This ACL lacks `ADMIN`, so it cannot be changed again. That leaves `/a` and 399 children.
     zk.lock_out("/a/001", "world:anyone:r");
 
     let outcome = zk.run(&format!("{BOB} acl set -R /a auth::cdrwa"));
@@ -36,6 +40,7 @@ fn interrupt_after_first_write(line: &str, signal: Option<&str>) -> (std::proces
     create_tree(&zk, 30);
     let before = server.dump("/");
     let (first_write_sender, first_write) = mpsc::channel();
+    // This proxy calls the closure before it forwards each reply.
     let relay = relay(server.address(), move |_| {
         if server.dump("/") == before {
             return Reply::Pass;

@@ -62,6 +62,7 @@ async fn survive_a_cut_and_silence(client: &Client, server: &TestServer) {
 
     server.cut_connections();
     while !matches!(states.next().await, Some(State::Connected { resumed: true, .. })) {}
+    // A paused server keeps its connections open, but answers nothing.
     server.pause();
     while !matches!(states.next().await, Some(State::Suspended { cause: DisconnectReason::Silence, .. })) {}
     server.resume();

@@ -24,8 +24,8 @@ pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The session timeout of the foreign clients, and how long a script waits for an event.
 ///
-/// It is long because a client that stalls for two thirds of it drops its connection, which no
-/// script expects. That costs no time: the server expires sessions on request.
+/// It is long because a client drops its connection if it stalls for two thirds of the timeout,
+/// which no script expects. No test waits this long: `? expire` ends a session at once.
 pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The steps that every client performs, in this order.

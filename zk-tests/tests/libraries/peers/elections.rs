@@ -3,6 +3,9 @@
 //! A *peer* is a Curator or kazoo client in another process, which takes requests as text:
 //! `stand ID` joins the election, `lead` waits until the peer leads, `leads` asks whether it does,
 //! and `resign` leaves the election.
+//!
+//! `for_each` runs a test once for each `Kind`, with our `client` and a `context` that opens more
+//! sessions. A `term` is one period in which our candidate leads.
 
 use zk_blocking::{
     Client,
@@ -145,6 +148,8 @@ fn the_end_of_a_process_ends_its_leadership() {
         drop(candidacy);
         kind.wait_for_candidates(&client, &[]);
 
+        // The other direction: our leader is cut off until its session expires, and the peer takes
+        // over.
         let proxied_client = context.proxied_client();
         let candidacy = kind.latch(&proxied_client.client, "disposable").campaign();
         let term = block_on(candidacy.gained()).unwrap();
@@ -166,6 +171,7 @@ fn peers_see_proclaimed_data_but_it_stalls_curators_latch() {
         kind.wait_for_candidates(&client, &["ours", "peer"]);
         // The leader's own watch, and that of the next candidate.
         context.wait_for_watches(term.path(), 2);
+        // `proclaim` sets the data of the leader's node.
         block_on(candidacy.proclaim(&term, b"host:8080")).unwrap();
         assert_eq!(kind.leader(&peer), "host:8080");
         drop(candidacy);

@@ -141,6 +141,7 @@ fn curators_priorities_order_items_for_either_side() {
     for (priority, by_ours) in [(5, true), (-1, false), (i32::MIN, true), (1000, false), (0, true), (-300, true)] {
         match by_ours {
             true => assert_eq!(block_on(queue.put(priority, priority.to_string().as_bytes())).unwrap(), Put::Done),
+            // The arguments are the item's text and its priority.
             false => _ = producer.request(&format!("priority put /queue {priority} {priority}")),
         }
     }
@@ -198,6 +199,7 @@ fn item_text(delivery: &Delivery) -> String {
     String::from_utf8(delivery.item().data().to_vec()).unwrap()
 }
 
+/// Starts a take without blocking. The test can then call `assert_waiting` or `finish` on it.
 fn take(client: &Client, queue: WorkQueue) -> PolledFuture<Delivery> {
     PolledFuture::new(client, async move { queue.take().await.unwrap() })
 }
@@ -230,6 +232,7 @@ fn our_client_and_kazoo_respect_each_others_claims() {
     assert_eq!(waiting.answer(), "one");
 
     assert_eq!(block_on(two.ack()).unwrap(), Settled::Done);
+    // Unlike Curator's `consume`, kazoo's acknowledges the item that the peer holds.
     assert_eq!(kazoo.request("locking holds /queue"), "yes");
     assert_eq!(kazoo.request("locking consume /queue"), "yes");
     assert_eq!(other.request("locking consume /queue"), "yes");

@@ -3,6 +3,9 @@
 //!
 //! "Ours" is this crate's `RwLock`, whose layout selects Curator's or kazoo's node names. "Theirs"
 //! is a *peer*: a session of one of those libraries in another process, driven by text requests.
+//!
+//! An `Acquisition` is a pending lock request of either side: `assert_waiting` checks that it is
+//! blocked, and `acquired` waits until it has the lock.
 
 use zk_blocking::{
     Client, Wait,
@@ -88,6 +91,7 @@ fn contenders_wait_for_each_other_as_documented() {
         Implementation::Theirs(Library::Kazoo),
     ];
     let kinds = all.map(|implementation| [Read, Write].map(|intent| Kind { implementation, intent }));
+    // For each pair of kinds, one holds the lock while the other requests it.
     assert_exclusion(kinds.as_flattened(), contender, waits_for);
 }
 

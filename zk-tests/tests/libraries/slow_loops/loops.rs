@@ -1,5 +1,8 @@
 //! Event loops that drive a [`Machine`], written as the manual describes them. A *pass* is one
 //! iteration of a loop.
+//!
+//! A `Machine` is the sans-IO interface of a session or of a client's driver. A *link* is one of
+//! its connections. `Network` is both the in-memory stream to the server and the virtual clock.
 
 use std::{
     io::{Read, Write},
@@ -35,7 +38,7 @@ pub(super) trait EventLoop<P: Program> {
     fn pass(&mut self, program: &mut P) -> NextStep;
 }
 
-/// A loop that calls `Pump::turn`, and opens streams itself.
+/// A loop that opens streams itself, and lets `Pump::turn` move the bytes and fire the timers.
 pub(super) struct PumpLoop<M> {
     machine: M,
     network: Network,
@@ -159,6 +162,7 @@ impl<P: Program> EventLoop<P> for StepLoop<P::Machine> {
 /// A loop that does what `Machine::poll_action` says. It uses `inner` only for reading and writing.
 pub(super) struct ActionLoop<M> {
     inner: StepLoop<M>,
+    /// The state that `poll_action` keeps between calls, such as whether a write is unfinished.
     links: Links,
 }
 

@@ -1,5 +1,8 @@
 //! PEM input in unusual encodings or damaged, and self-signed server certificates. No error message
 //! may contain a private key.
+//!
+//! An `Authority` is a test CA. `tls_server(identity, ca)` requires a client certificate if `ca` is
+//! given.
 
 use zk_proto::tls::{Tls, TlsBuilder};
 use zk_testing::{Authority, Identity};
@@ -110,6 +113,8 @@ fn the_error_of_an_unusable_text_names_the_cause() {
         (with_key(client.key.replace("\nM", "\n%").as_bytes()), "it contains a private key that is damaged"),
         (with_roots(client.key.as_bytes()), "it contains no certificate, but a private key"),
         (with_roots(b""), "it is empty"),
+        // The first bytes of DER, of JKS, of PEM encoded in Base64 again, and of PEM without its
+        // header.
         (with_roots(&[0x30, 0x82, 1, 0x0B, 0x30]), "openssl x509 -inform DER"),
         (with_roots(b"\xFE\xED\xFE\xED\0\0\0\x02"), "Java key store"),
         (with_roots(b"LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0t"), "base64 -d"),
@@ -130,6 +135,7 @@ fn a_self_signed_certificate_is_trusted_when_it_is_given_itself() {
     let server = Identity::self_signed(["zk1"]);
     let trusting = |identity: &Identity| Tls::builder().roots(&identity.certificates);
 
+    // The first certificate is marked as a CA, as by OpenSSL. The second is not, as by `keytool`.
     for server in [&server, &Identity::self_signed_leaf(["zk1"])] {
         assert_eq!(connect("zk1", trusting(server), tls_server(server, None)), Ok(()));
     }

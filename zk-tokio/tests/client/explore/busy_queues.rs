@@ -167,6 +167,7 @@ fn is_ordered_per_consumer(log: &[(usize, usize)]) -> bool {
 async fn a_single_worker_needs_one_round_trip_to_take_and_one_to_acknowledge() {
     let one = measure(worker_in_order, Load { sessions: 1, tasks: 1, items: 50 }).await;
 
+    // Two round trips per item are a rate of 0.5.
     assert!(one.rate >= 0.5 && one.requests <= 5.0 && one.is_ordered, "{one:?}");
 }
 
@@ -260,6 +261,8 @@ async fn a_throttled_claim_lets_no_later_item_overtake() {
     let _deliveries = tokio::try_join!(first.take(), second.take()).unwrap();
 
     for (queue, next) in [(first, 2), (second, 3)] {
+        // The server refuses the worker's first claim. The worker must still get the oldest free
+        // item.
         cluster.throttle_request(OpCode::Multi);
         assert_eq!(Consumer::Work(queue).consume().await, next);
     }

@@ -56,12 +56,14 @@ async fn the_time_of_an_idle_client_passes_as_if_it_sent_heartbeats() -> Outcome
 
     sleep_secs(3601).await;
 
-    // The driver's time is that of the last heartbeat, and `valid_until` counts from there.
+    // The driver's time is that of the last heartbeat. From there, the session counts as valid for
+    // three quarters of its timeout.
     assert_eq!(client.driver_time().saturating_since(before).as_secs_f64().round(), 3600.0);
     assert_eq!(client.valid_until(), Some(client.driver_time() + Duration::from_millis(7500)));
     let start = Instant::now();
     client.sleep(Duration::from_secs(100)).await?;
     assert_eq!(start.elapsed(), Duration::from_secs(100));
+    // The client must not mistake the skipped time for a scheduling delay or a lost connection.
     assert_eq!(client.metrics().late_runs.count(), 0);
     assert!(client.last_loss().is_none());
     Ok(())
@@ -113,6 +115,7 @@ async fn a_watcher_learns_when_the_session_of_a_crashed_client_expires() -> Outc
     sleep_secs(101).await;
 
     let start = Instant::now();
+    // Like a crash, this abandons the session without closing it.
     crashing.detach();
     watcher.changed().await?;
 

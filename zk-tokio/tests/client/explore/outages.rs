@@ -1,4 +1,8 @@
 //! Bugs that `explore` finds only with an outage of the whole ensemble.
+//!
+//! `explore` reruns a test in virtual time, with a fault injected at each request. Each test here
+//! has a buggy and a corrected `Version`. `prepare` creates nodes, and returns a client that gets
+//! no faults.
 
 use std::time::Duration;
 
@@ -39,6 +43,7 @@ fn a_service_that_starts_without_servers_keeps_its_defaults() {
         Ok(())
     });
 
+    // Client 1 is that of `prepare`. The report names the variable that replays the failing run.
     assert!(report.contains("before session 1 of client 2") && report.contains("ZK_EXPLORE=c2s1-outage"), "{report}");
 }
 
@@ -49,6 +54,7 @@ fn a_balancer_divides_by_zero_when_all_sessions_have_expired() {
         let session = balancer.session();
         let mut members = Vec::new();
         for name in ["/members/a", "/members/b"] {
+            // A `KeptNode` recreates its ephemeral node after a session expiry.
             let member = KeptNode::new(&cluster.connect().await?, name)?.keep();
             member.established().await?;
             members.push(member);

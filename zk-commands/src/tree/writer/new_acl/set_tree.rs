@@ -95,6 +95,8 @@ impl TreeUpdate<'_> {
             }
             let old_stat = match read {
                 Ok(stat) => Some(stat),
+                // Change an unreadable node only if no child would be missed: either the new ACL
+                // may grant `READ`, or the node has no children.
                 Err(failure) if is_denied(&failure) && new_acl.should_change_unreadable_node(&path) => None,
                 Err(failure) => {
                     failures.report(failure);
@@ -102,6 +104,7 @@ impl TreeUpdate<'_> {
                 }
             };
             self.progress.step();
+            // `None` accepts any ACL version.
             let request = new_acl.send_set_acl(&path, None);
             in_flight.push(SentNode { path, old_stat }, request);
             if let Some((node, reply)) = in_flight.wait_if_full() {
@@ -147,8 +150,8 @@ impl TreeUpdate<'_> {
         Ok(())
     }
 
-    /// Resends a `setACL` whose reply was lost. If the result is still unknown, compares the node
-    /// with what the walk has read.
+    /// Resends a `setACL` whose reply was lost. If the result is still unknown, looks for signs of
+    /// the write, such as an ACL version that is one higher than the walk has read.
     fn recover_lost_reply(&self, node: &SentNode) -> Result<Stat, Error> {
         match (self.new_acl.resend(&node.path, None), node.old_stat) {
             (Err(Error::Lost), Some(old_stat)) if self.is_connected() => {

@@ -61,6 +61,7 @@ fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
     let refuse: Action = |pair| _ = pair.connect(&Handshake::refused());
     let read_only: Action = |pair| _ = pair.connect(&Handshake::read_only());
     let silent: Action = |pair| pair.advance(SECOND * 12);
+    // How the home server reacts, and the probable cause that the session then reports.
     for (answer, expected) in [
         (refuse, "ended-by-server"),
         (read_only, "ended-by-server"),
@@ -85,6 +86,7 @@ fn a_session_has_expired_unless_its_last_server_resumes_it_at_once() {
 
 #[test]
 fn the_last_server_is_not_asked_if_it_cannot_have_the_session() {
+    // The client leaves a server that is silent for 20 s, two thirds of the timeout.
     let silent: Action = |pair| pair.advance(SECOND * 21);
     let removed: Action = |pair| {
         pair.with_session(|session| session.set_servers(servers("x,y")));
@@ -107,6 +109,7 @@ fn the_last_server_is_not_asked_if_it_cannot_have_the_session() {
 
 #[test]
 fn a_move_is_no_loss_unless_it_is_slow() {
+    // A requested move is reported as a lost connection only if its handshake takes long.
     for (took, expected) in [(SECOND, None), (SECOND * 4, Some(("moved", true)))] {
         let mut pair = Pair::new(config_with(|config| {
             config.servers = servers("a,b");

@@ -71,6 +71,8 @@ fn the_search_is_quick_while_a_session_of_the_ensemble_can_be_saved() {
     let longest_pause = |from: Duration, to: Duration| {
         pauses.iter().filter(|(at, _)| (from..to).contains(at)).map(|(_, pause)| *pause).max().unwrap()
     };
+    // During the first timeout the session may still be alive, so probes are frequent. Later they
+    // back off, but only to half the timeout.
     assert!(longest_pause(Duration::ZERO, TIMEOUT) <= TIMEOUT / 20, "{pauses:?}");
     assert_eq!(longest_pause(TIMEOUT * 2, TIMEOUT * 3), TIMEOUT / 2, "an ensemble that was restarted is found in time");
 }
@@ -80,6 +82,7 @@ fn a_probe_asks_the_other_servers_in_turn() {
     let mut pair = read_only("a,b,c");
     let current_host = pair.session().server().unwrap().host.clone();
     let mut probed = Vec::new();
+    // Only the answer `rw` would end the search.
     for answer in ["ro", "ro", "null", "isro is not executed because it is not in the whitelist.\n"] {
         let (probe, server) = next_probe(&mut pair);
         pair.open_link(probe);
@@ -90,6 +93,7 @@ fn a_probe_asks_the_other_servers_in_turn() {
         probed.push(server.host);
     }
     assert!(!probed.contains(&current_host), "{probed:?}");
+    // The probes alternate between the two other servers.
     assert!(probed[0] != probed[1] && probed[..2] == probed[2..], "{probed:?}");
 }
 

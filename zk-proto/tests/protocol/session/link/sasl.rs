@@ -6,6 +6,8 @@
 //!
 //! Most tests script the mechanism as a list of `Step`s. With `Step::Deferred`, the session emits
 //! `Event::Challenge`, and the application supplies the step later through `Session::answer`.
+//!
+//! `Step::Fail` ends the session, whereas `Step::Abort` only closes the connection.
 
 use std::{fmt, sync::Arc};
 
@@ -34,6 +36,7 @@ fn sasl_comes_before_credentials_and_requests() {
     }
 
     assert_eq!(pair.take_ops(), [OpCode::Auth]);
+    // The server accepts the digest credentials.
     pair.deliver(&accepted());
     assert_eq!(pair.take_ops(), [OpCode::GetData]);
     assert_eq!(pair.take_events(), ["Connected new"]);

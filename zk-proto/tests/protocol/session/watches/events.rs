@@ -3,6 +3,8 @@
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! watch is tagged with a string, which prefixes its events.
+//!
+//! `event(kind, path, zxid)` builds the server's frame for a watch event.
 
 use zk_proto::record::{ReplyHeader, WatcherEvent};
 
@@ -123,6 +125,7 @@ fn a_recursive_watch_does_not_get_children_changed_events() {
     let mut pair = Pair::connected();
     set_watch(&mut pair, &recursive("/a"));
     pair.watch(&GetChildren::new("/a/b"), 'c', "child");
+    // An empty child list.
     pair.answer_next(&[0; 4]);
     pair.take_events();
 
@@ -182,6 +185,7 @@ fn watches_above_the_limit_are_refused() {
             .is_err_and(|refused| refused.tag == 'c' && refused.reason == SubmitErrorKind::TooManyWatches { limit: 2 })
     };
     assert!(new_watch_is_refused(&mut pair));
+    // The unsent request counts towards the limit, so cancelling it makes room.
     pair.with_session(|session| session.withdraw(request));
     assert!(!new_watch_is_refused(&mut pair));
 }
@@ -190,7 +194,7 @@ fn submit_watch(pair: &mut Pair, request: &impl Watched) {
     pair.watch(request, 'a', "w");
 }
 
-/// Sets a watch and discards the events.
+/// Sets a watch with the tag "w", and consumes the result of its request.
 fn set_watch(pair: &mut Pair, request: &impl Watched) {
     submit_watch(pair, request);
     pair.answer_next(&stat());

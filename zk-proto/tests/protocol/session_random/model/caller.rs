@@ -56,6 +56,7 @@ impl RandomRun {
     fn options(&mut self, is_read: bool) -> SubmitOptions {
         let root = self.rng.once_in(4).then(|| Chroot::new("/app").expect("a path"));
         let timeout = self.rng.once_in(4).then(|| Duration::from_millis(self.rng.below(5000) as u64));
+        // A pinned request fails instead of being sent in a later session.
         let is_pinned = self.session.id().is_some() && self.rng.once_in(8);
         let pin = if is_pinned { self.session.id() } else { None };
         SubmitOptions { root, timeout, pin, resend: is_read && self.rng.once_in(3) }
@@ -79,6 +80,7 @@ impl RandomRun {
         let tag = self.new_tag();
         let options = self.options(read.is_some());
         let path = self.server_path(&options, request.path());
+        // The request and its watch share one tag.
         if let Ok((id, watch)) = self.session.submit_watched(request, tag, tag, options) {
             self.ledger.on_watch(tag, watch, path.clone(), request.kind());
             let read = read.map(|read| (read, path));
@@ -95,6 +97,7 @@ impl RandomRun {
         self.next_tag
     }
 
+    /// Cancels a random pending request, which succeeds only if it has not been sent.
     pub(crate) fn withdraw_random(&mut self) {
         let pending: Vec<_> =
             self.ledger.pending.iter().filter_map(|(tag, pending)| Some((*tag, pending.id?))).collect();
@@ -115,8 +118,8 @@ impl RandomRun {
             let (tag, id) = self.rng.choose(&watches);
             // `None` if the watch has fired or ended with its request, and the event is still in
             // the queue.
-            if let Some(handle) = self.session.unwatch(id) {
-                assert_eq!(handle, tag);
+            if let Some(removed_tag) = self.session.unwatch(id) {
+                assert_eq!(removed_tag, tag);
                 self.ledger.on_unwatch(tag);
             }
         }

@@ -3,6 +3,10 @@
 //! A [`relay()`] checks the nodes after each request, because a kill at that moment would leave
 //! them in that state. Then the case runs again with signals and lost connections. `SEED=0..500`
 //! chooses the cases, and interrupts each of them at every request.
+//!
+//! A `Case` is one `zk` command with a source and a target server, generated from a seed. A relay
+//! is a proxy in front of one server. The invariants: only the expected nodes change, and no ACL
+//! exposes data.
 
 mod case;
 mod checks;
@@ -131,6 +135,7 @@ fn run_cases(seeds: Range<u64>, interrupt_at: InterruptAt) -> Vec<Run> {
         let mut random = Random(zk_testing::sim::Rng::new(seed));
         let sample = 1 + random.below(requests.max(1));
         for at in (1..=requests).filter(|at| interrupt_at == InterruptAt::EachRequest || *at == sample) {
+            // Outages are slow, so only one interruption in 40 is an outage.
             let kind = if random.below(40) == 0 { Interruption::Outage } else { *random.pick(&KINDS) };
             run(seed, Some((at, kind)));
         }
@@ -144,6 +149,7 @@ fn random_commands_write_only_what_was_asked_for() {
         let (first, end) = seeds.split_once("..").expect("SEED=FIRST..END");
         run_cases(first.parse().unwrap()..end.parse().unwrap(), InterruptAt::EachRequest);
     } else {
+        // 10 cases in a quick run, and 40 in CI.
         let results = run_cases(0..sized(10, 40), InterruptAt::OneRequest);
         assert!(results.iter().any(|run| run.code == Some(0)), "no command succeeds");
     }

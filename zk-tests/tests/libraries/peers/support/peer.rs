@@ -1,4 +1,4 @@
-//! A session of another library, and the process that it runs in.
+//! A *peer*, which is a Curator or kazoo session, and the child process that it runs in.
 //!
 //! The test talks to the process in lines, over stdin and stdout. `7 w3 lock acquire /a` is request
 //! 7, for the peer with worker number 3. The answer is `7 ok TEXT`; any other word than `ok` means

@@ -3,7 +3,9 @@
 //! error of one, but must be safe to call again.
 //!
 //! `explore` reruns a test in virtual time, with a fault injected at each request. `explore_some`
-//! limits the number of runs. The client of `prepare` gets no faults.
+//! limits the number of runs. `prepare` creates nodes, and returns its client. That client gets no
+//! faults, nor do those of `cluster.reliable()`. `is_fault` recognizes the errors that faults
+//! cause, and `retry` retries a call after them.
 #![expect(dead_code, reason = "the `main` of each example")]
 
 mod outages;

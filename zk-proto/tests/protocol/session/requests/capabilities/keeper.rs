@@ -36,6 +36,7 @@ fn keeper_is_asked_for_its_features_before_any_request() {
     pair.submit(&GetData::new("/b"), 'b');
     assert!(!pair.session().has_output());
     assert_eq!(pair.take_ops(), []);
+    // Without that node, the session assumes no features, and sends `create2` as a plain `create`.
     pair.refuse(&sent, ErrorCode::NoNode);
     assert_eq!(pair.take_ops(), [OpCode::Create, OpCode::GetData]);
     assert_eq!(pair.take_events(), ["Connected new"]);
@@ -70,6 +71,7 @@ fn keeper_gets_only_operations_that_it_supports() {
 
         pair.submit(&Create2::new("/a", b""), 'a');
         pair.watch(&watched, 'p', "p");
+        // None of these flags enables `whoAmI`, so it is never sent.
         pair.submit(&WhoAmI, 'w');
 
         assert_eq!(pair.take_ops(), ops, "{flags:?}");
