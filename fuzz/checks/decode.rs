@@ -83,6 +83,7 @@ pub fn check(records: &[&str], data: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     let mut input = Decoder::new(bytes.clone());
     let decoded = record.decode(&mut input);
+    // Compare with the typed reply decoder, if this record has one.
     reply::check(name, &bytes, decoded.as_ref().ok());
 
     // `describe` accepts the same bytes as `decode`, and prints them as one line.

@@ -20,6 +20,7 @@ pub fn check(data: &[u8]) {
 }
 
 fn check_path(path: &str) {
+    // A sequential prefix is valid if it is a valid path once the server has appended digits.
     assert_eq!(validate_sequential(path).is_ok(), validate(&format!("{path}0")).is_ok(), "{path:?}");
     let is_name = !path.is_empty() && !path.contains('/') && validate(&format!("/{path}")).is_ok();
     assert_eq!(validate_name(path).is_ok(), is_name, "{path:?}");
@@ -51,6 +52,7 @@ fn check_chroot(root: &Chroot, path: &str) {
     if path != CONFIG_NODE {
         assert_eq!(root.to_client(&server_path), Some(path), "{path:?} under {root:?}");
     }
+    // `server_parts` returns the same path in two pieces.
     let (first, second) = root.server_parts(path);
     assert_eq!(format!("{first}{second}"), server_path, "{path:?} under {root:?}");
     // The other direction: a server path that is inside the chroot maps back to itself.
@@ -59,6 +61,7 @@ fn check_chroot(root: &Chroot, path: &str) {
         let is_same = root.to_server(client_path) == path || client_path == CONFIG_NODE;
         assert!(is_same, "{path:?} is {client_path:?} under {root:?}");
     }
+    // `join` nests chroots: `/a` joined with `/b` is `/a/b`.
     let deeper = root.join(path).expect("a path below a root is a root");
     let expected = if path == "/" { root.as_str().to_owned() } else { format!("{}{path}", root.as_str()) };
     assert_eq!(deeper.as_str(), expected);

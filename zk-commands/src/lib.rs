@@ -1,7 +1,7 @@
 //! `zk`: ZooKeeper from the command line.
 //!
 //! `cargo install zk-blocking --features cli` installs the program, and `zk --help` documents it.
-//! This library contains its commands. The program calls [`main`] with the adapter to run them on.
+//! This library contains its commands. The program calls [`main`] with the runtime to run them on.
 //!
 //! # Features
 //!

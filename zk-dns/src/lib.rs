@@ -70,8 +70,11 @@ fn candidates(name: &str, options: &ResolvOptions) -> io::Result<Vec<Name<Vec<u8
 
 /// Returns the servers of the first name that has SRV records.
 ///
-/// If no name has any, an error code from the name server is reported first. Without one, the
-/// result is an empty list if one of the names exists, and `NotFound` otherwise.
+/// If no name has any, returns the first of these that applies:
+///
+/// 1. an error, if the name server answered with a code such as `SERVFAIL`;
+/// 2. an empty list, if one of the names exists;
+/// 3. `NotFound`.
 async fn search(resolver: &StubResolver, names: &[Name<Vec<u8>>]) -> io::Result<Vec<Server>> {
     let mut exists = false;
     let mut refusal = None;

@@ -125,6 +125,7 @@ impl Network {
     /// Reads, writes and handles timeouts, without waiting. Returns how the session has ended, if
     /// it has.
     pub(crate) fn turn(&mut self, game: &mut Game) -> Result<Option<End>, Box<dyn Error>> {
+        // The session reads no clock. Its `Instant` counts from an origin that the caller chooses.
         let now = Instant::ORIGIN + self.start.elapsed();
         for _ in 0..MAX_TURNS_PER_FRAME {
             while let Some(event) = self.session.poll_event() {

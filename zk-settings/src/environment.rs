@@ -33,8 +33,8 @@ impl Settings {
     /// `KEY_STORE`, `TRUSTSTORE`, `TRUST_STORE`, `AUTH`, `SASL`, `JAAS`, `KERBEROS`, `ACL` or
     /// `CLIENT_CONFIG`. These are exempt:
     ///
-    /// * the values `false`, `0`, `no`, `off` and `none`, unless the name has `DISABLE`, `NO`,
-    ///   `SKIP` or `WITHOUT`;
+    /// * variables that turn something off with `false`, `0`, `no`, `off` or `none`, such as
+    ///   `ZK_SSL=false` (but not negated names, with `DISABLE`, `NO`, `SKIP` or `WITHOUT`);
     /// * what Kubernetes and Docker set for a service, such as `ZK_TLS_SERVICE_HOST`,
     ///   `ZK_TLS_PORT` and `ZK_TLS_ENV_LANG`;
     /// * parts of `ZK_AUTH` or `ZK_SASL`, such as `ZK_SASL_PASSWORD`, if that variable is set too.
@@ -47,6 +47,7 @@ impl Settings {
     ///
     /// Also fails if a value is invalid. The error names the variable.
     pub fn from_env() -> Result<Self, SettingsError> {
+        // The closure exempts no variable from the check.
         Self::from_variables(|name| env::var_os(name))?.check_unknown_variables(|_| false)
     }
 

@@ -29,7 +29,7 @@ pub struct LimitSettings {
     /// How many requests may be in flight before the server has answered any.
     #[serde(deserialize_with = "field::count")]
     pub min_in_flight_requests: Option<usize>,
-    /// How many reads may share a request.
+    /// How many reads the client may batch into one `multiRead` request.
     #[serde(deserialize_with = "field::count")]
     pub bundled_reads: Option<usize>,
     /// How many watches a session may have.

@@ -1,4 +1,6 @@
 //! The command line of a client program, and the workloads that it can name.
+//!
+//! Workloads marked "real servers only" need ZooKeeper, and cannot run against `bench-server`.
 
 use std::{env, process::exit};
 

@@ -1,4 +1,6 @@
 //! The workloads for clients with asynchronous calls.
+//!
+//! A *window* is the maximum number of requests in flight.
 
 use std::{collections::VecDeque, future::Future, time::Duration, time::Instant};
 
@@ -134,7 +136,7 @@ async fn in_tasks<C: Client>(client: &C, count: usize) -> Latencies {
     latencies
 }
 
-/// Reads nodes that have `data_bytes` each.
+/// Makes `count` pipelined reads. `path` picks each node, which must have `data_bytes` of data.
 pub(crate) async fn reads<C: Client>(
     client: &C,
     path: impl Fn() -> &'static str,

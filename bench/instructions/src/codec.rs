@@ -1,4 +1,4 @@
-//! Cases that encode requests and decode replies, and the server frames that all cases use.
+//! Instruction-count benchmarks of the codec, and the server frames that all benchmarks use.
 
 use std::hint::black_box;
 
@@ -120,6 +120,7 @@ pub(crate) fn header(xid: i32) -> Bytes {
     body(&ReplyHeader { xid, zxid: Zxid(1), err: ErrorCode::Ok })
 }
 
+/// Encodes a record, without a length prefix.
 pub(crate) fn body(record: &impl Jute) -> Bytes {
     let mut encoded = BytesMut::new();
     record.encode(&mut Encoder::new(&mut encoded));

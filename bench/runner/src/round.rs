@@ -1,4 +1,7 @@
 //! Measures a workload in rounds: each round runs every client once, and collects what it prints.
+//!
+//! A `Client` is a benchmark program for one ZooKeeper library. A `Plan` has the workload, its
+//! size, and the cores to run on.
 
 use std::{
     collections::BTreeMap,
@@ -27,6 +30,7 @@ pub(crate) fn measure(plan: &Plan, clients: &[Client], options: &Options) -> Res
     let mut results: Vec<(String, Samples)> =
         clients.iter().map(|client| (client.name.clone(), Samples::new())).collect();
     let has_tree = matches!(plan.workload, Workload::Tree | Workload::Bundles);
+    // Slower clients may get fewer operations, so size the server's tree for the fastest.
     let tree_nodes = if has_tree { plan.operations(Speed::Fast, options) } else { 0 };
     // All runs share a real server, but each run gets a fresh `bench-server`.
     let real = if options.is_real { Some(Server::start_real(tree_nodes, plan.delay())?) } else { None };
@@ -73,6 +77,8 @@ fn run(plan: &Plan, client: &Client, server: &Server, options: &Options) -> Resu
 
 /// Returns the command that runs a client with a time limit, pinned to its cores.
 fn client_command(plan: &Plan, client: &Client, server: &Server, operations: usize) -> Command {
+    // `Together` shares one core with the server. `Apart` gives a single-threaded client its own
+    // core. `Free` lets the client use both.
     let cores = match (plan.placement, client.threads) {
         (Placement::Together, _) | (Placement::Apart, Threads::One) => "0",
         (Placement::Apart, Threads::Many) | (Placement::Free, _) => "0,1",

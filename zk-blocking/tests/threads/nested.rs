@@ -28,7 +28,7 @@ fn waits_can_be_nested() {
 fn requests_of_a_future_are_sent_while_it_does_other_work() {
     let (server, client) = connected();
 
-    // In the first round, this thread has not driven the client for long, and in later ones it has.
+    // A thread drives the client after enough requests in a row. The rounds cover both states.
     for round in 0..100 {
         let path = format!("/{round}");
         in_time(async {
@@ -51,6 +51,7 @@ fn a_future_that_blocks_delays_no_other_thread() {
     thread::scope(|scope| {
         let client = &client;
         scope.spawn(move || {
+            // After these requests, this thread drives the client.
             send_requests(client, 20);
             in_time(async {
                 // This thread would send the request itself after the poll, but blocks first.

@@ -1,4 +1,7 @@
 //! Counts the system calls of a request with strace.
+//!
+//! A lone caller *drives* the client: it writes and reads the socket itself, in place of the
+//! client's background thread.
 
 #![cfg(target_os = "linux")]
 
@@ -59,7 +62,7 @@ fn has_no_overhead(calls: &Calls) -> bool {
     let extra_calls = calls.counts.values().sum::<usize>().saturating_sub(2 * REQUESTS + polls);
     // On a slower machine, there are more of these checks for each request.
     let takeover_checks = (calls.seconds / TAKEOVER_CHECK_SECONDS) as usize;
-    // After each late reply, the thread uses the poll for a while instead of a blocking read.
+    // After each late reply, the thread uses `epoll_wait` for a while instead of a blocking read.
     let max_polls = REQUESTS / 2;
     // A slack of 2 % allows for heartbeats.
     let max_extra_calls = takeover_checks + REQUESTS / 50;

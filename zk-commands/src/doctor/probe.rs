@@ -1,4 +1,4 @@
-//! Queries and measures one server.
+//! Probes one server for `zk doctor`: sends four-letter words, and times requests in a session.
 
 use std::{
     fmt, io,
@@ -157,6 +157,8 @@ pub(crate) fn probe(server: &Server, root: &Chroot, options: &Options, writes: b
         report.status = Some(status);
     }
 
+    // `cons` reports when this session connected, by the server's clock. Local times before and
+    // after the connect give the clock offset.
     let before = now();
     match open(server, options) {
         Ok((client, connect_time)) => {

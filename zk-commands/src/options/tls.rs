@@ -55,7 +55,7 @@ pub(crate) struct TlsOptions {
 }
 
 impl TlsOptions {
-    /// Returns what the command line sets.
+    /// Returns what the command line sets. An absent flag is `None`, so that it overrides nothing.
     pub(super) fn settings(&self) -> TlsSettings {
         let mut settings = TlsSettings::default();
         settings.enabled = self.tls.then_some(true);

@@ -29,11 +29,11 @@ enum LastLine {
     Ended,
     /// The current command has printed data without a line end.
     Open,
-    /// An earlier command has done so.
+    /// An earlier command of `zk shell` has printed data without a line end.
     LeftOpen,
 }
 
-/// Makes the next output begin on its own line. The shell calls this after each command.
+/// Makes the next output begin on its own line. `zk shell` calls this after each command.
 pub(crate) fn end_command() {
     if LAST_LINE.get() == LastLine::Open {
         LAST_LINE.set(LastLine::LeftOpen);

@@ -1,5 +1,4 @@
-//! Finds the addresses of sessions in servers' own logs, because transaction logs do not contain
-//! them.
+//! Finds each session's client addresses in the servers' text logs. Transaction logs lack them.
 
 use std::{
     collections::BTreeMap,

@@ -73,8 +73,9 @@ impl Files {
     /// Returns whether `zxid` can be the next transaction after `before`.
     ///
     /// The counter restarts at 1 in each epoch, so any transaction may be the last of its epoch.
-    /// But a snapshot whose name has a zxid between the two proves a gap, unless that zxid has the
-    /// counter 0, which marks the start of an epoch and is no transaction.
+    /// For example, 0x200000001 can follow 0x100000005. But a file `snapshot.100000009` would prove
+    /// that transactions are missing between them. `snapshot.200000000` would not: the counter 0
+    /// only marks the start of an epoch.
     pub(super) fn can_follow(&self, before: Zxid, zxid: Zxid) -> bool {
         let is_between =
             |(snapshot, _): &(Zxid, PathBuf)| before < *snapshot && *snapshot < zxid && zxid_counter(*snapshot) != 0;
@@ -168,7 +169,7 @@ fn first_transaction(path: &Path) -> Result<Option<Zxid>, Failure> {
             Ok(Some(LogItem::Damaged(_))) => {}
             Ok(None) => return Ok(None),
             Err(LogError::Io(error)) => return Err(error).about(path.display()),
-            // The replay reports the damage. The file name has the first zxid too.
+            // The damage is reported when the whole log is read. Its name has the first zxid too.
             Err(LogError::Incomplete(_) | LogError::Damaged(_)) => {
                 return Ok(Some(zxid_in_name(path).unwrap_or_default()));
             }

@@ -63,8 +63,8 @@ impl FileCounters {
         }
     }
 
-    /// Sets the [`Baseline`] of each counter from the tree on the server, where a node may exist
-    /// and have a counter already. `plan` has the writes of the import.
+    /// Sets each counter's [`Baseline`], its value before any steps: the counter on the server (0
+    /// for a new node), plus the children that `plan` creates.
     pub(crate) fn read_baselines(&mut self, plan: &mut WritePlan<'_>) -> Result<(), Failure> {
         self.by_path.retain(|_, counter| counter.is_relevant());
         let paths: Vec<&str> = self.by_path.keys().map(String::as_str).collect();
@@ -137,7 +137,8 @@ impl FileCounters {
         }
     }
 
-    /// Says that some names end with numbers that the import has not taken for sequence numbers.
+    /// Prints a note if some child names end with numbers that the import treats as timestamps or
+    /// hashes. It does not advance a counter past those.
     fn note_ignored_names(&self) {
         let mut ignoring = self.by_path.iter().filter(|(_, counter)| counter.ignores_a_name());
         let Some((path, _)) = ignoring.next() else { return };

@@ -52,6 +52,7 @@ pub(crate) fn walked_nodes<N>(mut walk: TreeWalk<N>, path: &str) -> impl Iterato
     let root = path.to_string();
     let mut count = 0;
     iter::from_fn(move || {
+        // A long walk suggests `--small-nodes` to the user, once.
         small_nodes::hint_if_long_walk(count);
         count += 1;
         let walked = match interrupt::check().and_then(|()| interrupt::wait(walk.next())) {
@@ -59,6 +60,7 @@ pub(crate) fn walked_nodes<N>(mut walk: TreeWalk<N>, path: &str) -> impl Iterato
             Ok(None) => return None,
             Err(interrupted) => return Some(Err(interrupted)),
         };
+        // `ReadError` words the error for a read, and `about` adds the path to the message.
         match walked.map_err(ReadError).about(&root) {
             Ok(WalkedNode { path, depth, is_last, node, .. }) => {
                 let node = node.map_err(ReadError).about(&path);

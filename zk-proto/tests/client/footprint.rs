@@ -1,4 +1,7 @@
 //! The memory that results keep alive, and the sizes of futures.
+//!
+//! `run` gives a test two clients, `scene.client` and `scene.other`, on an in-memory server. With a
+//! `ScriptedServer`, the test writes the replies itself.
 
 use allocation_counter::measure;
 use zk_proto::{record::GetDataResponse, request::ReadResult};
@@ -7,6 +10,7 @@ use crate::prelude::*;
 
 /// Returns how many bytes a value keeps alive, if nothing else shares them.
 fn pinned_bytes<T>(value: T) -> usize {
+    // Dropping frees memory, so the change in allocated bytes is negative.
     usize::try_from(-measure(|| drop(value)).bytes_current).unwrap()
 }
 
@@ -45,6 +49,7 @@ fn small_results_keep_no_read_buffer_alive() {
 #[test]
 fn reads_that_share_a_request_do_not_share_memory() {
     assert_pins_little(async |client| {
+        // With a declared maximum node size, the client batches reads into `multiRead`.
         let client = client.with_small_nodes(4096);
         let mut reads = Vec::from_iter((0..30).map(|_| client.get_data("/a").send()));
         reads.swap_remove(20).await.unwrap()

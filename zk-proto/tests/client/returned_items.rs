@@ -154,6 +154,7 @@ fn an_offer_ends_when_another_worker_claims_the_item() {
 
         let (ours, theirs) = zip(queue.take(), other_worker).await;
 
+        // The other worker got the offered first item. Ours took the second at that moment.
         assert!(theirs.item().path() < ours.unwrap().item().path());
         assert_eq!(scene.now().saturating_since(began), SECOND / 10);
     });
@@ -255,8 +256,8 @@ async fn drained(scene: &Scene) {
 
 #[test]
 fn without_offers_bad_items_do_not_idle_a_fast_worker() {
-    // At worst, the fast worker does all 90 good items at 20 ms each, and the slow worker needs 500
-    // ms more for one that it starts at the very end.
+    // An upper bound if the fast worker never waits: it does all 90 good items at 20 ms each. Add
+    // 500 ms, in case the slow worker starts an item at the very end.
     let without_idling = Duration::from_millis(90 * 20 + 500);
 
     assert!(time_for_unequal_workers(WorkQueue::without_offers) <= without_idling);

@@ -1,4 +1,8 @@
 //! Deferred SASL steps, which either the application answers or the driver awaits.
+//!
+//! A mechanism returns `Step::Deferred` if it cannot produce its token at once. If its `deferred`
+//! method returns a future, the driver awaits that. If not, the application gets the step from
+//! `next_challenge`. Each test plays the server through a `ScriptedServer`.
 
 use smol::channel::{Receiver, Sender, unbounded};
 use zk_proto::{

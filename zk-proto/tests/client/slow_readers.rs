@@ -1,6 +1,7 @@
 //! Consumers that read cache events or partitions more slowly than they change.
 //!
-//! A cache's event stream works in *passes* over the changed nodes, so no node can starve another.
+//! A cache's event stream works in *passes*. A pass reports each changed node before any node gets
+//! another turn, so no node can starve another.
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time. `scene.client`
 //! is the client under test, and `scene.other` has a separate session.
@@ -18,6 +19,7 @@ fn a_busy_node_does_not_starve_the_events_of_others() {
             let cache = ChildrenCache::new(&scene.client, "/t").unwrap();
             cache.synced().await.unwrap();
             let mut events = cache.events();
+            // Reads four events, and changes `/t/b` before each.
             let mut read_slowly = async || {
                 let mut read = Vec::new();
                 for _ in 0..4 {
@@ -71,6 +73,7 @@ fn a_stalled_reader_keeps_nothing_of_a_node_that_came_and_went() {
         scene.other.delete("/t").await.unwrap();
         assert!(matches!(events.next().await, Some(CacheEvent::Removed { .. })));
 
+        // Only this test still holds the path and the node: `_stalled` has no reference.
         assert_eq!((Arc::strong_count(&path), Arc::strong_count(&node)), (1, 1));
     });
 }
@@ -82,6 +85,8 @@ fn a_member_that_works_on_one_partition_at_a_time_gets_each_in_turn() {
         let mut names = Vec::new();
 
         for _ in 0..6 {
+            // The only member gets all three partitions. Dropping one releases it for a later
+            // `next`.
             let partition = share.next().await.unwrap();
             names.push(partition.name().to_owned());
             scene.settle().await;

@@ -2,6 +2,9 @@
 //!
 //! Each test plays the server through a `ScriptedServer`. A `Resync` event tells the caller that
 //! events may have been missed.
+//!
+//! `server.call` runs a request with the given reply, and `server.fire` sends a watch event.
+//! `Task::pending` polls a future once, and then counts its wakes.
 
 use futures_core::Stream;
 use zk_proto::{

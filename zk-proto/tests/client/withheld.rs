@@ -62,7 +62,8 @@ impl Scene {
         self.other.delete(path).await.unwrap();
     }
 
-    /// Hides all nodes during a change, also those that the given client creates.
+    /// Hides all nodes, runs `change` with a client whose new nodes are hidden too, and then shows
+    /// all nodes again.
     pub(crate) async fn change_without_events(&self, change: impl AsyncFnOnce(&Client)) {
         for path in self.acls().keys() {
             self.hide(path).await;
@@ -133,6 +134,8 @@ fn a_busy_consumer_of_a_long_queue_finds_an_item_that_was_hidden_at_first() {
         for _ in 0..3 {
             _ = consumer.take().await.unwrap();
         }
+        // The urgent item is created hidden, and shown afterwards. The consumer must take it within
+        // `DETECTION_MS`, ahead of the backlog.
         _ = producer.acl(&Acl::creator_all()).put(1, b"urgent").await.unwrap();
         let urgent = scene.acls().into_keys().find(|path| scene.data(path).unwrap().ends_with(b"urgent")).unwrap();
         scene.show(&urgent).await;
@@ -388,6 +391,7 @@ fn an_idle_client_sends_few_requests_whatever_it_holds_and_watches() {
             let _caches = if has_caches { Some(watch_many(scene).await) } else { None };
             let _guards = hold_locks(scene, locks).await;
             let pings_before = scene.client.metrics().heartbeats.count();
+            // Observe for 20 session timeouts. A client that holds locks also sends regular syncs.
             let timeouts = 20;
             let syncs_per_timeout = if locks > 0 { 8 } else { 0 };
             let idle_pings_per_timeout = 4;

@@ -1,5 +1,8 @@
 //! Properties of the Jute codec, checked on every captured record and on mutations of it: round
 //! trips, no panics, and bounded allocation.
+//!
+//! A `Sample` is one captured record: its type (`record`), its `bytes`, and its decoded fields as a
+//! tree (`value`).
 
 use std::{fmt::Debug, panic};
 
@@ -72,6 +75,7 @@ fn every_truncation_is_an_error_that_says_where() {
 fn no_changed_byte_panics_or_allocates_more_than_the_frame_could_hold() {
     for sample in samples() {
         let mut bytes = sample.bytes.to_vec();
+        // Every seventh byte, or every byte if `ZK_TEST_FULL` is set.
         for at in (0..bytes.len()).step_by(sized(7, 1)) {
             let original = bytes[at];
             // Each bit, and all of them. The fuzz targets `decode_request` and `decode_reply` try
@@ -282,6 +286,8 @@ fn changeable_places(sample: &Sample) -> Vec<Place> {
 /// Returns values that can replace another one. If no other value fits, returns the same one.
 fn replacements(value: &Value) -> Vec<Value> {
     let long = "x".repeat(70_000);
+    // The bytes from `\xED` on encode a UTF-16 surrogate pair and a lone surrogate. Neither is
+    // valid UTF-8.
     let raw: [&[u8]; 7] =
         [b"", b"/", b"\0", b"/\xED\xA0\xBD\xED\xB8\x80", b"\xED\xA0\xBD", b"\xFF\xFE", long.as_bytes()];
     match value {

@@ -154,7 +154,8 @@ fn provider(versions: Option<&[String]>, suites: Option<&[String]>) -> Result<Ar
     Ok(Arc::new(provider))
 }
 
-/// Keeps the suites whose `name` is allowed. Fails if none is left.
+/// Keeps the suites that `name` maps to an entry of `allowed`: a TLS version or a suite name. Fails
+/// if none is left, with a message about `setting`.
 fn retain_allowed(
     suites: &mut Vec<SupportedCipherSuite>,
     allowed: &[String],

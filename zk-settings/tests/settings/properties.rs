@@ -1,4 +1,7 @@
 //! The properties of the Java client and of Kafka.
+//!
+//! Tests compare parsed properties with the same settings in TOML. `a.or(b)` fills the unset fields
+//! of `a` from `b`.
 
 use zk_settings::{Password, Settings, SettingsError};
 
@@ -59,6 +62,7 @@ fn read(text: &str) -> Result<Settings, SettingsError> {
 
 #[test]
 fn both_spellings_mean_the_same_however_they_were_saved() {
+    // The variants differ in encoding, line endings and white space.
     for contents in [ZOOKEEPER, KAFKA].into_iter().flat_map(editor_variants) {
         let parsed = Settings::from_properties(&contents).unwrap();
         assert_eq!([parsed.tls.accept_common_name, parsed.tls.dangerous_without_name_check], [Some(true); 2]);
@@ -106,6 +110,7 @@ fn each_property_sets_its_key() {
 #[test]
 fn the_syntax_is_that_of_java() {
     let key = b"zookeeper.ssl.keyStore.password";
+    // Each case has the text after the key, and the password that it must give.
     for (rest, password) in [
         (&b" : = a"[..], "= a"),
         (b"\ta b  ", "a b"),

@@ -1,8 +1,8 @@
 //! The faults, and how to cause each of them.
 //!
-//! The function that causes a server fault also ends it, except that servers may still be
-//! recovering; its caller waits until there is a quorum again. So at most one such fault is active
-//! at a time, and a member's data is wiped only while all other members work.
+//! `cause_server_faults` causes a fault and ends it. Servers may still be recovering then, so its
+//! caller waits for a quorum. At most one server fault is therefore active at a time, and a
+//! member's data is wiped only while all other members work.
 
 use std::io;
 use std::time::Duration;
@@ -169,7 +169,7 @@ pub(super) fn cause_client_faults(
     hold: impl Fn(Duration),
 ) -> io::Result<()> {
     let process = &testbed.processes[process_index];
-    // The connections to all servers, or to one.
+    // The process reaches each server through its own proxy. A third of the time, pick only one.
     let server = rng.below(process.proxies.len());
     let affected = if rng.once_in(3) { &process.proxies[server..=server] } else { &process.proxies[..] };
     let black_hole = |direction| affected.iter().for_each(|proxy| proxy.black_hole(direction));

@@ -24,7 +24,7 @@ pub(crate) enum Record {
     Began(Op),
     Ended(OpId, Time, Outcome),
     Observation(Observation),
-    /// The client process has completed the collector's last command, `FINISH` or `COMPARE`.
+    /// The client process has completed its parent's last command, `FINISH` or `COMPARE`.
     PhaseDone,
 }
 
@@ -202,6 +202,7 @@ pub(crate) struct History {
     pub(crate) ops: BTreeMap<OpId, Op>,
     pub(crate) observations: Vec<Observation>,
     /// The periods, as start and end, in which a deposed leader may still have answered requests.
+    /// These are unrelated to `Op::is_in_doubt`.
     pub(crate) in_doubt: Vec<(Time, Time)>,
     /// The session timeout that the clients asked for.
     pub(crate) session_timeout: Time,
@@ -241,7 +242,7 @@ impl Outcome {
 }
 
 impl Op {
-    /// Returns the process number: the digits `PP` of a [`client_id`] of the form `IPPNN`.
+    /// Returns the number of the client's process, which [`client_id`] has encoded in the id.
     pub(crate) fn process(&self) -> u32 {
         self.client_id % 10_000 / 100
     }

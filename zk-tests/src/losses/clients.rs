@@ -1,5 +1,5 @@
-//! The clients whose loss reports are checked. They run in a child process, because some faults
-//! affect whole processes.
+//! Clients that report why they lost their connection, for comparison with the injected fault. They
+//! run in a child process, because some faults affect whole processes.
 //!
 //! The child prints `ready` when all clients are connected, and later one `<cause> <is_certain>`
 //! line per client. Each line on its standard input is a time in milliseconds, for which it blocks
@@ -31,6 +31,7 @@ const SERVERS: &str = "ZK_LOSSES_SERVERS";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReportedCause {
     pub(crate) cause: String,
+    /// Whether the client is sure of the cause.
     pub(crate) is_certain: bool,
 }
 

@@ -58,6 +58,7 @@ impl DroppedPorts {
         let dropped = Self { priority: NEXT.fetch_add(1, Ordering::Relaxed) };
         for port in ports {
             for end in ["sport", "dport"] {
+                // Send packets from or to this port to class 1:2, which drops them.
                 let filter = format!("prio {} u32 match ip {end} {port} 0xffff flowid 1:2", dropped.priority);
                 run("tc", &format!("filter add dev lo parent 1: protocol ip {filter}"))?;
             }

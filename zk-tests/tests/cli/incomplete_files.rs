@@ -128,11 +128,14 @@ fn a_damaged_snapshot_does_not_hide_an_older_one() {
             fs::write(Path::new(folder).join(SNAPSHOTS[2]), damaged).unwrap();
         }
 
+        // With logs, the export is complete: exit code 0, and a note about the skipped snapshot.
         offline(&["snapshot", &with_logs, "--export", "--counters"]).fails_with_output(
             0,
             &expected,
             &[SNAPSHOTS[2], "left out"],
         );
+        // Without logs, `zk` prints the older snapshot, and fails because newer changes are
+        // missing.
         let older = offline(&["snapshot", &without_logs, "--list"]);
         assert!(older.text().contains("/zürich\n") && !older.text().contains("/epoch2"), "{older}");
         assert!(older.code == Some(exit::ERROR) && older.stderr.contains("has reached 0x200000003"), "{older}");
@@ -141,6 +144,7 @@ fn a_damaged_snapshot_does_not_hide_an_older_one() {
 
 #[test]
 fn a_wrong_digest_can_be_ignored() {
+    // Without the second epoch, the replayed tree no longer matches the digests in the last log.
     let folder = copy_without("digest", &["log.200000001", "snapshot.200000003"]);
 
     offline(&["snapshot", &folder, "--list"]).fails(exit::ERROR, &["the digests do not match", "--ignore-digest"]);

@@ -1,5 +1,8 @@
 //! Tests of the dialers that open streams for a [`Pump`]: lookups and delays in virtual time, and
 //! `tls://` servers on real sockets.
+//!
+//! A `Pump` moves bytes between streams and a `Machine`: either a bare `Session`, or a client's
+//! driver, which can also do TLS.
 
 use std::{
     future::{pending, poll_fn},
@@ -165,6 +168,7 @@ fn silent_addresses_delay_once_and_a_hanging_lookup_delays_by_100_ms() {
 fn a_loop_without_a_waker_polls_only_while_it_dials() {
     let mut event_loop = EventLoop { pump: Pump::default(), ..EventLoop::new("zk1") };
     event_loop.network.lookup_hangs.store(true, SeqCst);
+    // A finished lookup cannot wake this loop, so the dialer asks to be polled every 10 ms.
     assert_eq!(event_loop.run_until_idle(), Duration::from_millis(10));
 
     event_loop.network.lookup_hangs.store(false, SeqCst);

@@ -1,4 +1,7 @@
 //! An in-memory server with a virtual clock, and non-blocking streams to it, for tests of [`Pump`].
+//!
+//! A `Pump` moves bytes between streams and a `Machine`, which is a session or a client's driver.
+//! Each `turn` returns what the event loop must do `Next`.
 
 use std::{
     cell::RefCell,
@@ -79,7 +82,7 @@ impl VirtualServer {
         self.inner.borrow_mut().handle_timeout(now);
     }
 
-    /// As [`run`](Self::run), and lets time pass until a link was dialled.
+    /// As [`run`](Self::run), and lets time pass until the machine has opened a connection.
     pub(crate) fn run_until_dialled<M: Machine>(&self, machine: &mut M, pump: &mut Pump<Stream>) {
         for _ in 0..10 {
             match self.run(machine, pump, StreamBehaviour::default()) {

@@ -1,4 +1,7 @@
 //! Conditional writes that lose their reply and their session.
+//!
+//! These recipes write with a `multi`. `expire_before(OpCode::Multi)` makes the in-memory server
+//! expire the session before it applies the next one.
 
 use std::time::Duration;
 
@@ -69,7 +72,8 @@ async fn a_write_is_applied_once_whenever_its_first_transmission_arrives() {
             assert_eq!(outcome == Outcome::Unknown, has_arrived_first, "{step}");
             outcomes.push(outcome);
         }
-        // Early arrivals give `Unknown`, and all later ones `Applied`.
+        // If the late write comes before the retry, the client finds a changed node and cannot tell
+        // who changed it: `Unknown`. If it comes after, its version check fails: `Applied`.
         outcomes.dedup();
         assert_eq!(outcomes, [Outcome::Unknown, Outcome::Applied(())]);
     }
@@ -77,6 +81,7 @@ async fn a_write_is_applied_once_whenever_its_first_transmission_arrives() {
 
 #[test]
 fn set_if_missing_survives_any_fault_while_siblings_are_created() {
+    // `explore` reruns this test with each fault at each request.
     explore(|cluster: Cluster| async move {
         let first = cluster.connect().await?;
         let second = cluster.connect().await?;

@@ -68,6 +68,7 @@ fn assert_only_dedicated_client_survives(session_timeout: Duration, blocked: Dur
 
         block_all_workers(blocked).await;
 
+        // The dedicated thread kept sending pings, so its client has lost nothing.
         kept.client.sync("/").await.unwrap();
         assert_eq!(kept.client.session(), kept.session);
         assert_eq!(kept.lock.status(), LockStatus::Held);
@@ -75,6 +76,7 @@ fn assert_only_dedicated_client_survives(session_timeout: Duration, blocked: Dur
         assert_eq!(kept.client.last_loss(), None);
         assert_eq!(server.children("/kept/lock").unwrap().len(), 1);
 
+        // The other client could send none. Its session has expired, and it reports the stall.
         lost.lock.lost().await;
         lost.client.connected().await.unwrap();
         let why = lost.client.last_loss().unwrap();

@@ -30,7 +30,7 @@ const CHANGED_ENTRY: &str = "n77";
 pub async fn run<R: Runtime>(args: Args) {
     let client = &R::connect(&args.server, Duration::from_secs(30)).await;
     let comparison = Comparison { client, many: args.operations.max(FEW) };
-    // The entries of each queue are named as its layout requires.
+    // Entries are created in bulk, so their names must imitate those that each queue's `put` makes.
     comparison.run("queue", |number| format!("qn-{number:010}"), |path| queue(client, path)).await;
     let work = |number| format!("entries/e-100000000-{number:036}-{number:010}");
     comparison.run("work_queue", work, |path| work_queue(client, path)).await;

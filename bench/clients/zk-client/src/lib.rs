@@ -40,6 +40,7 @@ impl<R> Clone for BenchClient<R> {
 }
 
 impl<R: Runtime> bench_harness::Client for BenchClient<R> {
+    // `send` queues a request before its future is polled.
     const EAGER: bool = true;
     type Data = Bytes;
     type Watcher = Watcher;

@@ -86,6 +86,8 @@ impl Elect {
             Suspend::Expired => OnSuspend::UntilExpired,
         };
         in_session(options, |session| {
+            // Report lost leadership earlier, so that the command has its `--grace` period to stop
+            // before the session can expire.
             self.run.add_grace_to_validity_margin(&session.client, &self.path);
             let latch = LeaderLatch::new(&session.client, &self.path).about(&self.path)?;
             let id = self.id.as_deref().unwrap_or_default();
@@ -103,6 +105,8 @@ impl Elect {
     /// Waits to be elected, runs the command, and steps down so that the next candidate leads.
     fn run_one_term(&self, options: &Options, client: &Client, candidacy: &Candidate) -> Result<Ending, Failure> {
         let term = self.wait_for_term(candidacy)?;
+        // The command gets these values as environment variables. `Ending` says whether it exited
+        // by itself, or `term_ended` completed first.
         let held_node = HeldNode { path: &self.path, node: term.path(), token: term.fencing_token() };
         let term_ended = announce_term_and_wait_for_end(client, &self.path, candidacy, &term);
         let ending = self.run.run(options, client, &held_node, term_ended)?;

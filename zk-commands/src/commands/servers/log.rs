@@ -81,6 +81,7 @@ pub(crate) struct Log {
 impl Log {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         let scope = self.scope()?;
+        // A `Moment` is a zxid, or a time resolved in the chosen time zone.
         let since = self.zone.moment("--since", self.since.as_ref())?;
         let until = self.zone.moment("--until", self.until.as_ref())?;
         let files = Files::find(&self.files)?;
@@ -90,6 +91,8 @@ impl Log {
         let addresses = Addresses::read(&self.server_log)?;
         let mut printer =
             Printer { output: Output::new(options), addresses: &addresses, zone: &self.zone, lines_printed: 0 };
+        // The replay applies each transaction to an in-memory tree, and passes on the changed nodes
+        // with their states before and after.
         let replay = Replay::new(options, &files, scope, until);
         let mut is_first = true;
         let outcome = replay.run(|record, changes| {
@@ -115,6 +118,7 @@ impl Log {
                 );
             }
         }
+        // A closed output pipe must not hide a failure of the replay.
         result_after_printing(printed, outcome.err())
     }
 
@@ -150,6 +154,7 @@ impl Log {
         // Nothing was purged if the logs begin with the first zxid ever: 1 on a standalone server,
         // or epoch 1, counter 1 in an ensemble.
         let is_first_ever = matches!(zxid.0, 1 | 0x1_0000_0001);
+        // `includes` is true for a transaction at or before `since`.
         if since.is_some_and(|since| !since.includes(zxid, time)) && !is_first_ever {
             note(format_args!("zk: the logs only begin with {zxid}, at {}", self.zone.format(time)));
         }

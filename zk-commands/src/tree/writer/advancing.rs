@@ -30,8 +30,8 @@ use crate::{
 
 /// The target size of a transaction in the servers' log. A transaction has at least one step.
 const TRANSACTION_BYTES: usize = 32 << 10;
-/// The factor by which a transaction's size is overstated to `pipelined_by_size`. That function
-/// allows 4 MiB in flight, which makes eight full transactions of 16 × 32 KiB.
+/// Limits the full transactions in flight to eight. `pipelined_by_size` allows 4 MiB in flight, and
+/// with this factor, a full transaction counts as 512 KiB.
 const WINDOW_WEIGHT: usize = 16;
 /// From so many steps on, other clients notice the load, so the command announces it.
 const MANY_STEPS: u64 = 100_000;
@@ -44,6 +44,7 @@ impl WritePlan<'_> {
     /// for missing nodes and for the servers' own, such as `/zookeeper`. `paths` are relative to
     /// the chroot.
     pub(crate) fn next_numbers(&mut self, paths: &[&str]) -> Result<Vec<Option<u32>>, Failure> {
+        // Read which planned nodes exist already, and count the creates below each parent.
         let parents = self.resolve_pending().and_then(|()| self.parents()).map_err(with_nothing_changed_note)?;
         let on_server =
             |path: &&str| (!self.is_reserved(path)).then(|| self.session.client.root().to_server(path).into());

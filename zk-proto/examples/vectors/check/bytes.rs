@@ -20,7 +20,8 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Returns the contents of the only frame in `bytes`.
+/// Returns the contents of the only frame in `bytes`. Errors begin with `hex`, the field of the
+/// test vector that holds these bytes.
 pub(super) fn only_frame(bytes: &Bytes) -> Result<Bytes, String> {
     let mut input = BytesMut::from(&bytes[..]);
     let frame = split_frame(&mut input, usize::MAX).map_err(|error| format!("hex: {error}"))?;

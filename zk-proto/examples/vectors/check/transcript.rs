@@ -4,6 +4,9 @@
 //! As on a real connection, the frames have no types. The first frame of each direction belongs to
 //! the handshake, the header of a request contains its operation, and a reply is decoded by the
 //! operation of its request.
+//!
+//! A transcript may contain a malformed request. It passes only if the server *confirms* that with
+//! `MarshallingError`.
 
 use bytes::Bytes;
 use serde_json::Map;
@@ -29,6 +32,7 @@ const PING_XID: i32 = -2;
 
 /// Returns all errors of a transcript.
 pub(super) fn check(transcript: &Map<String, Json>) -> Vec<String> {
+    // `required` reads a JSON field. "a list" names the expected type for its error message.
     let entries = match required(transcript, "frames", "a list", Json::as_array) {
         Ok(entries) => entries,
         Err(failure) => return vec![failure],

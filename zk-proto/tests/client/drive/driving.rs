@@ -1,4 +1,8 @@
 //! The driver's loop: what it reads and writes, and when it is woken.
+//!
+//! A `DrivenClient` has a client, its event loop as a future that the test polls, and a fake
+//! network with an in-memory server. `net.serve()` lets that server answer. `TIMEOUT` is the
+//! session timeout.
 
 use std::time::Duration;
 
@@ -32,6 +36,7 @@ fn tcp_acks_distinguish_a_silent_server_from_an_unreachable_one() {
 #[test]
 fn many_answered_callers_send_their_next_requests_in_one_write() {
     let mut config = config();
+    // Allow all 100 reads in flight from the start.
     config.limits.min_in_flight_requests = 100;
     let mut driven = DrivenClient::new(one_host(), config);
     driven.run_until_idle();

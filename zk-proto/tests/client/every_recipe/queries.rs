@@ -6,6 +6,7 @@ use std::future::pending;
 use super::kinds::LocalFuture;
 use crate::prelude::*;
 
+/// One such method, bound to a guard.
 pub(super) enum Query<'a> {
     /// Returns whether the holder may continue working.
     Getter(Box<dyn Fn() -> bool + 'a>),
@@ -74,6 +75,7 @@ impl Queries for MultiLockGuard {
     }
 }
 
+/// The guard of an election: a candidate, and the term in which it leads.
 impl Queries for (Candidate, Term) {
     fn queries(&self) -> Vec<NamedQuery<'_>> {
         let (candidate, term) = self;
@@ -88,6 +90,7 @@ impl Queries for (Candidate, Term) {
     }
 }
 
+/// A partition has the methods of the lock guard that it holds, and `ended`.
 impl Queries for (Partition, Share) {
     fn queries(&self) -> Vec<NamedQuery<'_>> {
         self.0.held().queries().into_iter().chain([wait("ended", self.0.ended())]).collect()

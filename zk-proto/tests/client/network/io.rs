@@ -67,6 +67,7 @@ impl Listener {
 #[derive(Default)]
 pub(crate) struct Socket {
     pub(crate) address: Option<SocketAddr>,
+    /// Holds the unread bytes of both directions.
     pub(crate) connection: Connection,
     pub(crate) is_closed_by_server: bool,
     pub(crate) is_closed_by_client: bool,
@@ -77,6 +78,7 @@ pub(crate) struct Socket {
 #[derive(Default)]
 pub(crate) struct State {
     elapsed: Duration,
+    /// The DNS addresses of each host name.
     pub(crate) names: HashMap<String, Vec<SocketAddr>>,
     /// The servers that SRV records list, by name.
     pub(crate) services: HashMap<String, Vec<Server>>,
@@ -165,6 +167,7 @@ impl Network {
             }
             is_busy = true;
             let is_handshake = !connection.has_handshake;
+            // The closure selects no fault for any request.
             let stays_open = self.server.borrow_mut().serve(connection, |_| None, now);
             if !stays_open {
                 *is_closed_by_server = true;

@@ -3,6 +3,10 @@
 //!
 //! A guard is *in doubt* while its client is disconnected, and *stale* if it is lost or has been in
 //! doubt. `scene.client` has the chroot `/app`, which logged paths include.
+//!
+//! `record_recipes` runs a test against an in-memory server in virtual time, and `recorder`
+//! collects the log. `scene.other` is a second client without the chroot. `scene.offline(f)`
+//! disconnects `scene.client` while `f` runs, and `scene.settle()` lets 12 s pass.
 
 use super::{SESSION_MILLIS, record_recipes};
 use crate::prelude::*;
@@ -102,6 +106,8 @@ fn work_that_outlives_its_term_is_traced() {
             let mut leading = Box::pin(candidate.lead(|_| std::future::pending::<()>()));
             assert!(poll_once(&mut leading).await.is_none());
 
+            // Deleting the leader's node ends its term. `lead` can drop its work only if it is
+            // polled.
             scene.other.delete(&path).await.unwrap();
             if is_polled {
                 assert_eq!((&mut leading).await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
@@ -151,6 +157,7 @@ fn work_that_blocks_the_driver_until_after_the_loss_is_traced_once_for_each_guar
     record_recipes(async |scene, recorder| {
         let lock = Lock::new(&scene.client, "/a").unwrap().acquire().await.unwrap();
         let locks = MultiLock::new(&scene.client, ["/b"]).unwrap().acquire().await.unwrap();
+        // A whole session timeout passes while no task runs, so both guards are lost.
         let work = async { scene.block_for(Duration::from_millis(SESSION_MILLIS)) };
 
         // `lock` wraps the work twice, but must warn only once.

@@ -1,4 +1,6 @@
 //! The events that a client and its recipes emit for `tracing`, and their counters.
+//!
+//! A `Scene` has two clients, `client` and `other`, and an in-memory server in virtual time.
 
 mod guard_warnings;
 mod recipes;
@@ -27,7 +29,7 @@ fn with_recorder(recorder: Recorder, test: impl FnOnce(&Recorder)) {
     tracing::subscriber::with_default(recorder.clone(), || test(&recorder));
 }
 
-/// Runs a script, and records the events of recipes. The first client has the chroot `/app`.
+/// Runs a script, and records the events of recipes. `scene.client` has the chroot `/app`.
 fn record_recipes(script: impl AsyncFnOnce(Scene, &Recorder)) {
     let recorder = Recorder { is_for_recipes: true, ..Recorder::default() };
     let script = async |mut scene: Scene| {
@@ -62,7 +64,7 @@ impl Recorder {
         self.take().into_iter().filter(|line| line.contains(text)).collect()
     }
 
-    /// Lets the scene settle, and returns the new events above the debug level.
+    /// Lets 12 s pass for pending retries, and returns the new events above the debug level.
     async fn take_above_debug(&self, scene: &Scene) -> Vec<String> {
         scene.settle().await;
         self.take().into_iter().filter(|line| !line.starts_with("DEBUG")).collect()

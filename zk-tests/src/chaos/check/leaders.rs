@@ -54,14 +54,15 @@ impl<'a> Leaders<'a> {
         if !self.was_replaced(reported.saturating_sub(max_expiry_delay), reported + max_expiry_delay) {
             return Some(reported);
         }
+        // Find the first leader that still served two timeouts after both its start and the report.
         self.terms.iter().find_map(|term| {
             let expiry = term.first_acked.max(reported) + max_expiry_delay;
             (expiry <= term.last_begun).then_some(expiry)
         })
     }
 
-    /// Returns whether this period overlaps the `OLD_LEADER_OVERLAP` after a change of leader. The
-    /// first term follows no change.
+    /// Returns whether a new leader's term began in this period, or at most `OLD_LEADER_OVERLAP`
+    /// before it. The first term is skipped, because it replaced no leader.
     fn was_replaced(&self, start: Time, end: Time) -> bool {
         self.terms.iter().skip(1).any(|term| term.first_acked <= end && start <= term.first_acked + OLD_LEADER_OVERLAP)
     }

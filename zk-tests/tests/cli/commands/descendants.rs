@@ -1,4 +1,7 @@
 //! How `zk lock` and `zk elect` stop *workers*: processes that their child command has started.
+//!
+//! Tests take the lock away by deleting its node. `--grace` is the time that processes then have
+//! between SIGTERM and SIGKILL.
 
 #![cfg(target_os = "linux")]
 
@@ -53,6 +56,7 @@ fn workers_have_ended_when_zk_reports_the_loss() {
 #[test]
 fn a_worker_may_use_the_grace_period_after_its_parent_has_ended() {
     let (_server, zk) = in_memory();
+    // On SIGTERM, the script exits at once, but its worker needs 0.3 s to print "saved".
     let worker =
         r#"sh -c 'trap "sleep 0.3; echo saved; exit" TERM; echo $$ $ZK_NODE; while sleep 0.1; do :; done'; true"#;
     let mut running =
@@ -116,6 +120,7 @@ fn workers_have_ended_after_a_kill_of_the_command_and_after_a_second_signal() {
     let line = format!("lock /a --grace 500ms -- sh {}", job("job-killed", "echo $$; WORKER &"));
     for is_killed in [true, false] {
         let mut running = zk.start(&line);
+        // The script first prints its own process id.
         let command = running.stdout_line();
         let (worker, _) = worker_and_node(&mut running);
 

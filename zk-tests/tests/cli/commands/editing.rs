@@ -5,7 +5,8 @@ use flate2::read::GzDecoder;
 use super::foreign_exports::gzip;
 use crate::prelude::*;
 
-/// Runs `zk edit` with an editor.
+/// Runs `zk edit` with an editor. In an `sh -c` editor, `$0` is the file to edit, and `$PROGRAM` is
+/// the `zk` binary.
 fn edit(zk: &Zk, arguments: &str, editor: &str) -> Outcome {
     let mut command = zk.command(&format!("edit {arguments}").split(' ').collect::<Vec<_>>());
     command.env("EDITOR", editor).env("PROGRAM", crate::program());

@@ -1,4 +1,7 @@
 //! `zk create -e`, which keeps running so that its ephemeral node stays.
+//!
+//! `holder` is that running process. `holder.end()` waits for it, and returns its exit status and
+//! the rest of its standard error. `on_each_server` uses an in-memory server and a real one.
 
 use crate::prelude::*;
 

@@ -23,6 +23,7 @@ fn tls_uses_the_given_files() {
 
     let by_scheme = Zk::on(format!("tls://{}", server.connect_string()));
     assert_eq!(by_scheme.ok(&format!("{secure} get /a")), "secret");
+    // `tls://` without TLS options fails, and so does a four-letter word.
     by_scheme.run("--timeout 300ms get /a").fails(exit::CONNECTION, &["not configured for it"]);
     by_scheme.run("ruok").fails(exit::USAGE, &["plain-text port", "tls://127.0.0.1"]);
 }
@@ -70,6 +71,7 @@ fn digest_prints_the_id_for_a_password() {
 
     assert_eq!(zk.ok("digest bob:hunter2"), id);
     assert_eq!(zk.run_with_stdin("digest -", "bob:hunter2\n").ok(), id);
+    // A digest ACL needs such an id. `zk` refuses 64 hex digits, which could be a password.
     zk.run(&format!("create /b --acl digest:bob:{}:r", "0a".repeat(32))).fails(exit::USAGE, &["not a password"]);
     zk.run("digest bob").fails(exit::USAGE, &["expected USER:PASSWORD"]);
     zk.run("digest bob:").fails(exit::USAGE, &["expected USER:PASSWORD"]);

@@ -3,6 +3,10 @@
 //!
 //! "Following" in a test name means `zk mirror --follow`. Error messages end with the side that
 //! failed, as in `(server 127.0.0.1:2181, target)`.
+//!
+//! `zk.ok` runs a command that must succeed, and `zk.start` runs one in the background. A
+//! `strict_server` has a super user, whose credentials are `SUPER`. A `relay` is a proxy that calls
+//! its closure before it passes on each reply.
 
 use super::{Reply, SUPER, owned_by, relay, stderr_of_success, strict_server};
 use crate::prelude::*;
@@ -213,6 +217,7 @@ fn a_node_that_cannot_be_read_stops_a_command_that_replaces_nodes() {
     ] {
         let (server, zk) = in_memory();
         zk.run_with_stdin("multi", "create /a new\ncreate /a/vault\ncreate /b\ncreate /b/vault\ncreate /b/key\n").ok();
+        // Only bob may read this node from now on.
         zk.lock_out(closed, &owned_by("bob"));
         let before = server.dump("/");
 
@@ -290,6 +295,7 @@ fn a_node_of_another_session_is_not_overwritten() {
 fn an_edit_is_not_written_to_a_node_that_was_created_again() {
     let (_server, zk) = in_memory();
     zk.ok("create /a x");
+    // The editor recreates the node with `zk` (`$PROGRAM`), and then saves its file (`$0`).
     let editor = r#"sh -c '"$PROGRAM" rm /a; "$PROGRAM" create /a theirs >/dev/null; echo mine > $0'"#;
     let mut command = zk.command(&["edit", "/a"]);
     command.env("VISUAL", editor).env("PROGRAM", crate::program()).env("TMPDIR", env!("CARGO_TARGET_TMPDIR"));

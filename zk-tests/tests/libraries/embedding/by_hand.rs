@@ -1,4 +1,7 @@
 //! Loops that drive a session by hand: one thread with blocking sockets, and calloop.
+//!
+//! `one_thread` and `calloop_loop` are the example programs under test. Their `run` returns how the
+//! session ended.
 
 use std::{sync::Arc, task::Waker, thread, time::Duration};
 
@@ -34,8 +37,8 @@ fn the_examples_skip_unreachable_servers_and_clean_up() {
 fn heartbeats_go_out_while_replies_are_late() {
     let tick = Duration::from_millis(50);
     let server = TestServer::builder().tick_time(tick).max_session_timeout(tick * 20).start().unwrap();
-    // Later than a third of the timeout, when a heartbeat is due, and earlier than two thirds, when
-    // the client gives up the connection.
+    // Replies take 400 ms, and the session timeout is 1 s. A heartbeat is due within 333 ms, and
+    // the client gives up the connection only after 667 ms.
     server.delay_replies(tick * 8);
 
     assert_eq!(one_thread::run(&server.connect_string()).unwrap(), End::Closed);
@@ -78,7 +81,7 @@ fn a_client_in_a_calloop_survives_a_cut_connection_and_leaves_a_silent_server() 
         move |client| {
             smol::block_on(async {
                 survive_a_cut_and_silence(&client, &server).await;
-                // A handle that calloop kept would hold the old connection open.
+                // If calloop still held the old socket, the server would count two connections.
                 client.exists("/").await.unwrap();
                 assert_eq!(server.connections(), 1);
                 client.close().await;

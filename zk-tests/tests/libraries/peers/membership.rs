@@ -4,6 +4,9 @@
 //! A *peer* is a Curator or kazoo client in another process, which takes requests as text. For
 //! example, `group join /g ID DATA` joins a group, and `group members /g 2` waits for two members
 //! and lists them. `service list` answers with `ID=URI=PAYLOAD` for each instance.
+//!
+//! Tests end a session with `kill` for a peer, or with `cut_off` for our client behind a proxy. In
+//! both cases, the server lets the session expire.
 
 use std::collections::BTreeSet;
 
@@ -108,6 +111,7 @@ fn our_client_recreates_the_node_when_curators_session_ends() {
     let killable_peer = context.killable_peer(Library::Curator);
     assert_eq!(killable_peer.request("node keep /node theirs"), "yes");
     let kept = KeptNode::new(&client, "/node").unwrap().data("ours").keep();
+    // `KeptNode` is our `PersistentNode`. It is blocked while Curator's session owns the node.
     while !matches!(kept.state(), KeptState::Blocked { .. }) {
         block_on(kept.changed(&kept.state()));
     }

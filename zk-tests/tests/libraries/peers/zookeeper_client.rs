@@ -4,6 +4,9 @@
 //! That crate recognizes contenders by a *name* within their node names. Two locks exclude each
 //! other only if each recognizes the other's nodes. A *default* lock is our `Lock` without a
 //! `node_prefix`.
+//!
+//! *Ours* is this project's client. A `PolledFuture` advances only in `assert_waiting` and
+//! `finish`.
 
 use std::pin::{Pin, pin};
 
@@ -57,6 +60,7 @@ impl Theirs {
 
     /// Polls until the future is done or waits for an event. Returns whether it waits.
     fn is_waiting(&self, mut future: Pin<&mut impl Future>) -> bool {
+        // A future that is still pending after this many round trips waits for another client.
         (0..MAX_REQUESTS).all(|_| {
             // Replies arrive in order, so the future's requests are answered before this one.
             block_on(self.client.sync(PATH)).unwrap();
@@ -100,6 +104,7 @@ fn the_recommended_prefix_excludes_the_other_crate_and_a_default_lock() {
         let recommended = format!("{}lock-", prefix.name());
         Theirs::connect(&context, prefix).assert_takes_turns_with(acquire(&client, Some(&recommended)));
 
+        // The recommended prefix and a default lock exclude each other, in both orders.
         let held = acquire(&client, Some(&recommended)).finish();
         let mut default = acquire(&context.client(), None);
         default.assert_waiting();

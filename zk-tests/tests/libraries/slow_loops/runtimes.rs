@@ -1,6 +1,9 @@
 //! The loops in which the library owns the driver: `drive` on an `Io`, and `MioDriver`.
 //!
 //! A *pass* is one iteration of a loop. `Network` is an in-memory server and the stream to it.
+//!
+//! `drive` is the client's async event loop, and an `Io` supplies its sockets and timers.
+//! `ClientProgram` is the test application, whose tasks each pass polls once.
 
 use std::{
     cell::Cell,
@@ -123,6 +126,7 @@ impl EventLoop<ClientProgram> for MioLoop {
 
     fn new(driver: Driver, network: &Network) -> Self {
         let poll = mio::Poll::new().unwrap();
+        // `0..1` is the range of mio tokens that the driver may use.
         let driver = MioDriver::new(driver, poll.registry(), 0..1, network.waker()).unwrap();
         Self { driver, poll, network: network.clone(), accepted: None }
     }

@@ -286,6 +286,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             recovers_after_secs: 0,
         },
         Case {
+            // All packets are dropped for four session timeouts.
             fault: "isolated",
             result: Err(Error::Lost),
             returns_after_secs: 6,
@@ -318,6 +319,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             recovers_after_secs: 6,
         },
         Case {
+            // The connection is cut, and the write is applied only after the client is back.
             fault: "late-commit",
             result: Err(Error::Lost),
             returns_after_secs: 0,
@@ -326,6 +328,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             recovers_after_secs: 0,
         },
         Case {
+            // The session expires, but its ephemeral nodes stay for another session timeout.
             fault: "leftover",
             result: Err(Error::Lost),
             returns_after_secs: 0,
@@ -364,6 +367,7 @@ fn a_session_expires_after_its_timeout_and_not_before() {
             let client = cluster.connect().await?;
             let other = cluster.reliable().connect().await?;
             client.create("/mine", b"").ephemeral().await?;
+            // This watch provides request 2 and event 1, and the sleep below the idle period.
             let watching = client.clone();
             tokio::spawn(async move { watching.exists("/news").watch().await.ok()?.1.changed().await.ok() });
             let (_, mut gone) = other.exists("/mine").watch().await?;

@@ -39,6 +39,8 @@ async fn submits_twice(cluster: Cluster) -> Outcome {
 fn a_report_has_the_fault_the_steps_the_failure_and_a_command() {
     let report = failure_report(submits_twice);
 
+    // There are 22 runs: ten faults for each of two writes, and two runs without a fault. `>` marks
+    // the step with the fault.
     let lines: Vec<_> = report.lines().filter(|line| !line.starts_with("  at ")).collect();
     let expected = [
         "failed in run 13 of 22: the reply to request 2 of client 1 was lost",
@@ -127,6 +129,7 @@ fn a_test_that_waits_for_ever_is_a_failure() {
 #[test]
 fn a_report_names_the_process() {
     let report = failure_report(async |cluster: Cluster| {
+        // `explore` crashes and restarts this simulated process, which then fails its assertion.
         let mut starts = 0;
         let installer = cluster.process("installer", move |process| {
             starts += 1;

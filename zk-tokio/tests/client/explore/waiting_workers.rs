@@ -28,7 +28,8 @@ const SECOND: Duration = Duration::from_secs(1);
 /// As a job time or a timeout: longer than any test.
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// From the start of a put to the delivery: the event, the lists, the claim, and the read.
+/// The shortest time from a put to its delivery. It takes one round trip each for the watch event,
+/// listing the queue, the claim, and reading the item.
 const MIN_LATENCY: Duration = ROUND_TRIP.saturating_mul(4);
 
 /// The longest that a worker waits before it claims an item.
@@ -189,7 +190,7 @@ async fn idle_workers_that_poll_write_nothing() {
     sleep_secs(60).await;
 
     assert_eq!(fleet.cluster.zxid(), zxid_before);
-    // Ten workers have waited 60 times each.
+    // Ten workers have each made 60 calls of `take_timeout`, which cost six requests each.
     assert_eq!((request_count(&fleet.cluster) - requests_before) / 600, 6, "requests for a wait");
 }
 
@@ -258,8 +259,8 @@ async fn no_item_waits_for_a_worker_that_is_not_polled() {
     assert!(timeout(SECOND, hanging.as_mut()).await.is_err());
     fleet.add_workers(1, HOUR, HOUR).await;
 
-    // The first claim goes out alone, because the session has yet to learn what its server
-    // supports.
+    // One extra round trip: a session sends nothing behind its first claim until the reply shows
+    // what the server supports.
     assert_eq!(fleet.put_items(1, SECOND).await, MIN_LATENCY + ROUND_TRIP);
 
     assert_eq!(queue.put(b"last").await, Ok(Put::Done));

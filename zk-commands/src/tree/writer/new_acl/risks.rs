@@ -1,7 +1,8 @@
 //! Finds the consequences of a new ACL that the user may not intend.
 //!
 //! * The ACL opens protected nodes: it gives all clients a permission that they lack now.
-//! * The server would silently drop the ACL's `world` entry. A node without entries is open.
+//! * The server would silently drop the ACL's `world` entry, as old releases of ClickHouse Keeper
+//!   do. There, a node without entries is open.
 //! * The ACL does not give the user `ADMIN`, so the user cannot undo the change.
 
 use zk_proto::acl::Perms;
@@ -62,6 +63,8 @@ impl NewAcl<'_> {
     fn risk_of_opening_root(&self) -> Result<Option<String>, Failure> {
         let (old_acl, _) = self.send_get_acl(self.root).wait().map_err(ReadError).about(self.root)?;
         let mut opened = OpenedNodes::default();
+        // `effective` turns Keeper's empty ACL into the open one. `describe` returns a message only
+        // if a node would be opened.
         opened.add_if_opened(self.root, &effective(old_acl), self.acl);
         Ok(opened.describe())
     }
@@ -100,6 +103,7 @@ impl NewAcl<'_> {
             return None;
         }
         let root = self.root;
+        // "May lack": an entry grants `ADMIN`, but it is unknown whether it matches the user.
         let lack = if self.grants.may_allow(self.acl, Perms::ADMIN) { "may lack" } else { "lack" };
         Some(format!(
             "in the new list of {root}, your credentials (\"zk whoami\") {lack} the permission \"a\", which you \

@@ -16,7 +16,8 @@ use crate::{
 };
 
 impl NewAcl<'_> {
-    /// Sets the ACL of the root only. `version` is the ACL version that the root must have, if any.
+    /// Sets the ACL of `root`, the node that the user named, but not of its descendants. `version`
+    /// is the ACL version that it must have, if any.
     pub(crate) fn set_root(&self, version: Option<i32>) -> Result<Stat, Failure> {
         let result = match self.send_set_acl(self.root, version).wait() {
             Err(Error::Lost) => self.resend(self.root, version),
@@ -61,6 +62,7 @@ impl NewAcl<'_> {
             Ok((shown_acl, stat)) => {
                 let was_set_once = stat.aversion == old_stat.aversion.wrapping_add(1);
                 // Without `ADMIN`, the server hides password hashes, so they cannot be compared.
+                // `unmasked` fills them in from the new ACL.
                 let looks_like_new_acl = unmasked(&shown_acl, self.acl) == self.acl;
                 if was_set_once && looks_like_new_acl { Ok(stat) } else { Err(Error::Lost) }
             }

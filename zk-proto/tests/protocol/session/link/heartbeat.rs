@@ -7,6 +7,10 @@
 //!
 //! With that timeout, a ping is due 7.5 s after the last request, and the session leaves a server
 //! after 20 s of silence.
+//!
+//! `advance` moves the clock and runs the session's timers. `advance_quietly` also asserts that no
+//! event comes early. `advance_clock_only` simulates a paused process: timers run at the next
+//! `tick`.
 
 use crate::session::support::*;
 
@@ -119,7 +123,9 @@ fn a_server_that_is_silent_for_two_thirds_of_the_timeout_is_given_up() {
 fn a_silent_server_is_noticed_in_every_phase_before_the_session_is_up() {
     struct Case {
         phase: &'static str,
+        /// The step at which the session must say that it stalled.
         stage: Option<Stage>,
+        /// Brings a new session to this phase.
         enter: Action,
     }
     let cases = [

@@ -60,6 +60,8 @@ fn a_persistent_watch_that_is_requested_as_recursive_counts_as_recursive() {
     let mut pair = Pair::connected();
     pair.watch(&recursive("/a"), 'r', "tree");
     let recursive = pair.take_request();
+    // "first" is requested as recursive, so as not to replace "tree". Then the server refuses
+    // "tree", but the path still gets the recursive mode through "first".
     pair.watch(&persistent("/a"), '1', "first");
     pair.refuse(&recursive, ErrorCode::NoAuth);
 
@@ -83,6 +85,8 @@ fn a_persistent_watch_that_is_set_as_recursive_carries_an_earlier_one() {
     answer_all(&mut pair);
     pair.take_events();
 
+    // "second" was requested as recursive, so the server sends only `NodeCreated`. The session
+    // derives `NodeChildrenChanged` for both watches.
     pair.deliver(&event(EventType::NodeCreated, "/a/b", NO_ZXID));
 
     assert_eq!(pair.take_events(), ["first: NodeChildrenChanged /a", "second: NodeChildrenChanged /a"]);
@@ -361,6 +365,8 @@ fn a_persistent_watch_that_was_dropped_in_flight_carries_the_watches_that_it_rep
     assert!(!sent[2].record::<GetDataRequest>().watch, "it would replace the recursive watch");
     sent.iter().for_each(|request| pair.answer(request, &stat()));
     assert_eq!(pair.take_events(), ["c: Ok", "r: Ok", "d: Ok"]);
+    // The recursive watch has replaced the child watch on the server, so the session sets the child
+    // watch again.
     let sent = pair.take_request();
     assert_eq!(sent.op, OpCode::SetWatches);
     assert_eq!(sent.watch_paths().child, ["/a"]);

@@ -153,9 +153,9 @@ fn a_removal_names_its_watcher_type_if_other_watches_remain() {
         (|pair| set_watch(pair, &persistent("/a"), "w"), WatcherType::Persistent),
         (|pair| set_watch(pair, &recursive("/a"), "w"), WatcherType::PersistentRecursive),
     ];
-    // Each row has the watches to set, and the index of the one to remove. The last two rows set no
-    // one-shot watches: those rely on the events of a persistent watch on their path, so the
-    // session would keep it on the server.
+    // Each row has the watches to set, and the index of the one to remove. A persistent watch stays
+    // on the server while one-shot watches on its path rely on its events. So the last two rows,
+    // which remove persistent watches, set no one-shot watches.
     for (watches, removed) in [(&watches[..], 0), (&watches[..], 1), (&watches[2..], 0), (&watches[2..], 1)] {
         let mut pair = Pair::connected();
         pair.deliver(&event(EventType::NodeCreated, "/elsewhere", 7));
@@ -170,8 +170,8 @@ fn a_removal_names_its_watcher_type_if_other_watches_remain() {
 #[test]
 fn one_shot_watches_of_two_kinds_are_removed_one_by_one() {
     // Removal by type works from 3.9 (`is_new`), which the session recognises by zxids in events.
-    // It also works on older servers here, because the path has no persistent watch that they would
-    // remove too.
+    // An older server would also remove a persistent watch on the path. There is none here, so it
+    // works on both.
     for is_new in [true, false] {
         let mut pair = Pair::connected();
         if is_new {

@@ -209,6 +209,7 @@ fn catch_up_events_precede_the_reply_and_use_up_watches() {
 
 #[test]
 fn every_frame_of_watches_names_the_same_transaction_and_keeps_to_the_limit() {
+    // The last size is 512 KiB, or 10 MiB if `ZK_TEST_FULL` is set.
     for total_bytes in [0, 1, CHUNK_BYTES, sized(512 << 10, 10 << 20)] {
         let paths = paths_of_total(total_bytes);
         let mut pair = with_three_kinds_of_watches(&paths);
@@ -361,6 +362,7 @@ fn watches_that_were_removed_meanwhile_are_not_set_again() {
     pair.take_requests().iter().for_each(|request| pair.answer(request, &stat()));
     pair.reconnect();
     let link = pair.link_id();
+    // Send the first four frames, so that the removal comes in the middle of the replay.
     for _ in 0..4 {
         pair.flush_once(link);
     }
@@ -432,6 +434,7 @@ fn set_watch(pair: &mut Pair, request: &impl Watched, error: ErrorCode) {
 
 /// Returns a session that has set data, exist and recursive watches on `paths`, in turn.
 fn with_three_kinds_of_watches(paths: &[String]) -> NumberedPair {
+    // A `Pair` with numbers as tags, and without the adaptive limit on requests in flight.
     let mut pair = NumberedPair::connected_with(without_window());
     for (index, path) in paths.iter().enumerate() {
         let index = index as u32;

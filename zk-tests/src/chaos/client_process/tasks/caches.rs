@@ -34,6 +34,7 @@ async fn tree(client: Arc<RecordedClient>) {
 }
 
 async fn node(client: Arc<RecordedClient>) {
+    // Pick one of the registers, the nodes that all clients write.
     let path = format!("/chaos/reg/{}", client.client_id as usize % REGISTERS);
     let Ok(cache) = NodeCache::new(&client.zk, &path) else { return };
     wait_until_quiet(&client).await;
@@ -49,7 +50,7 @@ async fn node(client: Arc<RecordedClient>) {
     client.record_observation(Observation::CacheContents { client_id: client.client_id, cache: path, nodes });
 }
 
-/// Waits until nothing changes any more, and caches have received all events.
+/// Waits until all clients have stopped writing, and this client has received all watch events.
 async fn wait_until_quiet(client: &RecordedClient) {
     while client.phase() < Phase::Compare {
         if client.zk.sleep(Duration::from_millis(100)).await.is_err() {

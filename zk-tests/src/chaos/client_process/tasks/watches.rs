@@ -1,4 +1,7 @@
 //! Tasks that record watch events together with reads of the watched node, for `check::watches`.
+//!
+//! `client.zk` is the ZooKeeper client. `client.is_working()` turns false when the run's workload
+//! ends.
 
 use std::future::Future;
 use std::pin::pin;
@@ -46,7 +49,8 @@ async fn count_events(
     rounds: usize,
     rng: &mut Rng,
 ) {
-    // `None` at first, and after a failed read or a gap in the events.
+    // A successful read starts the count, and each later one records it.
+    // It is `None` at first, and after a failed read or a gap in the events.
     let mut count: Option<EventCount> = None;
     for _ in 0..rounds {
         // The read must reflect every change whose event has arrived before it.

@@ -1,4 +1,5 @@
-//! Futures of our client, which the test polls.
+//! Polls futures of this project's client step by step, so that a test can assert that they wait,
+//! for example for a lock that Curator holds.
 
 use std::{
     fmt::Debug,

@@ -23,7 +23,8 @@ use crate::explore::{Outcome, child_count, connected, prepare, sleep_secs};
 /// How long each reply takes, so that an outage can begin between any two.
 const REPLY_DELAY: Duration = Duration::from_millis(10);
 
-/// The longest close: `close_timeout` for background tasks, and again for the server.
+/// The longest that `Client::close` takes. It waits up to 2 s (`close_timeout`) for background
+/// tasks, and as long again for the server.
 const MAX_CLOSE_TIME: Duration = Duration::from_secs(4);
 
 /// The longest that a function may take: three requests of 30 s, and the close.
@@ -133,6 +134,7 @@ async fn graceful_shutdown_answers_and_stops_in_time() {
             outage.begin(&cluster);
             time::sleep(Duration::from_secs(60) - begin).await;
 
+            // Submit order 1, and signal the shutdown by dropping `stop`.
             let (answer, answered) = oneshot::channel();
             sender.send((1, answer)).await.unwrap();
             drop(stop);

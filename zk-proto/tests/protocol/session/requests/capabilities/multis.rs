@@ -2,6 +2,10 @@
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
+//!
+//! A server before 3.5 answers a multi that contains `create2` with `MarshallingError`. The session
+//! then uses plain `create`. `on_an_old_server` returns a session that has already found its server
+//! to be that old.
 
 use super::{on_an_old_server, set_data};
 use crate::session::support::*;
@@ -17,6 +21,7 @@ fn plain_creates_replace_create2_in_a_multi_too() {
     let codes: Vec<_> = sent.record::<MultiRequest>().entries.iter().map(|entry| entry.header.op).collect();
     assert_eq!((sent.op, codes), (OpCode::Multi, vec![OpCode::Create, OpCode::Check]));
 
+    // A plain `create` cannot make a container, so this fails without being sent.
     let ops = vec![Op::Create(Create2::new("/c", b"").mode(CreateMode::Container))];
     pair.submit(&Multi { ops }, 'c');
     assert_eq!(pair.take_ops(), []);
@@ -30,6 +35,7 @@ fn a_multi_that_an_old_server_cannot_decode_is_resent_before_later_requests() {
     pair.submit(&Multi { ops: vec![Op::Create(Create2::new("/a", b"1"))] }, 'm');
     pair.read("/a", 'r');
     let sent = pair.take_requests();
+    // The read is held back, so that it cannot overtake a resent multi.
     assert_eq!(ops(&sent), [OpCode::SetData, OpCode::Multi]);
     pair.answer(&sent[0], &record(&Stat::default()));
 
