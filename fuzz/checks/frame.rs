@@ -12,7 +12,8 @@ use zk_proto::wire::{FrameError, reserve_frame, split_frame};
 const MAX_FRAME_LIMIT_BYTES: usize = 1 << 20;
 const STREAM_LIMIT_BYTES: usize = 768 * 1024;
 
-/// Until this much of a frame has arrived, at most this much is reserved for its rest.
+/// The decoder trusts a frame's length prefix only after this many bytes have arrived. Before that,
+/// it reserves at most this many more.
 const FULL_RESERVE_THRESHOLD_BYTES: usize = 64 * 1024;
 
 /// The frames of a stream, and the error that ended it, if any.

@@ -2,6 +2,9 @@
 //! or is rejected.
 //!
 //! The first input byte selects the record type. The rest supplies its fields, then the mutation.
+//!
+//! The *typed* codec works on a struct for each record. The *generic* one works on a `Value`, a
+//! JSON-like tree of the record's fields.
 
 use std::fmt::Debug;
 

@@ -132,6 +132,7 @@ impl Io for AsyncStdIo {
     }
 
     fn poll_read(&self, stream: &mut TcpStream, cx: &mut Context<'_>, input: &mut BytesMut) -> Poll<io::Result<usize>> {
+        // A large frame is read straight into `input`, without the copy through `SCRATCH`.
         #[cfg(unix)]
         if let Some(received) = crate::in_place::recv_large(stream, input) {
             return Poll::Ready(received);
@@ -168,7 +169,7 @@ impl Io for AsyncStdIo {
     }
 }
 
-/// Reads what has arrived to the end of `input`.
+/// Appends the available bytes to `input`, up to its spare capacity.
 pub(crate) fn read_into(
     stream: &mut (impl Read + Unpin),
     cx: &mut Context<'_>,

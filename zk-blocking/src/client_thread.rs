@@ -79,7 +79,8 @@ pub(crate) struct ClientThread {
     is_background_parked: AtomicBool,
     /// How many threads wait for the lead. The leader gives it up for them.
     waiting_for_lead: AtomicUsize,
-    /// How often callers have slept since a thread interrupted a leader, or a read found nothing.
+    /// Counts the sleeps of leading callers, up to `UNDISTURBED_SLEEPS`. Reset when another thread
+    /// wakes the leader, and when a blocking read times out.
     undisturbed_sleeps: AtomicU32,
     /// Returns the number of outstanding replies.
     unanswered: Box<dyn Fn() -> usize + Send + Sync>,
@@ -266,6 +267,7 @@ impl ClientThread {
     fn sleep(&self, event_loop: &mut EventLoop, leader: Leader, timeout: Option<Duration>) {
         let EventLoop { poll, events, driver } = event_loop;
         let is_caller = matches!(leader, Leader::Caller { .. });
+        // The blocking read has its own fixed timeout, which must not overrun `timeout`.
         let has_time_for_read = timeout.unwrap_or(Duration::MAX) > LONGEST_READ_AHEAD;
         if is_caller && has_time_for_read && self.count_undisturbed_sleep() {
             let has_input = driver.read_ahead();
@@ -338,6 +340,7 @@ pub(crate) fn take_woken_client() -> Option<Arc<ClientThread>> {
 
 impl Wake for ClientThread {
     fn wake(self: Arc<Self>) {
+        // Whether this wake comes from a future that the current thread polls inside `Wait::wait`.
         let is_waiting = Role::current() == Role::Waits;
         // A thread in `wait` takes a vacant lead after polling its future. Should that future
         // block, the background thread takes over after `TAKEOVER_DELAY`.

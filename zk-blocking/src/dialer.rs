@@ -28,9 +28,9 @@ use crate::threads::{in_thread, resolve};
 /// * It reports progress and failures to the machine, and sets `TCP_NODELAY`.
 /// * With the feature `dns-srv`, it finds servers through SRV records.
 ///
-/// A link to a `tls://` server fails before it is opened, unless the machine [has a TLS
-/// layer](Machine::has_tls_layer), as a client's driver does, or the loop has [its
-/// own](Self::own_tls).
+/// A connection (a *link*) to a `tls://` server needs a TLS layer. Either the machine [has
+/// one](Machine::has_tls_layer), as a client's driver does, or the loop has [its
+/// own](Self::own_tls). Without one, the link fails before it is opened.
 ///
 /// Each lookup and each attempt to connect runs in a short-lived thread, which calls the pump's
 /// waker. If the pump has no waker, the timeout of `Next::Wait` is at most 10 ms while a connection

@@ -16,7 +16,7 @@ use mio::net::TcpStream;
 #[cfg(unix)]
 use rustix::{buffer::spare_capacity, net::RecvFlags};
 
-/// The maximum number of bytes that are zeroed for a read.
+/// Reads of up to this size zero their buffer first. On Unix, larger ones use uninitialized memory.
 pub(crate) const READ_BYTES: usize = 64 * 1024;
 
 /// The most bytes that [`Socket::read_ahead`] takes. Small, because they cost an extra copy.
@@ -54,7 +54,7 @@ pub(crate) enum ReadAhead {
     Nothing,
     /// All bytes that had arrived were read.
     All,
-    /// The socket has more bytes, or has ended.
+    /// The driver must read again: more bytes may wait, or the stream has ended or failed.
     Part,
 }
 

@@ -48,7 +48,7 @@ fn state() -> MutexGuard<'static, State> {
 }
 
 /// Closes the session if a signal arrives while the guard exists, and then lets the signal end the
-/// process.
+/// process. `json` is the value of `--json`, for the tasks of `before_exit`.
 pub(crate) fn close_on_signal(client: &Client, json: bool) -> Result<BeforeExit, Failure> {
     static HAS_HANDLER: AtomicBool = AtomicBool::new(false);
     let client = client.clone();
@@ -114,7 +114,7 @@ fn tasks() -> MutexGuard<'static, Tasks> {
     TASKS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// If a signal is about to end the process, waits for that instead of returning.
+/// If a signal is about to end the process, blocks this thread until the handler has ended it.
 pub(crate) fn end_if_interrupted() {
     while state().is_process_ending {
         thread::park();

@@ -27,7 +27,7 @@ thread_local! {
     static QUEUE: RefCell<Option<SyncSender<String>>> = const { RefCell::new(None) };
 }
 
-/// Prints a note on standard error, escaped. Ignores a closed standard error.
+/// Prints a line on standard error, with control characters escaped. Ignores write errors.
 pub(crate) fn note(text: impl fmt::Display) {
     let line = format!("{}\n", escape::line(&text.to_string()));
     QUEUE.with_borrow(|queue| match queue {
@@ -83,7 +83,7 @@ pub(crate) fn refuse_stray_help(error: clap::Error, words: &[OsString]) -> clap:
     clap::Error::raw(ErrorKind::UnknownArgument, "-h must stand alone; write data that begins with a dash after --\n")
 }
 
-/// Redacts a word in a parse error that looks like credentials or an ACL entry.
+/// Redacts credentials and ACL entries in a parse error: `digest:bob:secret` becomes `digest:…`.
 pub(crate) fn hide_secrets(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
         let Some(ContextValue::String(word)) = error.get(kind) else { continue };

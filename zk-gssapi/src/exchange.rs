@@ -63,7 +63,7 @@ impl Mechanism for Exchange {
         // A running step holds the lock. Its token has not been sent yet, so the server cannot have
         // refused it.
         let Ok(state) = self.state.try_lock() else { return false };
-        // `discard` returns whether another attempt would use new tickets.
+        // Forget the refused ticket. A retry helps only if the next login fetches a newer one.
         state.credentials.as_ref().is_some_and(|refused| state.login.discard(refused))
     }
 }
@@ -107,6 +107,7 @@ impl ExchangeState {
         };
         match outcome {
             Ok((step, stage)) => {
+                // Record that this keytab or ticket cache has yielded a ticket for a server.
                 self.login.tickets.has_worked.store(true, Ordering::Relaxed);
                 self.stage = stage;
                 step

@@ -84,7 +84,9 @@ impl fmt::Debug for Logins {
 /// What all exchanges between one client principal and one server principal share.
 pub(crate) struct Login {
     pub(crate) target: Target,
+    /// The client's principal, and its keytab or ticket cache.
     pub(crate) tickets: Tickets,
+    /// The thread that runs the library's blocking calls.
     pub(crate) helper: Arc<Helper>,
     cached: Mutex<Option<CachedCredentials>>,
 }
@@ -138,9 +140,9 @@ impl Login {
         self.acquire_and_begin()
     }
 
-    /// Forgets credentials whose ticket the server has refused. Returns whether a retry can help:
-    /// the ticket may be outdated because an earlier login cached it, and the next login fetches a
-    /// new one.
+    /// Forgets credentials whose ticket the server has refused. Returns whether a retry can help.
+    /// It can if an earlier login cached the ticket, which may be outdated by now. It cannot if
+    /// this login has just fetched the ticket (`is_new`).
     pub(crate) fn discard(&self, refused: &Credentials) -> bool {
         *lock(&self.cached) = None;
         // This crate discards only its own in-memory cache, never the user's.

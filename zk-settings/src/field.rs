@@ -17,7 +17,8 @@ use crate::{
     value,
 };
 
-/// A field's value of any type. `T` is read from a table.
+/// A field's value of any type. A table (a TOML table or JSON object) is deserialized as `T`, which
+/// by default discards it.
 enum FieldValue<T = de::IgnoredAny> {
     Null,
     Text(String),
@@ -168,6 +169,7 @@ pub(crate) fn auth<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Aut
     many(deserializer)?.into_iter().flatten().map(parse).collect()
 }
 
+/// Reads `"secret"`, without its final line breaks, or `{ file = "path" }`.
 pub(crate) fn password<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Password>, D::Error> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]

@@ -53,8 +53,9 @@ pub struct KerberosSettings {
 impl KerberosSettings {
     /// Takes unset fields from `lower`, the settings of lower precedence.
     pub(crate) fn or(self, mut lower: Self) -> Self {
-        // `server_principal` (`service/host@REALM`) overrides `service` and `server_realm`. So that
-        // `self` wins, drop the lower principal, or cut off its realm.
+        // A `server_principal` (`service/host@REALM`) overrides `service` and `server_realm`, but
+        // one from `lower` must not override `self`. So drop it if `self` has a service, and cut
+        // off its realm if `self` has a realm.
         if self.service.is_some() {
             lower.server_principal = None;
         }

@@ -89,8 +89,9 @@ pub struct Settings {
     pub jaas_section: Option<String>,
     /// Whether to use `jaas`. Default yes.
     ///
-    /// `true`, `jaas_section` and `kerberos` ask for SASL, so they are an error without a login.
-    /// Set `false` if the program passes the login to [`Builder::sasl`].
+    /// Setting this to `true`, or setting `jaas_section` or `kerberos`, asks for SASL. It is then
+    /// an error if neither `sasl` nor `jaas` gives a login. Set `false` if the program passes the
+    /// login to [`Builder::sasl`].
     #[serde(deserialize_with = "field::boolean")]
     pub jaas_enabled: Option<bool>,
     /// A file with the Java client's properties, for what is not set here. See
@@ -173,9 +174,10 @@ impl Settings {
         }
     }
 
-    /// Returns what was ignored because no protection depends on it, such as another program's
-    /// variable. [`resolve`](Self::resolve) adds the warnings of the files that it reads. With the
-    /// feature `tracing`, [`builder`](Self::builder) logs them all under `zk::settings`.
+    /// Returns warnings about ignored input, such as another program's variable. Input is ignored
+    /// only if no protection depends on it. [`resolve`](Self::resolve) adds the warnings of the
+    /// files that it reads. With the feature `tracing`, [`builder`](Self::builder) logs them all
+    /// under `zk::settings`.
     pub fn warnings(&self) -> &[SettingsError] {
         &self.warnings
     }

@@ -28,6 +28,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result<(), zk_tokio::Error> {
     let original = TreeCache::new(source, root)?;
     let copy = TreeCache::new(target, root)?;
+    // Snapshots of the source and the target. `changed` waits for a newer one than it is given.
     let mut wanted = original.synced().await?;
     let mut present = copy.synced().await?;
     loop {
@@ -51,7 +52,8 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
                 Err((_, error)) => return Err(error),
             }
         }
-        // If nothing was applied, the copy does not change.
+        // Wait until the cache shows the batch. That needs a timeout, because all writes may have
+        // failed.
         if let Ok(changed) = time::timeout(RETRY, copy.changed(&present)).await {
             present = changed?;
         }

@@ -90,7 +90,8 @@ impl Io for TaskIo {
     }
 }
 
-/// Skips the polls of an operation from its [`Poll::Pending`] until it calls its waker.
+/// Wraps the polls of one operation. After a `Pending`, it returns `Pending` without polling, until
+/// the operation has called its waker.
 #[derive(Default)]
 struct PollFilter {
     /// Whether the last poll returned `Pending` and registered the waker.

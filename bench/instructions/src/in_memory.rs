@@ -1,5 +1,7 @@
 //! Cases that run whole calls through a `Session` or a `Client`, without a network. The replies are
 //! encoded in advance; only their xids are filled in.
+//!
+//! The benchmark counts the CPU instructions of each case. Time stays at `Instant::ORIGIN`.
 
 use std::{
     collections::VecDeque,
@@ -50,6 +52,7 @@ pub(crate) fn session_watches(iterations: usize) {
     let paths: Vec<String> = (0..WINDOW).map(|number| format!("/watched/{number:09}")).collect();
     for _ in 0..iterations.div_ceil(WINDOW) {
         for (number, path) in paths.iter().enumerate() {
+            // `number` is the tag of both the request and its watch.
             let request = GetData::new(path);
             session
                 .submit_watched(&request, number, number, SubmitOptions::default())

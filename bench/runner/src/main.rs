@@ -32,6 +32,8 @@ type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
 fn main() -> Result<()> {
     let options = Options::from_args()?;
+    // There are three kinds of workloads. A *plan* measures each client library alone. A *row* lets
+    // workers compete for a recipe, such as a lock. `fleet` runs many clients at once.
     let plans = plan::plans(&options)?;
     let rows = contention::rows::selected(&options);
     if options.only_draws || !plans.is_empty() || !rows.is_empty() {

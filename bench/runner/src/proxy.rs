@@ -49,12 +49,14 @@ impl Traffic {
 /// Starts a proxy that adds the whole `round_trip` to replies and events. Clients cannot tell that
 /// from half of it in each direction.
 pub(crate) fn start(server: SocketAddr, round_trip: Duration, traffic: Arc<Traffic>) -> io::Result<Proxy> {
+    // The closure serves one connection. It gets the sockets to the client and to the server.
     Proxy::start_reserved_with(server, move |client, server| {
         if round_trip.is_zero() {
             forward_replies(server.try_clone()?, client.try_clone()?, Arc::clone(&traffic));
         } else {
             delay_replies(server.try_clone()?, client.try_clone()?, round_trip, Arc::clone(&traffic));
         }
+        // Reading from `input` also forwards the bytes, so the code below only has to count.
         let mut input = BufReader::with_capacity(READ_BYTES, ForwardingReader { client, server, traffic: &traffic });
         // Counts the first message as soon as any of it arrives. It may be a four-letter word
         // instead of a handshake, and then `read_frame` never succeeds.

@@ -36,6 +36,7 @@ impl Server {
     /// Starts `bench-server` on the core that the plan gives it.
     pub(crate) fn start(plan: &Plan) -> Result<Self> {
         let (certificate, key) = certificate()?;
+        // `Together` means that the server shares the client's core.
         let core = if plan.placement == Placement::Together { "0" } else { "1" };
         let mut command = Command::new("taskset");
         command.args(["-c", core]);

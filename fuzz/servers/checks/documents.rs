@@ -37,11 +37,13 @@ pub fn check(data: &[u8]) {
     }
 }
 
+/// Checks the JSON of a service instance, as in Curator's service discovery.
 fn check_instance(text: &[u8]) {
     match ServiceInstance::from_json(text) {
         Ok(instance) => {
             assert_eq!(ServiceInstance::from_json(&instance.to_json()).as_ref(), Ok(&instance));
             instance.uri_spec.iter().for_each(check_template_roundtrip);
+            // Building the URI must not panic.
             instance.uri(|_| None);
         }
         Err(error) => assert!(!error.to_string().is_empty()),

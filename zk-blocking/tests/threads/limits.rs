@@ -1,4 +1,6 @@
 //! Timeouts that must end calls in time, and limits of the system.
+//!
+//! `in_time` blocks on a future, and panics if it hangs. A paused server answers nothing.
 
 use crate::{connected, in_time, prelude::*, send_requests};
 

@@ -1,4 +1,7 @@
 //! Connections that are lost while threads wait on them.
+//!
+//! `in_time` blocks on a future, and panics after `TIMEOUT`. `send_requests(client, n)` makes `n`
+//! requests, one at a time.
 
 use std::{
     io::{Read, Write},

@@ -26,6 +26,7 @@ fn open_within(path: &Path, timeout: Duration) -> io::Result<File> {
         return File::open(path);
     }
     let path = path.to_owned();
+    // Opens it in another thread. The outer result is that of the wait, the inner that of `open`.
     system::wait_for_pipe(timeout, || File::open(path)).map_err(|error| match error.kind() {
         ErrorKind::TimedOut => {
             io::Error::other(format!("no program has opened this pipe for writing within {timeout:?}"))

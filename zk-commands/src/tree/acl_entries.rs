@@ -98,7 +98,8 @@ pub(crate) fn looks_like_several(entry: &Acl) -> bool {
     matches!(Acl::parse_list(&entry.to_string()).as_deref(), Ok([_, _, ..]) | Err(AclError::Ambiguous))
 }
 
-/// Returns the line of an entry, or zkCli's two lines if it would look like several entries.
+/// Formats an entry as `SCHEME:ID:PERMISSIONS`. If that text would parse as several entries, uses
+/// zkCli's two lines instead: `'SCHEME,'ID` and `: PERMISSIONS`.
 pub(crate) fn lines(entry: &Acl) -> Vec<String> {
     if !looks_like_several(entry) {
         return vec![entry.to_string()];
@@ -143,8 +144,9 @@ pub(crate) fn has_masked_users(acl: &[Acl]) -> bool {
     acl.iter().any(is_masked)
 }
 
-/// Returns whether the server may have hidden hashes in an ACL that this session has read. If not,
-/// entries that look masked are stored that way.
+/// Returns whether the server may have masked hashes in an ACL that this session has read. An id
+/// such as `bob:x` can also be stored literally. That is certain if the session has `ADMIN`: all
+/// clients have it, another hash is visible, or the session is the super user.
 pub(crate) fn hides_hashes(session: &Session, acl: &[Acl]) -> bool {
     let shows_a_hash = || acl.iter().any(|entry| has_scheme(entry, "digest") && !is_masked(entry));
     let is_super_user = || {

@@ -132,8 +132,8 @@ impl NodeCounter {
         self.misses(Goal::AboveSequential) || self.misses(Goal::AboveLowGuesses) || self.misses(Goal::AboveHighGuesses)
     }
 
-    /// Returns whether the import treats the number of some child as a timestamp or a hash. It does
-    /// so if the name looks like one, or if the allotted steps do not reach an optional goal.
+    /// Returns whether the import deliberately disregards the number of some child. Either the name
+    /// looks like a timestamp or a hash, or the budget does not cover an optional goal.
     pub(super) fn ignores_a_name(&self) -> bool {
         // Only goals above `Required` are optional. Missing a lower one is reported as a failure.
         let misses_optional = |goal| self.value_of(goal) > self.value_of(Goal::Required) && self.misses(goal);

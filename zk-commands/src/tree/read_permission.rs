@@ -84,6 +84,7 @@ impl<'a> ReadPermission<'a> {
         if !self.is_tree_small()? {
             return Ok(());
         }
+        // Lists the children of each node, which needs `READ`. `skip(1)` omits the watched node.
         let walk = walk_tree(&self.client, session, self.path)?.paths_only();
         let mut descendants = walked_nodes(walk, self.path).map_while(Result::ok).skip(1).take(MAX_CHECKED_DESCENDANTS);
         let is_no_auth = |failure: &Failure| failure.code() == Exit::NoAuth as u8;

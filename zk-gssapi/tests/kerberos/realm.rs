@@ -1,5 +1,8 @@
 //! Starts the KDC and the ZooKeeper servers that all scenarios share, and runs each scenario in a
 //! child process. Also has helpers that make the KDC unreachable for one scenario.
+//!
+//! A *scenario* is one Kerberos test. The child is this test binary again: its ignored test
+//! `a_process_of_its_own` runs the scenario that the environment names.
 
 use std::{
     env, fs,
@@ -49,6 +52,7 @@ pub(crate) enum Tickets {
 
 /// The environment of a scenario's process.
 pub(crate) struct Realm {
+    /// The runtime under test: "tokio", "async-std" or "blocking".
     pub(crate) adapter: String,
     pub(crate) scenario: String,
     /// The address of the server that requires Kerberos.

@@ -35,6 +35,7 @@ pub(crate) struct Executor {
 
 /// The tasks to poll. Other threads only use this part of the executor.
 struct Queue {
+    /// The keys in `Executor::tasks` of the tasks that were spawned or woken.
     due: Mutex<Vec<usize>>,
     /// A byte written to this socket ends the wait.
     wake_socket: UnixStream,
@@ -188,6 +189,7 @@ impl Timer {
     }
 
     fn time(&self) -> Option<Instant> {
+        // A `Cell` cannot be borrowed, so take the contents out and put them back.
         let setting = self.0.take();
         let time = setting.as_ref().map(|(time, _)| *time);
         self.0.set(setting);

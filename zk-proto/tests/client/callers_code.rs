@@ -1,5 +1,8 @@
 //! The client stays consistent when user code re-enters it from a waker, panics, or calls it from
 //! many threads.
+//!
+//! A `ScriptedServer` runs the client's driver, and lets the test choose each reply. `paths` lists
+//! the requests that it has not answered yet. `Task` wraps a future that the test polls by hand.
 
 use std::{panic::resume_unwind, task::Wake, thread};
 

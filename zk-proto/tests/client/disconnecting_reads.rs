@@ -1,6 +1,9 @@
 //! Caches keep working when every read of one node causes a disconnect.
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//!
+//! `scene.client` is under test, and `scene.other` is free of faults. `scene.faults()` has one
+//! entry for each disconnect, so a bound on its length shows that the cache backs off.
 
 use crate::prelude::*;
 

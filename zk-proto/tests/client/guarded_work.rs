@@ -1,6 +1,13 @@
 //! A guard's `run` method, which polls a future only until the guard is lost.
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//!
+//! `scene.client` is under test, and `scene.other` is a second client that no fault affects.
+//! `settle` lets 12 s of virtual time pass. `offline(future)` awaits the future while
+//! `scene.client` is disconnected.
+//!
+//! The session timeout is 10 s. After 7.5 s without a reply, a guard reports `Loss::Presumed`,
+//! because the session could expire soon.
 
 use std::{cell::Cell, future::pending};
 
@@ -189,6 +196,7 @@ fn a_transaction_of_an_expired_session_yields_once_before_it_fails() {
 fn work_that_completes_after_the_loss_returns_its_output() {
     with_each_guard(async |scene, guard| {
         let work = async {
+            // This ends the client, and so the guard is lost within the work's last poll.
             scene.drop_driver();
             7
         };

@@ -4,6 +4,9 @@
 //! or a cancellation, must not take or delete the node of another.
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//!
+//! `prefixed_lock` is a lock at `/l` with nodes such as `n_0000000000`. `scene.client` is under
+//! test, and `scene.other` does the setup. `settle` lets 12 s pass.
 
 use crate::{late_writes::prefixed_lock, prelude::*};
 
@@ -52,6 +55,7 @@ fn a_cancelled_acquire_spares_the_node_of_an_unpolled_one() {
 #[test]
 fn a_candidate_that_withdraws_spares_the_node_of_an_unpolled_acquire() {
     run(async |scene| {
+        // Slow replies: the candidate is dropped after its create is applied, but before the reply.
         scene.limit_replies_per_second(10);
         let unpolled = start_acquire(&scene).await;
         let candidate = LeaderLatch::new(&scene.client, "/l").unwrap().node_prefix("n_").unwrap().campaign();
@@ -81,6 +85,8 @@ fn an_acquire_that_lost_its_reply_does_not_take_the_node_of_an_unpolled_one() {
 fn the_search_for_a_late_create_spares_the_node_of_an_unpolled_acquire() {
     run_with_short_session(async |scene| {
         scene.other.create("/l", b"").await.unwrap();
+        // A stalled server holds the create back, so the client must expect its node to appear
+        // late.
         scene.lose_next(OpCode::Create2, Lost::RequestInStall);
         drop(prefixed_lock(&scene.client).acquire().await.unwrap());
 

@@ -1,6 +1,10 @@
 //! Which calls `Builder::request_timeout`, the default timeout, applies to.
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//!
+//! `scene.client` is under test, and `scene.other` is a second client that no fault affects.
+//! `settle` lets 12 s of virtual time pass. `offline(future)` awaits the future while
+//! `scene.client` is disconnected.
 
 use crate::prelude::*;
 
@@ -137,6 +141,7 @@ fn calls_of_queues_time_out_by_default_and_leave_the_items() {
         let second = work.take().await.unwrap();
 
         let calls = async {
+            // A put times out with default options, with receipts (`exact`), and with a size limit.
             for queue in [queue.clone(), queue.clone().exact(), queue.clone().limit(9, WhenFull::Wait).put_again()] {
                 assert_eq!(assert_takes(&scene, LIMIT, queue.put(b"")).await, Err(NOT_SENT));
             }

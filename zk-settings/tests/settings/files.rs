@@ -1,4 +1,7 @@
 //! Settings from TOML and JSON, how sources combine, and their effect on the client.
+//!
+//! `toml(text)` parses valid settings. `assert_refused` expects an error with all the given texts.
+//! In `higher.or(lower)`, `lower` only fills in what `higher` does not set.
 
 use std::time::Duration;
 
@@ -158,6 +161,8 @@ fn higher_settings_replace_lower_ones_and_their_alternatives() {
     );
     let higher = toml("servers = 'b'\nauth = 'ip:2'\nsasl = 'kerberos'\ntls = { ca = 'ca.pem', key_store = 'b.p12' }");
 
+    // `sasl` replaces `jaas`, `ca` replaces `trust_store`, and `key_store` replaces `cert` and
+    // `key`.
     let both = higher.or(lower);
 
     assert_eq!(both.servers, "b".parse().ok());

@@ -50,7 +50,7 @@ impl Fault {
         singles.into_iter().chain(pairs).collect()
     }
 
-    /// Returns whether this fault can begin during the other one.
+    /// Returns whether `self` can begin while `other` is in effect.
     fn can_follow(self, other: Self) -> bool {
         match other {
             // There are no processes and no connections left.
@@ -63,7 +63,8 @@ impl Fault {
         }
     }
 
-    /// Returns the causes that a client may report for this fault.
+    /// Returns the diagnoses that count as correct when a client reports why it lost its
+    /// connection.
     pub(crate) fn causes(self) -> &'static [&'static str] {
         match self {
             Self::ServersPaused => &["server-silent"],

@@ -42,7 +42,7 @@ pub(crate) struct Trend {
 }
 
 impl Trend {
-    /// Returns whether it does not grow. Without enough points, it is not flat.
+    /// Returns whether the rise is below the limit. Too few points count as a failure.
     pub(crate) fn is_flat(&self) -> bool {
         self.points >= MIN_POINTS && self.rise < self.limit
     }

@@ -25,6 +25,8 @@ fn the_log_alone_or_a_snapshot_alone_rebuilds_the_tree() {
     server.kill().unwrap();
     let records = records(&server);
 
+    // Replay the log onto the tree of a new server. A record's digest is the server's checksum of
+    // its whole tree after that transaction.
     let mut tree = Tree::fresh(Scope::All);
     let mut digests = 0;
     for record in &records {
@@ -100,6 +102,7 @@ fn assert_history_of_a_node(records: &[LogRecord], session: SessionId) {
 
 /// Asserts that closing `session` shows in the log as the deletion of its ephemeral node.
 fn assert_end_of_a_session(records: &[LogRecord], session: SessionId) {
+    // Tracks only `/member`, and assumes nothing about the nodes before the first record.
     let mut tree = Tree::unknown(Scope::Below("/member".into()));
     let last = records.iter().flat_map(|record| tree.apply(record)).last().unwrap();
 

@@ -74,6 +74,7 @@ fn dropping_the_runtime_ends_its_clients_but_keeps_their_sessions() {
 fn the_driving_future_moves_between_threads() {
     let server = TestServer::start().unwrap();
     many_threads().block_on(async {
+        // `build` takes a random seed, and leaves it to the caller to run the driver.
         let (client, driver) = builder(&server).build([3; 32]);
         let driving = tokio::spawn(zk_tokio::drive(driver));
         in_time(client.connected()).await.unwrap();

@@ -55,6 +55,7 @@ const fn row(name: &'static str, title: &'static str, variants: &'static [Varian
     Row { name, title, workers: &[1, 5, 20, 100], variants, nodes }
 }
 
+/// In a title, `among(n)` means that each worker takes a random one of the first `n` items.
 pub(crate) const ROWS: &[Row] = &[
     row("contention-lock-default", "Lock, default options", &[Recipe, Curator], Nodes::Nothing),
     row("contention-lock", "Lock", &[Recipe, Baseline, Curator], Nodes::Nothing),
@@ -90,7 +91,7 @@ impl Variant {
     }
 }
 
-/// Returns the selected rows.
+/// Returns the rows that `--workloads` selects. They run only on a real server (`--real`).
 pub(crate) fn selected(options: &Options) -> Vec<&'static Row> {
     let is_named = |row: &Row| options.workloads.iter().any(|name| name == WORKLOAD || name == row.name);
     ROWS.iter().filter(|row| options.is_real && (options.workloads.is_empty() || is_named(row))).collect()

@@ -1,4 +1,7 @@
 //! The tree that the fleet caches. Only the runner writes it, so it knows what caches must hold.
+//!
+//! The *fleet* is the benchmark's many clients. The tree's root is `CONFIG`, with `FOLDERS`
+//! children that share `NODES` leaves.
 
 use std::collections::BTreeMap;
 

@@ -24,8 +24,8 @@ thread_local! {
 /// then starts another session, in which a script would continue without its node.
 pub(crate) fn check_shell_session(session: &Session) -> Result<(), Failure> {
     let Some((path, owner)) = SHELL_NODE.with_borrow(Clone::clone) else { return Ok(()) };
-    // Asks the server, because this process may have been stopped for longer than the session
-    // lasts.
+    // This process may have been stopped for longer than the session timeout, so ask the server.
+    // `in_session` makes the `sync` fail if `owner` is no longer the client's session.
     match session.read(session.without_chroot.sync("/").in_session(owner)) {
         Ok(_) | Err(ReadError(Error::Ended { end: End::Closed, .. })) => Ok(()),
         Err(ReadError(Error::SessionChanged | Error::Ended { end: End::Expired, .. })) => {
@@ -43,6 +43,7 @@ fn node_deleted_failure(session: &Session, path: &str, end: End) -> Failure {
 /// Keeps the session open until Ctrl-C, and prints its state changes. With `ends_with_input`, the
 /// end of standard input closes it too. Returns at once in `zk shell`, which owns the session.
 pub(crate) fn hold(session: &mut Session, path: &str, owner: SessionId, ends_with_input: bool) -> Result<(), Failure> {
+    // Keep the node even if the reader of standard output has gone.
     session.output.flush().or_else(Failure::unless_closed_pipe)?;
     if session::is_shared() {
         if SHELL_NODE.with_borrow(Option::is_none) {

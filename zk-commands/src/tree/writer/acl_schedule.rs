@@ -61,7 +61,8 @@ impl WritePlan<'_> {
         parents: &Parents,
         denied: &BTreeSet<String>,
     ) -> Result<AclSchedule, Failure> {
-        // `grants` tells what each ACL allows this command to do.
+        // Each update has an existing node's old ACL, and `set_final`, the `setACL` request for its
+        // final one. `grants` tells what each ACL allows this command to do.
         let (updates, grants) = self.checked_acl_updates(parents, denied)?;
 
         let mut schedule = AclSchedule::default();

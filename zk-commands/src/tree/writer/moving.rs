@@ -54,7 +54,8 @@ pub(crate) struct Move<'a> {
     /// The source nodes on which the command lacks `WRITE`. They are deleted without being emptied.
     read_only: HashSet<&'a str>,
     is_keeper: bool,
-    /// How many children of each node were emptied. ClickHouse Keeper adds them to `cversion`.
+    /// For each parent, how many of its children this move has emptied. Used only on ClickHouse
+    /// Keeper, where a child's `setData` raises the parent's `cversion`.
     emptied: HashMap<&'a str, i32>,
 }
 
@@ -85,6 +86,8 @@ impl<'a> Move<'a> {
         let CheckedPlan { plan, counter_gaps, acls } = self.checked;
         let writes = plan.writes.iter().map(|write| request_bytes(write) + OP_OVERHEAD_BYTES);
         let deletions = plan.deletions.iter().map(deletion_bytes);
+        // A copy's sequence counter is raised to that of its source in *steps*: each creates and
+        // deletes a child. `counter_gaps` has the numbers that each copy must skip.
         let counter_steps =
             counter_gaps.iter().map(|(path, numbers)| numbers.len().saturating_mul(advancing::step_bytes(path)));
         let bytes = writes.chain(deletions).chain(counter_steps).fold(0, usize::saturating_add);
@@ -99,7 +102,7 @@ impl<'a> Move<'a> {
         let ops = plan.writes.iter().filter_map(|write| self.checked.op(write).transpose());
         let mut ops = ops.collect::<Result<Vec<_>, _>>()?;
         ops.extend(counter_gaps.iter().flat_map(|(path, numbers)| advancing::steps(path, numbers.clone())));
-        // Without a reply, the transaction may have been applied.
+        // Tell the user that nothing was changed. After a connection error, that is not known.
         let explain = |failure: Failure| {
             if failure.code() == Exit::Connection as u8 { failure } else { with_nothing_changed_note(failure) }
         };

@@ -78,6 +78,7 @@ impl CheckedPlan<'_> {
     /// Checks the nodes that get an ACL from the plan.
     fn obstacle_in_imported_acls(&self, skipped: &BTreeSet<String>) -> Result<Option<Obstacle>, Failure> {
         let nodes = self.imported_nodes(skipped);
+        // Asks the server which ids in these ACLs match the command's credentials.
         let grants = Grants::probe(self.plan.session, &self.plan.root, nodes.iter().map(|node| node.acl))?;
         let blocking = nodes.iter().find(|node| !node.permits_second_run(|needed| grants.may_allow(node.acl, needed)));
         let Some(blocking) = blocking else { return Ok(None) };
@@ -90,8 +91,8 @@ impl CheckedPlan<'_> {
         Ok(Some(self.obstacle_at(blocking.path, format!("the credentials of {}", names.join(" or ")))))
     }
 
-    /// Checks the `skipped` nodes that keep their ACLs. These nodes exist already, so a [`trial`]
-    /// can test one step of each counter.
+    /// Checks the `skipped` nodes that keep their ACLs. These nodes exist already, so the server
+    /// can test one step of each counter in a [`trial`], a `multi` that is made to fail.
     fn obstacle_in_existing_acls(&self, skipped: &BTreeSet<String>) -> Result<Option<Obstacle>, Failure> {
         let existing = skipped.iter().filter(|path| self.plan.keeps_existing_acl(path));
         let trials = trial::run_each(self.plan.session, existing, |path| {

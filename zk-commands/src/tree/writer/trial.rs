@@ -42,9 +42,9 @@ pub(crate) fn create(path: &str) -> Op<'static> {
     Op::Create(Create2 { acl: Some(&Acl::open()), ..Create2::new(path, b"") }).into_owned()
 }
 
-/// Returns an ACL version that is 2^30 away from `version`, so the node will not reach it soon. A
-/// transaction cannot contain `setACL`, so the trial of a `setACL` is a single request that fails
-/// because of this version.
+/// Returns an ACL version for the trial of a `setACL`, which cannot be part of a `multi`. That
+/// request is sent alone, and this version makes it fail. It is 2^30 away from `version`, so the
+/// node will not reach it soon.
 pub(super) fn wrong_version(version: i32) -> i32 {
     version ^ (1 << 30)
 }
@@ -61,6 +61,7 @@ pub(crate) fn run_each<I>(
         multi.timeout(session.request_timeout).send()
     };
     let mut results = Vec::new();
+    // Keeps many trials in flight, and yields each item with its reply.
     for (item, mut result) in pipelined(items, send) {
         interrupt::check()?;
         for _ in 1..ATTEMPTS {

@@ -75,8 +75,8 @@ pub(crate) fn check_text(text: &[u8]) -> Vec<Outcome> {
 fn check_vector(json: &Json) -> Outcome {
     let Some(vector) = json.as_object() else { return Outcome::Other };
     let has = |key| vector.contains_key(key);
-    // Any one of these keys marks the object as a vector. If all keys were required, an incomplete
-    // vector would be skipped instead of failing.
+    // A vector is a sequence of frames (`frames`), or a single one (`hex` and `record`). One key is
+    // enough to recognize it, so that an incomplete vector fails instead of being skipped.
     let failures = if has("frames") {
         transcript::check(vector)
     } else if has("hex") || has("record") {

@@ -65,6 +65,7 @@ impl DrivenClient {
 
     /// Polls the event loop until it stops waking itself. The servers do not answer meanwhile.
     fn poll(&mut self) {
+        // `wakes.take()` returns and resets the number of wake-ups. `is_pending()` polls once.
         self.event_loop.wakes.take();
         while self.event_loop.is_pending() && self.event_loop.wakes.take() > 0 {}
     }
@@ -88,6 +89,7 @@ impl DrivenClient {
 
 /// Returns the result of `connect`, and how long it took. Polls it only when it was woken.
 fn try_connect(net: &Network, builder: Builder) -> (Result<Client, Error>, Duration) {
+    // This runtime spawns nothing: it stores the client's driver, for `take` below.
     let runtime = ManualRuntime::default();
     let mut connecting = Task::pending(builder.with_runtime(runtime.clone()).connect());
     let mut event_loop = Task::new(drive(runtime.take(), net.clone()));

@@ -1,6 +1,14 @@
 //! When a client ends, every recipe handle reports that, and every pending future returns.
 //!
 //! Also checks that a guard does not overstate how long its session is valid.
+//!
+//! `scene.client` is under test, and `scene.other` is a second client that no fault affects.
+//! `settle` lets 12 s of virtual time pass. `expect_soon` awaits a future, and panics if it takes
+//! longer than that.
+//!
+//! The kinds of recipes are `Exclusive` (one holder, as of a lock), `Followed` (a view, such as a
+//! cache), `Kept` (keeps a node alive), `Waiting` (such as a barrier), `Calls` (one-shot calls),
+//! and `Counted` (calls whose writes can be counted on the server).
 
 use super::{
     CaseLabel,
@@ -22,6 +30,7 @@ enum Cause {
     Expire,
     /// The credentials are refused on the next connection.
     FailAuth,
+    /// The client stays disconnected for longer than `give_up_after`.
     GiveUp,
 }
 
@@ -140,8 +149,9 @@ async fn without_a_leader(scene: &Scene, recipe: &Exclusive, fault: Fault, after
     (recipe.prepare)(&scene.other).await.unwrap();
     let holder = (recipe.take)(&scene.client).await.unwrap();
     scene.sleep_ms(after_millis).await;
-    // The session timeout is 60 s. `valid_until` is 6/8 of it after the last answered request was
-    // sent. Replies to reads count until the next `sync`, which is due within 1/8.
+    // The session timeout is 60 s. A reply moves `valid_until` to 45 s after its request was sent.
+    // Replies to reads do so only until the next `sync`, which is due within 7.5 s. That makes at
+    // most 52.5 s from now.
     let latest_valid_until = scene.client.driver_time() + 60 * SECOND * 7 / 8;
     scene.set_fault_filter(move |_, request| (request.op == OpCode::Sync).then_some(fault));
 

@@ -1,5 +1,16 @@
 //! Runs each [kind of recipe](Recipe) with a fault at every one of its requests: a refusal, or a
 //! lost request, reply or session.
+//!
+//! `scene.client` is under test, and `scene.other` is a second client that no fault affects.
+//! `settle` lets 12 s of virtual time pass.
+//!
+//! `with_each_fault` reruns a script once for each request and fault. `with_each_stall` does so
+//! with one fault only, a *stall*: a server holds a write back, and applies it late.
+//! `ok_or_injected` turns an error that the fault explains into `None`, and panics on any other.
+//!
+//! The kinds of recipes are `Exclusive` (one holder, as of a lock), `Followed` (a view, such as a
+//! cache), `Kept` (keeps a node alive), `Waiting` (such as a barrier), `Calls` (one-shot calls),
+//! and `Counted` (calls whose writes can be counted on the server).
 
 use super::{
     each_request::{with_each_fault, with_each_stall},
@@ -224,6 +235,7 @@ async fn keep_for_a_moment(scene: &Scene, keeper: Box<dyn Keeper>) {
     scene.sleep_ms(1).await;
 }
 
+/// Checks that `wait` does not succeed before the other client calls `unblock`.
 async fn wait(scene: &Scene, recipe: &Waiting) {
     (recipe.block)(&scene.other).await.unwrap();
     let waiter = scene.spawn((recipe.wait)(&scene.client));
@@ -242,6 +254,8 @@ async fn count(scene: &Scene, name: &str, new: fn(&Client) -> Calls, effects: fn
     let theirs = new(&scene.other);
     let first = effect_bounds(scene, ours().await);
     let second = effect_bounds(scene, ours().await);
+    // An exact recipe can tell whether its write was applied. Check that if the only fault has
+    // broken the connection (`is_in_doubt`), and the session has survived.
     if is_exact && scene.faults().len() == 1 && scene.is_in_doubt() && !scene.has_expired() {
         // Each call must know that it was applied exactly once. The exception is the first call of
         // `unique_updates` after a stall. That call is a create without a marker node, so nothing

@@ -1,4 +1,11 @@
 //! Each [kind of recipe](Recipe) recovers when an operator deletes or overwrites its nodes by hand.
+//!
+//! `scene.client` is under test, and `scene.other` is a second client that no fault affects.
+//! `settle` lets 12 s of virtual time pass.
+//!
+//! The kinds of recipes are `Exclusive` (one holder, as of a lock), `Followed` (a view, such as a
+//! cache), `Kept` (keeps a node alive), `Waiting` (such as a barrier), `Calls` (one-shot calls),
+//! and `Counted` (calls whose writes can be counted on the server).
 
 use super::{
     CaseLabel,
@@ -74,6 +81,8 @@ async fn script(scene: &Scene, recipe: &Recipe, damage: Damage) -> bool {
     }
 }
 
+/// Checks that the holder either still has its original node, or reports its loss. In both cases,
+/// the waiter must acquire once the holder is dropped.
 async fn check_exclusive(scene: &Scene, recipe: &Exclusive, damage: Damage) -> bool {
     let holder = scene.hold(recipe, &scene.client).await;
     let node = holder.node();

@@ -1,5 +1,12 @@
 //! Creates with `.protected()`. As in Curator, the node's name contains a UUID, so that the client
 //! can find it after a lost reply.
+//!
+//! `scene.client` is under test, and `scene.other` is a second client that no fault affects.
+//! `settle` lets 12 s of virtual time pass.
+//!
+//! `with_each_fault` reruns a script once for each request and each fault, such as a lost reply. In
+//! `with_each_stall`, a stalled server applies a write late. A *fault filter* chooses the fault for
+//! each request, and gets its position, counted from 0.
 
 use super::each_request::{with_each_fault, with_each_stall};
 use crate::prelude::*;

@@ -3,6 +3,10 @@
 //! A *kept node* is one that `KeptNode` recreates whenever it is lost. Service registrations and
 //! group members use one. `scene.client` has the chroot `/app`, and `scene.other` has none. Logged
 //! paths include the chroot.
+//!
+//! `scene` has two clients and an in-memory server, in virtual time. `offline(future)` awaits the
+//! future while `scene.client` is disconnected. `take_above_debug` lets 12 s pass, and returns the
+//! new log lines above the debug level.
 
 use super::{SESSION_MILLIS, record_recipes};
 use crate::prelude::*;
@@ -138,6 +142,7 @@ fn a_duplicate_registration_is_traced_and_counted_once_after_two_session_timeout
         assert_eq!(recorder.take_matching("kept node"), [warning]);
         assert_eq!(failures(), 1);
 
+        // A new session that is still blocked does not warn again.
         scene.expire(&scene.client);
         scene.sleep_ms(5 * SESSION_MILLIS).await;
         assert_eq!(recorder.take_matching("kept node"), [""; 0]);
@@ -154,6 +159,7 @@ fn a_member_that_waits_for_the_session_of_its_predecessor_is_no_failure() {
         let predecessor = scene.new_client();
         let old = Group::new(&predecessor, "/app/g").unwrap().join("me", b"").unwrap();
         old.joined().await.unwrap();
+        // As after a crash, the session and its node stay until the session timeout.
         predecessor.detach().unwrap();
 
         let member = Group::new(&scene.client, "/g").unwrap().join("me", b"").unwrap();

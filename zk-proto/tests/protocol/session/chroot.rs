@@ -87,7 +87,8 @@ fn a_path_with_invalid_utf_8_is_decoded_lossily() {
     // A character beyond U+FFFF as Java encodes it, and bytes that are not text.
     for tail in [&b"\xED\xA0\xBD\xED\xB8\x80"[..], b"\xFF\xFE", b"\xE2\x82"] {
         let path = [b"/app/", tail].concat();
-        // The event type `NodeCreated`, the state `SyncConnected`, and the path.
+        // The event type `NodeCreated`, the state `SyncConnected`, and the path, to which `frame`
+        // adds a length prefix. The zxid 7 is arbitrary.
         let body = [&[0, 0, 0, 1, 0, 0, 0, 3][..], &frame(&path)].concat();
         pair.deliver(&reply(EVENT_XID, 7, ErrorCode::Ok, &body));
     }

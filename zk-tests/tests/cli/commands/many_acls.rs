@@ -2,6 +2,7 @@
 
 use crate::prelude::*;
 
+/// Above 5,000 nodes, `zk` reads ACLs over `--connections` sessions, by default 8.
 const NODES: usize = 9_000;
 const ACLS: [&str; 3] = ["world:anyone:r", "world:anyone:ra", "world:anyone:rwa"];
 

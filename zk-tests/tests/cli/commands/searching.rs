@@ -1,4 +1,7 @@
 //! `find`, `du` and `quota`.
+//!
+//! `zk.ok(line)` runs the `zk` binary, asserts success, and returns its output. `on_each_server`
+//! runs a test on an in-memory server, and on a real one below a chroot of its own.
 
 use crate::prelude::*;
 
@@ -50,6 +53,7 @@ fn sizes_are_added_up() {
             zk.ok(line);
         }
 
+        // Columns: data bytes, nodes, path. Both counts include the node itself.
         assert_eq!(zk.ok("du /t"), "         7       2 /t/a\n         0       1 /t/c\n         9       4 /t\n");
         assert_eq!(zk.json("du /t -d 0"), [json!({ "path": "/t", "bytes": 9, "nodes": 4 })]);
     });
@@ -68,6 +72,7 @@ fn a_quota_is_set_changed_and_removed() {
 
         assert_eq!(zk.ok("quota /t"), "nodes 2, limit 3, hard limit 5\nbytes 5, limit 1024, hard limit none\n");
         assert_eq!(zk.json("quota /t")[0]["bytes"], json!({ "now": 5, "limit": 1024, "hardLimit": null }));
+        // Quotas cannot be nested, in either order.
         zk.run("quota /t/a --nodes 1").fails(exit::CONFLICT, &["/t: this node already has a quota"]);
         zk.ok("quota /t --delete");
         zk.run("quota /t").fails(exit::NO_NODE, &["there is no quota"]);

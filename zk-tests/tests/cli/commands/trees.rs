@@ -1,4 +1,7 @@
 //! Many nodes: listing, drawing, copying, deleting, exporting, importing.
+//!
+//! `zk.ok(line)` runs the `zk` binary, asserts success, and returns its output. `on_each_server`
+//! runs a test on an in-memory server, and on a real one below a chroot of its own.
 
 use crate::prelude::*;
 
@@ -111,6 +114,7 @@ fn a_node_that_is_created_while_its_tree_is_deleted_is_deleted_too() {
 fn recursive_rm_retries_after_a_disconnect() {
     let (server, zk) = in_memory();
     create_nodes(&zk);
+    // The server applies the first batch of deletes, but never replies to it.
     server.swallow_reply(OpCode::Multi);
     server.delay_replies(Duration::from_millis(200));
     let removing = zk.start("rm -r /t");
@@ -183,6 +187,7 @@ fn cp_replaces_a_restrictive_acl_before_it_creates_children() {
     });
 }
 
+/// `--small-nodes SIZE` promises that no node has more data, which lets `zk` use `multiRead`.
 #[test]
 fn reads_are_batched_only_with_small_nodes() {
     let (server, zk) = in_memory();

@@ -48,6 +48,7 @@ fn help_is_the_documentation() {
     ] {
         assert!(help.contains(topic), "{topic}");
     }
+    // A command's help refers to `zk --help` instead of listing global options such as `--tls-crl`.
     for command in commands(&help) {
         let command_help = zk.ok(&format!("{command} --help"));
         assert!(command_help.contains("Usage: zk "), "{command_help}");
@@ -173,6 +174,7 @@ fn a_closed_output_hides_no_error_and_ends_no_work() {
     // Only `/zookeeper` is left.
     assert_eq!(server.children("/").unwrap().len(), 1);
 
+    // `create -e` must keep its ephemeral node, although it cannot print the path.
     let mut holder = without_reader("create -e /me");
     let stderr = std::io::BufRead::lines(std::io::BufReader::new(holder.stderr.take().unwrap()));
     let holds = stderr.map_while(Result::ok).any(|line| line == "zk: /me is there until Ctrl-C");

@@ -2,6 +2,10 @@
 //!
 //! The command warns of three risks: it opens a protected node to all clients, it covers the whole
 //! tree, or the caller loses the permission to undo it.
+//!
+//! `zk.ok(line)` runs the `zk` binary, asserts success, and returns its output. `BOB`, `EVE` and
+//! `SUPER` are `--auth` options. `owned_by(user)` is the ACL entry that grants that user
+//! everything.
 
 use super::*;
 
@@ -14,11 +18,13 @@ fn without_a_terminal_each_risk_is_only_a_warning() {
         }
         let set = |line: &str| zk.run(&format!("{BOB} acl set {line}"));
 
+        // Opening protected nodes warns, but only while they are still protected.
         set("/t/d auth::cdrwa,world:anyone:r").warns(&["/t/d is protected"]);
         set("-R /t auth::cdrwa,world:anyone:r").warns(&["/t/a is protected", "2 other nodes"]);
         assert_eq!(zk.ok("get /t/c"), "key");
         set("-R /t auth::cdrwa,world:anyone:r").ok();
         set(&format!("-R /t {}", owned_by("bob"))).ok();
+        // The other two risks: the whole tree, and bob locking himself out.
         set("-R / auth::cdrwa").warns(&["the whole tree"]);
         set(&format!("-R /t {}", owned_by("eve"))).warns(&["need to undo it"]);
         assert_eq!(zk.ok(&format!("{EVE} get /t/c")), "key");
@@ -84,6 +90,7 @@ fn acl_set_continues_after_a_disconnect() {
     ] {
         let (server, zk) = in_memory();
         zk.ok("create -p /a/b/c");
+        // The server applies the first `setACL`, and closes the connection instead of replying.
         server.cut_after(OpCode::SetAcl);
 
         let outcome = zk.run(&format!("acl set {option} /a {acl}"));

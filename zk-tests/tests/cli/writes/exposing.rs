@@ -2,6 +2,10 @@
 //!
 //! If an ACL would keep `zk` from finishing a copy, it adds a temporary entry for its own
 //! credentials, and removes that entry at the end.
+//!
+//! `BOB`, `EVE` and `SUPER` are `--auth` options. `owned_by(user)` is the ACL entry that grants
+//! that user everything. `strict_server` is an in-memory server with a super user. `relay` is a
+//! proxy whose closure sees each reply's opcode, and passes the reply on or cuts `zk` off.
 
 use super::{BOB, EVE, Reply, SUPER, acl_of, connect_as, owned_by, relay, stderr_of_success, strict_server};
 use crate::prelude::*;
@@ -72,6 +76,7 @@ fn an_interrupted_import_is_open_to_its_own_credentials_and_no_others() {
         Zk::on(relay.connect_string()).run_with_stdin(&format!("{EVE} --timeout 2s import /t"), export.clone());
 
     outcome.fails(exit::CONNECTION, &["1 nodes were written before", "up to 2 nodes keep an entry"]);
+    // Eve's temporary entry is left, so she can still delete the node.
     assert_eq!(acl_of(&server, "/t/a"), [owned_by("bob"), owned_by("eve")]);
     zk.ok(&format!("{EVE} rm -r /t/a"));
     zk.run_with_stdin(&format!("{SUPER} import --overwrite /t"), export).ok();

@@ -4,6 +4,9 @@
 //! "Ours" is this crate's `Semaphore`, whose layout selects Curator's or kazoo's nodes. "Theirs" is
 //! a *peer*: a session of one of those libraries in another process. Peers take text requests such
 //! as `semaphore try PATH MAX_LEASES`.
+//!
+//! An `Acquisition` is an acquire in progress: `assert_waiting` checks that it is blocked, and
+//! `acquired` waits for its guard.
 
 use zk_blocking::{
     Client, Wait,
@@ -88,6 +91,7 @@ fn leases_are_shared_in_the_order_of_arrival() {
         let other_client = context.client();
         let semaphore = |client: &Client| Semaphore::new(client, "/leases", 3).unwrap().layout(layout(library));
         let peers = [context.peer(library), context.peer(library), context.peer(library)];
+        // A peer takes one of the three leases, and our client the other two.
         let first = acquire_by_peer_at(&peers[0], "/leases", 3).acquired();
         let both = block_on(semaphore(&client).acquire_many(2)).unwrap();
         assert_eq!(peers[1].request("semaphore try /leases 3"), "no");
@@ -173,6 +177,7 @@ fn leases_are_free_when_a_session_ends() {
         first.kill();
         waiting.acquired().release();
 
+        // The reverse: our session expires while it has the lease, and a peer takes over.
         let proxied_client = context.proxied_client();
         let lease = block_on(semaphore(&proxied_client.client).acquire()).unwrap();
         let mut waiting = acquire_by_peer_at(&context.peer(library), "/leases", 1);

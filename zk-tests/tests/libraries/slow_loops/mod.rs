@@ -4,6 +4,9 @@
 //! On a healthy server, the session survives, each result and event arrives within a bounded number
 //! of passes, and the code after `close` runs. A seed draws the [`Conditions`], which a failure
 //! prints. `ZK_TEST_ROTATION` shifts the seeds.
+//!
+//! Each test pairs a *program*, which uses a raw `Session` or a `Client`, with a loop around one of
+//! the embedding APIs. `L::MAX_DELAY` is that loop's bound, in passes.
 
 mod loops;
 mod network;
@@ -184,7 +187,8 @@ fn run<P: Program, L: EventLoop<P>>(
             program.close();
         }
 
-        // Run the pass, unless the loop is asleep.
+        // Run the pass, unless the loop is asleep. After `Wait`, it sleeps until its waker is
+        // called, the stream is ready, or the deadline has passed.
         let is_waiting = matches!(next_step, NextStep::Wait(deadline) if !network.take_wakeup(deadline));
         let is_asleep = is_waiting && conditions.obeys_waits;
         if !is_asleep {

@@ -3,6 +3,9 @@
 //!
 //! `Tls` checks its files for changes at each connection. `read`, `path` and `store` give access to
 //! fixtures made with `keytool` and `openssl`.
+//!
+//! `trusting_root()` returns options that trust the fixtures' root certificate. The field `.0` of a
+//! `TempFile` is its path.
 
 use zk_proto::tls::{KeyStore, Tls};
 use zk_testing::Authority;

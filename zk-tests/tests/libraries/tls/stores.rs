@@ -3,6 +3,9 @@
 //!
 //! `zk-proto/tests/data/stores/make` generates the named files. `store(name)` opens one with the
 //! fixtures' usual `PASSWORD`.
+//!
+//! `connect(host, options, server)` runs a TLS handshake. `trusting_root()` returns options that
+//! trust the fixtures' root certificate, and `mutual_tls_server()` requires a client certificate.
 
 use allocation_counter::measure;
 use der::{AnyRef, Encode, Reader, SliceReader, Tag, Tagged};

@@ -29,6 +29,7 @@ impl NewAcl<'_> {
     /// Prints what [`set_root`](Self::set_root) would change, or fails as it would.
     pub(crate) fn print_root_change(&self, output: &mut Output, version: Option<i32>) -> Result<(), Failure> {
         let (old_acl, stat) = self.send_get_acl(self.root).wait().map_err(ReadError).about(self.root)?;
+        // ClickHouse Keeper returns an empty ACL for an open node.
         let old_acl = effective(old_acl);
         if !self.has_admin(self.root, &old_acl, &stat)? {
             return Err(Error::Server(ErrorCode::NoAuth)).about(self.root);
@@ -75,7 +76,8 @@ impl NewAcl<'_> {
         if !has_admin {
             return Ok(false);
         }
-        // A node hides its children if its current ACL keeps the command from listing them.
+        // A node hides its children if its current ACL keeps the command from listing them. It is
+        // changed only if no child would be missed: it has none, or the new ACL could grant `READ`.
         Ok(!node.hides_children() || self.should_change_unreadable_node(path))
     }
 

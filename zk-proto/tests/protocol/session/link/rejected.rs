@@ -59,7 +59,8 @@ fn a_session_that_has_seen_nothing_is_never_rejected() {
     assert_eq!(close_each_handshake(&mut pair, 100, |_| Some(BEHIND)), (None, 1), "one probe, for the loss report");
 }
 
-/// The session counts unanswered handshakes. Any response, even a refusal, restarts that count.
+/// The session counts unanswered handshakes before it concludes that it is rejected. Any response,
+/// even a refusal, restarts that count.
 #[test]
 fn any_answer_of_a_server_resets_the_count() {
     let mut pair = ahead_of_servers("a");
@@ -108,6 +109,8 @@ fn with_a_server_down_the_report_names_an_emptied_ensemble_and_the_way_out() {
             }
         }
 
+        // `Restored` means that the ensemble has lost data. The server that is down cannot confirm
+        // that, so the session does not end, and the report suggests `give_up_after`.
         let report = pair.session().last_loss().unwrap();
         assert_eq!(&report.cause, &LossCause::Restored);
         assert!(!report.is_certain);

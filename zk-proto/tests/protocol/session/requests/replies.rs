@@ -45,6 +45,7 @@ fn an_unimplemented_reply_may_overtake_and_fails_no_read() {
     pair.watch(&GetData::new("/b"), 'b', "watch");
     let sent = pair.take_requests();
 
+    // ZooKeeper closes the connection after this reply, so the session leaves it first (`Left`).
     pair.refuse_unknown(&sent[1]);
     assert_eq!(pair.take_events(), ["w: Server(Unimplemented)", "Suspended(Left)"]);
     pair.connect(&Handshake::default());
@@ -219,6 +220,7 @@ fn a_header_that_cannot_be_read_leaves_the_last_transaction_alone() {
 fn xids_begin_at_one_count_up_and_are_never_one_of_the_protocols_own() {
     // Reaching the end of the range, after which xids start at one again, would take two billion
     // requests.
+    // `without_window` lifts the adaptive limit on requests in flight.
     let mut pair = Pair::connected_with(without_window());
     for round in 0..20 {
         for _ in 0..50 {

@@ -111,6 +111,7 @@ fn a_withdrawn_persistent_watch_is_still_set_for_the_watches_that_depend_on_it()
 
         pair.deliver(&event(EventType::NodeDataChanged, "/a", NO_ZXID));
         assert_eq!(pair.take_events(), ["once: NodeDataChanged /a"]);
+        // The last carried watch has fired, so the session removes the carrier from the server.
         assert_removes(&pair.take_request(), "/a", WatcherType::Any);
     }
 }
@@ -181,6 +182,7 @@ fn a_reconnect_replays_carried_watches_and_they_stay_carried() {
     sent.iter().for_each(|request| pair.answer(request, &[]));
     pair.take_events();
 
+    // The recursive watch stays on the server, because it still carries the other two.
     unwatch(&mut pair, tree).unwrap();
     assert_eq!(pair.take_ops(), []);
     pair.deliver(&event(EventType::NodeDeleted, "/a/child", NO_ZXID));
@@ -254,6 +256,7 @@ fn a_child_watch_is_carried_if_the_recursive_one_was_lost_with_the_link() {
 
 #[test]
 fn a_persistent_watch_for_a_new_server_does_not_replace_a_recursive_one_on_the_next() {
+    // The session knows that this server is 3.9 or later.
     let mut pair = new_server();
     set_watch(&mut pair, &recursive("/a"), "tree");
     pair.watch(&persistent("/a"), 'p', "node");

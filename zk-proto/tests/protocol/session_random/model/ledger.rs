@@ -82,21 +82,22 @@ pub(crate) struct Ledger {
     recently_removed: BTreeSet<u32>,
     /// Removed watches that must get no more events.
     removed: BTreeSet<u32>,
-    /// Persistent watches that must get a resync before any other event.
+    /// Persistent watches whose next event must be `Resync`, the session's notice after a reconnect
+    /// that events may have been missed.
     awaiting_resync: BTreeSet<u32>,
     last_answered: Option<RequestId>,
     pub(crate) ended: bool,
     /// Whether a request was lost since the state last changed.
     has_lost_request: bool,
-    /// Whether a hostile server has replied `Unimplemented`, which makes the session disconnect.
-    /// Normally that loses no request. But a corrupted earlier reply may have convinced the session
-    /// that the operation is supported, so that other requests are in flight.
+    /// Whether a hostile server has replied `Unimplemented`, which makes the session disconnect on
+    /// purpose. Such a disconnect normally must lose no request. Here it may: a corrupted reply
+    /// made the operation seem supported, so the session sent other requests along with it.
     saw_hostile_refusal: bool,
     /// Transactions that only created or deleted a child that the session may not read.
     pub(crate) hidden_zxids: BTreeSet<i64>,
-    /// Watches that still need the event for a transaction in `hidden_zxids`, which a reply has
-    /// already shown. This order is allowed because, before 3.9, setting a recursive watch briefly
-    /// replaces a child watch on the same path.
+    /// Watches whose event is late: a reply has already shown a transaction in `hidden_zxids`.
+    /// Normally the event must come first. But before 3.9, setting a recursive watch briefly
+    /// replaces a child watch on the same path, so these events may follow the reply.
     pub(crate) overdue_watches: BTreeSet<u32>,
     /// Ids of watches that have fired, were removed, or ended with their session.
     pub(crate) ended_watches: Vec<WatchId>,

@@ -42,6 +42,7 @@ pub(crate) enum ServerBehaviour {
 pub(crate) struct RandomRun {
     pub(crate) rng: Rng,
     behaviour: ServerBehaviour,
+    /// The session under test. Each request and watch has a `u32` tag, which its events repeat.
     pub(crate) session: Session<u32, u32>,
     ensemble: Ensemble,
     links: BTreeMap<LinkId, Link>,
@@ -79,6 +80,7 @@ impl RandomRun {
     /// Takes random steps, lets the session settle, and closes it. Returns the transcript.
     pub(crate) fn run(mut self) -> String {
         for _ in 0..STEPS {
+            // Under a fuzzer, `rng` reads the fuzzer's input. Stop when that is used up.
             if self.rng.is_fuzzed && self.rng.left() == 0 {
                 break;
             }
@@ -126,6 +128,7 @@ impl RandomRun {
 
     fn on_event(&mut self, event: Event<u32, u32>) {
         self.note(format_args!("{event:?}"));
+        // A SASL step that the session leaves to its caller.
         if let Event::Challenge { link, .. } = event {
             self.session.answer(link, sasl::answer());
         }
@@ -483,6 +486,7 @@ fn config(rng: &mut Rng) -> Config {
     let limits = &mut config.limits;
     limits.events = rng.choose(&[1, 3, 4096]);
     limits.bundled_reads = rng.choose(&[1, 3, 128]);
+    // The size of a write batch.
     limits.helping_bytes = rng.choose(&[1, 100, 100_000]);
     limits.in_flight_requests = rng.choose(&[1, 5, 1000]);
     limits.backlog_requests = rng.choose(&[5, 1000]);

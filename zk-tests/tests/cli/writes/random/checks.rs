@@ -1,4 +1,7 @@
 //! The invariants of a random [`Case`], checked during and after its command.
+//!
+//! A case runs one `zk` command on random trees. `source` and `target` are its paths, on one server
+//! or two. `source_before` and `target_before` have all nodes of these servers before the command.
 
 use std::os::unix::fs::MetadataExt;
 
@@ -80,6 +83,7 @@ impl Case {
         // A failed command must have changed nothing, with two exceptions: commands that work node
         // by node, and `cp` without `--overwrite`, which skips the nodes that it cannot read.
         let is_node_by_node = matches!(self.command, Command::Remove | Command::SetAcls(_) | Command::Create(_));
+        // The two messages for a skipped node: it is unreadable, or its ACL has masked hashes.
         let is_skip = |line: &str| line.contains("permission missing (") || line.contains("these users (server");
         // Errors name their server; warnings do not.
         let mut failures = outcome.stderr.lines().filter(|line| line.contains("(server "));
@@ -252,6 +256,7 @@ impl Case {
                 };
                 source.map(|(path, old)| (in_target(path), node(&old.data, &acl_for(&in_target(path)), 0))).collect()
             }
+            // The file is an export of the source, in which the node `given_path` has `given_acl`.
             Command::Import { given: (given_path, given_acl), .. } => {
                 let min_counter = |parent: &NodeInfo| {
                     let children = self.source_before.keys().filter(|child| path::parent(child) == Some(&parent.path));

@@ -9,6 +9,7 @@ use crate::session::support::*;
 
 #[test]
 fn remove_watches_is_not_sent_to_a_server_without_it() {
+    // The session already knows that this server is older than 3.5.
     let mut pair = on_an_old_server(default_config());
     let watch = pair.watch(&GetData::new("/a"), 'a', "w");
     pair.answer_next(&data(b""));
@@ -21,7 +22,8 @@ fn remove_watches_is_not_sent_to_a_server_without_it() {
 #[test]
 fn one_shot_watches_are_replayed_with_set_watches_after_unsupported_operations() {
     let mut pair = Pair::connected_with(config_with(|config| config.servers = servers("a,b")));
-    // One of the two servers is old.
+    // One of the two servers is old. The session gets `Unimplemented` for whoAmI, and then for
+    // addWatch. Each such reply ends the connection.
     pair.submit(&WhoAmI, 'w');
     pair.refuse_next_as_unknown();
     pair.reconnect();
