@@ -79,6 +79,7 @@ pub use crate::{
     io::{AsyncStdIo, AsyncStdTimer},
 };
 
+// Re-exports the API that all runtimes share, such as `Client`, `Error` and `recipes`.
 zk_proto::adapter_exports! {
     /// The guide of `zk-tokio` explains these items in its chapter `embedding`.
     embedding: AsyncStdIo
@@ -180,6 +181,7 @@ impl DedicatedThread for AsyncStd {
     /// sockets and timers. Neither runs the program's tasks, so those cannot delay the client.
     fn drive_here(mut driver: Driver) {
         let io = AsyncStdIo::for_driver(&mut driver);
+        // `OwnThread` tells the driver that no caller shares its thread, so it need not yield.
         async_std::task::block_on(zk_proto::client::drive(driver, OwnThread(io)));
     }
 }

@@ -64,6 +64,7 @@ use crate::io::{MioIo, Reactor};
 ///
 /// Dropping the driver ends its clients, without closing the session on the server.
 pub struct MioDriver {
+    /// The sockets' readiness and the next deadline, shared with the `driving` future.
     reactor: Arc<Reactor>,
     /// `None` once the future has completed or panicked.
     driving: Option<Driving>,
@@ -97,6 +98,7 @@ impl MioDriver {
         drive: impl FnOnce(Driver, MioIo) -> Driving,
     ) -> io::Result<Self> {
         let reactor = Arc::new(Reactor::new(registry.try_clone()?, tokens));
+        // The driver has no clock of its own. Give it one that counts from `origin`.
         let origin = reactor.origin;
         driver.set_origin(origin);
         driver.set_clock(move || zk_proto::Instant::ORIGIN + origin.elapsed());
@@ -109,7 +111,8 @@ impl MioDriver {
         self.reactor.handle(event)
     }
 
-    /// Waits for bytes without the poll; see [`Reactor::read_ahead`].
+    /// Blocks briefly in a socket read, which saves the system call of a poll. Returns whether the
+    /// next turn has input to handle.
     pub(crate) fn read_ahead(&self) -> bool {
         self.reactor.read_ahead()
     }

@@ -187,6 +187,7 @@ impl Wake for Parker {
         if self.is_notified.swap(true, SeqCst) {
             return;
         }
+        // A thread that drives a client waits for its sockets, where `unpark` would not reach it.
         match &*self.led_client() {
             Some(client_thread) => client_thread.interrupt(),
             None => self.thread.unpark(),
@@ -197,8 +198,9 @@ impl Wake for Parker {
 fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output, Elapsed> {
     let is_driving = Role::current() == Role::Drives;
     assert!(!is_driving, "a thread cannot wait for a client while it drives one: it would wait for itself");
-    // This call may be nested in an outer `wait`, whose future has just queued a request. This
-    // future may depend on that request, so another thread must send it now.
+    // A request that is queued inside `wait` does not wake its client's background thread, because
+    // the waiting thread means to send it. If this call is nested in such a `wait`, our future may
+    // depend on that unsent request. So wake the background thread now.
     if let Some(client_thread) = take_woken_client() {
         client_thread.notify();
     }

@@ -93,6 +93,7 @@ impl Session {
         let servers = parse(servers)?;
         let connected = connect(options, &servers, OnExpiry::Renew);
         let (without_chroot, builder) = connected.map_err(|failure| failure.at_server(&servers.servers))?;
+        // Enables batched reads if `--small-nodes` is set.
         let without_chroot = small_nodes::configure(without_chroot, options);
         let client = without_chroot.chroot(servers.root.as_str())?;
         let failures = NonFatalFailures { client: client.clone(), ..self.failures.clone() };
@@ -172,6 +173,8 @@ impl NonFatalFailures {
     pub(crate) fn command_result(&self, result: Result<(), Failure>) -> Result<(), Failure> {
         match (result, self.code.get()) {
             (Ok(()), 0) => Ok(()),
+            // `report` has printed the messages, so only the exit code is left. A closed stdout, as
+            // with `zk … | head`, is no failure of its own.
             (Ok(()) | Err(Failure::ClosedPipe), code @ 1..) => Err(Failure::Silent(code)),
             (Err(failure), _) => Err(failure),
         }
@@ -290,6 +293,8 @@ fn connect(options: &Options, servers: &ConnectString, on_expiry: OnExpiry) -> R
             connecting.wait()
         }
     };
+    // With `pipelined`, a request's timeout excludes the time that it waits behind earlier
+    // requests.
     let client = connected?.pipelined();
     // With `localSessionsEnabled`, a server opens a session without asking the leader, so it may
     // lack what the previous `zk` command wrote. `sync` makes it catch up. Errors are ignored: a

@@ -41,8 +41,8 @@ pub(crate) fn count<T>(
 
 /// Runs `work`, and reports `describe(done())` if it fails or is interrupted.
 ///
-/// Omits the report for an error before the first node is done, except for a connection error,
-/// after which a write may have been applied.
+/// An error before the first node is done needs no report. A connection error always gets one,
+/// because a write may have been applied although its reply was lost.
 pub(crate) fn report<T>(
     done: impl Fn() -> u64 + Clone + Send + 'static,
     describe: impl Fn(u64) -> String + Clone + Send + 'static,
@@ -58,6 +58,7 @@ pub(crate) fn report<T>(
         Failure::Details(_) if done() > 0 || failure.code() == Exit::Connection as u8 => {
             failure.with_note(progress_message())
         }
+        // The error is already printed, so there is no message to append the progress to.
         Failure::Silent(_) => {
             note(format_args!("zk: {}", progress_message()));
             failure

@@ -17,11 +17,12 @@ use zk_tokio::{
 /// How many pieces of work there are.
 pub(crate) const PIECES: usize = 6;
 
-/// Takes part in the election until all work is done, and works while it leads.
+/// Takes part in the election until all work is done, and works while it leads. Sends its session
+/// id to `done` after each piece, so that `main` knows which session to expire.
 pub(crate) async fn work(name: &str, client: &Client, done: mpsc::Sender<SessionId>) -> Result<(), zk_tokio::Error> {
     let candidate = LeaderLatch::new(client, "/leader")?.data(name.as_bytes()).campaign();
     loop {
-        // The future of the work is dropped when the term ends.
+        // A term is one period of leadership. When it ends, the future of the work is dropped.
         match candidate.lead(|term| lead(name, client, &candidate, term, &done)).await? {
             LeadOutcome::Done(Ok(())) => return Ok(()),
             LeadOutcome::Done(Err(error)) => {

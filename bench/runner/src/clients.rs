@@ -158,8 +158,8 @@ fn candidates() -> Vec<Candidate> {
 /// When an unknown client is selected.
 pub(crate) fn find(options: &Options) -> Result<Clients> {
     let mut candidates = candidates();
-    // `Variant::Plain` is a valid selection but no candidate: only the workload `contention` runs
-    // it.
+    // The workload `contention` has one more client, which makes plain calls instead of using
+    // recipes. Its name is a valid selection too.
     let known: Vec<&str> = candidates.iter().map(|candidate| candidate.name).chain([Variant::Plain.client()]).collect();
     if let Some(unknown) = options.clients.iter().find(|name| !known.contains(&name.as_str())) {
         return Err(format!("no client {unknown:?}; there are {}", known.join(", ")).into());

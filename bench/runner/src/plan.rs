@@ -80,6 +80,7 @@ const LARGE_READS: Plan = Plan {
     metrics: &[CPU_PER_MB, MB_PER_SECOND],
 };
 
+/// Compares single reads with reads that are combined into `multiRead` requests (*bundles*).
 const BUNDLES: Plan = Plan {
     name: "bundles",
     title: "Bundles: 100,000 different nodes of 100 bytes, 1000 reads in flight",
@@ -284,6 +285,8 @@ pub(crate) fn plans(options: &Options) -> Result<Vec<&'static Plan>> {
     let mut plans: Vec<_> = PLANS.iter().filter(is_possible).collect();
     let mut known: Vec<_> = plans.iter().map(|plan| plan.name).collect();
     if options.is_real {
+        // `contention` and `fleet` have no `Plan`, but their names and those of their cases are
+        // valid.
         known.push(rows::WORKLOAD);
         known.extend(rows::ROWS.iter().map(|row| row.name));
         known.push(fleet::WORKLOAD);

@@ -23,7 +23,8 @@ pub(crate) const STYLE: &str = "text{font:13px system-ui,sans-serif;fill:#24292f
 @media(prefers-color-scheme:dark){text{fill:#e6edf3}.note{fill:#9198a1}.ours{fill:#4493f8}.peer{fill:#6e7681}.baseline{fill:#d29922}\
 .range{stroke:#e6edf3}}";
 
-/// Draws the diagrams that the documentation shows.
+/// Draws the diagrams that the documentation shows. `is_real` tells whether the results come from a
+/// real ZooKeeper instead of the mock server.
 pub(crate) fn draw(results: &Results, folder: &Path, is_real: bool) -> Result<()> {
     let pictures = if is_real {
         vec![
@@ -76,7 +77,7 @@ fn bars(results: &Results, name: &str) -> Option<String> {
     Some(svg)
 }
 
-/// A logarithmic axis that starts and ends at a power of ten.
+/// A logarithmic axis from `10^first_decade` to `10^last_decade`.
 struct LogAxis {
     first_decade: f64,
     last_decade: f64,

@@ -93,6 +93,8 @@ fn a_connector_keeps_the_dedicated_thread() -> Outcome {
     });
     let builder = zk_async_std::builder(&server.connect_string())?;
 
+    // In either order of the two options, the connector runs on the client's own thread,
+    // `zookeeper`.
     task::block_on(builder.clone().dedicated_thread().with_runtime(connector).connect())?;
     task::block_on(builder.with_runtime(connector).dedicated_thread().connect())?;
     Ok(())

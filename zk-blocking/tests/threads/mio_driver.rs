@@ -95,6 +95,7 @@ fn an_ended_driver_keeps_returning_its_end_and_has_no_timeout() {
     let (_server, mut service, client) = Loop::start();
     service.run_until(client.connected()).unwrap();
 
+    // `close` takes effect without being awaited.
     drop(client.close());
     let end = loop {
         if let Some(end) = service.step() {
@@ -156,6 +157,7 @@ fn a_panicking_waker_ends_the_client_and_the_driver() {
     let waker = Waker::from(Arc::new(crate::PanickingWaker));
     assert!(Pin::new(&mut request).poll(&mut Context::from_waker(&waker)).is_pending());
 
+    // The reply makes the driver call that waker, and the panic unwinds out of `turn`.
     catch_unwind(AssertUnwindSafe(|| while service.step().is_none() {})).unwrap_err();
 
     assert_eq!(service.driver.turn(), Some(End::Closed));

@@ -1,4 +1,7 @@
 //! One basic test for each feature that only the blocking adapter has.
+//!
+//! `connected()` starts an in-memory server and a client. `in_time` blocks on a future, and panics
+//! if it hangs.
 
 use std::{env, io, net::TcpStream, process::Command};
 

@@ -113,6 +113,7 @@ fn split_trailing_zone(text: &str) -> (&str, Option<&str>) {
 
 /// Turns `2024-1-5 9:30` into `2024-01-05 09:30`.
 fn with_leading_zeros(time: &str) -> String {
+    // Fractions of a second and a `[zone]` must stay unchanged: `.5` is not `.05`.
     let (numbers, rest) = time.split_at(time.find(['.', ',', '[']).unwrap_or(time.len()));
     let mut padded = String::new();
     for part in numbers.split_inclusive(|character: char| !character.is_ascii_digit()) {
@@ -196,6 +197,7 @@ mod tests {
         Zone { time_zone: Some(time_zone(name).unwrap()) }
     }
 
+    /// Parses `text` with `--time-zone name`, as if the present time were `LEAP_DAY`.
     fn moment(text: &str, name: &str) -> Result<Moment, String> {
         zone(name).moment_at(&text.parse()?, Timestamp::from_millisecond(LEAP_DAY).unwrap())
     }

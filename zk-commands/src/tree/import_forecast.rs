@@ -1,6 +1,9 @@
 //! Warns during an export about what an import with default options would not restore: [sequence
 //! counters](super::counters) that are omitted or too high, and nodes that exceed the request size
 //! limit.
+//!
+//! A node's *counter* is the number that its next sequential child gets. If an import leaves it
+//! lower than in the source, the server hands out the same numbers again.
 
 use zk_proto::{Limits, record::Acl};
 
@@ -14,6 +17,7 @@ use crate::{note::note, text::and_others};
 /// Simulates an import of the exported nodes into a new tree.
 pub(crate) struct ImportForecast<'a> {
     root: &'a str,
+    /// The counters that an import of the file would produce.
     counters: FileCounters,
     too_large: Vec<String>,
 }
@@ -37,7 +41,8 @@ impl<'a> ImportForecast<'a> {
         // An import raises a counter in steps of one, and by default takes at most `DEFAULT_STEPS`.
         self.counters.allot_steps(DEFAULT_STEPS);
         let mut lost = omitted_counters.map(LagFinder::finish).unwrap_or_default();
-        // A counter is lost if the import would leave it below its value in the source.
+        // `lag.wanted` is a counter's value in the source. It is lost if the import stays below
+        // that.
         lost.retain(|lag| self.counters.final_value(&lag.path) < lag.wanted);
         if let Some(first) = lost.first() {
             let are_lost = if lost.len() == 1 { "counter is lost," } else { "counters are lost, such as" };

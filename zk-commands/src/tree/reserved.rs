@@ -36,6 +36,7 @@ impl Reserved {
     pub(crate) fn in_tree(session: &Session, root: &str) -> Result<Self, Failure> {
         let chroot = session.client.root().clone();
         let on_server = chroot.to_server(root);
+        // Detecting Keeper costs a request, so skip it where `/keeper` does not matter.
         let overlaps_keeper_tree = on_server == "/" || relative_path(&on_server, KEEPER).is_some();
         let is_keeper = overlaps_keeper_tree && is_keeper(session).about(root)?;
         Ok(Self { chroot, is_keeper })
@@ -62,7 +63,8 @@ impl Reserved {
         self.roots().any(|root| path == root)
     }
 
-    /// Returns a walk filter that skips the reserved subtrees, unless the walk starts inside one.
+    /// Returns a walk filter that skips the reserved subtrees. It rejects only their roots, so a
+    /// walk that starts at `/zookeeper/quota` still visits the nodes below that.
     pub(crate) fn filter(self) -> impl Fn(&str) -> bool + Send + use<> {
         move |path| !self.is_root(path)
     }

@@ -1,6 +1,10 @@
 //! Background tasks (`Client::spawn`) and timers, which the client's driver runs.
 //!
 //! When the client closes, its background tasks get a grace period to finish.
+//!
+//! Each test plays the server through a `ScriptedServer`, which also runs the driver in virtual
+//! time. Its `ops()` and `paths()` list the unanswered requests. `driver_wakes.take()` returns and
+//! resets the count of the driver's wake-ups. A `Task` is a future that the test polls by hand.
 
 use std::{
     future::poll_fn,
@@ -182,6 +186,7 @@ fn a_background_task_may_use_the_client_while_it_is_dropped() {
     // This drops the tasks. The test passes if nothing deadlocks or panics.
     drop(driver);
 
+    // Spawning must also be safe once the driver is gone.
     client.spawn(|background| async move { drop(CallsOnDrop(background)) });
 }
 

@@ -5,6 +5,10 @@
 //! once the server accepts writes again.
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time.
+//!
+//! `scene.client` is under test, and `scene.other` has a separate session without injected faults.
+//! `settle` waits 12 s for retries. `run_unconnected` starts a test before `scene.client` has
+//! connected. Upper bounds on request counts check that retries back off.
 
 use std::{convert::identity, mem};
 
@@ -35,7 +39,7 @@ impl Scene {
         self.forbid(path, Perms(0)).await;
     }
 
-    /// Returns how many requests the first client makes in this time.
+    /// Returns how many requests `self.client` makes in this time.
     async fn requests_in(&self, millis: u64) -> usize {
         let before = self.requests().len();
         self.sleep_ms(millis).await;
@@ -86,6 +90,8 @@ fn a_holder_is_in_doubt_while_the_server_throttles_its_reads() {
 #[test]
 fn a_leader_that_leads_in_doubt_stops_when_its_reads_stay_throttled() {
     run(async |scene| {
+        // This leader keeps leading while it cannot confirm its node, until it presumes the node
+        // lost.
         let latch = LeaderLatch::new(&scene.client, "/a").unwrap().on_suspend(OnSuspend::UntilPresumedLost);
         let candidate = latch.campaign();
         let first = wait_for_term(&candidate).await;
@@ -173,6 +179,8 @@ fn an_ack_of_a_deleted_item_reports_an_unreadable_claim() {
 #[test]
 fn an_ack_does_not_guess_why_a_hidden_item_has_another_version() {
     run(async |scene| {
+        // `divert_after` counts deliveries by writing to the item, which raises its version. The
+        // replacement below therefore has another version than the ack expects.
         let queue = WorkQueue::new(&scene.client, "/a").unwrap().layout(WorkLayout::Kazoo).divert_after(3);
         let delivery = deliver(&queue).await;
         scene.other.delete(delivery.item().path()).await.unwrap();
@@ -397,6 +405,8 @@ fn consumers_that_take_in_turn_empty_a_queue_that_fills_the_quota() {
 fn a_release_that_exceeds_the_quota_leaves_room_for_a_smaller_one() {
     run(async |scene| {
         scene.set_quota(10).await;
+        // A *release* is one published version of a configuration. The large one needs too many
+        // nodes.
         let releases = ConfigReleases::new(&scene.client, "/a", RawSettings).unwrap().batch(1);
         let large: Settings = (0..20).map(|key| (key.to_string(), "value".into())).collect();
         assert_eq!(releases.publish(&large).await.unwrap_err().code(), Some(ErrorCode::QuotaExceeded));

@@ -3,6 +3,10 @@
 //! Each test plays the server through a `ScriptedServer`, and polls futures by hand as `Task`s. The
 //! server grants a session timeout of 9 s (`TIMEOUT`). A granted timeout of zero tells the client
 //! that its session has expired.
+//!
+//! `server.start(call)` sends a request and leaves it unanswered. `expect_ready` returns the output
+//! of a future that must not be pending. A `ManualRuntime` hands the driver to the test (`take`)
+//! instead of running it.
 
 use zk_proto::{
     client::{DedicatedThread, Driver, Runtime},
@@ -31,6 +35,7 @@ fn a_slow_reader_of_states_sees_the_newest() {
         seen.push(state.unwrap());
     }
 
+    // Of about 200 state changes, the stream has dropped the older ones.
     assert!(seen.len() <= 64, "{} states were kept", seen.len());
     assert!(matches!(seen.last(), Some(State::Suspended { .. })));
 }
@@ -46,6 +51,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
     let mut unsent = Task::pending(client.get_data("/unsent"));
 
     server.dial();
+    // The server answers that the session has expired.
     server.accept_session(SessionId(0), Duration::ZERO);
 
     assert_eq!(sent.result(), Err(ended(End::Expired, Sent::Perhaps)));
@@ -105,6 +111,7 @@ fn the_last_handle_closes_the_session() {
     drop(client);
     server.run_until_idle();
     assert!(server.requests.is_empty(), "there is another client");
+    // Resets the count of the driver's wake-ups.
     server.driver_wakes.take();
     drop(below);
     assert_eq!(server.driver_wakes.take(), 1);

@@ -3,6 +3,10 @@
 //!
 //! Each test runs in a [`Scene`]: clients and an in-memory server, in virtual time. `scene.client`
 //! is the client under test, and `scene.other` has a separate session.
+//!
+//! A *view* is a snapshot of a cache, and is *fresh* if it is not `is_stale`.
+//! `limit_replies_per_second` slows the cache's reads, so that it learns of a removal before it has
+//! read the new nodes.
 
 use crate::{prelude::*, withheld::on_3_8_and_3_9};
 
@@ -81,6 +85,7 @@ fn a_removal_waits_a_second_for_slow_new_nodes_and_then_the_view_is_stale() {
         scene.limit_replies_per_second(20);
         let began = scene.now();
 
+        // Reading 60 nodes at this rate takes 3 s.
         let new_nodes = (0..60).map(|number| Op::create(format!("/t/{number}"), b""));
         scene.other.multi().ops(new_nodes).delete("/t/old", None).await.unwrap();
         let view = cache.changed(&before).await.unwrap();

@@ -6,6 +6,9 @@
 //!
 //! `scene.hide` denies `scene.client` access to a node, and `scene.show` restores it. A *resync* is
 //! how a cache catches up after a reconnect. A view is *fresh* if it is not `is_stale`.
+//!
+//! `scene.offline(future)` runs the future while `scene.client` is disconnected. `on_3_8_and_3_9`
+//! runs a test on both server versions, because only 3.9 checks the ACL for `exists`.
 
 use crate::{prelude::*, withheld::on_3_8_and_3_9};
 
@@ -142,6 +145,8 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         fill(&scene, 3_000, 1).await;
         let tree = TreeCache::new(&scene.client, "/t").unwrap();
         let children_cache = ChildrenCache::new(&scene.client, "/t").unwrap();
+        // `cache.synced()` waits for a fresh view. That view's own `synced()` zxid changes if the
+        // cache becomes stale and catches up again.
         let synced = (tree.synced().await.unwrap().synced(), children_cache.synced().await.unwrap().synced());
 
         let sets = scene.other.multi().ops(paths(2_000).map(|path| Op::set_data(path, b"y", None)));

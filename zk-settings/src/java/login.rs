@@ -96,6 +96,7 @@ pub(crate) fn parse(
 
 /// Takes the options of a `Krb5LoginModule`, and returns their login.
 fn kerberos(options: &mut Options<'_>, warnings: &mut Vec<SettingsError>) -> Result<Sasl, SettingsError> {
+    // Each of these options may be absent, or have the one value that this client supports.
     for (key, supported) in [("isInitiator", true), ("tryFirstPass", false), ("useFirstPass", false)] {
         if options.take_boolean(key)? == Some(!supported) {
             return Err(options.error(key, format_args!("only {supported} is supported")));

@@ -25,6 +25,7 @@ Client {
     password="größe // 1";
 };
 "#;
+    // The same text in UTF-8 and UTF-16, with and without a BOM, and with various line endings.
     for contents in editor_variants(text) {
         assert_eq!(Sasl::from_jaas(&contents, "Client"), Ok(bob("größe // 1")), "{contents:?}");
     }
@@ -38,6 +39,7 @@ fn values_are_read_as_java_reads_them() {
         (r#""\101\60\477""#, "A0'7"),
         ("a1.b-c$_*", "a1.b-c$_*"),
         (r#""""#, ""),
+        // Neither `${{…}}` nor an unclosed `${` is expanded.
         (r#""${{a}}b${c""#, "${{a}}b${c"),
         (r#""a${/}""#, &format!("a{}", std::path::MAIN_SEPARATOR)),
         // Of a repeated option, the last value counts.

@@ -53,14 +53,14 @@ pub(crate) fn assert_refused(result: Result<impl Debug, SettingsError>, parts: &
 pub(crate) fn editor_variants(text: &str) -> Vec<Vec<u8>> {
     let utf_16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
     let windows = text.replace('\n', "\r\n");
-    let marked = format!("\u{feff}{text}");
+    let with_bom = format!("\u{feff}{text}");
     vec![
         utf_16(&format!("\u{feff}{windows}"), u16::to_le_bytes),
-        utf_16(&marked, u16::to_be_bytes),
+        utf_16(&with_bom, u16::to_be_bytes),
         utf_16(text, u16::to_le_bytes),
         utf_16(text, u16::to_be_bytes),
         windows.into(),
-        marked.into(),
+        with_bom.into(),
         text.replace('\n', "\r").into(),
         text.replace('\n', " \t\n\n\t").into(),
         text.trim_end().into(),
@@ -79,7 +79,8 @@ pub(crate) fn own_process(test: &str) -> Command {
 
 const IS_OWN_PROCESS: &str = "SETTINGS_TEST_PROCESS";
 
-/// Returns whether [`own_process`] started this process, and not `--include-ignored`.
+/// Returns whether [`own_process`] started this process. False if an ignored test runs only because
+/// of `cargo test -- --include-ignored`.
 pub(crate) fn is_own_process() -> bool {
     env::var_os(IS_OWN_PROCESS).is_some()
 }

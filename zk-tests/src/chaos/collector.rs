@@ -1,4 +1,7 @@
 //! Collects the records of all client processes, and sends them commands.
+//!
+//! Each process has one TCP connection. It sends its index as the first line, and then one JSON
+//! `Record` per line. Commands travel the other way, and each begins a *phase* of the run.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -27,13 +27,17 @@ use std::{env, error::Error, process::ExitCode};
 
 use self::plan::{HELP, Plan};
 
-/// The number of registers: nodes that all clients read and write.
+/// The number of nodes that all clients read and overwrite, called *registers*.
 const REGISTERS: usize = 6;
 /// The tree in which clients create, change and delete nodes.
 const TREE: &str = "/chaos/tree";
+/// The parent of the clients' ephemeral nodes.
 const EPHEMERALS: &str = "/chaos/eph";
+/// The parent of the clients' sequential nodes.
 const SEQUENTIALS: &str = "/chaos/log";
+/// The path of the `Queue` recipe.
 const FIFO: &str = "/chaos/fifo";
+/// The path of the `WorkQueue` recipe, whose items are acknowledged.
 const WORK: &str = "/chaos/work";
 /// Locks, each with the node that it guards.
 const LOCKS: [(&str, &str); 3] = [
@@ -51,6 +55,7 @@ pub fn main() -> ExitCode {
 }
 
 fn try_main() -> Result<ExitCode, Box<dyn Error>> {
+    // The client processes run this same binary, and are told apart by an environment variable.
     if client_process::run_if_client_process()? {
         return Ok(ExitCode::SUCCESS);
     }

@@ -1,4 +1,8 @@
 //! One chaos run: starts servers and clients, injects faults, and checks the history.
+//!
+//! The `Testbed` owns the servers, one client process for each runtime adapter, and the collector
+//! of their operations (the *history*). `Admin` is a separate client that creates the initial nodes
+//! and reads the final state.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -46,6 +50,7 @@ pub(crate) fn run(plan: &Plan) -> io::Result<bool> {
 
     // A violation may be the reason why the run has failed, so its history is checked too.
     let mut history = testbed.collector.history();
+    // The periods in which a deposed leader may still have answered reads.
     history.in_doubt = schedule.in_doubt();
     history.session_timeout = plan.session_timeout.as_nanos().try_into().map_err(io::Error::other)?;
     let (found, checked) = check(&history);
@@ -160,6 +165,7 @@ fn finish(plan: &Plan, testbed: &Testbed, admin: &Admin, violations: &mut Vec<Vi
     testbed.heal()?;
     testbed.restore_servers(RECOVERY_TIMEOUT)?;
     thread::sleep(QUIET_TIME);
+    // The clients first finish their operations, and then report their caches for comparison.
     for (command, phases_done) in [(FINISH, 1), (COMPARE, 2)] {
         testbed.collector.send_command(command);
         for process in testbed.collector.wait_phase_done(phases_done, FINISH_TIMEOUT) {

@@ -28,6 +28,7 @@ struct Args {
     duration: Duration,
     /// How long clients come and go between two quiet points.
     round: Duration,
+    /// Whether to use a real ZooKeeper instead of the in-memory server.
     real: bool,
     leak: Option<Leak>,
 }
@@ -73,6 +74,7 @@ pub fn main(allocated: fn() -> usize) -> ExitCode {
             return ExitCode::from(2);
         }
     };
+    // Runs all rounds, and then computes for each resource whether its use has grown.
     let trends = trend::trends(&rounds::run(&args, allocated));
     trends.iter().for_each(|trend| println!("{trend}"));
     if trends.iter().all(|trend| trend.is_flat()) { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -1,5 +1,8 @@
 //! Short lives of clients: each scenario connects clients, uses them, and drops them, often in the
 //! middle of an operation.
+//!
+//! The soak test repeats them to find leaks of memory, file descriptors and threads. So they assert
+//! nothing themselves.
 
 use std::{
     future::Future,

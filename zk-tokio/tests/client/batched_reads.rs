@@ -4,6 +4,9 @@
 //!
 //! `with_small_nodes(n)` returns a client that assumes that no node has more than `n` bytes. It
 //! combines up to 128 reads, or 1 MiB of assumed data, into one `multiRead` request.
+//!
+//! `Server` is a real ZooKeeper, and `Cluster` an in-memory one, whose `peaks().reply_bytes` is its
+//! largest reply. The metric `links_lost` counts disconnects.
 
 use std::io;
 
@@ -244,6 +247,7 @@ async fn long_child_names_do_not_count_as_oversized_data() {
 
     read(&client, &paths).await;
 
+    // A node above the assumed size would have stopped the batching.
     assert_eq!(server.requests()[&OpCode::MultiRead] - before, 1);
     assert_eq!(client.metrics().oversized_node_bytes, 0);
 }

@@ -1,5 +1,7 @@
 //! Compares the cost of an operation of a recipe on few nodes and on ten times as many: in requests
 //! to the server, and in allocations of the client, which grow with its work.
+//!
+//! `sized(a, b)` is `a` in a quick test run, and `b` if `ZK_TEST_FULL` is set.
 
 use std::{
     collections::BTreeMap,
@@ -165,6 +167,7 @@ fn a_changed_node_costs_a_tree_cache_the_same_in_a_large_tree() {
     let requests = assert_constant_cost("/a", numbered, |context| {
         let cache = TreeCache::new(&context.client, "/a").unwrap();
         context.runtime.block_on(cache.synced()).unwrap();
+        // An arbitrary one of the children.
         let changed = "/a/n77";
         context.cost(|| async {
             let data = next_data();

@@ -1,5 +1,7 @@
 //! Baselines for the recipes: workers that make a few plain calls and handle no failure. They show
 //! the throughput that the round trips allow.
+//!
+//! A run has `worker.total` workers, numbered from 0. They share the node `worker.path`.
 
 use bench_harness::SMALL_DATA;
 use tokio::join;

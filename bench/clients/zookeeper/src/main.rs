@@ -33,7 +33,8 @@ fn main() {
     let write = |path: &str, data: &[u8]| client.set_data(path, data.to_vec(), None).expect("the request succeeds");
     match args.workload {
         Workload::OneByOne => one_by_one(args, || read(SMALL_NODE)),
-        // Uses the number of threads that gives the highest throughput.
+        // `on_threads` measures threads that each make one call at a time. Their number is the one
+        // that gives the highest throughput.
         Workload::Reads | Workload::Tasks => on_threads(args, TASKS, || read(next_node())),
         Workload::Writes => on_threads(args, TASKS, || write(SMALL_NODE, &SMALL_DATA)),
         Workload::LargeReads => on_threads(args, LARGE_WINDOW, || read(LARGE_NODE)),
@@ -67,6 +68,7 @@ fn watches(client: &ZooKeeper, args: &Args) {
     measurement.print_watches(args, resident);
     let measurement = Measurement::begin();
     let began = Instant::now();
+    // A write to this node makes the mock server fire all watches of the connection.
     client.set_data(FIRE, Vec::new(), None).expect("the request succeeds");
     while EVENTS.load(Relaxed) < args.operations && began.elapsed() < Duration::from_secs(30) {
         thread::sleep(Duration::from_millis(1));
@@ -96,6 +98,7 @@ fn idle(args: &Args) {
 
 /// Returns the number of pings that the server has answered so far.
 fn pings(client: &ZooKeeper) -> f64 {
+    // The mock server publishes the count as the data of this node.
     let reported = client.get_data(PINGS, false).expect("the node exists").0;
     str::from_utf8(&reported).ok().and_then(|text| text.parse().ok()).expect("the data is a number")
 }

@@ -50,6 +50,7 @@ impl Edit {
             }
             let draft = Draft::new(&self.path, &data)?;
             run_editor(&draft.0)?;
+            // Read the file back, up to a size limit. On failure, keep it so that no edit is lost.
             let mut edited = match file::open_regular(&draft.0).and_then(|file| self.gzip.limit(options).read(file)) {
                 Ok(edited) => edited,
                 Err(error) => {

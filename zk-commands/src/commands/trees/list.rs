@@ -1,4 +1,8 @@
 //! Lists nodes: `ls` and `tree`.
+//!
+//! `output.result(json, text)` prints one line, from the first closure with `--json` and from the
+//! second without. `failures.report` prints an error and sets the exit code, but lets the listing
+//! continue.
 
 use clap::Args;
 use serde_json::json;

@@ -64,6 +64,7 @@ impl Mv {
         let Self { source: from, target: to, .. } = &self;
         for path in [from, to] {
             path::validate(path).map_err(Failure::usage).about(path)?;
+            // Asks the user about a path that may be an accident, such as `/app/` or `/app/..`.
             path.confirm_tree(Prompt::new(options))?;
         }
         if relative_path(from, to).is_some() || relative_path(to, from).is_some() {
@@ -72,6 +73,8 @@ impl Mv {
         session::run(options, |session| {
             let [source, target] = [from, to].map(|path| TreeRoot { session, path });
             let plan = self.plan(options, source, target)?;
+            // Nothing is written yet. Fail now if a deleted node would still have children, or if
+            // another check of the planned writes fails.
             plan.check_deletions()?;
             let checked = plan.check(self.counters.max_counter_steps)?;
             let mut moving = Move::new(&checked)?;
@@ -115,10 +118,12 @@ impl Mv {
         }
         let mut plan = WritePlan::new(target.session, options, target.path, WriteOptions::default())?;
         let mut progress = Progress::of_walk("reading", session, from);
-        // Finds the nodes whose sequence counter would be lower in the copy than in the source.
+        // A parent's counter numbers its sequential children. If it were lower in the copy (a
+        // *lag*), numbers would repeat. So find these parents, and plan to raise their counters.
         let mut counter_lags = LagFinder::new(session, session)?;
         let walk = walk_tree(&session.client, session, from)?;
         let with_acl = true;
+        // Reads the data and the ACL of each node, without opening extra connections.
         for walked in AclOptions::ONE_CONNECTION.contents(session, walk, from, with_acl) {
             let (Position { path, .. }, content) = walked?;
             let content = content?;

@@ -1,4 +1,7 @@
 //! The syntax of zkCli's commands, as in ZooKeeper's package `org.apache.zookeeper.cli`.
+//!
+//! `zk shell` accepts these lines besides its own commands. `zk` is this program, and zkCli is the
+//! shell that ships with ZooKeeper.
 
 use std::{
     ffi::{OsStr, OsString},

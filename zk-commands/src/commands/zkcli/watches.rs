@@ -66,6 +66,7 @@ impl Watches {
         let mut events = Vec::new();
         self.all.retain_mut(|watch| {
             let has_ended = loop {
+                // Takes only queued events and never waits, so it needs no real waker.
                 match pin!(watch.watcher.next()).poll(&mut Context::from_waker(Waker::noop())) {
                     Poll::Pending => break false,
                     Poll::Ready(None) => break true,

@@ -8,6 +8,10 @@
 //!
 //! All checks run before the first write, so a command that fails one of them changes nothing.
 //! [`acl_schedule`](super::acl_schedule) then decides when each update is sent.
+//!
+//! The *plan* (`WritePlan`) lists all writes and deletions of the command. A *temporary entry* is
+//! an ACL entry that grants the command a missing permission while it writes. The *final ACL* is
+//! the one that the node must have afterwards.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

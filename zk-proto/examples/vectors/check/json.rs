@@ -1,5 +1,8 @@
 //! Parses the JSON of test vectors, compares it with decoded records, and converts between the two.
 //! In the JSON, buffers are hex strings and records are objects.
+//!
+//! `Json` is what a test vector expects, and `Value` is what the library has decoded.
+//! `Value::Vector` is Jute's list type, and is unrelated to test vectors.
 
 use std::str;
 

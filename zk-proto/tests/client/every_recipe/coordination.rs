@@ -4,6 +4,9 @@
 //! `scene.client`. [`Scene::retry_once`] retries the call that the fault made fail.
 //! `ok_or_injected` returns `None` for such a call instead. `scene.other` is a client without
 //! faults, and `settle` waits until all retries are over.
+//!
+//! `scene.evict(path)` deletes a holder's node through `scene.other`, and waits until the holder
+//! must have noticed. A *kept node* is one that the client recreates whenever it is missing.
 
 use std::cell::Cell;
 
@@ -21,7 +24,8 @@ async fn lock(scene: Scene, new: fn(&Client) -> Lock) {
     let release = async {
         scene.settle().await;
         let request_revoke = async || match revoke(&scene.client, rival.path()).await {
-            // `with_each_refusal` loses only writes that are applied anyway.
+            // The connection broke, but `with_each_refusal` still applies the write: no retry
+            // needed.
             Err(Error::Lost) => Ok(()),
             result => result,
         };
@@ -191,6 +195,7 @@ fn a_time_lease() {
         assert!(scene.retry_once(async || several.try_obtain(SECOND).await).await.is_some());
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Held { .. })));
         let is_given_up = scene.retry_once(async || ours.give_up().await).await;
+        // After some faults, the client cannot tell whether its own write took effect.
         assert!(is_given_up || !scene.can_determine_outcome());
         assert!(matches!(theirs.try_obtain(SECOND).await, Ok(Leased::Obtained { .. })));
         assert!(matches!(scene.retry_once(async || ours.try_obtain(SECOND).await).await, Leased::Held { .. }));
@@ -340,6 +345,7 @@ fn the_list_of_services() {
 fn checks_for_withheld_events() {
     each_request(
         Some(Duration::from_secs(8)),
+        // No extra connection losses: the faults are those of `with_each_refusal`.
         |_| &[],
         async |scene| {
             scene.other.create("/a/b", b"first").parents().await.unwrap();

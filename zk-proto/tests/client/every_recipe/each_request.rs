@@ -2,6 +2,10 @@
 //!
 //! Every write is tested with a lost reply, and with a stalled server that applies it late. The
 //! other faults are sampled, unless `ZK_TEST_FULL` is set.
+//!
+//! Each run has its own `Scene`: an in-memory server and clients, in virtual time. Faults hit
+//! `scene.client`, but not `scene.other`. A *refusal* is an error reply. `Fault::Lose` breaks the
+//! connection, and its `Lost` says what is lost with it.
 
 use std::error::Error as StdError;
 
@@ -27,6 +31,7 @@ const STALL: Duration = Duration::from_secs(3);
 ///
 /// Every run must end and leave no ephemeral node.
 pub(super) fn with_each_fault<F: Future<Output = ()>>(script: impl Fn(Scene) -> F) {
+    // With `ReplyOfLateCommit`, the client reconnects to a server that still lacks the write.
     let losses = |is_write| match is_write {
         true => &[Lost::Request, Lost::ReplyOfLateCommit, Lost::RequestAndSession, Lost::ReplyAndSession][..],
         false => &[Lost::Request, Lost::Reply, Lost::RequestAndSession],
@@ -50,7 +55,7 @@ pub(super) fn with_each_stall<F: Future<Output = ()>>(script: impl Fn(Scene) -> 
 }
 
 /// Injects refusals, lost replies to writes, late writes, and the faults from `losses(is_write)`.
-/// `interval` is the client's `recheck_interval`.
+/// `interval` is how often recipes reread their nodes without an event; `None` turns that off.
 pub(super) fn each_request<F: Future<Output = ()>>(
     interval: Option<Duration>,
     losses: fn(bool) -> &'static [Lost],

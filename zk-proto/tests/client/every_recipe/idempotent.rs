@@ -1,6 +1,11 @@
 //! Writes with `.idempotent()`, which the client resends after a disconnect.
 //!
 //! A *late copy* is the original request, which a stalled server applies after the resent one.
+//!
+//! A `Scene` has an in-memory server, the client under test (`scene.client`), and a client without
+//! faults (`scene.other`). `Fault::Lose` breaks the connection, and its `Lost` says what is lost
+//! with it. `Lost::RequestInStall` causes a late copy. `with_each_fault` and `with_each_stall`
+//! rerun a test with the fault at one request after another.
 
 use super::each_request::{with_each_fault, with_each_stall};
 use crate::prelude::*;
@@ -259,9 +264,9 @@ fn losses_in_a_row_count_only_against_a_few_writes_of_a_burst() {
             write.await.unwrap();
         }
 
-        // Each write that is suspected of causing a disconnect sends a `sync`. Only the 32 oldest
-        // resent writes and the largest one can be suspects, and only two of the three disconnects
-        // hit resent writes.
+        // A resent write that meets another disconnect may be its cause, and such a suspect sends a
+        // `sync`. A disconnect has at most 33 suspects: the 32 oldest resent writes and the largest
+        // one. The first of the three disconnects has none, because nothing was resent yet.
         assert!(scene.sent_count(OpCode::Sync) <= 2 * 33, "{}", scene.sent_count(OpCode::Sync));
     });
 }

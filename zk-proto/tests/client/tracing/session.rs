@@ -1,6 +1,9 @@
 //! Log events and spans of sessions, connections and requests.
 //!
 //! `ScriptedServer` grants the session 0x77 (`SESSION`) with a timeout of 9 s (`TIMEOUT`).
+//!
+//! Most tests play the server by hand through it. Those with `run` use an in-memory server instead,
+//! whose client is `scene.client`. `recorder.take()` returns the log lines since its last call.
 
 use super::{Recorder, SESSION_MILLIS, with_recorder};
 use crate::prelude::*;
@@ -11,11 +14,14 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         let builder =
             Builder::from_config(config()).session_timeout(TIMEOUT).auth(AuthInfo::digest("user", "swordfish"));
         let (mut server, client) = ScriptedServer::with_builder(builder);
+        // The recorder now calls the client on each event, to check that it never logs under its
+        // lock.
         *recorder.client.lock().unwrap() = Some(client.clone());
 
         // The first dial fails, and the second succeeds.
         server.dial();
         server.disconnect();
+        // Forget the failed dial's connect request, so that the next `dial` waits for a new one.
         server.handshake = None;
         assert_eq!(
             recorder.take(),
@@ -23,6 +29,7 @@ fn each_change_of_a_session_is_traced_once_and_without_secrets() {
         );
         server.dial();
         server.accept_session(SESSION, Duration::from_secs(9));
+        // Accepts the credentials.
         server.answer(&EmptyRecord);
         assert_eq!(
             recorder.take(),
@@ -86,6 +93,7 @@ fn an_undeleted_node_is_traced_once_and_again_when_it_is_gone() {
         server.answer(&ExistsResponse { stat });
         recorder.take();
 
+        // The drop makes the client delete the node. The server refuses each attempt.
         drop(kept);
         for _ in 0..3 {
             server.advance(Duration::from_millis(500));
@@ -133,6 +141,7 @@ fn a_node_above_the_small_node_limit_is_traced_once() {
         let client = client.with_small_nodes(10);
         recorder.take();
 
+        // The node's size, and the number of warnings. The client expects at most 10 bytes.
         for (bytes, expected) in [(10, 0), (11, 1), (11, 0)] {
             let mut read = server.start(client.get_data("/a"));
             let data = Some(vec![0; bytes].into());
@@ -152,15 +161,19 @@ fn the_cause_of_a_loss_is_traced_and_a_move_is_no_warning() {
         let (mut server, client) = ScriptedServer::connected();
         recorder.take();
 
+        // A deliberate move to another server causes no warning.
         client.move_to_another_server();
         server.connect(SESSION);
         let reported = recorder.take();
         assert!(reported.iter().all(|line| line.starts_with("INFO") && !line.contains("loss")), "{reported:?}");
 
+        // A broken connection is logged with the transport's error.
         let Wants::Link { id, .. } = server.driver.wants() else { panic!("it is connected") };
         server.driver.handle_failure(id, &"Connection reset by peer", server.now);
         assert!(recorder.take()[0].ends_with(r#"error="Connection reset by peer""#));
 
+        // The driver does not run for 20 s. The server then grants a timeout of zero, which means
+        // that the session has expired. The log blames the stalled program.
         server.now = server.now + Duration::from_secs(20);
         server.dial();
         server.accept_session(SESSION, Duration::ZERO);
@@ -168,6 +181,7 @@ fn the_cause_of_a_loss_is_traced_and_a_move_is_no_warning() {
         let ended = "WARN session ended session=0x77 end=expired loss=session lost: the program did not run the client";
         assert!(reported.iter().any(|line| line.starts_with(ended)), "{reported:?}");
 
+        // `server` owns the driver, so this drops the driver while the client is in use.
         drop(server);
         assert!(recorder.take()[0].ends_with("the program dropped the client's driver"));
     });
@@ -217,6 +231,7 @@ fn a_timeout_that_was_rounded_or_comes_from_a_ticket_is_no_warning() {
         let (mut server, client) = ScriptedServer::with_builder(builder(TIMEOUT + Duration::from_micros(1)));
         server.connect(SESSION);
 
+        // A second client resumes the session from a ticket, as another process would.
         let (mut server, _successor) =
             ScriptedServer::with_builder(builder(2 * TIMEOUT).resume(client.session_ticket().unwrap()));
         server.dial();
@@ -228,6 +243,7 @@ fn a_timeout_that_was_rounded_or_comes_from_a_ticket_is_no_warning() {
 
 #[test]
 fn a_healthy_client_logs_only_debug_events_between_connect_and_close() {
+    // Checks the client's own log targets, and then `zk::recipes`.
     for is_for_recipes in [false, true] {
         with_recorder(Recorder { is_for_recipes, ..Recorder::default() }, |recorder| {
             run(async |scene| {

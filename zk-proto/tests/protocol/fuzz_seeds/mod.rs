@@ -2,6 +2,9 @@
 //!
 //! `fuzz/checks/seeds.rs` generates most seeds. Only the others are committed, such as
 //! `regression-….seed` for an input that once caused a crash.
+//!
+//! A *seed* is one input of a corpus. `sized(a, b)` is `a` in a quick test run, and `b` if
+//! `ZK_TEST_FULL` is set.
 
 use std::{
     collections::BTreeMap,
@@ -65,7 +68,7 @@ fn every_seed_passes_its_target() {
 
 #[test]
 fn mutated_seeds_pass_their_target() {
-    // The seed for the mutations.
+    // Initializes the random generator, so that another value gives other mutations.
     let rotation = env::var("ZK_TEST_ROTATION").map_or(0, |number| number.parse().expect("it is a number"));
     println!("the changes are those of ZK_TEST_ROTATION={rotation}");
     for (target, check) in TARGETS {
@@ -84,6 +87,7 @@ fn no_watch_is_lost_among_many_on_one_path() {
     let mut rng = Rng::new(1);
     for _ in 0..sized(100, 5_000) {
         let data: Vec<_> = (0..rng.between(30, 120)).map(|_| u8::try_from(rng.between(0, 255)).unwrap()).collect();
+        // Runs the `client_server` target with all of its watches on the same path.
         let outcome = panic::catch_unwind(|| server_checks::client_server::check_one_path(&data));
         assert!(outcome.is_ok(), "client_server fails on {data:02x?}");
     }

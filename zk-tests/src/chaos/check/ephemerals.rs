@@ -106,6 +106,9 @@ fn session_ends(history: &History) -> BTreeMap<i64, Time> {
     let leaders = Leaders::of(history);
     for observation in &history.observations {
         if let Observation::SessionEnded { session, at, .. } = observation {
+            // The client learned of the expiry at `at`. But a deposed leader can report an expiry
+            // while its successor still has the session. So near a change of leader,
+            // `certain_expiry` returns a later time, or `None`.
             ended_at.extend(leaders.certain_expiry(*at).map(|expiry| (*session, expiry)));
         }
     }

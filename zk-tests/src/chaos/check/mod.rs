@@ -85,7 +85,9 @@ struct Completed<'a, N> {
     number: N,
 }
 
-/// Pairs each operation with the highest-numbered one that had ended before it began, if any had.
+/// Returns pairs `(current, earlier)`, for checking that numbers grow in real-time order. Of all
+/// operations that had ended before `current` began, `earlier` has the highest number. If none had
+/// ended, `current` gets no pair.
 fn with_latest_before<'a, N: Copy + Ord>(ops: &[Completed<'a, N>]) -> Vec<(Completed<'a, N>, Completed<'a, N>)> {
     let mut by_start = ops.to_vec();
     let mut by_end = ops.to_vec();

@@ -118,6 +118,7 @@ fn a_cache_that_lacks_or_confuses_or_keeps_a_node_is_noticed() {
     {
         let nodes = below.iter().chain(&[("/t", 1)]).map(|(path, mzxid)| (path.to_string(), (1, *mzxid))).collect();
         let cache = observed(Observation::CacheContents { client_id: 1, cache: "/t".into(), nodes });
+        // `/ts` shares a prefix with `/t`, but is outside the cached tree.
         let tree = [("/t", 1), ("/t/a", 5), ("/ts", 9)].map(|(path, mzxid)| final_node(path, revision(mzxid, 0, 0)));
         assert_violations(violations, caches::check, tree.into_iter().chain([cache]));
     }
@@ -197,9 +198,12 @@ fn a_lock_has_one_holder_at_a_time() {
     let lock = || "/l".to_owned();
     let acquire =
         |id, times, token| op(id, 1, times, Call::Acquire { lock: lock() }, Outcome::Done(Returned::Token(token)));
+    // The guard with this fencing token claims to be valid until the second `until`.
     let holds = |token, until: u64| {
         observed(Observation::LockHeldUntil { lock: lock(), token, client_id: 1, until: until * SECOND })
     };
+    // A successful write under the lock. With `lost`, the writer had certainly lost the lock
+    // before.
     let guarded_write = |id, token, version: i32, lost| {
         let outcome = Outcome::nodes([revision(i64::from(version) * 10, version, id)]);
         op(id, 1, (id, id + 1), Call::Guarded { path: "/g".into(), token, lost }, outcome)
@@ -273,6 +277,8 @@ fn an_item_of_a_queue_is_consumed_once() {
     let try_take = |id, outcome| op(id, 1, (id, id + 1), Call::Take { queue: "/q".into() }, outcome);
     let take = |id| try_take(id, Outcome::Done(Returned::Item { item: 1, is_certain: true }));
     let ack = |id, outcome| op(id, 1, (id, id + 1), Call::Ack { queue: "/q".into(), item: 1 }, outcome);
+    // The items that remain at the end. An item is named by the id of its put, and `take` always
+    // gets item 1.
     let left = |items: &'static [u64]| edit_final_state(move |state| state.items.insert("/q".into(), items.into()));
 
     assert_violations(0, check, [put(1, done()), put(2, done()), put(3, unknown()), take(4), left(&[2])]);
@@ -374,6 +380,7 @@ fn a_watch_that_misses_a_change_or_repeats_one_is_noticed() {
         Persistent { violations: 0, to: 3, before: 0, events: 0 },
         Persistent { violations: 0, to: 5, before: 2, events: 2 },
         Persistent { violations: 0, to: 7, before: 3, events: 6 },
+        // Two changes, but one event too few, and then one too many.
         Persistent { violations: 1, to: 5, before: 0, events: 1 },
         Persistent { violations: 1, to: 5, before: 3, events: 3 },
     ] {

@@ -1,4 +1,8 @@
 //! Four-letter words, and commands that show the state of the ensemble.
+//!
+//! `zk.ok(line)` runs the `zk` binary, asserts success, and returns stdout. `zk.json(line)` adds
+//! `--json`, and returns the printed values. `fails(code, parts)` asserts the exit code of `zk`,
+//! and that its stderr contains each part.
 
 use zk_testing::ensemble::shared;
 
@@ -62,6 +66,7 @@ fn answers_in_json_have_types() {
 #[test]
 fn connections_and_ephemeral_nodes_are_listed_by_session() {
     on_both(|zk| {
+        // `create -e` keeps running, and so keeps its node, until its stdin is closed.
         let mut holder = zk.start("create -e -p /cli-dump-test");
         assert_eq!(holder.stdout_line(), "/cli-dump-test");
         let owner = zk.json("stat /cli-dump-test")[0]["stat"]["ephemeralOwner"].as_str().unwrap().to_string();

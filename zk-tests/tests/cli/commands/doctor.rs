@@ -1,4 +1,8 @@
 //! `doctor`, on healthy servers and on servers with a problem.
+//!
+//! `zk doctor` probes each server and prints *findings*. Each has a name and a severity: `note`,
+//! `risk` or `problem`. A `Zk` runs the `zk` binary, and `in_memory()` returns one with its own
+//! server. `on_each_server` runs a test on an in-memory server, and in a chroot on a real one.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -71,6 +75,7 @@ impl Report {
 fn an_unreadable_root_is_no_problem() {
     let (server, zk) = in_memory();
     zk.ok("create /app");
+    // Sets an ACL that excludes this test's clients.
     zk.lock_out("/", "digest:admin:fvtaJ0hPgm0K1S2mCOcQkMxB1yQ=:cdrwa");
 
     let report = Report::run(&Zk::on(format!("{}/app", server.connect_string())), "");
@@ -94,6 +99,8 @@ fn a_healthy_server_is_measured_and_keeps_no_node() {
             assert!(median > Some(0.0) && longest >= median, "{figure}: {server}");
         }
         for clock in ["clock", "leaderClock"] {
+            // The server runs on this machine, so its clock offset must be within the measurement
+            // error.
             let ahead = server[clock]["aheadMs"].as_i64().unwrap();
             assert!(ahead.abs() <= server[clock]["errorMs"].as_i64().unwrap(), "{clock}: {server}");
         }

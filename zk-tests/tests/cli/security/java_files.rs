@@ -1,4 +1,8 @@
 //! The Java client's files, key stores and encrypted keys.
+//!
+//! `Zk::on(servers)` runs the `zk` binary against those servers. `ok` asserts success, and returns
+//! stdout. `fails(code, parts)` asserts the exit code of `zk`, and that its stderr contains each
+//! part.
 
 use crate::prelude::*;
 
@@ -46,6 +50,7 @@ fn options_replace_variables_and_these_replace_properties() {
     // `jute.maxbuffer` applies, unless `--max-size` overrides it.
     zk.run(&format!("{config_and_jaas} {create}")).fails(exit::ERROR, &["the limit is"]);
     zk.ok(&format!("{config_and_jaas} --max-size 1k {create}"));
+    // This ACL comes from `zookeeper.set.acl=true`.
     assert_eq!(zk.ok(&format!("{config_and_jaas} acl get /a")), "sasl:bob:cdrwa\nworld:anyone:r\n");
     // `ZK_SERVERS`, here a closed port, overrides `zookeeper.connect`.
     Zk::without_server().run(&format!("{config_and_jaas} --timeout 100ms ls")).fails(exit::CONNECTION, &[]);

@@ -1,4 +1,7 @@
 //! Files of settings and secrets that are too large, or pipes.
+//!
+//! `Zk::without_server()` runs the `zk` binary against a closed port. `fails(code, parts)` asserts
+//! the exit code of `zk`, and that its stderr contains each part.
 
 use super::java_files::run_with_env;
 use crate::{commands::foreign_exports::gzip, prelude::*};
@@ -19,6 +22,7 @@ fn every_file_has_a_size_limit_and_a_timeout() {
         message: &'a str,
     }
     let zk = Zk::without_server();
+    // No process writes to this pipe, so reading it blocks forever.
     let silent = pipe("silent-pipe");
     let other_file = temp_file("some-file", b"");
 

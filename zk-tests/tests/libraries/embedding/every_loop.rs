@@ -57,6 +57,7 @@ const STARVATION_LIMIT: u32 = 500;
 /// Starts a client whose loop runs in another thread until the client has ended.
 type Start = fn(servers: &str, session_timeout: Duration) -> Client;
 
+/// The three runtime adapters, and then the example programs that drive a `Client`, by name.
 const LOOPS: &[(&str, Start)] = &[
     ("zk-tokio", |servers, timeout| {
         static RUNTIME: LazyLock<tokio::runtime::Runtime> = LazyLock::new(|| tokio::runtime::Runtime::new().unwrap());
@@ -142,8 +143,8 @@ impl Writer {
     }
 }
 
-/// Keeps a client's loop busy with watch events. It is the waker of a watcher of `BUSY`, so the
-/// loop calls it for each event, and it causes the next event before it returns.
+/// Keeps a client's loop busy with watch events. The loop receives an event for `BUSY`, and calls
+/// this waker. The waker writes to `BUSY` again, so the next event is ready when it returns.
 struct Flood {
     writer: Writer,
     watcher: Mutex<Watcher>,
@@ -188,6 +189,7 @@ fn the_loops_of_clients_write_and_run_timers_under_steady_input() {
             events: AtomicU32::new(0),
             is_stopped: AtomicBool::new(false),
         });
+        // Registers the waker, and causes the first event.
         flood.clone().wake();
 
         block_on_with_timeout(name, async {

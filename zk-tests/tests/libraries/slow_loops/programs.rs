@@ -1,5 +1,7 @@
 //! The application code that runs inside the event loops under test. Each program watches a node,
 //! writes to another node, and closes its session.
+//!
+//! `Network` simulates the connection and the clock. `Conditions` holds the parameters of a run.
 
 use std::{
     cell::{Cell, RefCell},
@@ -38,6 +40,8 @@ pub(super) struct Progress {
 
 /// A program. It panics if a call fails.
 pub(super) trait Program: Sized {
+    /// The sans-IO state machine that the loop drives: a session with optional TLS, or a client's
+    /// driver.
     type Machine: Machine;
 
     fn new(network: &Network, conditions: Conditions, tls: Option<Tls>) -> (Self, Self::Machine);
@@ -125,6 +129,7 @@ impl Program for SessionProgram {
 pub(super) struct ClientProgram {
     client: Client,
     network: Network,
+    /// Whether writes start as if from another thread, in the middle of a loop iteration.
     calls_from_thread: bool,
     guard: Rc<Cell<Option<LockGuard>>>,
     tasks: Vec<Pin<Box<dyn Future<Output = ()>>>>,

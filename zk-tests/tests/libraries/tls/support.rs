@@ -64,6 +64,7 @@ pub(crate) fn connect(host: &str, options: TlsBuilder, server: ServerProtocol) -
 }
 
 pub(crate) fn connect_with(host: &str, tls: &Tls, server: ServerProtocol) -> Result<(), String> {
+    // A client session and its server in memory. `run` moves bytes between them.
     let mut pair = Pair::new(&format!("{host}:2281"), Some(tls.clone()), server);
     pair.run();
     if pair.is_connected { Ok(()) } else { Err(pair.run_to_failure()) }

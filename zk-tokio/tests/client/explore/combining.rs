@@ -3,6 +3,10 @@
 //!
 //! Each feature under test is a [`Feature`]: a function that returns a plain or a combining
 //! [`Caller`].
+//!
+//! For example, `WriteBatcher` combines concurrent writes into one `multi`. Runs use an in-memory
+//! server (`Cluster`) in virtual time. `sized(a, b)` is `a` in a quick test run, and `b` if
+//! `ZK_TEST_FULL` is set.
 
 use std::{
     pin::Pin,
@@ -122,6 +126,7 @@ fn small_reads(client: Client, mode: Mode) -> Caller {
     caller((client, writes), |(client, writes), call| async move {
         let path = if call.fails { "/missing" } else { "/number" };
         let changes_version = call.is_write && !call.fails;
+        // The number of earlier writes, which is the version that a read must return.
         let before = writes.fetch_add(i32::from(changes_version), Ordering::Relaxed);
         if call.is_write {
             let written = client.set_data(path, b"1").await;

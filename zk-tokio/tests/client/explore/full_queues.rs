@@ -1,4 +1,7 @@
 //! Producers that wait for room in a queue.
+//!
+//! `Cluster` is an in-memory server in virtual time. A queue's items are the children of
+//! `/q/entries`.
 
 use std::time::Duration;
 
@@ -71,6 +74,7 @@ async fn children_that_are_not_items_do_not_count_towards_the_limit() {
         // Returns `None` if the put is still waiting for room.
         let put = async || timeout(Duration::from_secs(70), producer.put(b"x")).await.ok();
 
+        // The queue has one free slot. A child that is no item must not use it up.
         for foreign in ["/q/entries/a", "/q/entries/b"] {
             client.create(foreign, b"").await.unwrap();
             assert_eq!(put().await, Some(Ok(Put::Done)), "{version:?}");
@@ -100,8 +104,11 @@ async fn a_waiting_producer_finds_room_although_an_acl_hid_the_event() {
 #[test]
 fn a_producer_waits_through_any_fault() {
     let max_runs = usize::MAX;
+    // Reruns the test with a different injected fault each time. A `reliable` client gets no
+    // faults.
     explore_some(max_runs, async |cluster: Cluster| -> Outcome {
         let queue = filled(&cluster.reliable().connect().await?, 30).await;
+        // `put_again` retries a put whose outcome a fault has left unknown.
         let producer = limited(&cluster.connect().await?, 30).put_again();
         let put = tokio::spawn(async move { producer.put(b"x").await });
         sleep_secs(10).await;

@@ -4,6 +4,10 @@
 //! Each program's doc comment describes its bug. `assert_fault_finds_bug` injects the case's fault
 //! at each request: the `Buggy` version must fail with the case's message, and the `Corrected` one
 //! must survive all faults.
+//!
+//! `Cluster` is an in-memory server. `cluster.process` runs a task that a fault can crash and
+//! restart, and `cluster.reliable()` gives clients without faults. `prepare` creates nodes with
+//! such a client. `retry` retries a call for as long as a fault makes it fail.
 
 use std::{
     future::pending,
@@ -45,6 +49,7 @@ fn a_single_fault_finds_each_bug_and_each_fix_passes() {
         Case {
             report: "apache/dubbo#5135",
             test: |cluster, version| Box::pin(ignores_node_exists(cluster, version)),
+            // The session expires, but its ephemeral nodes stay for another session timeout.
             fault: Fault::Leftover,
             message: "not registered",
         },
@@ -87,12 +92,14 @@ fn a_single_fault_finds_each_bug_and_each_fix_passes() {
         Case {
             report: "ClickHouse/ClickHouse#2939",
             test: |cluster, version| Box::pin(undoes_a_lost_write(cluster, version)),
+            // The write is applied, but its reply is lost.
             fault: Fault::Lost,
             message: "part is missing",
         },
         Case {
             report: "allegro/hermes#652",
             test: |cluster, version| Box::pin(retries_twice(cluster, version)),
+            // The network drops the client's packets for four session timeouts.
             fault: Fault::Isolated,
             message: "no reply in time",
         },

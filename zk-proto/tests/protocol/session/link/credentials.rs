@@ -3,6 +3,9 @@
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`. A
 //! *link* is one connection to a server.
+//!
+//! `take_events` also reports state changes, such as `Suspended(Hangup)` after a disconnect.
+//! `take_ops` returns the opcodes that the session has sent since the last call.
 
 use crate::session::support::*;
 
@@ -93,6 +96,7 @@ fn credentials_that_are_added_again_and_refused_end_the_session_for_both() {
     assert_eq!(pair.take_ops(), [OpCode::Auth; 2], "the first has no reply yet");
     pair.deliver(&reply(AUTH_XID, 0, ErrorCode::AuthFailed, &[]));
     let ended = |tag| format!("{tag}: Ended {{ end: AuthFailed, sent: Perhaps }}");
+    // The first event is the link's failure.
     assert_eq!(pair.take_events()[1..], [ended('1'), ended('2'), "Ended(AuthFailed)".to_owned()]);
 }
 
@@ -126,8 +130,7 @@ fn credentials_that_are_refused_end_the_session_for_good() {
 
         let reported = pair.take_events();
         assert_eq!(reported.last().map(String::as_str), Some("Ended(AuthFailed)"), "{reported:?}");
-        // The link's failure, the failure of `a`, that of `b` if it was added, and the session's
-        // end.
+        // One event each for the link, the read and the session, plus one for a later `add_auth`.
         assert_eq!(reported.len(), if is_added_later { 4 } else { 3 });
         let failure = AuthFailure::Credentials { scheme: "digest".into(), error: ErrorCode::AuthFailed };
         assert_eq!(pair.session().auth_failure(), Some(&failure));

@@ -5,6 +5,10 @@
 //! *link* is one connection to a server. The session timeout is 30 s unless a test sets another.
 //!
 //! A *round* is one dial of each server in the list.
+//!
+//! `pair.dial()` advances the clock until the session wants a link, and returns its server. A
+//! `disconnect()` right after it makes that dial fail. The event `Suspended(Left)` means that the
+//! client has closed the connection itself.
 
 use std::collections::BTreeSet;
 
@@ -17,6 +21,7 @@ fn all_addresses_of_one_name_are_tried_before_pauses_grow() {
     for _ in 0..5 {
         let link = pair.link_id();
         let now = pair.now;
+        // Tells the session that the name has resolved to five addresses.
         pair.with_session(|session| session.handle_stage(link, Stage::Connect { addresses: 5 }, now));
         pair.open();
 
@@ -137,6 +142,7 @@ fn the_dial_timeout_is_a_share_of_the_session_timeout() {
         config.link_timeout = link_timeout_secs.map(Duration::from_secs);
         let mut pair = Pair::new(config);
         let server = pair.dial();
+        // Also asserts that no event comes earlier.
         pair.advance_quietly(Duration::from_secs(fails_after_secs));
         assert_eq!(pair.take_events(), [format!("LinkFailed {server} Silence")]);
     }

@@ -3,6 +3,9 @@
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. A *link*
 //! is one connection to a server. The session timeout is 30 s unless a test sets another.
+//!
+//! `dial` waits until the session wants a link, `open` calls `handle_connected`, `deliver` passes
+//! in bytes from the server, and `flush` takes the session's output.
 
 use crate::session::support::*;
 
@@ -59,6 +62,7 @@ fn input_before_handle_connected_fails_the_link() {
     let mut pair = Pair::new(default_config());
     pair.dial();
     pair.deliver(&Handshake::default().frame());
+    // `a:2181` is the server. `Unasked` means a reply for which there is no request.
     assert_eq!(pair.take_events(), ["LinkFailed a:2181 Violation(Unasked(0))"]);
 }
 

@@ -1,5 +1,9 @@
 //! Outages that end while the session is still alive: every client must reconnect in time, and not
 //! all at the same moment.
+//!
+//! Tests with an `Outage` simulate all servers. With a `Pair`, the test plays the server step by
+//! step. A *link* is one connection. `sized(a, b)` is `a` in a quick test run, and `b` if
+//! `ZK_TEST_FULL` is set.
 
 use std::collections::BTreeMap;
 
@@ -212,8 +216,8 @@ fn a_connection_that_hangs_after_refused_ones_is_soon_replaced() {
 fn thousands_of_clients_do_not_reconnect_at_the_same_moment() {
     let outage = Outage::new("a,b,c", 10_000);
     // Each row has the length of the outage, and how soon after it all clients must be back. The
-    // first three outages leave the session 9, 6 and 3 s. After the last, only a restarted ensemble
-    // would still have the session.
+    // first three outages end within the session timeout of 10 s. After the last, only a restarted
+    // ensemble would still have the session.
     for (seconds, window_ms) in [(1, 1_000), (4, 2_000), (7, 1_300), (60, 2_000)] {
         let back_at = Duration::from_secs(seconds);
         // How many clients reconnect in each tenth of `window_ms`.
@@ -244,6 +248,7 @@ fn dials_become_rare_when_the_session_cannot_be_alive_any_more() {
             client_dials.push(client.now.saturating_since(begin).as_secs());
         }
     }
+    // Counts the dials between two times, in seconds since the disconnect.
     let between = |from, to| client_dials.iter().filter(|at| (from..to).contains(*at)).count();
 
     assert!((5..=9).contains(&between(0, 5)), "{client_dials:?}");

@@ -6,6 +6,8 @@
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
 //! The session timeout is 30 s unless a test sets another.
+//!
+//! The event `Suspended(Left)` means that the client has closed the connection itself.
 
 use zk_proto::record::{
     ErrorResponse, GetChildrenResponse, GetDataResponse, MultiEntry, MultiOp, MultiResponse, MultiResult,
@@ -200,6 +202,7 @@ fn a_bundle_is_bounded_in_reads() {
 
 #[test]
 fn reads_without_a_declared_size_are_not_bundled() {
+    // Turns off the adaptive limit on requests in flight, so that all are sent at once.
     let mut pair = Pair::connected_with(without_window());
     for _ in 0..1000 {
         pair.submit_with(&GetData::new("/a"), 'a', with_resend()).unwrap();
@@ -253,6 +256,7 @@ fn after_a_lost_bundle_bundles_grow_by_one_read_in_32() {
     read(&mut pair, "ab");
     pair.flush();
     pair.reconnect();
+    // 67 more reads. Bundles now restart at size 1, and grow by one after every 32 reads.
     read(&mut pair, &"cdefgh".repeat(12)[..32 + 32 + 3]);
 
     let shapes = shape(&pair.take_requests());
@@ -513,6 +517,7 @@ fn the_reads_of_a_bundle_are_sent_one_by_one_after_its_reply_broke_the_protocol(
     read(&mut pair, "abc");
     pair.flush();
 
+    // A negative frame length makes the session disconnect.
     pair.deliver(&(-1_i32).to_be_bytes());
     pair.connect(&Handshake::default());
 

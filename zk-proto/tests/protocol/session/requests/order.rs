@@ -47,6 +47,7 @@ fn container_and_ttl_creates_use_their_own_opcodes_also_in_a_multi() {
 fn the_number_of_a_sequential_node_may_be_negative() {
     let mut pair = Pair::connected();
     pair.submit(&Create2::new("/job-", b"").mode(CreateMode::PersistentSequential), 'c');
+    // The server's counter is an `i32`, which overflows to this value.
     let body = record(&Create2Response { path: Some("/job--2147483648".into()), stat: Stat::default() });
     pair.answer_next(&body);
 
@@ -71,6 +72,7 @@ fn a_blocked_writer_still_handles_replies_and_bounds_the_send_queue() {
 
     assert_eq!(pair.take_events(), ["a: Ok"; 10]);
     assert!(pair.submit_with(&GetData::new("/c"), 'c', Default::default()).is_err(), "the backlog is full");
+    // The ten queued reads of `/b`, and a ping that became due meanwhile.
     let ops = pair.take_ops();
     assert_eq!((ops.len(), ops[0]), (11, OpCode::Ping), "the ping is sent first");
 }

@@ -112,8 +112,9 @@ fn a_reply_that_makes_no_progress_causes_a_disconnect() {
         pair.deliver(&head);
         pair.take_events();
 
-        // Progress means 16 KiB or 1/256 of the frame, whichever is more. These pieces are too
-        // small, so the limit of 20 s for silence passes in the third round.
+        // The session disconnects after 20 s without progress, which is in the third round.
+        // Progress takes 16 KiB, or 1/256 of the frame if that is more. The first case delivers 1
+        // byte a round. The second delivers 16 KiB, but its frame would need 1 MiB.
         let mut reported = Vec::new();
         let mut rounds = 0;
         while reported.is_empty() {
@@ -134,6 +135,7 @@ fn a_reply_that_makes_no_progress_causes_a_disconnect() {
 fn a_large_frame_that_is_not_a_reply_breaks_the_protocol() {
     let notification = event(EventType::NodeDataChanged, &format!("/{}", "x".repeat(100)), 7);
     let ping = reply(PING_XID, 7, ErrorCode::Ok, &[0; 100]);
+    // No request has the xid 77.
     let other = reply(77, 7, ErrorCode::Ok, &[0; 100]);
     // The last three are text, a TLS record and a huge number. As length fields, they are too large
     // for any reply, so the session disconnects without waiting for a header.
@@ -183,6 +185,7 @@ fn the_watch_of_a_read_with_too_large_a_reply_is_removed() {
 
     assert_eq!(pair.take_events(), ["l: ReplyTooLarge { bytes: 5016, limit: 100 }"]);
     assert_eq!(pair.session().watch_count(), 0);
+    // The server has set the watch, although the caller got an error.
     let removal = pair.expect_request(OpCode::RemoveWatches);
     let record: RemoveWatchesRequest = removal.record();
     assert_eq!((record.path.as_deref(), record.watcher_type), (Some("/large"), WatcherType::Any));

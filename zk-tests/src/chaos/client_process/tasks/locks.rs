@@ -1,4 +1,8 @@
 //! A task that contends for locks, and writes to the node that each lock guards.
+//!
+//! A `RecordedClient` wraps the real client (`zk`), and records operations in the history that is
+//! checked after the run. Its `session()` waits for a session, and returns `None` when the task
+//! must stop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,8 +72,9 @@ async fn check_leftover_nodes(client: &RecordedClient) {
 async fn hold(client: &RecordedClient, path: &'static str, guarded: &'static str, guard: LockGuard, rng: &mut Rng) {
     let loss = write_while_held(client, path, guarded, &guard, rng).await;
     if let Some(loss) = loss {
-        // Imitate a holder that ignores the loss, and writes as soon as it can. If the session
-        // lives, it may still hold the lock.
+        // Imitate a holder that ignores the loss of its lock, and writes as soon as it can. A guard
+        // also reports a loss when its session only may have expired. The lock's node can then
+        // still exist, and the write is allowed to succeed.
         if let Some(session) = client.session().await {
             let is_certainly_lost = session != guard.session() || matches!(loss, Loss::SessionOver | Loss::Removed);
             write(client, guarded, &guard, is_certainly_lost).await;

@@ -1,4 +1,8 @@
 //! Tasks that create ephemeral nodes, sequential nodes, and a changing tree for the caches.
+//!
+//! A `RecordedClient` wraps the real client (`zk`), and records operations in the history that is
+//! checked after the run. Its `session()` waits for a session, and returns `None` when the task
+//! must stop.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -36,6 +40,7 @@ pub(super) async fn list_ephemerals(client: Arc<RecordedClient>, mut rng: Rng) {
         let (id, _) = client.next_op();
         let call = Call::List { path: EPHEMERALS.to_owned() };
         let work = async {
+            // This write goes to a node that no other client writes.
             client.set(session, &client.own_register, None).await?;
             let (names, _) = client.zk.get_children(EPHEMERALS).in_session(session).timeout(REQUEST_TIMEOUT).await?;
             Ok(names.iter().map(|name| name.to_string()).collect())

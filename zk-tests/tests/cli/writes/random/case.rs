@@ -102,8 +102,9 @@ pub(super) fn nodes_of(server: &TestServer) -> Nodes {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Command {
-    /// With `chroots`, the command uses `--other`. The two numbers say how many leading components
-    /// of the source and of the target path move into the connect strings, as chroots.
+    /// With `chroots`, the target has its own connect string (`--other`). The numbers are the
+    /// chroot depths of source and target: depth 1 turns `/a/b` into the chroot `/a` and the path
+    /// `/b`.
     Mirror {
         chroots: Option<[usize; 2]>,
     },
@@ -144,6 +145,7 @@ pub(super) struct Case {
     pub(super) source: String,
     pub(super) target: String,
     pub(super) command: Command,
+    /// The `--auth` option of the command. Empty for an anonymous user.
     pub(super) credentials: &'static str,
     /// The owners of the ephemeral nodes.
     _clients: Vec<Client>,
@@ -288,6 +290,7 @@ impl fmt::Display for Case {
 /// Creates a random tree of up to `levels` levels. Every level uses the same names, so that a copy
 /// often meets existing nodes at its target.
 fn create_random_tree(client: &Client, random: &mut Random, parent: &str, levels: u32) {
+    // Each name is drawn with a chance of 1 in `one_in`.
     for (name, one_in) in [("a", 1), ("b", 1), ("zookeeper", 8), ("n-", 4), ("n-", 4)] {
         let is_skipped = random.below(one_in) > 0 || (parent != "/" && random.below(4) == 0);
         let is_reserved = parent == "/" && name == "zookeeper";
@@ -347,6 +350,7 @@ fn write_upload_directory(nodes: &Nodes, root: &str) -> PathBuf {
         let mut file = directory.join(below.trim_start_matches('/'));
         if below.is_empty() || is_directory(nodes, &node.path) {
             fs::create_dir_all(&file).unwrap();
+            // A node that becomes a directory keeps its own data in this file.
             file.push("zknode.data");
         }
         fs::write(file, node.data.as_deref().unwrap()).unwrap();

@@ -2,6 +2,9 @@
 //! share.
 //!
 //! A *peer* is a session of Curator or kazoo, which runs in another process.
+//!
+//! *Our client* is this project's `zk_blocking::Client`. `shared()` is the server that all tests
+//! use.
 
 use std::{
     cell::RefCell,

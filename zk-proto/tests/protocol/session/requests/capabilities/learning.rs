@@ -7,6 +7,11 @@
 //!
 //! Through a [`Pair`], each test plays both the application and the server of a session. Each
 //! request is tagged with a character, and `take_events` reports its result as `<tag>: <result>`.
+//!
+//! `refuse_unknown` answers `Unimplemented`, as an old server does. The event `Suspended(Left)`
+//! means that the client has closed the connection itself. `on_an_old_server` returns a session
+//! that already knows that its server is older than 3.5. `pair.read` submits a `getData` that may
+//! be resent.
 
 use super::{create_reply, create2_reply, on_an_old_server, set_data};
 use crate::session::support::*;
