@@ -79,6 +79,7 @@ macro_rules! codes {
                 input.int().map(Self::from)
             }
 
+            // A code has a fixed size, and any bytes are valid.
             const IS_NUMBERS: bool = true;
 
             #[inline]

@@ -26,8 +26,8 @@ use crate::{SessionId, Zxid, hash::HashKey};
 /// How many places the ledger remembers. It forgets the one that was used longest ago.
 const MAX_PLACES: usize = 1024;
 
-/// The search for orphans lists the children of up to this many parents, which is enough for a
-/// semaphore. With more, it lists all ephemeral nodes of the session.
+/// The search for orphans lists the children of up to this many parents; a semaphore uses two. If
+/// there are more, it lists all ephemeral nodes of the session instead.
 const MAX_PARENTS: usize = 2;
 
 /// Where recipes have released nodes, and so where the search for orphans must look.
@@ -88,7 +88,7 @@ impl NodeLedger {
     /// Records a place, or widens its range of zxids to include `created`.
     pub(crate) fn add_place(&mut self, place: Place, created: RangeInclusive<Zxid>) {
         // A `Place::Node` is recorded when its node is released. The other kinds are recorded while
-        // their nodes are in use, and dropping the owner updates `released`.
+        // their nodes are in use, so `released` changes only later, when the owner is dropped.
         if matches!(place, Place::Node(_)) {
             self.released = Released::Anywhere;
         }

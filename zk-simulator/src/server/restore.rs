@@ -1,4 +1,6 @@
 //! Restores the tree of a real server from its files.
+//!
+//! `storage::Tree` holds the decoded files. The plain `Tree` is that of this in-memory server.
 
 use std::sync::Arc;
 
@@ -54,6 +56,7 @@ impl Tree {
         let restored = Node {
             mzxid: stat.mzxid,
             pzxid: stat.pzxid,
+            // Only ClickHouse Keeper counts writes to a node's children.
             child_sets: 0,
             mtime: stat.mtime,
             version: stat.version,

@@ -1,4 +1,7 @@
 //! The types and the macro behind the scenario table in `table.rs`.
+//!
+//! A *scenario* is one conformance test. An *adapter* runs the sans-IO core on a runtime such as
+//! tokio. A `Need` is a requirement of a scenario, such as a server with persistent watches.
 
 use std::{future::Future, pin::Pin};
 

@@ -1,5 +1,7 @@
 //! The requirements that a conformance scenario can have, and which settings meet them. A `Setting`
-//! is a kind of server together with the way in which clients reach it.
+//! is a kind of server together with the way in which clients reach it. The plain ones are `Memory`
+//! (an in-memory server) and `Real`. Others add a scripted resolver (`ByIo`), or split the byte
+//! stream (`SingleBytes`, `RandomPieces`). Versions such as 3.6 are ZooKeeper releases.
 
 use super::{Setting, setting::Kind};
 use crate::{ensemble, server::Version};
@@ -35,7 +37,7 @@ pub(super) enum Need {
     Throttling,
     /// A server that supports every operation that the client sends. An unsupported one causes a
     /// disconnect, and the outcome of other requests in flight is unknown. Scenarios that count
-    /// replies, or have several requests in flight, cannot have that.
+    /// replies, or have several requests in flight, would fail on such a disconnect.
     KnownOperations,
     /// Sessions that outlive their connections, which those of ClickHouse Keeper do not.
     LastingSessions,

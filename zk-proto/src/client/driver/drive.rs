@@ -1,7 +1,8 @@
 //! The loop that drives a client: it reads, lets callers run, writes, and handles timeouts.
 //!
-//! There are up to two connections: the *link*, which serves the session, and a short-lived
-//! *probe*, on which the machine checks another server.
+//! The *machine* is the sans-IO state machine that the loop drives. There are up to two
+//! connections: the *link*, which serves the session, and a short-lived *probe*, on which the
+//! machine checks another server.
 
 use core::{
     future::Future,
@@ -44,6 +45,7 @@ pub fn drive<M: Machine, I: Io>(mut machine: M, io: I) -> impl Future<Output = E
     async move {
         let machine = &mut machine;
         let io = &io;
+        // How to resolve a host name, look up DNS SRV records, and open a connection.
         let dialer = DialerFns {
             look_up: move |server: Server| Box::pin(async move { look_up(io, &server).await }),
             look_up_service: move |service: Server| Box::pin(async move { look_up_service(io, &service).await }),
@@ -80,7 +82,8 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Future for Driving<'_, M,
         let this = &mut *self;
         for _ in 0..MAX_TURNS_PER_POLL {
             let now = this.io.now();
-            // Read. Any step sets `is_busy` if the loop must take another turn without waiting.
+            // Poll DNS lookups, and read. `silent` records the addresses that did not answer a
+            // dial. Any step sets `is_busy` if the loop must take another turn without waiting.
             let (mut is_busy, lookup_deadline) = this.connections.poll_lookups(this.machine, cx, now);
             for connection in this.connections.link.iter_mut().chain(this.connections.probe.as_deref_mut()) {
                 is_busy |= connection.receive(this.machine, this.io, &mut this.connections.silent, cx, now);
@@ -136,7 +139,7 @@ impl<M: Machine, I: Io, D: Dialer<Stream = I::Stream>> Driving<'_, M, I, D> {
     }
 
     /// If the machine has given up the open connection, tells it whether the peer has acknowledged
-    /// the written bytes.
+    /// the written bytes. That distinguishes a silent server from a network that loses packets.
     fn report_tcp_acks(&mut self) {
         let Some(Connection { link, stage: Stage::Open(open) }) = &self.connections.link else { return };
         if matches!(self.machine.wants(), Wants::Link { id, .. } if id == *link) {

@@ -73,7 +73,8 @@ fn run(builder: Builder, options: ServerOptions, callers: impl FnOnce(Client)) -
     serving.join().unwrap()
 }
 
-/// Enables an injected bug, and asserts that one of the schedules finds it.
+/// Enables an injected bug, and asserts that one of the schedules finds it. `mistake` is the name
+/// of a deliberate bug that `--cfg zk_broken` compiles into the client.
 #[cfg(zk_broken)]
 fn assert_bug_is_found(mistake: &'static str, scenario: fn()) {
     crate::mistakes::set(Some(mistake));
@@ -180,6 +181,7 @@ fn a_caller_that_gives_up_does_not_block_the_others() {
 fn callers_of_a_full_session_get_their_places_in_turn() {
     in_many_schedules(|| {
         let mut config = Config::new("zk:2181".parse().unwrap());
+        // One request can be queued, and one in flight. Further callers wait for a free place.
         config.limits.backlog_requests = 1;
         config.limits.in_flight_requests = 1;
         run(Builder::from_config(config), ServerOptions::default(), |client| {

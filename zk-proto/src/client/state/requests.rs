@@ -2,7 +2,11 @@
 //!
 //! A request's tag is the key of its slot, so a reply finds its caller without a search. The
 //! session returns each tag exactly once. When a caller gives up a request that was sent, the slot
-//! stays as an orphan until then, and the caller does not wait.
+//! stays, as `Orphaned`, until the session returns its tag.
+//!
+//! All methods run under the client's mutex, so `wakes` collects the wakers to call after
+//! unlocking. `by` says whether the user or a background task makes a request: while the client is
+//! closing, `admit` refuses the user's requests first.
 
 use core::task::Waker;
 
@@ -197,6 +201,7 @@ impl ClientState {
                 let is_withdrawn = request.and_then(|request| self.session.withdraw(request)).is_some();
                 if is_withdrawn {
                     self.requests.0.remove(key);
+                    // The send queue has room again for a caller that waits to submit.
                     self.wait_queue.wake_first(wakes);
                 }
             }

@@ -38,6 +38,7 @@ pub struct CacheEvents {
     shared: Shared,
     /// The id under which `shared` tracks the events that this stream has yet to report.
     reader: u64,
+    /// The registration of this stream's waker.
     wait: Wait,
 }
 

@@ -138,7 +138,7 @@ impl OwnWatch {
 }
 
 /// The result of setting a watch on a node ahead. `Ok(None)` means that the node is already
-/// deleted.
+/// deleted. A `CheckedWatcher` also checks the node periodically, in case an event is withheld.
 type Watched = Result<Option<CheckedWatcher>, Error>;
 
 /// The watches of a waiter that expects to be the next holder.
@@ -190,8 +190,8 @@ impl ContenderQueue {
             Some(_) | None => self.watch_as_next(own, predecessor).await,
         };
         self.wait_until_gone(own.session(), predecessor, on_predecessor).await?;
-        // List again if the node has changed or the client has reconnected. A reconnect may follow
-        // a restore, which can put other nodes ahead.
+        // List again if the node has changed or the client has reconnected. The servers may have
+        // been restored from a backup in between, which can put other nodes ahead.
         let Some(earlier) = on_own.and_then(OwnWatch::if_unchanged) else { return Ok(None) };
         if earlier.is_recent(&self.client) {
             return Ok(Some(earlier));

@@ -121,7 +121,8 @@ impl OwnMembers {
     }
 
     /// Starts keeping `node`, and records the membership. Returns `None` if a membership already
-    /// has this name. The server could not catch that: both would see a node of their own session.
+    /// has this name. The server cannot detect that duplicate: both memberships share a session, so
+    /// each would take the node for its own.
     fn add(&self, id: &str, name: &LateName, node: KeptNode) -> Option<Kept> {
         // One lock covers the check and the insertion, because two threads may join at the same
         // time.

@@ -3,6 +3,8 @@
 //! A *lost attempt* is a write whose reply was lost with its connection. The client resends it, and
 //! runs these checks if the resend fails. They compare the node with the state that the write would
 //! have left, so an equal write of another client counts as this call's.
+//!
+//! `lost.last_zxid` is the last transaction that the client had seen before the lost attempt.
 
 use bytes::Bytes;
 

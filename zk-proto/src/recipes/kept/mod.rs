@@ -131,6 +131,7 @@ struct KeptSpec {
     parent_mode: CreateMode,
     /// Earlier sessions whose node this client may replace: see `KeptNode::replaces_session`.
     former: Vec<SessionId>,
+    /// The creates that got no reply, and that a stalled server may still apply.
     lost_creates: lost_creates::LostCreates,
 }
 
@@ -299,6 +300,7 @@ impl KeptNode {
     #[doc = burst_docs!(holds_node)]
     pub fn keep(self) -> Kept {
         let Self { client, mut spec, data } = self;
+        // The UUID depends on the session, so a `LateName` is provisional until there is one.
         if spec.is_protected {
             let name =
                 LateName::new(&client, path::name(&spec.path), |name, guid| format!("_c_{}-{name}", guid.dashed()));

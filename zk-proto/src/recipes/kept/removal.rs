@@ -2,8 +2,8 @@
 //!
 //! Such a *lost* write can still *land late*: a stalled server applies it after the client has
 //! moved to another connection. A [`LateWriteTracker`] knows for how long that is possible, for all
-//! requests sent since the tracker was created. Most recipes get theirs from `with_remedy`, which
-//! confines it to one call. This file needs trackers that live longer.
+//! requests sent since the tracker was created. The trackers here outlive a single call, so they do
+//! not come from the usual helper, `with_remedy`.
 
 use super::{
     KeptMode, TOUCH,
@@ -56,12 +56,15 @@ impl Removable for NodeToRemove {
         self.context.path.to_string()
     }
 
+    // Deletes the node. `remove_late_nodes` then starts background tasks that delete it again if a
+    // lost create lands.
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
         if self.is_path_known {
             self.context.try_to_remove(self.tracker).await?;
             self.context.remove_late_nodes(Naming::Fixed);
             return Ok(());
         }
+        // The node's sequence number is unknown, so search the parent's children for it.
         if let Some((path, _)) = self.context.find_numbered().await? {
             self.context.delete(&path, Version::Any).await?;
         }
@@ -91,7 +94,8 @@ impl StepContext {
             let node = NodeToRemove { context: self, is_path_known, kept_until, tracker };
             return cleanup::remove(&client, session, node).await;
         }
-        // The node is persistent. Reuse the tracker of the oldest lost create, to cover those too.
+        // The node is persistent. The tracker of the oldest lost create covers all later requests
+        // too, so use it if there is one.
         let tracker = self.spec.lost_creates.oldest().unwrap_or_else(|| LateWriteTracker::begin(&client));
         let remove =
             || async { Self { session: session(&client).await?, ..self.clone() }.try_to_remove(tracker).await };
@@ -119,6 +123,7 @@ impl StepContext {
         loop {
             let Some(stat) = tracker.wait_to_delete(&self.client, find).await? else { return Ok(()) };
             if let KeptMode::Ttl(_) = self.spec.mode {
+                // Delete the child that the client writes to in order to renew the TTL.
                 self.delete(&child(&self.path, TOUCH), Version::Any).await?;
             }
             match self.delete(&self.path, version(&stat)).await {

@@ -1,8 +1,8 @@
 //! Warns when the work of [`run`](super::LockGuard::run) continues after the loss of its guard.
 //!
-//! A background task warns if the work still exists `WORK_GRACE` after the loss. That misses work
-//! that ends sooner, or that blocks the task too. So `run` also checks when the work completes.
-//! Each guard warns at most once.
+//! The *work* is the future that the program passes to `run`. A background task warns if it still
+//! exists `WORK_GRACE` (1 s) after the loss. That misses work that ends sooner, or that blocks the
+//! task too. So `run` also checks when the work completes. Each guard warns at most once.
 
 use super::{shared::SharedState, status::LockStatus};
 use crate::{
@@ -17,7 +17,9 @@ use crate::{
 
 /// Counts the work of one call of `run` as running, until it is dropped.
 pub(crate) struct RunningWork<'a> {
+    /// The lock holder's node.
     own: &'a OwnNode,
+    /// The guard's state, behind a mutex that `with` locks.
     shared: &'a Observable<SharedState>,
 }
 
@@ -33,9 +35,9 @@ impl<'a> RunningWork<'a> {
             return;
         }
         let client = self.own.client();
-        // Read the published status. Calling `current_status` would make an overdue confirmation of
-        // the session (a *lapse*) final, although a reply that is not yet read may still confirm
-        // it.
+        // Warn if the guard is lost, or if no server has answered for so long that the session may
+        // have expired (`is_lapse_due`). Both checks only read. `current_status` would declare the
+        // lock lost for good in the second case, although an unread reply may still confirm it.
         let is_lost = self.shared.with(|shared| matches!(shared.status, LockStatus::Lost(_)));
         if (is_lost || client.is_lapse_due()) && !client.was_closed() {
             warn_once(client, self.shared, self.own.path());

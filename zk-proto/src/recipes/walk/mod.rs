@@ -81,6 +81,7 @@ use crate::{
 /// nodes. So if many large nodes follow small ones, up to 1,024 large nodes can arrive at once.
 #[must_use = "streams do nothing unless polled"]
 pub struct TreeWalk<N = NodeData> {
+    /// The nodes that the walk reads ahead. This is not the session's request window.
     window: Window,
     replies: Replies,
     /// Converts the parts that were read into the caller's node type.

@@ -28,6 +28,8 @@ pub(in crate::session) struct Home {
 }
 
 impl Home {
+    /// Returns whether `attempt` goes to this server. A name can resolve to several servers, so
+    /// this compares the index of the chosen address as well as the name and port.
     fn is_dialled_by(&self, attempt: &ConnectAttempt) -> bool {
         let address = |server: &Server| server.first_address(attempt.addresses);
         self.server.same_place(&attempt.server) && address(&self.server) == address(&attempt.server)
@@ -49,8 +51,8 @@ impl<T, W: Clone> Session<T, W> {
         }
         let (Some(home), Some(attempt)) = (&self.home, self.phase.attempt()) else { return false };
         if home.is_asked {
-            // `UNKNOWN_SESSION` is the other server's refusal, which has started the return. Any
-            // other cause means that the attempt at the home server has failed.
+            // Two links can end here. First `session_refused` drops the link to the other server,
+            // with `UNKNOWN_SESSION`. Any other cause comes from the attempt at the home server.
             return *cause != UNKNOWN_SESSION;
         }
         // An ordinary attempt at the home server has failed, so do not return to it later.
@@ -68,6 +70,8 @@ impl<T, W: Clone> Session<T, W> {
         let is_worth_saving = is_before_expiry && self.closing.is_none();
         if let Some(home) = &mut self.home {
             let was_home_tried = home.is_asked || home.is_dialled_by(attempt);
+            // `override_next` chooses the next server to dial. It fails if that is no longer
+            // listed.
             if is_worth_saving && !was_home_tried && self.rotation.override_next(&home.server) {
                 home.is_asked = true;
                 return self.drop_link(UNKNOWN_SESSION);

@@ -150,7 +150,7 @@ pub(in crate::session) struct Ready<T> {
     /// Whether the session read nothing because the event queue was full. Then the server's silence
     /// proves nothing.
     pub(in crate::session) backpressured: bool,
-    /// The number of bytes that the last call left in the input buffer.
+    /// The number of bytes that the last `handle_input` left in the input buffer.
     pub(in crate::session) unparsed_len: usize,
     /// How many parts (of at least 16 KiB) of the incomplete frame have arrived. Each new part
     /// counts as a sign of life.
@@ -206,7 +206,8 @@ impl<T> Ready<T> {
             buffer_pool: BufferPool::default(),
             unsupported: learnt.unsupported,
             unknown: UnsupportedOps::NOTHING,
-            // A foreign server lists its features, so no operation has to be tried out.
+            // `unproven` operations may be unsupported, which only trying them shows. ClickHouse
+            // Keeper (`foreign`) lists its features instead.
             gate: Gate::new(if outcome.foreign { UnsupportedOps::NOTHING } else { learnt.unproven }),
             bundles_reads: true,
             drains: false,
@@ -242,12 +243,13 @@ impl<T> Ready<T> {
     /// Returns the position of a caller's request in flight.
     pub(in crate::session) fn position(&self, request: RequestId) -> Option<usize> {
         let index = self.in_flight.partition_point(|entry| entry.id < request);
-        // An entry that `overtakes` only borrows the id of the entry before it.
+        // A request that was sent ahead of older ones (`overtakes`) repeats the id of the entry
+        // before it, to keep the queue sorted. It is not the caller's request.
         self.in_flight.get(index).is_some_and(|entry| entry.id == request && !entry.overtakes).then_some(index)
     }
 
-    /// Marks the reads in flight to be sent one by one from now on, if a bundle is among them: it
-    /// may have caused the disconnect. Returns whether one is.
+    /// Returns whether a bundle is in flight. If so, it may have caused the disconnect, so this
+    /// marks all reads in flight to be resent one by one.
     pub(super) fn dissolve_bundles(&mut self) -> bool {
         let has_bundle = self.in_flight.iter().any(|entry| entry.starts_bundle());
         if has_bundle {

@@ -117,8 +117,9 @@ impl Contact {
                 if message == Message::PeriodicSync && matches!(error, ErrorCode::ThrottledOp) {
                     self.proof = Proof::Throttled;
                 }
-                // The throttled reply itself still counts. It is as reliable as any reply between
-                // two periodic `sync`s, and the validity margin allows for those.
+                // The throttled reply itself still counts. Any reply between two periodic `sync`s
+                // may come from a server that is cut off, and the lock holder's deadline has a
+                // safety margin for that.
                 true
             }
             Proof::Throttled => {

@@ -51,9 +51,10 @@ pub(super) struct Followed {
     step: ChildWatch,
 }
 
-/// The point up to which the watches got events for all changes.
+/// The last state of the child list that the persistent watches are known to have been told of.
 #[derive(Debug)]
 enum Coverage {
+    /// The list as of this zxid. Used while the `cversion` is not known.
     Transaction(Zxid),
     /// The `cversion` of the parent.
     Version(i32),
@@ -91,6 +92,7 @@ impl<W: Clone> Registry<W> {
         }
         self.last_list_generation = self.last_list_generation.wrapping_add(1);
         let known = Coverage::Transaction(known);
+        // `Set` is only a placeholder: `schedule_exists` changes it to `Reading`.
         let followed = Followed { generation: self.last_list_generation, known, reported: 0, step: ChildWatch::Set };
         self.followed.insert(path, followed);
         self.schedule_exists(path);
@@ -196,7 +198,8 @@ impl<W: Clone> Registry<W> {
         let Some(followed) = self.followed.get_mut(&path) else { return !was_notified };
         match kind {
             WatchedEventKind::NodeChildrenChanged => {
-                // Unless the watch is `Set`, the reply to `exists` decides whether an event is due.
+                // Pass the event on only if the one-shot watch was `Set`. In the other states, the
+                // reply to the next `exists` shows whether a change went unreported.
                 let is_unreported = followed.step == ChildWatch::Set && !was_notified;
                 if is_unreported {
                     followed.reported = followed.reported.wrapping_add(1);

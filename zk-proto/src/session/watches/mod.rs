@@ -14,7 +14,11 @@
 //! because an event of a child implies a change of the list of children.
 //!
 //! For each path, the registry remembers the lists that the server should have it on, as the bit
-//! mask `on_server`. When the last watcher of a path leaves, the server's watch is removed too.
+//! mask `on_server`. The mask `left_over` has the lists whose removal the server has throttled.
+//! When the last watcher of a path leaves, the server's watch is removed too.
+//!
+//! A watch is `Pending` until its request is answered, and then `Set`. It is `Abandoned` if its
+//! caller drops it while it is pending. A *link* is one connection to a server.
 
 mod fire;
 mod follow;
@@ -207,6 +211,7 @@ impl<W: Clone> Registry<W> {
     pub(super) fn wire_mode(&mut self, kind: WatchKind, server_path: &str) -> (WireMode, PathLookup) {
         let found = self.paths.locate(server_path);
         let Some(path) = found.key else { return (WireMode::AsRequested, found) };
+        // A bit for each kind of watch that the path has, or is about to have.
         let mut kinds = 0;
         for watch in self.groups(path) {
             // The server has set a persistent watch even if its caller dropped it before the reply.
@@ -254,6 +259,7 @@ impl<W: Clone> Registry<W> {
         if kind.is_persistent() {
             // A confirmed persistent watch proves that the server supports them.
             self.without_persistent = false;
+            // Before 3.9, even an abandoned watch has replaced the path's other watches.
             if is_used || !modes_apart {
                 missing_kind = self.start_carrying(path, requested);
             }

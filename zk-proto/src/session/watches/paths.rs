@@ -1,4 +1,4 @@
-//! The watched paths, each under a small number.
+//! Interns the watched paths. A path's *number*, or `PathKey`, is the index of its record.
 //!
 //! There may be a hundred thousand, so they are packed into one string. Forgotten paths leave
 //! holes, which are closed when they take up more than half of it.
@@ -41,6 +41,7 @@ pub(super) struct Record {
     /// The lists that may still have a watch, because the server has throttled its removal. No
     /// watcher can rely on these.
     pub(super) left_over: u8,
+    /// False while the record is on the free list.
     is_taken: bool,
 }
 
@@ -141,7 +142,7 @@ impl Paths {
     }
 
     fn hash(&self, path: &str) -> u32 {
-        // Half of the hash is enough.
+        // `Table` takes 32-bit hashes.
         self.hash_key.hash(path.as_bytes()) as u32
     }
 

@@ -3,7 +3,7 @@
 //! This file passes watch events and replies to the registry, and queues the `setWatches` and
 //! `removeWatches` requests that result. It retries those that an overloaded server has throttled.
 //!
-//! Two terms recur:
+//! A *link* is one connection, and `Ready` is its state after the handshake. Two more terms recur:
 //!
 //! * The *replay* is the series of `setWatches` frames that restores all watches after a reconnect.
 //! * A *followed* child list is one that the session watches itself, with an `exists` and a
@@ -87,8 +87,9 @@ impl<T, W: Clone> Session<T, W> {
         };
         self.remove_from_server(removal);
         if let Some((path, kind)) = missing {
-            // The server lacks this watch. Set it from `zxid_before`, because a change that it has
-            // missed may be older than the reply's zxid.
+            // A one-shot watch on this path is not set on the server, for example because a server
+            // before 3.9 has just replaced it with a recursive one. Set it from `zxid_before`,
+            // because a change that it has missed may be older than the reply's zxid.
             self.submit_internal(OpCode::SetWatches, Internal::SetWatch { since: zxid_before }, |out| {
                 replay::set_one(&path, kind, zxid_before, out);
             });
@@ -181,6 +182,7 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Returns the resync event of the next persistent watch that may have missed something.
     pub(in crate::session) fn next_resync(&mut self) -> Option<Event<T, W>> {
+        // `resync` is the registry index at which to continue, or `None` if no such event is due.
         let found = self.watches.next_persistent(self.resync?);
         self.resync = found.as_ref().map(|(_, _, next)| *next);
         let (watch, path, _) = found?;
@@ -199,6 +201,8 @@ impl<T, W: Clone> Session<T, W> {
             Internal::SetWatch { since } => Some(since),
             _ => None,
         };
+        // Such a request is queued or in flight (`unanswered`), was throttled (`deferred`), or has
+        // not been built by the replay yet (`is_unfinished`).
         let unanswered = ready.in_flight.iter().chain(self.send_queue.iter()).filter_map(|entry| match entry.owner {
             Owner::Session(internal) => Some(internal),
             Owner::Caller { .. } | Owner::Orphan { .. } => None,
@@ -228,6 +232,7 @@ impl<T, W: Clone> Session<T, W> {
         let until = self.now + THROTTLE_BACKOFF;
         let throttled = ready.throttled.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
         if matches!(internal, Internal::SetWatches { .. }) && !throttled.has_replay() {
+            // This is the first throttled frame of the replay. Make `next_resync` start over.
             let first_slot = 0;
             let has_persistent_watch = self.watches.next_persistent(first_slot).is_some();
             self.resync = has_persistent_watch.then_some(first_slot);
@@ -310,8 +315,9 @@ impl<T, W: Clone> Session<T, W> {
 }
 
 impl<W: Clone> Registry<W> {
-    /// Notes that these lists may still have a watch on the path. Returns the removals that harm no
-    /// watcher. The others follow when the watchers have left.
+    /// Records that the server may still watch the path, because it has throttled a removal.
+    /// `lists` has a bit for each kind of watch. Returns the removals to send now. A watch that is
+    /// in use again is removed later, when its watchers have left.
     fn release_left_over(&mut self, server_path: &str, lists: u8) -> Vec<Removal> {
         if self.paths.has_room_for(server_path) {
             let path = self.paths.add(self.paths.locate(server_path), server_path);

@@ -93,6 +93,7 @@ impl Contents {
 }
 
 impl StoredKey {
+    /// Returns the plain key. `budget` limits the key derivation iterations that a file can demand.
     pub(super) fn decrypt(
         &self,
         password: Option<&str>,

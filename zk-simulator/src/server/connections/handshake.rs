@@ -2,7 +2,7 @@
 //! resumes a session.
 //!
 //! `read_only_flag` is the optional flag of the connect request. If the client omits it (`None`),
-//! the response omits it too.
+//! the response omits it too. `self.read_only` is the server's own mode: `None` if it is writable.
 
 use std::time::Duration;
 
@@ -123,6 +123,7 @@ impl Server {
         if let Some(other) = other_connection {
             self.drop_connection(other);
         }
+        // As in the Java server, the password is derived from the session id.
         let is_password_right = request.passwd.as_bytes() == java::password(id.0);
         let must_ask_leader = self.replica.is_some() && self.read_only.is_none();
         if is_password_right && must_ask_leader {
@@ -210,6 +211,7 @@ mod tests {
         assert_eq!(first.read_only, None);
         assert_eq!(first.passwd.as_bytes(), &[0; PASSWORD_BYTES][..]);
 
+        // ZooKeeper would refuse a client that is ahead of it. Keeper ignores the zxid.
         let seen = Zxid(i64::MAX);
         let again = ConnectRequest { session_id: first.session_id, last_zxid_seen: seen, ..request.clone() };
         let (_, second) = harness.connect_with(&again);

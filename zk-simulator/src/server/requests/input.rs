@@ -1,5 +1,7 @@
 //! Splits a connection's input into requests, and refuses those that are unauthenticated,
 //! unsupported, or writes to a read-only server.
+//!
+//! A `Slot` identifies a connection.
 
 use bytes::{Buf, Bytes, BytesMut};
 use zk_proto::{
@@ -90,8 +92,10 @@ impl Server {
         }
         let is_in_ensemble = self.replica.is_some();
         if is_in_ensemble {
+            // Forwards the request to the leader, or answers it after the earlier ones.
             return self.serve_in_order(slot, session, xid, op, body);
         }
+        // A test can have the session expire just before or just after this operation.
         if self.faults.take_expiry_before(op) {
             return self.expire_after_replies(slot, session);
         }

@@ -1,4 +1,6 @@
 //! Access control lists: validation, the stored form, and permission checks.
+//!
+//! `java::read` and `java::write` convert strings as the Java server does, including invalid UTF-8.
 
 use zk_proto::{
     acl::Perms,
@@ -153,7 +155,8 @@ mod tests {
 
     #[test]
     fn keeper_drops_unusable_entries_and_stores_an_open_acl_as_empty() {
-        /// An ACL, and what each version stores for it; `None` if it is refused.
+        /// An ACL, and what old and current ClickHouse Keeper store for it; `None` if it is
+        /// refused.
         struct Case {
             given: &'static str,
             old: Option<&'static str>,

@@ -3,6 +3,9 @@
 //! Preparing changes nothing. The operations of a multi are checked one after the other, against
 //! the tree with the changes of the earlier ones. They are applied only if all pass. Only quotas
 //! are checked against the unchanged tree.
+//!
+//! This simulated server can imitate several ZooKeeper releases, and ClickHouse Keeper
+//! (`is_keeper`, `Version::Keeper26`).
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -103,7 +106,7 @@ pub(crate) struct Preparation<'a> {
     options: &'a Options,
     session: SessionId,
     identities: &'a [Identity],
-    /// The nodes that earlier operations of the multi change, create, or (`None`) delete.
+    /// The nodes as earlier operations of the multi leave them. `None` marks a deleted node.
     pending: BTreeMap<String, Option<NodeFacts>>,
 }
 
@@ -276,6 +279,7 @@ impl<'a> Preparation<'a> {
 
     fn delete(&self, request: &DeleteRequest) -> Result<Change, ErrorCode> {
         let path = non_null_path(request.path.as_ref())?;
+        // Special nodes, such as `/zookeeper`, always exist.
         if path.contains('\0') || is_special(&path, self.options.version) {
             return Err(ErrorCode::BadArguments);
         }

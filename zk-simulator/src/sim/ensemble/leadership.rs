@@ -4,6 +4,9 @@
 //! fails, or has had no majority for [`sync_limit`](super::EnsembleOptions::sync_limit), all
 //! servers drop their clients. A connected majority then elects another leader, which begins a new
 //! epoch and gives every session its full timeout.
+//!
+//! `self.members` are the servers. `self.committed` is the committed tree with its sessions, which
+//! outlasts every leader.
 
 use zk_proto::Instant;
 
@@ -106,7 +109,7 @@ impl Ensemble {
         }
         let was_without_quorum = gives_up_at.is_some();
         if was_without_quorum {
-            // Restart the leader's unbroken period with a quorum.
+            // `decides_since` says since when the leader has had a majority without a break.
             self.decides_since = now;
         }
         let has_quorum = self.members[leader].is_connected() && self.is_majority(|member| member.is_connected());
@@ -143,6 +146,7 @@ impl Ensemble {
         let by = candidates[self.rng.below(candidates.len())].index;
         self.leadership = Leadership::Led { by, gives_up_at: None };
         self.decides_since = now;
+        // The new leader does not know which server each session is connected to.
         self.session_owners.clear();
         self.committed.begin_epoch();
         // Gives every session its full timeout.

@@ -4,6 +4,10 @@
 //! to all servers, or with a `Verdict` for the sender alone. Servers also report their active
 //! ("touched") sessions every half tick. The leader itself starts the transactions that expire
 //! sessions, containers and TTL nodes.
+//!
+//! `self.committed` is the leader's tree with its sessions. Each server is a *member*, with its own
+//! copy in `member.machine`. A session's *owner* is the server that it is connected to.
+//! `is_deciding` means that there is a leader with a majority.
 
 use std::collections::VecDeque;
 use std::time::Duration;

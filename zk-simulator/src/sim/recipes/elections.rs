@@ -3,10 +3,13 @@
 //!
 //! A leader writes its fencing token to a node that the election guards, in a transaction of its
 //! term. The tokens in that node must never decrease. Once faults have ended, candidates stay in
-//! their elections. So at rest each election has one leader, the first in the queue, and every
-//! observer sees it.
+//! their elections. So when the run has settled (is *at rest*), each election has one leader, the
+//! first in the queue, and every observer sees it.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//!
+//! The `Oracle` holds all committed transactions. `count` records that a run has reached a case.
+//! `is_settling` means that faults have ended. Bare time limits, such as `4_000`, are milliseconds.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -195,6 +198,7 @@ struct Campaign {
     election: usize,
     on_suspend: OnSuspend,
     candidate: Candidate,
+    /// The campaign's path and start, to check whether an injected fault explains an error.
     scope: Scope,
 }
 

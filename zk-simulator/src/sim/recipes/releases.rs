@@ -5,6 +5,10 @@
 //! has a node below `WRITING`. The *pointer* node, `CURRENT`, names the current release.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//!
+//! The `Oracle` holds all committed transactions. A *view* is what a subscriber sees, and its
+//! `set_by` is the zxid of the pointer's last write. A `Scope` records a call's paths and start, to
+//! check whether an injected fault explains its error.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -137,8 +141,9 @@ impl Publications {
     fn check_not_reported_as_failed(&self, oracle: &Oracle, name: &str, switched_at: Zxid) -> Result<(), Violation> {
         let Some(version) = version_of(oracle, name) else { return Ok(()) };
         let Some(reported_at) = self.failed.borrow().get(&version.publication).copied() else { return Ok(()) };
-        // The exception is a write that a stalled server delivers late: if the pointer was
-        // recreated since the report, it may have the expected version again.
+        // One sequence is allowed. A stalled server holds back the write to the pointer, and the
+        // call reports a failure. Then the pointer is recreated, and has the expected node version
+        // again. So the write succeeds when it finally arrives.
         let pointer = oracle.node_at(CURRENT, switched_at);
         let was_recreated = pointer.is_some_and(|node| reported_at < node.czxid && node.czxid < switched_at);
         let is_allowed = oracle.is_late(switched_at) && was_recreated;
@@ -149,6 +154,7 @@ impl Publications {
 /// Checks that `change` does not mark a release for deletion while a client writes it.
 fn check_deletion_mark(change: &Change, oracle: &Oracle) -> Result<(), Violation> {
     let Some(name) = change.path.strip_prefix(RELEASES).and_then(|rest| rest.strip_prefix('/')) else { return Ok(()) };
+    // The data of a release's node begins with its state, such as `published` or `leaving`.
     let is_marked = oracle.data_at(&change.path, change.zxid).starts_with(b"leaving");
     if !is_marked {
         return Ok(());

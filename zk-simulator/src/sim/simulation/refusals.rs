@@ -52,6 +52,7 @@ impl RefusalInjector {
     pub(super) fn new(seed: u64) -> Self {
         // The inverted seed gives other numbers than the run's main generator.
         let mut rng = Rng::new(!seed);
+        // Half of all runs have no refusals.
         let kinds = match rng.below(8) {
             0..4 => Vec::new(),
             4 => vec![rng.choose(Refusal::ALL)],
@@ -77,6 +78,7 @@ impl Simulation {
     /// Begins the next refusal, and schedules the one after it.
     pub(super) fn inject_next_refusal(&mut self) {
         let now = self.now();
+        // `trouble` is the length of the run's first phase, in which faults are injected.
         let end_of_faults = Instant::ORIGIN + self.config.trouble;
         let latest_end = end_of_faults - MARGIN;
         let Some(delay) = self.refusals.pause() else { return };
@@ -202,6 +204,7 @@ impl Simulation {
         {
             let mut net = self.net.borrow_mut();
             net.note(|| format!("{path} allows {perms}"));
+            // Tells the run's checks whether clients may read the node from now on.
             net.wire.oracle.set_hidden(path, !perms.contains(Perms::READ));
         }
         let acl = Some(vec![Acl::new(perms, "world", "anyone")]);

@@ -1,5 +1,8 @@
 //! Moves bytes between the network and the ensemble. *Up* is the direction from a client to its
 //! server, and *down* is the reverse.
+//!
+//! The network knows a connection by its `id`, and the ensemble by its `Endpoint`. The *oracle* is
+//! the history of committed transactions, against which the run is checked.
 
 use super::Simulation;
 use crate::sim::{
@@ -36,6 +39,7 @@ impl Simulation {
             return;
         };
         let has_input = !connection.up.arrived.is_empty();
+        // Appends the new bytes to those that the server has not consumed yet.
         let mut input = std::mem::take(&mut connection.input);
         input.unsplit(std::mem::take(&mut connection.up.arrived));
         let is_closed_by_client = connection.up.closed.is_some();
@@ -50,6 +54,7 @@ impl Simulation {
             self.ensemble.handle_disconnected(endpoint);
             net.close_by_server(id, Close::Fin);
         } else if should_cut {
+            // An injected fault: the server has the request, but its reply is lost.
             net.record_fault(Fault::CutBehindRequest);
             net.note(|| format!("C{id} is cut behind what has arrived"));
             net.cut(id, Close::Reset);
@@ -83,8 +88,9 @@ impl Simulation {
 
     fn record_transaction(&self, transaction: &Transaction) -> Result<(), Violation> {
         let mut net = self.net.borrow_mut();
-        // Add the transaction to the run's digest. Tags 1 and 2 are for a client's writes
-        // and reads. The last field is unused.
+        // Add the transaction to the run's digest, a hash of its events. Each event is four
+        // numbers, the first of which is its kind (1 and 2 are a client's writes and reads). The 0
+        // is padding.
         const TRANSACTION_TAG: u64 = 3;
         let zxid = u64::try_from(transaction.zxid.0).unwrap_or_default();
         net.trace.mix([TRANSACTION_TAG, zxid, transaction.effects.len() as u64, 0]);

@@ -3,6 +3,9 @@
 //! `recipe` sets up a recipe, or just a node with one child (`with_tree`). Each `call` names a
 //! method that is started many times at once, and how its cost is [`Expected`] to grow with the
 //! number of calls. Its closure gets the result of the setup, and a string that is unique per call.
+//!
+//! `LINEAR` and `SUPERLINEAR` give that growth for calls on one shared path. With `HOLDS_NODE`,
+//! each call holds an ephemeral node. With `CONTENDS`, it also lists the nodes of the other calls.
 
 use zk_proto::recipes::{
     discovery::{Discovery, ServiceInstance, Strategy},
@@ -11,7 +14,8 @@ use zk_proto::recipes::{
 
 use super::*;
 
-/// For a recipe that a client needs only once for each path.
+/// For a recipe that a client needs only once for each path: each call gets a path of its own, and
+/// the cost grows linearly.
 const ONE_PER_PATH: Expected = &[(Separate, Linear)];
 
 pub(super) fn add(table: &mut Table) {

@@ -2,6 +2,9 @@
 //!
 //! `run.operator` is a client that no fault affects, and whose requests are not counted.
 //! `contend` runs a closure on several concurrent clients, several times ("turns") on each.
+//!
+//! The cost table records what each program costs under faults. That includes its longest wait,
+//! which `run.timed` and `run.each` measure, and its failed calls, which `run.note_call` counts.
 
 use zk_proto::recipes::{LeadOutcome, LeaderLatch, LeaderObserver, Leadership};
 

@@ -122,7 +122,8 @@ impl Lifecycle {
     }
 
     /// Polls the future of a task, except in a pause and for `delay` after it. Returns `None` when
-    /// the process ends first.
+    /// the process ends first. Only client drivers pass a nonzero `delay`, so that after a pause
+    /// the program's tasks run first, and act on what they knew before it.
     pub(super) async fn run<F: Future>(&self, future: F, delay: Duration) -> Option<F::Output> {
         let mut future = pin!(future);
         let mut pause = pin!(sleep_until(Instant::now()));

@@ -1,8 +1,9 @@
 //! Formats the report of a failed run of `explore`: its faults, the steps around them, the cause,
 //! and how to repeat it.
 //!
-//! A *step* is one line of the report, such as a request or a watch event. A *moment* identifies a
-//! step at which a fault can be injected, such as "request 3 of client 1".
+//! `explore` runs a test many times. Each run has a *plan*, the list of faults to inject. A *step*
+//! is one line of the report, such as a request or a watch event. A *moment* identifies a step at
+//! which a fault can be injected, such as "request 3 of client 1".
 
 use std::{error::Error, fmt, thread, time::Duration};
 
@@ -139,7 +140,8 @@ impl Report<'_> {
             );
         }
         // A task of `tokio::spawn` keeps running while its simulated process is paused or has
-        // crashed. If waiting may fix the test, mention that only when such a task has panicked.
+        // crashed. This hint is left out if a lasting fault may explain the failure and no spawned
+        // task has panicked.
         let halts_process = |injection: &Injection| {
             matches!(injection.fault, Fault::Paused | Fault::Crashed)
                 && self.process_name(injection.moment.client).is_some()

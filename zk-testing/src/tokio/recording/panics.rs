@@ -1,5 +1,7 @@
 //! Records panics during a run of `explore` as its failure. tokio catches the panics of spawned
 //! tasks, so only a panic hook sees them.
+//!
+//! `explore` runs a test many times, with different faults. A `Recording` is the log of one run.
 
 use std::{
     any::Any,
@@ -26,6 +28,7 @@ pub(in crate::tokio) fn install_hook() {
     *installed = Arc::downgrade(&alive);
     let previous = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
+        // Moves `alive` into the closure: see `INSTALLED`.
         let _alive = &alive;
         let Some(recording) = Recording::current() else { return previous(info) };
         // Always print a second panic: the report contains only the first failure, and a second
@@ -44,7 +47,7 @@ pub(in crate::tokio) fn install_hook() {
     }));
 }
 
-/// Fails the run when a task panics, even if the program has taken the hook and does not call it.
+/// Fails the run when a task panics, even if the program has replaced our panic hook.
 pub(in crate::tokio) async fn reporting_panics<F: Future>(task: F) -> F::Output {
     let mut task = Box::pin(task);
     poll_fn(|cx| {

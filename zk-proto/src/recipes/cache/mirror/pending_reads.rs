@@ -84,7 +84,7 @@ struct State {
     expected: Expected,
     /// Whether the cache is incomplete without the answer.
     is_required: bool,
-    /// `Some` if the read may add a node.
+    /// The read's registration in `additions`. `Some` if the read may add a node.
     ticket: Option<Ticket>,
     flight: Option<InFlight>,
 }
@@ -314,10 +314,11 @@ impl PendingReads {
         let state = self.slots[pending.index as usize].as_mut()?;
         let mut flight = state.flight.take()?;
         flight.is_awaited = self.additions.is_awaited(state.ticket);
-        // A read that an event has caused is not required, or a round might never end while nodes
-        // are being created. But such a read can do the round's work: it may find an old node
-        // before the parent's child list does, or fetch a child list that the round then skips. So
-        // its follow-up reads are required while the round waits for this node or its parent.
+        // Reads that watch events cause are not required, or a round might never end while nodes
+        // are being created. But such a read can take over work from the round. It may find an old
+        // node before the parent's child list does, or fetch a child list that the round then
+        // skips. The round must still wait for the nodes below. So the follow-up reads are required
+        // if the round requires a read of this node or its parent.
         flight.is_required = state.is_required
             || self.requires(&pending.path)
             || path::parent(&pending.path).is_some_and(|parent| self.requires(parent));

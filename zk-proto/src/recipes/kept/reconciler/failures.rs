@@ -47,7 +47,8 @@ impl Reconciler {
     /// it has updated `self.seen`, `Ok(false)` if there was no check, and `Err` if it has failed.
     pub(super) fn handle_failure(&mut self, error: Error, action: FailedAction, has_observed: Result<bool, Error>) {
         let is_seen_current = has_observed == Ok(true);
-        // `Find` searches for a sequential node after a lost create. If it fails, the doubt stays.
+        // `Find` searches for a sequential node after the reply to its create was lost. If the
+        // search fails, it is still unknown whether the node was created.
         self.is_creation_in_doubt = action == FailedAction::Find;
         match ErrorClass::of(&error) {
             // The reply was lost, so only the node can show whether the request was applied.
@@ -75,7 +76,8 @@ impl Reconciler {
     /// Handles an error that is not due to a lost connection, an ended session or throttling.
     fn handle_definite_error(&mut self, error: Error, action: FailedAction, is_seen_current: bool) {
         match (error.code(), action) {
-            // A node is already there. A sequential node without a number has no path to check.
+            // A node is already there, so look at it. (`TakeOver` replaces another session's node.)
+            // `self.path` is `None` for a sequential node until its number is known.
             (Some(ErrorCode::NodeExists), FailedAction::Create | FailedAction::TakeOver) if self.path.is_some() => {
                 self.resume(is_seen_current);
             }
@@ -92,7 +94,8 @@ impl Reconciler {
             (Some(ErrorCode::NoNode), FailedAction::Create) if self.spec.parents == Parents::Ensured => {
                 self.try_later(error, Phase::BackingOff)
             }
-            // The ACL may allow writes but no reads. Write the data without comparing it first.
+            // The caller's data must replace whatever the node has. The ACL may allow writes but no
+            // reads, so write without comparing first. `repair` limits how often that happens.
             (Some(ErrorCode::NoAuth), FailedAction::Read) if !self.accepts_changes() => match self.seen {
                 Some(stat) => self.repair(|reconciler| reconciler.write(stat)),
                 None => self.check(),

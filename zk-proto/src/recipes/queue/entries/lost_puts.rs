@@ -3,8 +3,8 @@
 //! The put searches the queue's child list for its unique name prefix. One disconnect can lose many
 //! puts, and if each of them listed a long queue, they would overload the ensemble just as it
 //! recovers. But any list that was requested after the disconnect is recent enough for all of them.
-//! So the first put requests the list, and the others find that request in a [`Registry`], and
-//! share its result.
+//! So the first put requests the list, and the others find that request in a [`Registry`] (a
+//! per-client table, keyed by path), and share its result.
 
 use std::sync::Arc;
 
@@ -50,6 +50,7 @@ impl Store {
         let list = self.list_since_last_disconnect();
         // Other puts can find the request for as long as any put waits for it.
         let _registered = Registry::add(&self.client, &self.path, list.clone());
+        // Waits for the list. `None` if the task ends without one.
         let names = list.children.find_or_end(|result| result.0.clone()).await;
         names.is_some_and(|names| names.iter().any(|name| name.starts_with(prefix)))
     }
@@ -57,8 +58,8 @@ impl Store {
     /// Returns the request that another put has made since the last disconnect, or starts one.
     fn list_since_last_disconnect(&self) -> SharedList {
         let session = self.client.session();
-        // No `with_remedy`: that helper creates a tracker for a write, and nothing is written here.
-        // The tracker serves only to detect a disconnect.
+        // The tracker serves only to detect a disconnect. Nothing is written here, so it does not
+        // come from `with_remedy`, the usual helper for writes.
         let disconnect_mark = LateWriteTracker::begin(&self.client);
         Registry::<SharedList>::at(&self.client, &self.path)
             .find(|list| list.session == session && list.disconnect_mark == disconnect_mark)
@@ -68,6 +69,8 @@ impl Store {
     /// Lists the entries after a `sync`, in a background task. If one of the puts made the request
     /// itself, the others would hang whenever its caller stopped polling it.
     fn spawn_list(&self) -> Subscription<ListResult> {
+        // The two ends of a watch channel. `unwanted` completes when the subscription is dropped,
+        // and `first!` is a biased `select!`.
         let (publisher, subscription) = publish(&self.client, ListResult(None));
         let path = self.path.clone();
         self.client.spawn(|client| async move {

@@ -23,7 +23,7 @@ impl Backoff {
     /// For throttled requests (see [`after_throttling`]), and for workers that compete for the
     /// items of a queue.
     pub(crate) const THROTTLED: Self = Self::new(Duration::from_millis(20), Duration::from_secs(1));
-    /// For the task of a guard, whose status is in doubt until a retry succeeds.
+    /// For the task that checks a lock holder's node. The lock is in doubt until a retry succeeds.
     pub(crate) const HOLDER: Self = Self::new(Duration::from_millis(20), Duration::from_secs(5));
     /// For a task that repeats a few requests.
     pub(crate) const TASK: Self = Self::new(Duration::from_millis(100), Duration::from_secs(10));
@@ -86,6 +86,7 @@ pub(crate) fn after_throttling(client: &Client) -> Sleep {
 pub(crate) fn jittered(client: &Client, delay: Duration) -> Duration {
     let mut random = [0; 8];
     client.fill_random(&mut random);
+    // A random duration below `delay / 2`.
     let jitter = part(delay / 2, u64::from_be_bytes(random));
     delay - jitter
 }

@@ -1,4 +1,7 @@
 //! Checks what a client reads, against its requests and against the committed history.
+//!
+//! A `Link` is one connection. `oracle` holds the committed transactions, which `deed` looks up by
+//! zxid. `history` is something else: what each client has seen on its connections so far.
 
 use std::time::Duration;
 
@@ -71,6 +74,7 @@ impl Link {
             return Ok(());
         }
         self.stage = Stage::Open(session);
+        // `deferred` has the clients whose `setWatches` was throttled on their latest connection.
         history.deferred.remove(&self.process);
         self.timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
         if session != requested {
@@ -120,7 +124,8 @@ impl Link {
             }
             return Err(self.violation(format!("a reply to xid {xid} out of order")));
         };
-        // Records injected refusals, which other checks allow for.
+        // Records errors from injected throttling, quotas and ACLs, so that other checks accept
+        // them.
         for (path, code) in request.refusals(err, &frame.slice(ReplyHeader::MIN_BYTES..)) {
             history.refusal_log.handle_refusal(Refused {
                 process: self.process,

@@ -1,4 +1,7 @@
 //! Tests that [`Wire`] detects protocol violations by clients and servers.
+//!
+//! `Wire` sees the bytes that a client writes and reads. It compares replies with its `Oracle`, the
+//! history of committed transactions. `AUTH` and `SET_WATCHES` are the protocol's reserved xids.
 
 use std::time::Duration;
 
@@ -45,7 +48,8 @@ impl Tap {
         self.wire.read(self.link, bytes, recorder)
     }
 
-    /// Replaces the connection, and writes a connect request on the new one.
+    /// Replaces the connection, and writes a connect request on the new one. `seen` is the last
+    /// zxid that the client claims to have seen.
     fn send_connect_request(&mut self, session: SessionId, seen: i64) -> Result<(), Violation> {
         self.wire.close(self.link, self.now);
         self.link += 1;

@@ -2,6 +2,9 @@
 //!
 //! Each created or set value is unique, so that the checks can find it in the committed history.
 //! The shared ledger records each such value, and what the client was told about its write.
+//!
+//! `self.process` draws random numbers (`below`, `once_in`), and reports failed checks.
+//! `self.mode()` draws how to make a call; it is unrelated to a node's create mode.
 
 use std::time::Duration;
 
@@ -37,7 +40,8 @@ impl Actor {
         };
         let mode = self.mode();
         if let Some((created, stat)) = self.write(format!("create {path}"), &payload, call, mode).await {
-            // With no session and zxid 0, any state in the node's history is accepted.
+            // The reply must show a state that the node has had. The last argument normally rules
+            // out states older than the client had seen. These values rule out none.
             self.check_reply_state(
                 &created,
                 Some(&stat),

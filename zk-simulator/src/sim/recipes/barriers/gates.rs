@@ -1,10 +1,11 @@
 //! The workload of single [`Barrier`]s ("gates"), which some clients set and remove while others
 //! wait.
 //!
-//! A barrier node must not reappear after its removal. So each creation must be explained by a
-//! `set` of that session and path that is in progress, or was *given up* (it was cancelled or
-//! failed). A stalled server may hold back the create of such a call, and deliver it as a *late
-//! write*, after later requests of the session.
+//! A barrier node must not reappear after its removal. So only a `set` in progress may create it,
+//! with one exception. A `set` is *given up* if it is cancelled or fails. A stalled server may hold
+//! back its create, and deliver it after later requests of the session, as a *late write*.
+//!
+//! The `Oracle` holds all committed transactions. `count` records that a run has reached a case.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -73,6 +74,7 @@ impl Worker<Rooms> {
                 _ => _ = self.client.set_data(setter.path, b"boo").await,
             }
         };
+        // Repeats while faults are injected, with pauses of up to 1,500 ms.
         if !self.repeat(1_500, operate).await {
             return;
         }
@@ -89,6 +91,7 @@ impl Worker<Rooms> {
     async fn set(&self, setter: &Setter, gate: &Barrier, polls: usize) {
         let was_previous_given_up = setter.is_setting.replace(true);
         let outcome = cancel_after_polls(self.call(&[setter.path], gate.set()), polls).await;
+        // The outer `None` means cancelled, and the inner one failed.
         let is_set = outcome.flatten().is_some();
         if was_previous_given_up || !is_set {
             self.note_given_up(setter);
@@ -130,6 +133,8 @@ impl Worker<Rooms> {
             let path = self.choose(&GATES);
             let gate = self.gate(path);
             let began = self.last_committed();
+            // `call` lets the simulator detect a wait that hangs. `scope` lets `ok` check whether
+            // an injected fault explains an error. One wait in 6 is cancelled within 10 polls.
             let call = self.track_call(format!("to pass {path}"));
             let scope = self.scope(&[path]);
             let passed = cancel_after_polls(gate.wait(), self.draw_poll_limit(6, 10)).await;

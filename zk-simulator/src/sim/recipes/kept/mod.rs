@@ -4,6 +4,8 @@
 //! A kept node must exist until its owner gives it up. So every committed deletion needs a reason
 //! in the [`Ledger`]. One such reason is an *operator*: a task that deletes the node of another
 //! process on purpose.
+//!
+//! The `Oracle` holds all committed transactions, and `deed` looks one up by its zxid.
 
 mod groups;
 mod nodes;
@@ -107,8 +109,8 @@ impl Ledger {
         if !has_given_up {
             return false;
         }
-        // The deleter may have meant its own node, which another session had replaced meanwhile. A
-        // conditional delete cannot prevent that if both nodes have the same version.
+        // One race is allowed: the deleter checks its own node, another session replaces that node,
+        // and then the delete arrives. It succeeds if both nodes have the same version.
         let earlier_states = oracle.states(path, Zxid(0), Zxid(change.zxid.0 - 1));
         earlier_states.iter().flatten().any(|earlier| earlier.owner == deleter && earlier.version == node.version)
     }

@@ -1,4 +1,7 @@
 //! Conformance scenarios for [`NodeCache`], which follows the data of one node.
+//!
+//! A *view* is a snapshot of the cache, and its `trouble` is the error of a failed read.
+//! `cache.when` waits until its closure returns `Some` for a view.
 
 use std::time::Duration;
 
@@ -32,6 +35,7 @@ pub async fn a_node_is_followed_through_deletions_and_creations(context: TestCon
     let client = context.client().await;
     let other = context.client().await;
     let cache = NodeCache::new(&client, "/node").unwrap();
+    // The first read may or may not have been answered yet.
     assert!(!cache.current().is_initialized() || cache.current().node == NodeState::Absent);
 
     let mut view = wait_for_fresh_view(&cache).await;

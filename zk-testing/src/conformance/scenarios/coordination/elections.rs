@@ -192,6 +192,7 @@ pub async fn writes_of_a_former_leader_are_refused(context: TestContext) {
 
     let refused = candidate.transaction(&term).set_data("/guarded", b"not mine", None).await;
     assert_eq!(error_code(refused), ErrorCode::NoNode);
+    // `proclaim` sets the data of the leader's node.
     assert_eq!(error_code(candidate.proclaim(&term, b"x").await), ErrorCode::NoNode);
     assert_eq!(one.get_data("/guarded").await.unwrap().0, "mine");
     assert_eq!(in_time(candidate.lost(&term)).await, LeadershipLoss::Removed);
@@ -249,6 +250,7 @@ pub async fn participants_can_have_names_that_another_program_expects(context: T
 
 pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
     let client = context.client().await;
+    // `epoch` numbers a term, by incrementing the counter node at the given path once per term.
     let latch = LeaderLatch::new(&client, "/elections/epochs").unwrap();
     let candidate = latch.campaign();
     for expected in 1..=3 {
@@ -271,6 +273,7 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
             );
         }
     }
+    // The node contains "<epoch> <fencing token>".
     let data = client.get_data("/epochs/one").await.unwrap().0;
     assert!(data.starts_with(b"3 "), "{data:?}");
 

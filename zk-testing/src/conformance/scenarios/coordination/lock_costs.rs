@@ -1,5 +1,8 @@
 //! A conformance scenario that counts the requests and events of handing over a [`Lock`] with many
 //! waiters. The count must not grow with their number.
+//!
+//! The waiters use `fast_handover`: each watches the node two places ahead. When that node is
+//! deleted, the waiter is next in line, and lists the queue before its turn comes.
 
 use std::{
     collections::BTreeMap,
@@ -36,7 +39,8 @@ pub async fn a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_
     for _ in 0..CLIENTS {
         clients.push(context.connect(&server.address().to_string()).await);
     }
-    // The server could delete a container before the last assertion on its children.
+    // Creates a persistent parent. The lock would create a container, which the server could delete
+    // before the last assertion on its children.
     in_time(clients[0].create("/lock", b"")).await.unwrap();
     let mut guard = in_time(Lock::new(&clients[0], "/lock").unwrap().acquire()).await.unwrap();
     let mut waiting = queue_waiters(&server, &clients).await;

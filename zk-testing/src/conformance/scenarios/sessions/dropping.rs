@@ -1,5 +1,8 @@
 //! Conformance scenarios for dropping a client in any state: it must leak no connection, session,
 //! watch or task.
+//!
+//! `monitored` reads a metric from the server's `mntr` output. `within` returns `None` on a
+//! timeout, and `in_time` panics.
 
 use std::time::Duration;
 
@@ -133,6 +136,7 @@ pub async fn a_client_that_is_dropped_while_it_connects_leaves_nothing(context: 
     // Cancels `connect` 20 µs later in each round, to hit different stages of the handshake.
     for round in 0..100 {
         drop(within(Duration::from_micros(20 * round), builder_with_long_timeout(&context, &servers).connect()).await);
+        // Also drops a client that connects in the background, and has a request queued.
         let lazy = builder_with_long_timeout(&context, &servers).connect_lazy();
         let pending = lazy.create("/own", b"").ephemeral().send();
         pause(Duration::ZERO).await;
@@ -166,6 +170,7 @@ pub async fn a_client_dropped_while_disconnected_stops_connecting(context: TestC
 pub async fn no_thread_and_no_socket_remains_in_the_process(context: TestContext) {
     let server = context.server();
 
+    // A child process drops clients in every state, and panics if one leaks a resource.
     let mut process = Process::create_and_drop_clients(&server.connect_string());
 
     process.wait_for_line("nothing is left");

@@ -3,6 +3,8 @@
 //!
 //! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
 //! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
+//!
+//! A *view* is a snapshot of the cache. `in_time` panics if a future takes too long.
 
 use zk_proto::{
     SessionId,
@@ -65,6 +67,7 @@ pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
     assert_eq!(one.get_data("/settings/db/host").await.unwrap().0, b"db-7".as_slice());
     one.create("/settings/by-hand", b"hello").await.unwrap();
     wait_for_view(&second, |view| view.get("by-hand").is_some_and(|value| value == "hello")).await;
+    // A key must be a valid relative path.
     for key in ["", "/a", "a/", "a//b", ".."] {
         assert!(matches!(first.set(key, &"x".into()).await, Err(Error::Invalid(_))), "{key:?}");
     }
@@ -73,6 +76,7 @@ pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
 pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: TestContext) {
     let client = context.client().await;
     let map = map(&client, "/settings");
+    // `compare_and_set` writes only if the entry is still as the given view shows it.
     let empty = in_time(map.ready()).await.unwrap();
     assert!(in_time(map.compare_and_set(&empty, "a/b", &"1".into())).await.unwrap().applied().is_some());
     assert!(in_time(map.compare_and_set(&empty, "a/b", &"2".into())).await.unwrap().applied().is_none());

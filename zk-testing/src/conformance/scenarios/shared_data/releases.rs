@@ -97,6 +97,7 @@ pub async fn switching_makes_an_earlier_release_current_again(context: TestConte
     assert_eq!(in_time(releases.switch_to(&new)).await.unwrap(), Outcome::Applied(()));
     wait_for_release(&subscriber, |view| view.name() == Some(&new)).await;
 
+    // A malformed name, and a well-formed one (number and unique id) that was never published.
     for missing in ["nothing", "0000000099-0123456789abcdef0123456789abcdef"] {
         assert_eq!(in_time(releases.switch_to(missing)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
     }
@@ -157,7 +158,8 @@ pub async fn a_pointer_to_a_missing_release_is_rejected_and_the_last_one_stays(c
     let name = publish(&releases, &settings(3, "a")).await;
     let whole = wait_for_release(&subscriber, |view| view.value().is_some()).await;
 
-    // `set_by` is the zxid of the pointer's last write, so it tells each rejection from the last.
+    // `set_by` is the zxid of the pointer's last write. When it changes, the subscriber has seen
+    // the new bad value.
     let mut view = whole.clone();
     for bad in ["", "nonsense", "0000000099-0123456789abcdef0123456789abcdef"] {
         client.set_data("/config/current", bad).await.unwrap();

@@ -11,6 +11,7 @@ use zk_proto::{
 
 use crate::conformance::{TestContext, in_time};
 
+/// Up to three attempts, without a delay between them.
 const POLICY: RetryPolicy = RetryPolicy::fixed(Duration::ZERO).attempts(3);
 
 async fn data(client: &Client, path: &str) -> Option<String> {
