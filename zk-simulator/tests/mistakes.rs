@@ -1,5 +1,7 @@
 //! Checks that the simulator finds each injected bug ("mistake") in `zk-tests/mistakes`, with the
 //! same workloads that check the client in CI. `.ci/nightly mistakes` builds and runs this.
+//!
+//! A build with `--cfg zk_broken` contains the bugs, and `mistakes::set` switches one on by name.
 #![cfg(zk_broken)]
 
 use std::env;

@@ -58,7 +58,8 @@ pub(super) fn ephemerals(text: &str) -> Option<Vec<(SessionId, Vec<String>)>> {
     paths_by_session(lines.take_while(|line| !line.starts_with("Connections dump:")))
 }
 
-/// Groups lines with a tab under the last line without one.
+/// Returns each unindented line with the tab-indented lines below it. `None` if the first line is
+/// indented.
 fn groups<'a>(lines: impl Iterator<Item = &'a str>) -> Option<Vec<(&'a str, Vec<&'a str>)>> {
     let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
     for line in lines.filter(|line| !line.is_empty()) {

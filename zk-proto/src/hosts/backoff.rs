@@ -52,6 +52,7 @@ impl Backoff {
         let failures_in_round = failures % servers;
         match (failed_rounds, failures_in_round) {
             (0, 0) => Duration::ZERO,
+            // A round has just ended.
             (rounds, 0) => {
                 let longest = self.pause(rounds);
                 between(longest / 2, longest, rng)

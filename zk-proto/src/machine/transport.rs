@@ -1,6 +1,7 @@
 //! One stream of a [`Pump`](super::Pump), with its partial reads and writes.
 //!
-//! A *turn* is one call of `Pump::turn`.
+//! A pump moves bytes between non-blocking streams and the sans-IO state *machine*. A *turn* is one
+//! call of `Pump::turn`, and a *link* is one connection to one server.
 
 use core::time::Duration;
 use std::{
@@ -116,9 +117,9 @@ impl<S: Read + Write> Transport<S> {
         has_work: &mut bool,
     ) -> io::Result<()> {
         let mut buffer = [0; READ_BYTES];
-        // After a pause, read past the usual limit to empty the socket. Reads that do not fill
-        // `buffer` are new input rather than that backlog, so the usual limit still applies to
-        // them.
+        // Normally a turn ends after `MAX_READS_PER_TURN` reads. After a pause, it must empty the
+        // socket. A read that fills `buffer` is then part of the backlog, so only the shorter reads
+        // count towards the limit.
         let mut short_reads = 0;
         for reads in 0..READS_AFTER_PAUSE {
             let was_paused = || machine.poll_timeout().is_some_and(|due| due + PAUSE <= now);

@@ -43,7 +43,8 @@ impl Tree {
         if in_utf8 == expected.tree_digest {
             return Some(true);
         }
-        // Only paths that are not ASCII depend on the charset, so only they are hashed again.
+        // Only non-ASCII paths depend on the charset. Subtract their CRCs from the sum, and add
+        // them back as hashed in each candidate charset.
         let not_ascii: Vec<_> = self.hashed_nodes().filter(|(path, _)| !path.is_ascii()).collect();
         let ascii_sum = in_utf8.wrapping_sub(sum(not_ascii.iter().copied()));
         let matches = |encode: Encode<'_>| {

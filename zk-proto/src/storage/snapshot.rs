@@ -66,6 +66,7 @@ enum State {
     Acls {
         left: i32,
     },
+    /// Inside the ACL `key`, which has `left` more entries. `acls_left` more ACLs follow it.
     AclEntries {
         acls_left: i32,
         key: i64,
@@ -311,7 +312,8 @@ impl SnapshotDecoder {
         Ok(Some(count))
     }
 
-    /// Returns the length of a string or buffer. Null counts as 0.
+    /// Returns the length field at offset `at`, or `None` if it has not arrived. Null counts as 0.
+    /// `of` names the field in errors.
     fn length_at(&self, input: &[u8], at: usize, of: &'static str) -> Result<Option<usize>, StorageError> {
         match int_at(input, at) {
             None => Ok(None),

@@ -360,6 +360,7 @@ impl Tree {
         }
         let acl = creation.acl.map(|acl| self.intern_acl(acl));
         if let Some(node) = self.nodes.get_mut(path) {
+            // The snapshot already contains the node, so its data and `Stat` are kept.
             node.acl = acl;
         } else {
             let stat = StatPersisted {
@@ -466,8 +467,9 @@ impl Tree {
         Some(node)
     }
 
-    /// Removes the nodes below a deleted one. Only nodes without children can be deleted, so the
-    /// snapshot has these from a later node of the same name, and the log creates them again.
+    /// Removes the nodes below a deleted one. For example, `/a` was deleted, then `/a` and `/a/b`
+    /// were created, and the snapshot caught both. Replaying the delete removes `/a/b` too, and
+    /// later transactions create it again.
     fn detach_descendants(&mut self, path: &str) {
         let prefix: Arc<str> = format!("{path}/").into();
         let following = self.nodes.range(prefix.clone()..).map(|(path, _)| path);

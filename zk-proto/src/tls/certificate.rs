@@ -1,4 +1,7 @@
 //! The fields of an X.509 certificate (RFC 5280) that rustls does not expose.
+//!
+//! `Der` is a cursor, and each read consumes one element: `value` and `any` return its contents,
+//! `nested` a cursor over them, and `encoded` the element with its tag and length.
 #![cfg_attr(not(feature = "tls-stores"), allow(dead_code, reason = "only stores look for issuers"))]
 
 use rustls::{CertificateError, Error, crypto::CryptoProvider};
@@ -58,7 +61,7 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    /// Returns the end of the validity, as [`Der::time`] does.
+    /// Returns the end of the validity, as `YYYYMMDDHHMMSSZ`.
     pub(super) fn not_after(&self) -> Result<Vec<u8>, Malformed> {
         let mut times = self.validity;
         let _not_before = times.any()?;

@@ -81,7 +81,8 @@ impl LoadedFiles {
         Self { contents: BTreeMap::new(), pipes: BTreeSet::new(), timeout: Some(timeout), folder }
     }
 
-    /// Returns what each reload starts with: the contents of the pipes.
+    /// Returns the starting point for reloads. It forgets regular files, so that they are read
+    /// again, and keeps the contents of pipes, which cannot be.
     pub(super) fn for_reloads(mut self) -> Self {
         self.contents.retain(|path, _| self.pipes.contains(path));
         Self { timeout: None, ..self }

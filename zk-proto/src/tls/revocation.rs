@@ -123,6 +123,7 @@ struct Crl<'a> {
 
 impl<'a> Crl<'a> {
     fn parse(der: &'a [u8]) -> Result<Self, Malformed> {
+        // Enters the `CertificateList` and its `TBSCertList`. Each call below consumes one field.
         let mut fields = Der(der).nested(SEQUENCE)?.nested(SEQUENCE)?;
         let _version = fields.optional(INTEGER)?;
         let algorithm = fields.value(SEQUENCE)?;

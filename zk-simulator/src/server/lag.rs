@@ -21,8 +21,8 @@ use super::{
 };
 
 /// Limits the lag in two ways: a new follower misses only transactions of at most this age, and it
-/// catches up after this time. Together, that stays below the 10 s after which a real leader drops
-/// a follower by default.
+/// catches up after this time. So its data is at most 6 s old, which is below the 10 s after which
+/// a real leader drops a follower by default.
 const LAG: Duration = Duration::from_secs(3);
 
 /// A snapshot and a transaction log, from which a follower can be built at any later zxid.

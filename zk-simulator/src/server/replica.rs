@@ -6,6 +6,10 @@
 //! of requests. Only authentication is answered at once, as on real servers.
 //!
 //! Without a leader, the server refuses all clients or is read-only: see [`ServerRole`].
+//!
+//! A `Slot` identifies a client's connection within this server. A `Proposal` is a request to the
+//! leader (unlike in Zab). The leader answers it with a transaction to `commit`, or with a
+//! `Verdict` if there is nothing to commit.
 
 use std::{collections::BTreeMap, mem};
 

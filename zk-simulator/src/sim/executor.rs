@@ -87,6 +87,7 @@ impl Executor {
             };
             let Some(task) = self.tasks.get_mut(&id) else { continue };
             if let Some(paused) = self.paused.get_mut(&task.process) {
+                // `is_queued` stays set, so further wake-ups add no duplicates before `resume`.
                 paused.push(id);
                 continue;
             }

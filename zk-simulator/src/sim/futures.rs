@@ -36,7 +36,8 @@ pub(super) fn now_or_never<T>(future: impl Future<Output = T>) -> Option<T> {
     }
 }
 
-/// Waits for a future, and drops it after a number of polls.
+/// Polls a future at most `polls` times. If it is still pending then, drops it and returns `None`
+/// at once, without waiting for its next wake-up.
 pub(super) async fn cancel_after_polls<T>(future: impl Future<Output = T>, mut polls: usize) -> Option<T> {
     let mut future: Pin<Box<dyn Future<Output = T>>> = Box::pin(future);
     poll_fn(move |cx| {

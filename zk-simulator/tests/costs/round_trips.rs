@@ -2,6 +2,9 @@
 //!
 //! The cost table, `table.txt`, tolerates small increases, and so would hide one extra round trip.
 //! These counts must match their own file, `round-trips.txt`, exactly.
+//!
+//! The calls run in a simulation in which a round trip takes `ROUND_TRIP`, so a call's duration
+//! gives its count.
 
 use std::{cell::RefCell, fs, time::Duration};
 

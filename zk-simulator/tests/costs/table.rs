@@ -1,5 +1,8 @@
 //! The cost table, with one row for each program and condition: its text format (`table.txt`), and
 //! the comparison of measured costs with stored ones.
+//!
+//! A *program* is a small application that runs in the simulator. A *condition* is its environment,
+//! such as a distant or restarting server.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -8,14 +11,18 @@ use crate::conditions::{CONDITIONS, Condition};
 /// The name of each column, and its slack: a cell may exceed the stored value by 25% plus the
 /// slack.
 const COLUMNS: [(&str, usize); 9] = [
+    // 1 after a serious failure, such as a lost lock, a wrong result or a hang.
     ("harm", 0),
+    // Calls that failed, or whose outcome is unknown.
     ("failed", 2),
+    // Writes that the server never applied.
     ("missing", 2),
     ("wait_ms", 50),
     ("requests", 20),
     ("writes", 10),
     ("events", 20),
     ("kB", 20),
+    // The peak of what the server had sent on one connection, and the client had not yet received.
     ("held_kB", 200),
 ];
 

@@ -167,8 +167,8 @@ impl Ensemble {
     }
 }
 
-/// Returns the leader, if exactly one member leads, `running` members take part, and those are a
-/// majority.
+/// Returns the index of the only leader, if all other running members follow it. `running` is the
+/// number of running members, and must be a majority.
 ///
 /// The majority is checked because a leader that has just lost its quorum still reports `Leader`
 /// for a while.

@@ -62,6 +62,8 @@ pub trait Network: Clone + Send + Sync + 'static {
 
 /// Looks up and dials the servers that the machine of a pump wants.
 pub struct PumpDialer<N: Network> {
+    /// The link and the probe. Each goes through the stages `Resolving`, `Dialing` and `InPump`; in
+    /// the last, the pump owns the stream and moves its bytes to and from the session's machine.
     connections: Connections<NetworkDialer<N>>,
     /// Whether the loop adds TLS to the streams.
     pub has_own_tls: bool,
@@ -108,6 +110,7 @@ impl<N: Network> PumpDialer<N> {
 
     /// Starts the links that the machine wants. Returns whether the loop needs another turn.
     fn start_wanted_links(&mut self, machine: &mut impl Machine, now: Instant) -> bool {
+        // `Ok(true)` means that a link has begun to open, and `Err` that the session has ended.
         let has_nothing_to_open = self.connections.follow_wants(machine, now, |_| {}) == Ok(false);
         !has_nothing_to_open
     }
@@ -247,6 +250,7 @@ impl<N: Network> Dialer for NetworkDialer<N> {
         let Self { network, clock } = self.clone();
         Box::pin(async move {
             let connect = |address| network.clone().connect(address, clock.connect_timeout());
+            // Dials the addresses with staggered starts. The first to connect wins.
             let Dialled { stream, address, silent } =
                 race(addresses, connect, || clock.times().now, |_, deadline| clock.poll_timer(deadline)).await?;
             Ok(Dialled { stream: (server, stream), address, silent })

@@ -1,4 +1,6 @@
 //! The size of the read buffer: small while a connection is idle, large under load.
+//!
+//! The *machine* is the session's state machine, which consumes frames from the buffer `input`.
 
 use bytes::BytesMut;
 
@@ -57,7 +59,7 @@ impl ReadBufferSizer {
     /// that fills the buffer grows it, and a series of small reads shrinks it.
     #[inline]
     pub(super) fn note(&mut self, count: usize, spare: usize) {
-        // Half of `IDLE_ROOM` is enough for one heartbeat reply.
+        // A read below 32 bytes is taken for a heartbeat reply, which has 20.
         self.is_quiet &= count < Self::IDLE_ROOM / 2;
         let is_filled = count >= spare;
         if is_filled && self.room == Self::IDLE_ROOM {

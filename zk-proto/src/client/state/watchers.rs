@@ -4,6 +4,9 @@
 //! a watcher has not read yet. A one-shot watch has one event. A persistent watch has any number,
 //! so its queue is bounded: past the limit, one `Resync` event replaces all of them, and tells the
 //! caller to read the nodes again.
+//!
+//! The table is behind the client's mutex. `DeferredWakes` collects wakers, to call or drop them
+//! once that is unlocked.
 
 use core::task::Waker;
 use std::collections::VecDeque;
@@ -220,8 +223,8 @@ impl Watchers {
         }
     }
 
-    /// Polls for `Watcher::changed`. The outer `Ok` is that method's result. The outer `Err` means
-    /// pending, and has the slot for the caller's waker.
+    /// Polls for `Watcher::changed`. The outer `Result` stands for `Poll`: `Ok` is ready, and `Err`
+    /// is pending, with the place where the caller stores its waker.
     pub(crate) fn changed(&mut self, key: Key) -> Result<Result<WatchedEvent, WatchEnd>, &mut Option<Waker>> {
         let active = self.activate(key).expect("a watcher keeps its slot");
         match (active.events.pop(), active.end) {

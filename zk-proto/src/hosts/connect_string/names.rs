@@ -55,8 +55,9 @@ pub(super) fn check_name(name: &str) -> Result<(), ConnectStringErrorReason> {
 }
 
 /// Returns whether this character is invalid in every host name. That includes the non-ASCII
-/// punctuation that keyboard layouts and word processors insert by accident. Exceptions are valid
-/// in international names: joiners, and characters that stand for a dot or a hyphen.
+/// punctuation that keyboard layouts and word processors insert by accident. Joiners, and
+/// characters that stand for a dot or a hyphen, are accepted, because international names may
+/// contain them.
 pub(super) fn is_invalid_in_host(character: char) -> bool {
     match character {
         // Besides ASCII: the zero-width non-joiner and joiner, and the fullwidth hyphen and dot.

@@ -47,6 +47,8 @@ impl Quarantine {
             return;
         }
         let Some(costly) = self.0.get(path) else { return };
+        // The quarantine ends if the node is gone, or if the same kind of read (node or child list)
+        // has succeeded.
         let is_over = match answer {
             Answer::Absent => true,
             Answer::Node(_) | Answer::Children(..) | Answer::Present => costly.read_kind == *read_kind,
@@ -92,6 +94,7 @@ impl Quarantine {
             // End the back-off, by moving its deadline into the past.
             costly.until = Instant::ORIGIN;
         }
+        // A probe fetches neither data nor children, so the read still reports its old error.
         *answer = Answer::Refused(costly.error.clone());
         has_shrunk
     }

@@ -52,6 +52,7 @@ pub(super) fn next_action(stat: Option<&Stat>, view: &View<'_>) -> Action {
     let wanted_owner = if view.is_ephemeral { view.session } else { SessionId(0) };
     if stat.ephemeral_owner == wanted_owner {
         return match view.known {
+            // The node's data is unchanged since this client last saw it.
             Some(KnownData { edition, mzxid }) if mzxid == stat.mzxid => {
                 if edition == view.edition {
                     Action::Settled
@@ -63,6 +64,7 @@ pub(super) fn next_action(stat: Option<&Stat>, view: &View<'_>) -> Action {
             Some(_) | None => Action::Read,
         };
     }
+    // The node is left over from an earlier session of this client.
     if view.is_ephemeral && view.former.contains(&stat.ephemeral_owner) {
         return Action::TakeOver;
     }

@@ -38,8 +38,9 @@ pub(super) struct StatusPublisher {
     policy: AfterPresumedLoss,
     /// Whether a loss still has to be logged. Only the first one is.
     must_log_loss: bool,
-    /// Set while the server refuses to read the node: the session's `valid_until` at the first
-    /// refusal. It does not advance, because refusals say nothing about whether the node exists.
+    /// Set while the server refuses to read the node. It is the session's `valid_until` (the time
+    /// before which it cannot expire) as of the first refusal. Later refusals do not extend it:
+    /// they do not show that the node exists.
     refusal_deadline: Option<Instant>,
     /// Set after a presumed loss: the earliest time at which a server could expire the session.
     earliest_expiry: Option<Instant>,
@@ -90,6 +91,7 @@ impl StatusPublisher {
     /// [`publish`](Self::publish), this also records the connection, in the same step.
     pub(super) fn handle_confirmed(&mut self) {
         self.refusal_deadline = None;
+        // Get the current connection, and the last time at which the session was known to be alive.
         let validity = self.client.record_lapse_and_snapshot();
         let mut was_in_doubt = false;
         self.shared.update(|shared| {
@@ -204,6 +206,7 @@ impl StatusPublisher {
         let is_released = !self.shared.is_wanted() || self.shared.get().deleter.is_some();
         if !is_released && !self.client.was_closed() {
             Report::LockLost(loss).emit(&self.client, &self.node.path);
+            // Also warn if the holder's work is still running after a grace period.
             warn_of_late_work(&self.client, &self.shared, &self.node.path);
         }
     }

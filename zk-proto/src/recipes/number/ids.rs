@@ -64,8 +64,8 @@ impl IdAllocator {
             if let Some(id) = self.left.next() {
                 return Ok(id);
             }
-            // After `WentBack`, read before adding. Otherwise each failing call would add a block,
-            // until the number is high enough to hide that it had decreased.
+            // After `WentBack`, only read the number until it has recovered. If each failing call
+            // added a block, those additions would eventually hide the decrease.
             if self.went_back {
                 self.detect_decrease(self.number.get().await?)?;
             }

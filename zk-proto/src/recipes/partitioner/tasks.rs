@@ -79,7 +79,8 @@ impl ShareUpdater {
         }
     }
 
-    /// Computes the state of the share from the members in `view`.
+    /// Computes the share, `state.due`, from the members in `view`. A member that cannot have its
+    /// own node gets no partitions.
     fn compute(&self, view: &ChildrenView, membership: &KeptState, state: &mut ShareState) {
         let (same, others): (Vec<_>, Vec<_>) = view.iter().partition(|(_, node)| node.data == self.fingerprint);
         let ids = |nodes: Vec<(&str, _)>| nodes.into_iter().map(|(id, _)| Arc::from(id)).collect::<Arc<[Arc<str>]>>();
@@ -131,7 +132,8 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
             }
         };
         backoff.reset();
-        // `returned` ends when the signal is dropped, which happens when the partition is released.
+        // Hand the partition and its lock to the caller. `promise` acts as a oneshot channel:
+        // releasing the partition drops `return_signal`, which completes `returned.ended()`.
         let (return_signal, returned) = promise(());
         status.offer(partition.clone(), Acquired { guard, return_signal });
         // A lost lock does not end this wait: the caller may still be working on the partition.

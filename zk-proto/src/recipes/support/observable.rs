@@ -81,7 +81,7 @@ pub(crate) struct Subscription<T>(Observable<T>);
 #[derive(Debug)]
 struct Slot<T> {
     value: T,
-    /// [`Status::end`] of `T`.
+    /// [`Status::end`] of `T`. As a pointer, it can be called without a `T: Status` bound.
     end: fn(&mut T),
     /// Whether the status has ended.
     has_ended: bool,
@@ -145,8 +145,8 @@ impl<T> Observable<T> {
         }
     }
 
-    /// Waits until `extract` returns `Some` for the value. This keeps waiting after the status has
-    /// ended, so `extract` must accept the ended value, unless the wait is meant to last forever.
+    /// Waits until `extract` returns `Some` for the value. The end of the status does not stop the
+    /// wait: if `extract` returns `None` for the final value, this never completes.
     pub(crate) async fn find<U>(&self, mut extract: impl FnMut(&T) -> Option<U>) -> U {
         let mut wait = self.wait();
         poll_fn(|cx| self.poll_slot(&mut wait, cx, |slot| extract(&slot.value))).await

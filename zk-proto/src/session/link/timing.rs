@@ -1,4 +1,6 @@
 //! How long an attempt to connect may take: pure functions of the settings.
+//!
+//! A *link* is one connection to one server. A *round* is one attempt with each server.
 
 use core::time::Duration;
 
@@ -48,9 +50,10 @@ pub(super) fn is_longest_round(rounds: usize) -> bool {
     rounds % 4 == 3
 }
 
-/// Returns how long a server that has accepted the connection may be silent if its name has this
-/// many addresses. The time doubles each time that all of them were tried. `None` if there is no
-/// other address.
+/// Returns how long a server that has accepted the connection may be silent before the client tries
+/// another of its name's `addresses`. The time doubles each time that all were tried: with three
+/// addresses, dials 1 to 3 get 0.5 s, and dials 4 to 6 get 1 s. `None` if there is no other
+/// address.
 pub(super) fn address_timeout(addresses: usize, dials: u32) -> Option<Duration> {
     if addresses <= 1 {
         return None;

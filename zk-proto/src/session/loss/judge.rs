@@ -4,6 +4,10 @@
 //! [`judge_attempts`] then weighs how the attempts to reconnect failed, each classified as an
 //! [`Obstacle`]. If they show nothing, [`judge_connection`] uses the way in which the lost
 //! connection ended.
+//!
+//! A *loss* begins with a disconnect, which `Lost` describes, and may end with the session's
+//! expiry. A `Fact` is one timestamped observation: a disconnect, failed attempts to connect, a
+//! late event loop (*driver*), a clock jump, or a server's answer to `srvr`.
 
 use alloc::{boxed::Box, string::ToString, vec::Vec};
 use core::time::Duration;
@@ -56,7 +60,8 @@ impl<'a> Attempts<'a> {
 }
 
 /// Judges the loss of a connection or a session. Returns the cause, and whether the facts exclude
-/// others.
+/// others. `end` says how the session has ended, if it has, and `until` is the end of the period to
+/// explain.
 ///
 /// The time in which no server heard from the client has three parts: in the first, the program did
 /// not run the client; in the second, the machine was suspended; the servers or the network caused
@@ -211,8 +216,8 @@ impl<'a> Outage<'a> {
 
     /// Applies if servers close handshakes, as they do without a leader.
     fn blame_closed_handshakes(&self, facts: &[Fact]) -> Option<Verdict> {
-        // One server may run while the rest are down and refuse. It must close about once per round
-        // over the servers, because a single close may only be from its shutdown.
+        // With two of three servers down, each round of attempts has two refusals and one close.
+        // Require about one close per round, because a single close may only be from a shutdown.
         let closed = self.closed_count();
         let closes_each_round = closed > 0 && closed * self.lost.servers >= self.count(Obstacle::Refused);
         if !closes_each_round {

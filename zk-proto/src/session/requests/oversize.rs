@@ -5,8 +5,8 @@
 //! the protocol. The session throws it away as it arrives, fails its request, and keeps the link.
 //! The header of the reply says which request it belongs to. No other message may be that large.
 //!
-//! A large frame is counted in *parts* of at least 16 KiB. The server counts as silent until the
-//! next whole part has arrived.
+//! The session leaves a server that is silent for too long. While a large frame arrives, that
+//! timeout restarts only after each whole *part*, which is at least 16 KiB.
 
 use bytes::{Buf, BytesMut};
 
@@ -37,7 +37,7 @@ pub(in crate::session) struct Skipping {
 }
 
 impl Skipping {
-    /// Discards the part of the frame that has arrived. Returns how many parts have arrived so far.
+    /// Discards the frame's bytes in `input`. Returns how many parts have arrived so far.
     pub(in crate::session) fn skip(&mut self, input: &mut BytesMut, stats: &mut SessionStats) -> usize {
         let count = self.left.min(input.len());
         if count == input.len() {

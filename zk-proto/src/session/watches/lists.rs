@@ -46,14 +46,15 @@ pub(super) fn bit(kind: WatchKind) -> u8 {
     1 << kind as u8
 }
 
-/// Returns the kinds of the persistent watches on these lists.
+/// Converts a mask of lists to a mask of watch kinds, ignoring the one-shot lists.
 pub(super) fn persistent_kinds(lists: u8) -> u8 {
     let kinds = [(List::Persistent, WatchKind::Persistent), (List::Recursive, WatchKind::PersistentRecursive)];
     kinds.into_iter().filter(|(list, _)| lists & list.bit() != 0).fold(0, |kinds, (_, kind)| kinds | bit(kind))
 }
 
-/// Returns whether the watches of `kinds` on a path get every event that a watch of `kind` would
-/// get. They can then *carry* it: it needs no entry of its own on the server.
+/// Returns whether the existing watches on a path (the mask `kinds`) can *carry* a further watch of
+/// `kind`. They can if they get every event that it would get, so that it needs no entry of its own
+/// on the server.
 ///
 /// A recursive watch cannot carry a child watch, because their ACL checks differ. The recursive
 /// watch reports a child only if the session may read that child, whereas the child watch needs

@@ -14,6 +14,8 @@ use crate::server::{
 };
 
 impl Server {
+    /// Adds the identities that an auth packet proves to the connection in `slot`, or replies with
+    /// `AuthFailed`.
     pub(super) fn serve_auth(&mut self, slot: Slot, xid: i32, body: Bytes) {
         let Ok(packet) = decode::<AuthPacket>(body) else { return self.close_connection(slot) };
         let Some(connection) = self.connections.get_mut(slot) else { return };

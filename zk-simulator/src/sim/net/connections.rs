@@ -131,12 +131,14 @@ impl Net {
             self.event_queue.add(at, SimEvent::ArriveAtServer(id));
         }
         let process = connection.process;
+        // Remember the last connection that this process closed before the server did.
         if connection.down.closed.is_none() {
             if let Some(endpoint) = connection.endpoint {
                 self.abandoned.insert(process, endpoint);
             }
         }
-        // The fault is forgotten with the connection, so record that it has hindered the process.
+        // A fault was blocking this connection, whose state is about to be removed. Record for the
+        // checks that the process could not reach a server until now.
         if was_impeded {
             self.obstruct(process, now);
         }

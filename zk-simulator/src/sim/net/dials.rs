@@ -40,6 +40,7 @@ impl Net {
                 Fault::NoAddress => (soon, Ok(Vec::new())),
                 // `Fault::SlowName`: the answer is right, but late.
                 _ => {
+                    // Tells the checks that the process cannot reach a server until then.
                     self.obstruct(process, self.now + after);
                     (self.now + after, Ok(self.conditions.addresses(host)))
                 }
@@ -84,7 +85,8 @@ impl Net {
 
     /// Handles the arrival of a dial, and returns its process and the index of its server.
     ///
-    /// Returns `None` if the dial was cancelled, or reaches no server. The latter is refused here.
+    /// Returns `None` if the dial was cancelled. If a fault keeps it from reaching a server, fails
+    /// it with `ConnectionRefused`, and also returns `None`.
     pub(crate) fn dialled(&mut self, id: u32) -> Option<(u32, usize)> {
         let dial = self.dials.get(&id)?;
         let Some(server) = dial.server else {

@@ -1,7 +1,9 @@
 //! [`Task`], the helpers that all recipe workloads share: random pauses, cancelled calls, checks of
 //! errors, and coverage counters.
 //!
-//! A run injects faults, lets the clients finish their work, and then checks them *at rest*.
+//! A run injects faults, lets the clients finish their work, and then checks them *at rest*, when
+//! no call should be pending any more. `Task` dereferences to its simulated `Process`, which
+//! provides random numbers (`below`, `once_in`), counters, and the *oracle*: the committed history.
 //!
 //! The `roots` of a call are the subtrees that it uses. Its [`Scope`] adds the process and the
 //! start time. An injected quota or ACL justifies an error only if it rejected a request in that
@@ -161,7 +163,8 @@ impl Task {
         cancel_after_polls(future, self.below(max_polls)).await
     }
 
-    /// Draws after how many polls to drop a future: once in `n` times a few, otherwise never.
+    /// Draws after how many polls to drop a future: fewer than `max_polls` with a probability of
+    /// 1/`n`, and otherwise `usize::MAX`, which means never.
     pub(super) fn draw_poll_limit(&self, n: usize, max_polls: usize) -> usize {
         if self.once_in(n) { self.below(max_polls) } else { usize::MAX }
     }

@@ -49,6 +49,7 @@ impl Simulation {
                 return Err(Violation::new("rest", format!("client P{process} is busy without end")));
             }
             self.check_process(process)?;
+            // Checks the workload's invariants against the oracle, which has the committed history.
             let checked = self.application.check(&self.net.borrow().wire.oracle);
             let mut net = self.net.borrow_mut();
             net.report(checked);
@@ -175,6 +176,8 @@ impl Simulation {
     pub(super) fn pause(&mut self, process: u32) {
         if let Some(running) = self.running.get_mut(&process) {
             running.is_paused = true;
+            // `resumed` has the end of each process's last pause. `None` means that it is still
+            // paused.
             self.net.borrow_mut().resumed.insert(process, None);
             self.executor.pause(process);
         }

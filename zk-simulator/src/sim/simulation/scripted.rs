@@ -30,8 +30,8 @@ const STEP: Duration = Duration::from_millis(100);
 /// reconnects at the same pace as with a real ensemble.
 const SERVERS: &str = "zk1,zk01,zk001";
 
-/// Runs a script to its end. It gets the client of an operator, whose requests take no time, meet
-/// no fault, and do not count as [`Traffic`].
+/// Runs a script to its end. The script's second argument is a connected client, the *operator*,
+/// whose requests take no time, meet no fault, and do not count as [`Traffic`].
 ///
 /// # Errors
 ///
@@ -135,7 +135,7 @@ impl Controls {
         std::mem::take(&mut self.net.borrow_mut().traffic)
     }
 
-    /// Returns the largest size that the ephemeral paths of one session have had on the server.
+    /// Returns the peak total size of any one session's ephemeral paths on the server.
     pub async fn peak_ephemeral_bytes(&self) -> usize {
         // Wait until `run` has copied the current value from the server.
         self.sleep(2 * STEP).await;

@@ -69,7 +69,9 @@ struct Recipe<'a, O> {
 }
 
 impl<O: Copy + Send + Sync + 'static> Recipe<'_, O> {
-    /// Adds the rows of a call. `call` also gets a unique name. Its result is dropped at once.
+    /// Adds one row for each pair in `expected`. The closure `call` makes one call of the burst: it
+    /// gets the recipe that `open` has returned, and a string that is unique to this call. Its
+    /// result is dropped at once.
     fn call<R: 'static, T, E: Into<Box<dyn Error>>>(
         self,
         name: &str,

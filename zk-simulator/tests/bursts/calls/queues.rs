@@ -1,8 +1,10 @@
 //! The burst table's rows for queues.
 //!
 //! `recipe` sets up a queue. Each `call` names a method that is started many times at once, and how
-//! its cost is [`Expected`] to grow with the number of calls. The parent module defines these
-//! expectations. `target.operator` is a second client, whose requests are not counted.
+//! its cost is [`Expected`] to grow with the number of calls. `LINEAR` and `SUPERLINEAR` describe
+//! calls on one shared queue. The others also measure separate queues: `ALWAYS_LINEAR` is linear in
+//! both cases, while `CONFLICTS` and `CONTENDS` are superlinear on the shared one. `target.calls`
+//! is the size of the burst. `target.operator` is a second client, whose requests are not counted.
 
 use zk_proto::recipes::queue::*;
 

@@ -4,6 +4,9 @@
 //! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
 //! chosen so that the run's fault, such as a server restart, hits the middle of the work.
 //! `run.operator` is a client that no fault affects, and whose requests are not counted.
+//!
+//! `run.scaled` multiplies a count by the `--scale` option. `run.timed` records how long a future
+//! takes. `with_background(a, b)` runs `a` until `b` ends.
 
 use std::cell::Cell;
 

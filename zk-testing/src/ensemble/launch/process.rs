@@ -43,7 +43,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts the program with its output in `log`. The watchdog removes `directory` if this
+    /// Starts the program with its output in `log`. The watchdog removes `directory` if the test
     /// process ends first.
     pub(crate) fn start(
         command: &[OsString],

@@ -28,7 +28,9 @@ pub(super) type Test<'a, 'f> = dyn FnMut(Cluster) -> Pin<Box<dyn Future<Output =
 
 /// A run that has ended.
 pub(super) struct Run {
+    /// The faults that the run was to inject, each with its moment.
     pub(super) plan: Plan,
+    /// What happened, in order: requests, events, idle periods, and notes such as a reconnect.
     pub(super) steps: Vec<Step>,
     /// The name of each client's simulated process, or `None` for a client outside one.
     pub(super) processes: Vec<Option<String>>,
@@ -43,6 +45,7 @@ pub(super) struct Run {
 }
 
 impl Run {
+    /// Runs `test` once in virtual time. `recording` has the plan, and collects the steps.
     pub(super) fn perform(test: &mut Test<'_, '_>, recording: &Arc<Recording>, time_limit: Duration) -> Self {
         let for_threads = recording.clone();
         let runtime = runtime::Builder::new_current_thread()

@@ -135,6 +135,7 @@ fn sequence_numbers_in_a_multi(servers: &mut ServerPair) {
     servers.compare_request(ALICE, OpCode::Multi, Body::Multi(parts));
 }
 
+/// Sends repeated, unusual and invalid credentials, and compares the resulting identities.
 fn credentials(servers: &mut ServerPair) {
     let mut authenticate = |client, scheme: &str, secret: &str| {
         servers.compare_request(client, OpCode::Auth, Body::Auth(auth_packet(scheme, secret.as_bytes())));
@@ -227,6 +228,8 @@ fn handshakes(servers: &mut ServerPair) {
 
 fn malformed_requests(servers: &mut ServerPair) {
     use OpCode::{Auth, Check, CloseSession, Create, CreateSession, DeleteContainer, Multi, MultiRead, Sasl};
+    // Sends `bytes` as the whole body of `op`. Each request gets a new session, because the server
+    // may close the connection.
     let mut send = |op, bytes: &[u8]| {
         servers.compare_action(OFFENDER, Action::Connect(Handshake::new_session()));
         servers

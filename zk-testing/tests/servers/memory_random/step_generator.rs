@@ -3,6 +3,9 @@
 //! There are few paths and few clients, so that requests conflict. Versions are mostly right and
 //! nodes mostly exist, so that requests succeed about as often as they fail. `chance` takes a
 //! percentage, and `weighted` takes `(weight, item)` pairs.
+//!
+//! A *step* is one action of one client, which both servers get. Requests are pipelined, except for
+//! a step that `runs_alone`.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -243,6 +246,7 @@ impl StepGenerator {
         Some(path)
     }
 
+    /// Draws an expected version. `Relative(n)` is the node's current version plus `n`.
     fn version(&mut self) -> Version {
         self.rng.weighted(&[
             (30, Version::Any),
@@ -417,6 +421,8 @@ impl StepGenerator {
         (OpCode::SetAcl, Body::SetAcl(path, Some(Acl::open()), Version::Any))
     }
 
+    /// Draws how to corrupt the encoded body, if at all. Positions are in thousandths of its
+    /// length.
     fn damage(&mut self, op: OpCode, body: &Body) -> Damage {
         // Bits are not flipped in three cases. In `createTTL`, some modes and TTLs break a real
         // server for good. In a multi, it is undefined which of several errors is reported. And

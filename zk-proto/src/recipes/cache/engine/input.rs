@@ -52,8 +52,9 @@ pub(super) enum Input {
     /// The recursive watch can be tried again. The engine had given it up for a while, because it
     /// reported too many irrelevant events ([`FallbackReason::Noise`]).
     NoisePauseOver,
-    /// The mirror keeps deleted nodes while it reads new ones that may replace them. It has now
-    /// done so for [`REMOVAL_TIMEOUT`](super::REMOVAL_TIMEOUT), and must remove them.
+    /// The mirror must now remove the deleted nodes that it still shows. It keeps them while it
+    /// reads new nodes that may replace them, but only for
+    /// [`REMOVAL_TIMEOUT`](super::REMOVAL_TIMEOUT).
     RemovalsDue,
     /// The periodic check of a node has completed.
     Checked(Checked),

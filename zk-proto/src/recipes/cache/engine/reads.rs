@@ -10,8 +10,9 @@
 //! suspends the read in its [`Quarantine`](super::Quarantine).
 //!
 //! By default, however, the client does not resend a read that sets a watch. The read fails, and
-//! the mirror queues a new one, whose count starts at zero. So after such a failure the engine asks
-//! for these reads to be resent too, until the mirror has caught up with the server.
+//! the mirror queues a new one, whose count starts at zero. The session would never detect such a
+//! read. So after one is lost, the engine sets `resends_watch_reads`, which has them resent too,
+//! until the mirror has caught up with the server.
 
 use core::task::{Context, Poll};
 

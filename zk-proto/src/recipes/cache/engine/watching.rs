@@ -3,6 +3,10 @@
 //! The [`Engine`] uses either one recursive watch on the cache's root, or one-shot watches on each
 //! node. It can switch between the two: see [`Watch`] and [`FallbackReason`]. A switch can miss
 //! events, so it is followed by a *round*, which checks every node against the server.
+//!
+//! The engine is the cache's background task. It updates the *mirror*, the in-memory copy of the
+//! nodes; `touch` queues a read of one. Users see the mirror as a *view*, whose status is *stale*
+//! while it may be out of date.
 
 use core::time::Duration;
 

@@ -87,13 +87,14 @@ impl ChildListState {
         self.counters.num_children
     }
 
-    /// Notes that a node with this `Stat` needs a new list.
+    /// Marks the child list as outdated, and expects a new one that matches `stat`.
     pub(super) fn expect(&mut self, stat: &Stat) {
         self.counters = ChildCounters::of(stat);
         self.is_applied = false;
     }
 
-    /// Notes that a node with this `Stat` may have children that no event has reported.
+    /// As `expect`, but also forgets the list's watch and last check. Used when the node may have
+    /// children that no event has reported.
     pub(super) fn forget(&mut self, stat: &Stat) {
         *self = Self::default();
         self.expect(stat);

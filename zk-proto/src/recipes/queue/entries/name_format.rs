@@ -79,7 +79,7 @@ impl NameFormat {
         }
     }
 
-    /// Returns whether names contain a GUID, so that no two entries ever have the same name.
+    /// Returns whether names contain a UUID, so that no two entries ever have the same name.
     pub(crate) fn is_unique(self) -> bool {
         match self {
             Self::Native | Self::NativePriority => true,
@@ -87,12 +87,13 @@ impl NameFormat {
         }
     }
 
-    /// Returns the mode of the parents of the entries and of the claims.
+    /// Returns the mode of the parents of the entries and of the *claims*, the ephemeral nodes with
+    /// which workers reserve entries.
     ///
-    /// Unless names are unique, an empty parent must not be deleted, so it cannot be a container.
-    /// Its sequence numbers would restart at zero, and a consumer that is about to take an entry
-    /// could take a new entry with the same name. Kazoo's workers also fail when the node that they
-    /// watch is deleted.
+    /// The server deletes an empty container, and sequence numbers then restart at zero. Without a
+    /// UUID, names would repeat: a consumer that is about to take an entry could take a new entry
+    /// with the same name. So such formats need a persistent parent. Kazoo's workers also fail when
+    /// the node that they watch is deleted.
     pub(crate) fn parent_mode(self) -> CreateMode {
         if self.is_unique() { CreateMode::Container } else { CreateMode::Persistent }
     }

@@ -1,5 +1,8 @@
 //! Checks each frame that a simulated client writes: its place in the handshake, its xid, and the
 //! zxids that it claims to have seen.
+//!
+//! A `Link` is the checker's state for one connection, and `History` is what it remembers across
+//! connections. `Recorder` writes the run's trace and coverage counters.
 
 use std::time::Duration;
 
@@ -46,8 +49,9 @@ impl Link {
         self.seen_at_connect = seen;
         self.connect_requested_at = recorder.now;
         self.requested_timeout = Duration::from_millis(request.timeout_ms.unsigned_abs().into());
-        // A replay restores watches after a reconnect, normally from `seen`. If the last connection
-        // ended during its replay, this one may start from that older zxid again.
+        // After a reconnect, the client restores its watches with `setWatches` (a *replay*),
+        // normally relative to `seen`. If a disconnect interrupted the previous replay, the client
+        // may use that replay's older zxid again.
         let unfinished_replay = history.unfinished_replay.get(&self.process).copied();
         self.earliest_replay = unfinished_replay.unwrap_or(seen).min(seen);
         // `seen` must be the last zxid in the session's replies. The exception is a client that

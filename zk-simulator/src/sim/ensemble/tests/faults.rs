@@ -3,6 +3,10 @@
 //! The ensemble has three servers, and sessions time out after 10 s. A server that is cut off drops
 //! its clients after the sync limit of 2.5 s. A new node contains `"data"`. A connect response with
 //! a timeout of 0 means that the session has expired.
+//!
+//! `harness.data` reads a node through a client's server, which may be behind. `harness.committed`
+//! returns the ensemble's committed data. `connect_with` returns a connection and its connect
+//! response, if any. `LAG`, 100 ms, is the longest normal latency between servers.
 
 use std::time::Duration;
 

@@ -219,6 +219,7 @@ impl Actor {
         if self.process.has_deferred_watches() {
             return;
         }
+        // Collect the events delivered so far, then check the remaining watches against `stat`.
         let mut watch_set = self.watch_set.borrow_mut();
         let events_checked = watch_set.poll_events(&self.process, self.client.session());
         self.process.expect(events_checked);

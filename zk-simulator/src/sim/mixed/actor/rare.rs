@@ -1,4 +1,8 @@
 //! The less common calls of the mixed workload, and calls on a node that an ACL protects.
+//!
+//! An `Actor` is a simulated client that makes random calls. `self.mode()` draws how to make one,
+//! for example awaited or dropped. `self.write` also checks the call's outcome against the
+//! *oracle*, the record of everything that the ensemble has committed.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -87,6 +91,7 @@ impl Actor {
                 let other_session = client.session().map(|session| SessionId(session.0 ^ 1)).unwrap_or_default();
                 let payload = self.payload();
                 let call = client.set_data(path, payload.clone()).in_session(other_session);
+                // A pinned call would replace `other_session` with the current session.
                 let mode = CallMode { is_pinned: false, ..mode };
                 _ = self.write(format!("set {path} in another session"), &payload, call, mode).await;
             }

@@ -124,6 +124,8 @@ fn open_states_since(oracle: &Oracle, room: &str, start: Zxid) -> Vec<OpenState>
     zxids.filter_map(|at| Some(OpenState { at, opened_by: oracle.node_at(&ready_path, at)?.czxid })).collect()
 }
 
+/// The state that all clients of a run share, and check against the *oracle*, the record of
+/// committed transactions.
 #[derive(Default)]
 struct Rooms {
     rooms: RefCell<[Room; ROOMS.len()]>,
@@ -205,6 +207,7 @@ impl Worker<Rooms> {
         let began = self.last_committed();
         let session = self.client.session();
         let entering = self.shared.entering.add(self, ROOMS[room].0);
+        // Lets `ok` accept an error that an injected quota or ACL causes in this room.
         let scope = self.scope(&[ROOMS[room].0]);
         let entered = match self.below(6) {
             0 => {
@@ -237,6 +240,7 @@ impl Worker<Rooms> {
             format!("{own} has entered an empty room before its time")
         });
 
+        // The rest only counts which case the run has covered.
         let is_latecomer = open_states.iter().all(|state| member.is_some_and(|member| member.since >= state.opened_by));
         self.count(if is_latecomer { "entered late" } else { "entered" });
         let was_already_open = open_states.first().is_some_and(|state| state.at == began);

@@ -172,6 +172,7 @@ impl Worker<Holders> {
                         holding = AnyGuard::Read(read);
                     }
                 }
+                // Writes the fencing token, in a transaction that fails if the lock's node is gone.
                 _ if was_writer => {
                     let token = holding.guard().fencing_token().to_string();
                     self.count_guarded_write(holding.guard().transaction().set_data(GUARDED[lock], token, None).await);
@@ -199,6 +200,7 @@ impl Worker<Holders> {
             _ = self.client.delete(&writer).await;
         }
         let scope = self.scope(&[&writer]);
+        // One downgrade in four is dropped after fewer than four polls.
         match cancel_after_polls(write.downgrade(), self.draw_poll_limit(4, 4)).await {
             None => self.count("gave up going on as reader"),
             Some(Ok(read)) => {
@@ -221,6 +223,7 @@ impl Worker<Holders> {
         let is_atomic = self.oracle(|oracle| {
             // The node may be gone by now, with its session.
             let Some(node) = oracle.node(read.path()) else { return true };
+            // The transaction that created the reader's node must also have touched the writer's.
             let Some(transaction) = oracle.deed(node.czxid) else { return true };
             transaction.paths.contains(writer)
         });

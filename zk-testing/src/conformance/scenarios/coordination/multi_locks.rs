@@ -1,4 +1,7 @@
 //! Conformance scenarios for [`MultiLock`], which acquires several locks together.
+//!
+//! `in_time` awaits a future, and panics if it takes too long. A lock's *contenders* are the nodes
+//! of its holder and waiters.
 
 use std::time::Duration;
 
@@ -73,6 +76,7 @@ pub async fn writes_under_several_locks_are_refused_when_one_is_lost(context: Te
     guards.transaction().set_data("/guarded", b"mine", None).await.unwrap();
     assert!(poll_once(guards.lost()).is_pending());
 
+    // Deleting one lock's node must make the guarded transaction fail.
     two.delete(guards.get("/locks/b").unwrap().path()).await.unwrap();
 
     assert_eq!(error_code(guards.transaction().set_data("/guarded", b"not mine", None).await), ErrorCode::NoNode);

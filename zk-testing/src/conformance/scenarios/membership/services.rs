@@ -1,4 +1,8 @@
 //! Conformance scenarios for service discovery with [`Discovery`], in Curator's format.
+//!
+//! A *registration* keeps an instance's node on the server. A *directory* caches a service's
+//! instances, and a *view* is a snapshot of it. A *provider* picks instances from a directory.
+//! `in_time` awaits a future, and panics if it takes too long.
 
 use std::{
     collections::BTreeSet,

@@ -6,6 +6,8 @@
 //!
 //! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
 //! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
+//!
+//! `in_time` awaits a future, and panics if it takes too long.
 
 use std::{num::NonZeroU32, time::Duration};
 
@@ -143,6 +145,7 @@ pub async fn a_failing_update_function_writes_nothing_and_returns_its_error(cont
         Ok(Change::set((number + 1).to_string()))
     };
 
+    // The data is not a number; the node is missing; the path is invalid.
     let failures = [
         in_time(try_update(&client, "/number", increment)).await.unwrap_err(),
         in_time(try_update(&client, "/none", increment)).await.unwrap_err(),

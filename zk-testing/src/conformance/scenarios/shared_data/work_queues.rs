@@ -8,6 +8,8 @@
 //!
 //! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `expire`
 //! disconnects a client and ends its session, and `mend` allows reconnects again.
+//!
+//! `in_time` awaits a future, and panics if it takes too long.
 
 use std::time::Duration;
 
@@ -102,6 +104,7 @@ pub async fn items_of_a_crashed_worker_are_delivered_to_another(context: TestCon
     let waiting = context.spawn(async move { queue.take().await.unwrap() });
     let mut states = client.states();
 
+    // The first worker "crashes". Its claim ends with its session, so `waiting` gets the item.
     line.expire(&client).await;
     wait_for_state(&mut states, is_suspended).await;
     let again = in_time(waiting).await;

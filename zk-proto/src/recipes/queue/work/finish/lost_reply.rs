@@ -48,8 +48,9 @@ impl ClaimedItem<'_> {
         Ok(NextStep::Return(Settled::Unknown))
     }
 
-    /// Returns the result of all attempts, or [`Settled::Unknown`] if it is a failure that a late
-    /// write could contradict. That write may have made the resend fail, or may still be applied.
+    /// Returns the result of all attempts, but turns a doubtful failure into [`Settled::Unknown`].
+    /// For example, the first copy of the transaction arrives late and is applied, so the resend
+    /// fails although the item was finished. The first copy may also still be on its way.
     pub(super) async fn account_for_late_write(
         &self,
         tracker: LateWriteTracker,

@@ -2,6 +2,10 @@
 //! they are taken. This file has the producers and consumers, and [`history`] has the checks.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//!
+//! Calls draw these queue options: `exact` writes a *receipt* node, which shows the outcome after a
+//! lost reply; `put_again` retries a put whose outcome is unknown; `among(3)` takes any of the
+//! first three items; `in_turn` makes consumers wait at a lock.
 
 mod history;
 
@@ -88,6 +92,7 @@ struct Plain {
 impl Script for Plain {
     const CHECK: &'static str = "queue";
     const LATE_WRITES: LateWrites = LateWrites::Frequent;
+    // One client in eight ends when its session expires, instead of starting a new session.
     const ENDS_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
@@ -101,7 +106,8 @@ impl Script for Plain {
             if worker.once_in(2) {
                 worker.spawn(worker.clone().produce(name, worker.queue(name, wall_clock.clone())));
             }
-            // In a run with rushes (all consumers take at once), each process has one more.
+            // In a run with rushes (all consumers take at once), each process has an extra
+            // consumer.
             for _ in 0..worker.below(3) + usize::from(worker.shared.clients.rushes) {
                 worker.spawn(worker.clone().consume(name, worker.queue(name, wall_clock.clone()), wall_clock.clone()));
             }
