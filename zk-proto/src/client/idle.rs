@@ -24,7 +24,8 @@ pub(crate) struct Skipping {
 }
 
 impl Idling {
-    /// Suspends or resumes the rechecks, and the periodic `sync` of a client that holds a guard.
+    /// Suspends the rechecks if `is_held` is true, and resumes them if it is false. Does the same
+    /// for the periodic `sync` that a client sends while it has a guard, such as a lock.
     pub fn hold_rechecks(&self, is_held: bool) {
         let Some(shared) = self.0.upgrade() else { return };
         shared.with(|inner, wakes| {
@@ -87,7 +88,8 @@ impl Idling {
 }
 
 impl ClientState {
-    /// Accounts for the heartbeats that were skipped until now, if any are.
+    /// While heartbeats are being skipped, counts those that were due by now, and advances the
+    /// client's time to the last send.
     pub(super) fn note_skipped_heartbeats(&mut self) {
         let Some(skipping) = &mut self.skipping else { return };
         let (count, last_sent) = self.session.skip_heartbeats((skipping.clock)());

@@ -15,6 +15,7 @@ pub(crate) struct Refusals {
     /// The number of [`UndeletedNode`]s.
     pub(super) undeleted_nodes: usize,
     /// How often [`Client::add_auth`] has added credentials. Wraps around.
+    /// Recipes that mirror nodes retry their denied reads when this changes.
     pub(super) credentials: u32,
 }
 

@@ -31,8 +31,9 @@ impl Sleep {
         let timer = shared.with(|inner, wakes| {
             inner.wake_driver(wakes);
             let timer = inner.timers.start(when);
-            // Held locks and other guards wait on `When::Lapse` timers, so starting or cancelling a
-            // timer can change whether the client has guards.
+            // Each held lock or other guard has a timer for the moment when the session may be
+            // about to expire (`When::Lapse`). The session sends a periodic `sync` while such a
+            // timer exists, so update it whenever a timer starts or is cancelled.
             inner.tell_session_about_guards();
             timer
         });

@@ -35,6 +35,7 @@ use crate::session::WatchedEvent;
 #[must_use = "dropping it removes the watch from the server"]
 pub struct Watcher {
     session_ref: Arc<SessionRef>,
+    /// Identifies this watcher's event queue in `Watchers`, the client's table of all watchers.
     key: Key,
 }
 

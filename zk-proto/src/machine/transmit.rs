@@ -1,4 +1,4 @@
-//! The bytes that a machine wants to write.
+//! The bytes that a sans-IO `Machine` wants to write to a connection (a *link*).
 
 use alloc::collections::VecDeque;
 use core::fmt;

@@ -54,6 +54,7 @@ impl OpCode {
             Self::GetChildren2 => Some("GetChildren2Response"),
             Self::Sync => Some("SyncResponse"),
             Self::Multi | Self::MultiRead => Some("MultiResponse"),
+            // Despite its name, servers send this record on success.
             Self::AddWatch => Some("ErrorResponse"),
             Self::GetEphemerals => Some("GetEphemeralsResponse"),
             Self::GetAllChildrenNumber => Some("GetAllChildrenNumberResponse"),

@@ -1,4 +1,4 @@
-//! How a session ends, why a link is lost, and why a request fails.
+//! How a session ends, why a link (a connection to one server) is lost, and why a request fails.
 
 use alloc::{boxed::Box, string::String};
 
@@ -164,9 +164,10 @@ pub enum RequestError {
         /// Whether the server may have seen the request.
         sent: Sent,
     },
-    /// The connection was lost each time that the read was in flight, also when it was sent alone.
-    /// Or it was lost during a `multiRead` whose nodes turned out to have 32 MiB or more.
-    /// Repeating it will probably cost more connections, and may exhaust the memory of servers.
+    /// The read itself seems to cause disconnects. Either the connection was lost each time that
+    /// the read was in flight, even alone, or it was lost during a `multiRead` whose nodes turned
+    /// out to have 32 MiB or more. A retry will probably cause more disconnects, and may exhaust
+    /// the memory of servers.
     #[error(
         "this read has cost too many connections ({connections}) and is not sent again; the request or its reply may \
          be too large for the server or the network"

@@ -1,4 +1,5 @@
-//! Detects when a write that was lost with its link can still be applied.
+//! Detects when a write that was lost with its link (its connection) can still be applied, or
+//! *land*.
 //!
 //! The leader refuses writes from a server that no longer owns the session. So after a `sync` on
 //! the next link, a lost write normally has either been applied, or never will be.
@@ -44,8 +45,9 @@ pub(crate) struct Stall {
 /// The links that were lost with writes in flight.
 #[derive(Debug)]
 pub(super) struct LateWrites {
+    /// The most recent of these links.
     last: LostLink,
-    /// The last such link after which the client has abandoned a handshake.
+    /// The most recent one that was followed by an abandoned handshake, so its writes may land.
     unsettled: Option<LostLink>,
 }
 

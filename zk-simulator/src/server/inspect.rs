@@ -183,6 +183,7 @@ impl Server {
         let now_ms = self.now_ms();
         self.sessions.resume(now_ms);
         if self.read_only.is_some() {
+            // Sessions do not expire while the server is cut off from its ensemble.
             self.sessions.suspend();
         }
         self.sessions.count_from(self.options.server_id, self.wall_ms());

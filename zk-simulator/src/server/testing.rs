@@ -52,6 +52,7 @@ impl Harness {
         Self { server: Server::new(options, 1), now: Instant::ORIGIN, last_xid: 0 }
     }
 
+    /// Advances virtual time, and fires the server's timers on the way.
     pub(super) fn advance(&mut self, time: Duration) {
         let until = self.now + time;
         while let Some(due) = self.server.poll_timeout().filter(|due| *due <= until) {
@@ -175,6 +176,7 @@ pub(crate) fn frame(write: impl FnOnce(&mut Encoder<'_>)) -> BytesMut {
     frame
 }
 
+/// Returns the request for a new session with a timeout of 10 s.
 pub(crate) fn connect_request() -> ConnectRequest {
     let passwd = Secret::from(vec![0; 16]);
     ConnectRequest { timeout_ms: 10_000, passwd, read_only: Some(false), ..ConnectRequest::default() }

@@ -72,6 +72,7 @@ impl SmallestFailure<'_> {
         }
     }
 
+    /// Shortens the period of injected faults (`Config::trouble`) to end just after the failure.
     fn end_faults_after_failure(&mut self) {
         let fault_phase = self.failure.at + Duration::from_millis(1);
         if fault_phase < self.config.trouble {

@@ -78,6 +78,7 @@ fn measure_and_report(mode: Mode, prefixes: &[String]) -> Fallible<Vec<String>> 
         Mode::Write => {
             stored.rows.extend(table.rows);
             fs::write(STORED, stored.to_string())?;
+            // The exact round-trip counts of single calls have their own file, `round-trips.txt`.
             round_trips::write()?;
         }
         Mode::Compare => {

@@ -222,6 +222,7 @@ async fn create_and_drop_clients(context: &TestContext, servers: &str) {
         // watchers or recipes.
         let idle = context.connect(servers).await;
         assert!(ResourceCounts::now(context).sockets > before.sockets, "a connected client has a socket");
+        // This client will be dropped while disconnected, so its session has to expire.
         let lost = in_time(context.builder(servers).session_timeout(SHORT_TIMEOUT).connect()).await.unwrap();
         let mut states = lost.states();
         // Nothing listens on port 1, so the client stays disconnected.

@@ -1,4 +1,6 @@
-//! The conformance suite as a test binary, with one test for each scenario and [`Setting`].
+//! The conformance suite as a test binary. It has one test for each scenario and [`Setting`]: a
+//! kind of server, and a way to reach it. An *adapter* runs the client on one runtime, such as
+//! tokio.
 //!
 //! The hidden functions `run`, `run_through_io` and `selected` serve the `conformance!` macros,
 //! which run the same scenarios under the standard test harness.
@@ -106,6 +108,7 @@ impl<A: Adapter> Suite<A> {
 
     /// Runs the tests that the arguments of the process select.
     pub fn run(self) -> ExitCode {
+        // Some scenarios start this binary again, to run a client in a process of its own.
         if process::is_child_process() {
             process::main((self.adapter)());
             return ExitCode::SUCCESS;
@@ -156,6 +159,7 @@ impl<A: Adapter> Suite<A> {
             return false;
         }
         let always_runs = match (setting, group.layer) {
+            // `Link` scenarios test sockets, timers and wake-ups; `Core` ones test the protocol.
             (Setting::Memory, Layer::Link | Layer::Core) => true,
             (Setting::MemoryByIo | Setting::MemoryByIoOfSingleBytes, _) => true,
             // One adapter is enough for the rest: recipes do no IO, and an adapter reaches real and

@@ -46,6 +46,7 @@ impl Kdc {
         let kdc = Self { port: free_port()?, process: Mutex::new(None), files: Files::new()? };
         fs::write(kdc.path("krb5.conf"), kdc.krb5_conf())?;
         fs::write(kdc.path("kdc.conf"), kdc.kdc_conf())?;
+        // Creates the database with the master password "master", and stashes its key (`-s`).
         kdc.run("kdb5_util", &["create", "-s", "-r", Self::REALM, "-P", "master"])?;
         kdc.start_again()?;
         Ok(kdc)
@@ -59,6 +60,7 @@ impl Kdc {
     /// When it does not answer in time.
     pub fn start_again(&self) -> io::Result<()> {
         let log = fs::File::options().create(true).append(true).open(self.path("log"))?;
+        // `-n` keeps the KDC in the foreground.
         let command: Vec<OsString> = vec![program("krb5kdc")?.into(), "-n".into()];
         let mut process = Process::start(&command, &self.environment(), self.files.directory(), &log)?;
         let deadline = Instant::now() + START_TIMEOUT;

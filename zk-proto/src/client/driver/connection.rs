@@ -44,8 +44,8 @@ pub(super) struct Connection<S, F> {
 pub(super) enum Stage<S, F> {
     /// The server's addresses are being looked up.
     Resolving(Server),
-    /// The addresses are being dialled, in this `order`. If the lookup failed, these are the
-    /// addresses found before, and the lookup's error is reported too if dialling fails.
+    /// The addresses are being dialled, in this `order`. After a failed lookup, the driver dials
+    /// the addresses from an earlier one. If that fails too, it reports both errors.
     Dialing {
         dial: F,
         order: DialOrder,
@@ -246,6 +246,7 @@ impl<S> Open<S> {
             let room = self.sizer.make_room(&mut self.input);
             match io.poll_read(&mut self.stream, cx, &mut self.input) {
                 Poll::Pending => {
+                    // Frees the read buffer if the connection is idle.
                     self.sizer.wait(&mut self.input);
                     return Ok(false);
                 }

@@ -166,6 +166,7 @@ impl<'a, I: Iterator<Item = Op<'a>>> Stream for BulkWrites<'a, I> {
             if batch.ops.is_empty() {
                 return Poll::Ready(None);
             }
+            // Try the batch as one transaction before falling back to single requests.
             let may_combine = true;
             self.running = Some(Box::pin(self.writer.clone().write(batch.ops, may_combine)));
         }
@@ -184,6 +185,7 @@ struct Batch<'a> {
     ops: Vec<Op<'a>>,
     /// Their size in a server's log.
     bytes: usize,
+    /// Computes each operation's size in the log, and holds the limit for `bytes`.
     budget: WriteBudget,
 }
 

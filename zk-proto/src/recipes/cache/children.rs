@@ -106,6 +106,7 @@ impl ChildrenCache {
     fn start(client: &Client, parent: &str, keeps_data: bool) -> Result<Self, Error> {
         path::validate(parent)?;
         let root = parent.into();
+        // This is a tree cache of depth 1 that hides its root, and has no path filters.
         let scope = Scope { root, shows_root: false, depth: 1, keeps_data, accept: None, descend: None };
         // A recursive watch would also report nodes below the children. So start with a watch per
         // node; the background task switches when there are many children.
@@ -185,6 +186,7 @@ impl ChildrenCache {
             let changed = self.changes(&view, &next);
             let is_same = match &changed {
                 Some(names) => names.iter().all(|name| next.has_same_child(name, settled)),
+                // The cache no longer knows which children have changed, so compare all of them.
                 None => next.len() == settled.len() && next.names().all(|name| next.has_same_child(name, settled)),
             };
             if !is_same || next.is_stale() != settled.is_stale() {

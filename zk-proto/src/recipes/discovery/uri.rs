@@ -126,6 +126,7 @@ mod tests {
         let plain = ServiceInstance::new("svc", "id1").address("10.0.0.7").port(80);
         let encrypted = plain.clone().ssl_port(443).service_type(ServiceType::DynamicSequential);
         let [v6, zoned, bracketed] = ["fd00::7", "fe80::7%eth0", "[::1]"].map(|address| plain.clone().address(address));
+        // An IPv6 address gets brackets where it is a host. Unset variables expand to nothing.
         let cases = [
             Case {
                 spec: "{scheme}://{address}:{port}/?from={address}",

@@ -28,8 +28,9 @@ pub(super) enum EntryState {
     Waiting,
 }
 
-/// Returns the state for a member from its own node, the names of all nodes, and the transaction
-/// that created `ready`, if it exists. `ready` must be read after the names.
+/// Returns the state for the member whose node has the name `own` and the `czxid` `created`.
+/// `names` are the barrier's children, and `wanted` is the number of members that it needs. `ready`
+/// is the `czxid` of the `ready` node, if that exists. It must be read after the names.
 pub(super) fn entry_state<'a>(
     (own, created): (&str, Zxid),
     names: impl Iterator<Item = &'a str> + Clone,

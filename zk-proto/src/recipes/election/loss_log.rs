@@ -1,4 +1,5 @@
-//! Makes sure that a slow reader of a candidate's state does not miss a loss.
+//! Makes sure that a slow reader of an election candidate's state does not miss a loss of
+//! leadership. A *term* is one period of leadership.
 //!
 //! Readers see only the latest state. Suppose that a disconnect interrupts a term, and the term
 //! resumes, all between two calls of `Candidate::changed`. Both calls would find `Leading`, and the

@@ -157,6 +157,7 @@ impl LeaderObserver {
 
     /// Starts watching the leader in the background, until the [`Observation`] is dropped.
     pub fn observe(&self) -> Observation {
+        // Like a watch channel: the task writes to `publisher`, and callers read `view`.
         let (publisher, view) = publish(&self.0.client, Observed::Unknown);
         self.0.client.spawn(|client| watch(client, self.0.clone(), publisher));
         Observation { view, _client: self.0.client.clone() }
@@ -223,8 +224,8 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
                 backoff.reset();
                 publisher.publish(observed);
                 // Read again after any outcome of the watch: an event does not contain the new
-                // state, and a watch also ends with its session. Read again after a reconnect too,
-                // because a restore may have put another node ahead.
+                // state, and a watch also ends with its session. Read again after a reconnect too:
+                // the servers may have been restored from a backup with another leader.
                 first! {
                     () = reconnected(&contenders.client, &mut connections) => {},
                     _ = watcher.changed() => {},
@@ -247,8 +248,9 @@ async fn publish_states(contenders: &ContenderQueue, publisher: &Publisher<Obser
     }
 }
 
-/// Reads the current state, and sets a watch that fires when the state changes. Returns
-/// `None` if the state changed between two reads; the caller then reads again.
+/// Reads the current state, and sets a watch that fires when the state changes. Returns `None` if
+/// the state changed between two reads; the caller then reads again. A `CheckedWatcher` also polls
+/// its node, in case an ACL makes the server withhold the event.
 async fn read_state(contenders: &ContenderQueue) -> Result<Option<(Observed, CheckedWatcher)>, Error> {
     let client = &contenders.client;
     match client.get_children(&contenders.path).resend().await {

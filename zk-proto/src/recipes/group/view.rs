@@ -24,6 +24,7 @@ use crate::{
 pub struct Members {
     cache: ChildrenCache,
     layout: GroupLayout,
+    /// The memberships of this process.
     own: Arc<OwnMembers>,
     /// The listed members, kept so that a new view decodes only the nodes that have changed.
     listed: Arc<Decoded<Arc<Member>>>,
@@ -107,6 +108,7 @@ impl Members {
                 _ => Some(Arc::new(member)),
             }
         };
+        // Calls `decode` only for changed nodes, with the previous member of that name as `known`.
         let members = self.listed.values(&self.cache, &children, decode);
 
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);

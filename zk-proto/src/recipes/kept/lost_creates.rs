@@ -1,4 +1,5 @@
-//! Cleans up after creates of a `KeptNode` that [land late](crate::recipes::support::lost_write).
+//! Cleans up after creates that [land late](crate::recipes::support::lost_write), for `KeptNode`,
+//! the recipe that keeps a node in existence while the process runs.
 //!
 //! A create is *lost* if its connection breaks before the reply. A stalled server can still apply
 //! it later, after the client has moved on. The resulting ephemeral node is unwanted in two cases:
@@ -36,6 +37,7 @@ const MAX_REMEMBERED: usize = 4;
 /// A create that is in flight, or whose reply was lost.
 #[derive(Clone, Debug)]
 struct LostCreate {
+    /// Knows for how long a stalled server could still apply this create.
     write: LateWriteTracker,
     data: Bytes,
 }
@@ -74,9 +76,9 @@ impl StepContext {
         data: &Bytes,
         create: impl IntoFuture<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        // The cleanup happens later, in `remove_late_nodes`, so the usual `with_remedy` wrapper
-        // does not fit. Record the create before sending it, so that it is remembered even if this
-        // future is dropped.
+        // Record the create before sending it, so that it is remembered even if this future is
+        // dropped. Other recipes clean up right after the write (`with_remedy`), but here that
+        // happens later, in `remove_late_nodes`.
         let write = LateWriteTracker::begin(&self.client);
         self.spec.lost_creates.lock().push(LostCreate { write, data: data.clone() });
         let result = create.await;
@@ -156,6 +158,7 @@ impl LateNode {
         let prefix = path::name(&self.path);
         let mut skipped = Vec::from_iter(kept.map(str::to_owned));
         loop {
+            // `search_for` passes in the part of each name that follows `prefix`.
             let needs_check = |number: &str| {
                 let path = [&self.path, number].concat();
                 Number::parse(number).is_some() && !skipped.contains(&path) && !is_kept(client, &path)

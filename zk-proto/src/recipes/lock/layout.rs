@@ -31,7 +31,8 @@ pub enum LockLayout {
 }
 
 impl LockLayout {
-    /// Returns the naming rules of this layout.
+    /// Returns the rules for this layout: how to name a new node, how to parse the names of others,
+    /// and which earlier contenders to wait for (all of them).
     pub(crate) fn names(self) -> Names {
         let prefix: fn(Guid) -> String = match self {
             Self::Curator => |guid| format!("_c_{}-lock-", guid.dashed()),

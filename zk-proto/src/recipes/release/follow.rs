@@ -28,9 +28,11 @@ use crate::{
 /// last handle is dropped.
 pub(super) struct Follower<C: ReleaseCodec> {
     pub(super) client: Background,
+    /// The cache of the pointer.
     pub(super) cache: NodeCache,
     pub(super) paths: Arc<Paths>,
     pub(super) codec: Arc<C>,
+    /// The writing end of the subscribers' view, like the sender of a watch channel.
     pub(super) publisher: Publisher<Published<NamedRelease<C::Value>>>,
 }
 
@@ -119,6 +121,8 @@ impl<C: ReleaseCodec> Follower<C> {
         pointer_view: &NodeView,
         backoffs: &mut Backoffs,
     ) -> Result<(NodeView, Option<Sleep>), Error> {
+        // Read if the pointer was set since the last publish. Also read a rejected release again,
+        // but not while the pointer's snapshot is stale.
         let known = self.publisher.view();
         let has_pointer_changed = known.revision != pointer_view.revision();
         let retries_rejected = known.rejected.is_some() && !pointer_view.is_stale;
@@ -232,6 +236,7 @@ impl<C: ReleaseCodec> Follower<C> {
                 ViewChange::Keep => {}
             }
             observed.revision = pointer_view.revision();
+            // `ready` waits for this flag. Any result of the first read sets it, except `NoAuth`.
             published.is_initialized |= pointer_view.is_initialized() && is_read && !is_forbidden;
             published.read_error =
                 if is_forbidden { Some(Error::Server(ErrorCode::NoAuth)) } else { newest.trouble.clone() };

@@ -65,12 +65,15 @@ impl Store {
             // Pruning is idempotent, so it simply starts over after a connection loss.
             match retries.in_time(self.prune_once(&mut deleted)).await {
                 Ok(Some(())) => return Ok(deleted),
+                // The deadline of the retry policy has passed.
                 Ok(None) => return Err(Error::TimedOut { sent: Sent::Perhaps }),
+                // Wait for a reconnect or a throttling back-off. `recover` returns other errors.
                 Err(error) => _ = retries.in_time(recover(&self.client, error)).await?,
             }
         }
     }
 
+    /// Makes one pass over all releases, and counts the deleted ones in `deleted`.
     async fn prune_once(&self, deleted: &mut usize) -> Result<(), Error> {
         let releases = self.releases().await?;
         // Read the pointer after the releases. A change between the two reads is seen here, and a
@@ -104,7 +107,8 @@ impl Store {
     }
 
     /// Sets a release's state to `Leaving`, unless it is current or being written. Returns whether
-    /// the state was set.
+    /// the state was set. `found` and `pointer` are the release's node and the pointer, as the
+    /// caller has read them.
     async fn begin_deletion(&self, name: &str, found: &Found, pointer: &Found) -> Result<bool, Error> {
         let is_draft = matches!(ReleaseState::read(&found.data), Some(ReleaseState::Writing));
         let release = self.paths.release(name);

@@ -62,6 +62,7 @@ async fn admits_children(client: &Client, path: &str, acl: &[Acl]) -> Result<boo
     match client.multi().acl(&open).create_with(parent).create(&child, b"").create(&child, b"").await {
         // Operation 0 creates `path` itself.
         Err(Error::Multi(failure)) if failure.index == 0 => Err(Error::Server(failure.error)),
+        // With permission, the first child is created, and the second fails with `NodeExists`.
         Err(Error::Multi(failure)) => Ok(failure.error != ErrorCode::NoAuth),
         outcome => outcome.map(|_| true),
     }

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 
 const DAY: u64 = 86_400;
 
-/// Days from 0000-03-01, the first day of an era, to 1970-01-01, in a calendar with years that
-/// begin in March. The leap day is then the last day of its year.
+/// Days from 0000-03-01 to 1970-01-01. The arithmetic below lets years begin in March, so that the
+/// leap day is the last day of its year.
 const DAYS_TO_1970: u64 = 719_468;
 
 /// An *era* is 400 years, after which the Gregorian calendar repeats.

@@ -46,8 +46,8 @@ pub trait ValueCodec: Send + Sync + 'static {
     /// Encodes a value.
     fn write(&self, value: &Self::Value) -> Bytes;
 
-    /// Encodes a value that may have no encoding, as with some types in JSON. Recipes call this
-    /// function.
+    /// Like `write`, but can fail, as JSON does for some types. Recipes call this function instead
+    /// of `write`.
     ///
     /// # Errors
     ///

@@ -9,7 +9,7 @@ use crate::{Zxid, recipes::support::revision::Revision};
 #[derive(Debug)]
 pub struct SharedView<T> {
     pub(in crate::recipes) value: Option<Arc<T>>,
-    /// `None` when there is no node.
+    /// The `Stat` fields that identify this version of the data. `None` when there is no node.
     pub(in crate::recipes) revision: Option<Revision>,
     pub(in crate::recipes) rejected: Option<CodecError>,
     pub(in crate::recipes) is_stale: bool,
@@ -56,6 +56,7 @@ impl<T> SharedView<T> {
         self.revision.map(Revision::set_by)
     }
 
+    /// Compares two views. The revision stands in for the value, which need not be `PartialEq`.
     pub(in crate::recipes) fn is_same_as(&self, other: &Self) -> bool {
         self.revision == other.revision && self.is_stale == other.is_stale && self.rejected == other.rejected
     }

@@ -135,7 +135,8 @@ pub(super) fn of_attempt(
     }
 }
 
-/// As [`of_attempt`], for a connection that had served the session.
+/// As [`of_attempt`], for a connection that had served the session. Such a connection is past the
+/// lookup, TCP and TLS, so it is classified like a failure in the handshake.
 pub(super) fn of_connection(server: &Server, reason: &DisconnectReason) -> (Obstacle, bool) {
     of_attempt(server, Some(Stage::Handshake), reason, Duration::ZERO)
 }
@@ -160,8 +161,8 @@ fn of_error(text: &str, stage: Option<Stage>) -> (Obstacle, bool) {
         return (Obstacle::Error(Failed::Machine), is_proven);
     }
     if has(NO_NAME) {
-        // Past the lookup step, the addresses of an earlier lookup have failed as well, so the
-        // lookup is not the only obstacle.
+        // After a failed lookup, the driver dials the addresses from an earlier one. A later
+        // `stage` means that those have failed too, so the lookup is not the only obstacle.
         let is_proven = matches!(stage, None | Some(Stage::Lookup));
         return (Obstacle::Error(Failed::Lookup), is_proven);
     }

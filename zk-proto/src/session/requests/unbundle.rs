@@ -29,7 +29,8 @@ type ReadResult = (ErrorCode, Bytes);
 
 impl<T, W: Clone> Session<T, W> {
     /// Passes each read of a bundle its part of the reply. `first` was already removed from the
-    /// requests in flight, the others were not.
+    /// requests in flight, the others were not. `zxid_before` is the last zxid that the session had
+    /// seen before this reply.
     pub(super) fn take_bundle(
         &mut self,
         first: Entry<T>,
@@ -52,6 +53,7 @@ impl<T, W: Clone> Session<T, W> {
             }
             ErrorCode::Ok => {
                 if is_trial {
+                    // The server supports `multiRead`, so later requests need not be held back.
                     let required_ops = first.later;
                     ready.gate.prove(required_ops, &ready.in_flight);
                 }
@@ -61,6 +63,7 @@ impl<T, W: Clone> Session<T, W> {
             | ErrorCode::SessionExpired
             | ErrorCode::SessionMoved
             | ErrorCode::SessionClosedRequireSaslAuth => {}
+            // An unexpected error. After a failed trial, this connection sends no more bundles.
             _ => {
                 if is_trial {
                     ready.bundles_reads = false;
@@ -145,7 +148,8 @@ impl<T, W: Clone> Session<T, W> {
     }
 }
 
-/// Returns the result of a read: that of an equal one before it, or the next one of the reply.
+/// Returns the result of a read. Identical reads in a bundle share one result, whose index is
+/// `read.result`. `results` holds those that were already taken from `reply`.
 #[inline(always)]
 fn result_of<T>(read: &Entry<T>, results: &mut Vec<ReadResult>, reply: &mut Bytes) -> Option<ReadResult> {
     let result_index = usize::from(read.result);

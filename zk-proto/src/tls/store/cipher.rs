@@ -1,5 +1,6 @@
-//! The block ciphers and key derivations of the schemes before PBES2, which `pkcs5` does not have,
-//! and the limit on the work of deriving keys. All ciphers are in CBC mode.
+//! Decrypts password-protected keys and key stores that use a scheme older than PBES2 (RFC 8018),
+//! which the `pkcs5` crate does not cover. All ciphers are in CBC mode. This file also limits the
+//! key derivation work that one file can demand.
 
 use cbc::cipher::{BlockCipher, BlockDecryptMut, KeyInit, KeyIvInit, block_padding::Pkcs7};
 use der::{AnyRef, Decode, Tag, Tagged};

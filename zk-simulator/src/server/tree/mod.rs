@@ -151,6 +151,7 @@ impl Tree {
 
     /// Returns the shared copy of an ACL.
     pub(super) fn intern(&mut self, list: AclList) -> AclList {
+        // `&[]` stands for a client without any identity.
         self.has_denied_reads |= !acls::allows(&list, Perms::READ, &[]);
         let mut encoded = BytesMut::new();
         list.iter().for_each(|acl| Encoder::new(&mut encoded).put(acl));
@@ -174,6 +175,8 @@ impl Tree {
         }
         let parent = self.get_mut(parent(&path)?)?;
         let parent_acl = parent.acl.clone();
+        // `Node::cversion` is the sequence counter, which counts only creates. The `cversion` in a
+        // `Stat` is derived from it.
         if parent_cversion > parent.cversion {
             parent.cversion = parent_cversion;
             parent.pzxid = zxid;

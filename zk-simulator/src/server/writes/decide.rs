@@ -79,6 +79,7 @@ impl Server {
             let takes_zxid = self.options.version < Version::V3_9 && op != OpCode::Reconfig;
             return if takes_zxid { Ok(MALFORMED) } else { Err(ErrorCode::MarshallingError) };
         };
+        // Checks permissions and versions against the tree, like `PrepRequestProcessor`.
         let prepared = Preparation::new(&self.tree, &self.options, session, identities).prepare(&operation);
         Ok(prepared.map_or_else(Action::Failure, Action::Change))
     }
@@ -95,6 +96,7 @@ impl Server {
         for operation in &operations {
             match preparation.prepare(operation) {
                 Ok(change) => {
+                    // Lets the later operations see this change, which is not in the tree yet.
                     preparation.record_pending(&change);
                     changes.push(change);
                 }

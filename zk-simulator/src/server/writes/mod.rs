@@ -78,6 +78,7 @@ impl Server {
                 }
                 self.fire(List::Data, &path, EventType::NodeCreated, &acl, zxid);
                 self.fire(List::Children, parent_of(&path), EventType::NodeChildrenChanged, &parent_acl, zxid);
+                // The reply to the original `create` opcode has no `Stat`.
                 Answer::Created(path, (kind != Kind::Plain).then_some(stat))
             }
             Change::Delete { path } => {
@@ -156,6 +157,7 @@ mod tests {
             let reply = harness.call(connection, OpCode::Create, &create("/s/x", CreateMode::PersistentSequential));
             assert_eq!(reply.decode::<CreateResponse>().path, text(expected));
         }
+        // The counter does not wrap, so each further create gets the last name again.
         for _ in 0..2 {
             let error = harness.create(connection, "/s/x", CreateMode::PersistentSequential);
             assert_eq!(error, ErrorCode::NodeExists);

@@ -118,6 +118,7 @@ fn change_bytes(change: &Change) -> usize {
             INT_BYTES + path.len() + data_bytes(data) + acl_bytes(acl) + CREATE_TRAILER_BYTES
         }
         Change::Delete { path } => INT_BYTES + path.len(),
+        // In these two, the last `int` is the new version.
         Change::SetData { path, data, .. } => INT_BYTES + path.len() + data_bytes(data) + INT_BYTES,
         Change::SetAcl { path, acl, .. } => INT_BYTES + path.len() + acl_bytes(acl) + INT_BYTES,
         // A path length and a version. `Change::Check` does not keep the path, so it is left out.

@@ -125,6 +125,7 @@ impl Usage {
     /// Consumes `bytes` up to the end of the current request. Returns `None` if the request
     /// continues after them.
     fn consume_request(&mut self, bytes: &[u8]) -> Option<RequestEnd> {
+        // The length field and the header may themselves be split over several chunks.
         let head_part = bytes.len().min(HEAD_BYTES - self.head.len());
         self.head.extend_from_slice(&bytes[..head_part]);
         let written_before = self.written;

@@ -1,4 +1,5 @@
-//! The network and the time as a process sees it.
+//! The sockets, timers and clock of one simulated client process. The types here are handles: the
+//! state of all connections and timers is in the shared `Net`.
 
 use std::cell::RefCell;
 use std::future::poll_fn;

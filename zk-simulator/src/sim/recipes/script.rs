@@ -62,6 +62,7 @@ pub(super) trait Script: Sized + 'static {
     }
 }
 
+/// Makes one client in `n` end when its session expires, instead of starting a new session.
 pub(super) fn end_on_expiry_once_in(n: usize, process: &Process, builder: Builder) -> Builder {
     if process.once_in(n) { builder.on_expiry(OnExpiry::End) } else { builder }
 }
@@ -104,6 +105,7 @@ impl<S: Script> Application for Running<S> {
 
     fn start(&mut self, process: Process, client: Client) {
         process.common.late_writes.set(S::LATE_WRITES);
+        // Scripts keep the default timeouts, so the simulator can check how soon clients reconnect.
         process.common.has_default_timing.set(true);
         let task = Task { process, client, calls: self.calls.clone(), check: S::CHECK };
         S::start(Worker { task, shared: self.script.clone() });

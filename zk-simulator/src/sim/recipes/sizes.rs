@@ -99,6 +99,7 @@ impl Script for Nodes {
     fn configure(&self, process: &Process, mut builder: Builder) -> Builder {
         if has_many_ids(process) {
             for id in 0..IDS {
+                // Each user name is padded to 400 characters.
                 builder = builder.auth(AuthInfo::digest(&format!("{id:0400}"), "password"));
             }
         }
@@ -134,7 +135,8 @@ impl Worker<Nodes> {
             }
             let _call = self.track_call(format!("step {step}"));
             // Only one process fills the tree at a time. The creates of a second one would fail,
-            // but still transfer all their data.
+            // but still transfer all their data. `calls` lists the pending `track_call` labels of
+            // all processes, so the label "to fill" serves as a lock.
             let is_being_filled = self.calls.all().iter().any(|call| call.value == "to fill");
             if !is_being_filled {
                 let _call = self.track_call("to fill");
@@ -211,6 +213,7 @@ impl Worker<Nodes> {
         let mut last_zxid: Option<Zxid> = None;
         let mut last_version: Option<i32> = None;
         for (data, result) in results {
+            // The transactions in the committed history that wrote this data.
             let zxids = self.oracle(|oracle| oracle.writes_of(data.as_bytes()).to_vec());
             let is_consistent = match &result {
                 Some(Ok(OpResult::DataSet(stat))) => {

@@ -4,6 +4,8 @@
 //! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
 //! chosen so that the run's fault, such as a server restart, hits the middle of the work.
 //! `run.operator` is a client that no fault affects, and whose requests are not counted.
+//! `create_tree(0, 0)` creates an empty `/tree`. `note_writes(wanted, applied)` records how many
+//! writes are missing on the server.
 
 use futures_util::future::try_join_all;
 use zk_proto::recipes::{Change, Put, WorkQueue, update};

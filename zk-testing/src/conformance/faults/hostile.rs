@@ -13,7 +13,7 @@ use socket2::{Domain, SockRef, Socket, Type};
 
 use crate::ensemble::Proxy;
 
-/// A port that refuses connections until this is dropped.
+/// A port that refuses connections until this is dropped. Its socket is bound, but does not listen.
 pub(crate) struct ClosedPort(Socket);
 
 impl ClosedPort {

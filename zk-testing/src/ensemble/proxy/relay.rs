@@ -158,8 +158,8 @@ impl Relay {
         }
     }
 
-    /// Copies until EOF, and forwards the EOF. An IO error closes both sockets. Both peers would
-    /// notice that, so it waits until both gates are open.
+    /// Copies until EOF, and forwards the EOF. After an IO error, closes both sockets, but only
+    /// once both gates are open: a peer behind a closed gate must not notice anything.
     fn copy(&self, mut task: CopyTask) {
         let copied = self.copy_all(&mut task).and_then(|()| task.to.shutdown(Shutdown::Write));
         if copied.is_err() {

@@ -26,7 +26,8 @@ const BUSY_DELAY: Duration = Duration::from_millis(1);
 
 /// The longer delay of replies to a polling client: one that has repeated the same few requests
 /// more than [`INSTANT_WRITES`] times. It keeps the number of requests low while the client waits
-/// out a fault. Only the fault-injecting test runner, `explore`, detects repeats.
+/// for a fault to end. It applies only under `explore`, the fault-injecting test runner, because
+/// nothing else counts `repeated_requests`.
 const POLLING_DELAY: Duration = Duration::from_millis(50);
 
 /// Writes count as "in a row" if each follows the previous reply within this time.

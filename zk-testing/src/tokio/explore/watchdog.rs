@@ -31,7 +31,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a run may stall, in real time, before the first warning.
 const FIRST_WARNING_DELAY: Duration = Duration::from_secs(3);
 
-/// How many times longer a run may stall in real time than in CPU time. A blocked test uses no CPU
+/// The real-time limit of a stall, as a multiple of its CPU-time limit. A blocked test uses no CPU
 /// time, so real time needs a limit too. That limit is higher, because real time depends on the
 /// machine's load.
 const REAL_TIME_FACTOR: u32 = 20;

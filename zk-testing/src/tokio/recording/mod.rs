@@ -57,6 +57,7 @@ pub(super) struct Step {
     pub(super) client: usize,
     /// `None` for a note.
     pub(super) moment: Option<Moment>,
+    /// The facts that decide which faults can be injected here.
     pub(super) situation: Situation,
     /// The fault that was injected here.
     pub(super) fault: Option<Injection>,
@@ -203,7 +204,8 @@ impl Recording {
         self.log().steps.clone()
     }
 
-    /// Extends `healed_at` by `time`, for a fault that begins now.
+    /// Notes a fault that begins now, and from which clients recover within `time`. If an earlier
+    /// fault has not healed yet, the two times add up.
     pub(super) fn heals_within(&self, time: Duration) {
         let mut log = self.log();
         log.healed_at = log.healed_at.max(self.elapsed()) + time;
@@ -282,7 +284,8 @@ impl Recording {
         op: OpCode,
         body: Decoder,
     ) -> Option<(StepId, Option<Injection>)> {
-        // The program under test may have replaced the hook, as the set-up of logging can.
+        // Reinstalls the panic hook that records failures. The program under test may have replaced
+        // it, for example while setting up logging.
         panics::install_hook();
         let mut log = self.log();
         let last_request = &mut log.client_mut(client).last_request;

@@ -1,7 +1,8 @@
 //! Counts a cache's *additions*: the pending reads that may add a node.
 //!
-//! The cache [delays removals](super::removals) until earlier additions are answered. Such a *wait*
-//! covers the additions that are pending when it begins, which are then *awaited*.
+//! The cache [delays removals](super::removals) until earlier additions are answered. Such a delay
+//! is a *wait*. Suppose that reads A and B are pending when a wait begins, and C is queued later. A
+//! and B are then *awaited*, and C is not.
 //!
 //! To begin a wait without visiting each read, every addition holds a [`Ticket`], a generation
 //! number. A wait advances the current generation, and all reads with an older ticket are awaited.

@@ -1,5 +1,5 @@
-//! Tests the [`Mirror`] without a server: each test takes the mirror's reads, and answers them by
-//! hand.
+//! Tests the [`Mirror`], a cache's in-memory copy of a tree, without a server. The mirror queues
+//! the reads that it needs, and each test answers them by hand.
 //!
 //! The `touch*` methods stand for watch events. `start_round(0)` begins a *round*, a reread of
 //! every node as after a reconnect; its argument is a data size limit, and these nodes have no
@@ -97,6 +97,7 @@ fn a_reply_in_flight_does_not_restore_a_deleted_node() {
 
     mirror.answer(late, node(stat(3, 9, 0, 3)));
     let deletion = mirror.next().unwrap();
+    // The deletion is queued like a read, but needs no request: the event has given the answer.
     assert_eq!(mirror.read_mode(&deletion), ReadMode::Deleted);
     mirror.answer(deletion, Answer::Absent);
 

@@ -22,6 +22,7 @@ impl LateWriteTracker {
     ///
     /// Returns whether it has waited. If so, what the caller read before may be out of date.
     pub(crate) async fn wait(self, client: &Client) -> bool {
+        // The tracker marks when the write began. `None` means that no write since can land late.
         let Some(stall) = client.stall_since(self.0) else { return false };
         // `usual_end` is `late_write_wait` after the connection was lost.
         let left = stall.usual_end.saturating_since(client.driver_time());
@@ -95,6 +96,7 @@ impl WriteSequence {
         // Store the write first, so that it is remembered after an error or a dropped future too.
         *self.lock() = Some(write);
         let applied = send().await?;
+        // Even after a success, an earlier attempt that was lost may still land late.
         let suspect = write.is_suspect(client).then_some(write);
         *self.lock() = suspect;
         Ok(applied)

@@ -51,6 +51,8 @@ impl Actor {
     /// Makes a random call. Breaks when the task ends.
     async fn step(&self) -> ControlFlow<()> {
         let path = self.random_path();
+        // The width of each range is the call's probability in percent. `track_pending` makes the
+        // run report a call that hangs.
         match self.process.below(100) {
             0..12 => self.create(&path).await,
             12..24 => self.set_data(&path).await,

@@ -53,6 +53,7 @@ impl Script for NodeCaches {
         let task = worker.task.clone();
         worker.spawn(async move {
             task.create_all(&["/above"]).await;
+            // Changes the nodes at random while faults last. At depth 0, it creates no children.
             edit(task, &NODES, &["x", "y"], 0).await;
         });
     }
@@ -78,7 +79,7 @@ impl Script for NodeCaches {
     }
 }
 
-/// Returns whether a view shows this node.
+/// Returns whether the cache's state, `view`, equals `node`, a state from the committed history.
 fn view_matches(node: Option<&crate::sim::NodeState>, view: &NodeState) -> bool {
     match (node, view) {
         (None, NodeState::Absent) => true,

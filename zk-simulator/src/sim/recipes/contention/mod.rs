@@ -35,6 +35,7 @@ fn spawn_contenders<S: 'static>(
         let contender = worker.clone();
         worker.spawn(async move {
             contender.create_all(guarded).await;
+            // Pauses up to 500 ms between rounds, and then keeps the client until the run ends.
             contender.repeat_then_wait(500, async || round(&contender).await).await;
         });
     }
@@ -47,8 +48,9 @@ fn check_all_free(parents: &[&str], oracle: &Oracle) -> Result<(), Violation> {
 
 /// # Locks and semaphores
 impl Task {
-    /// Draws an [`Attempt`]. `Try`, `Timeout` and `Cancel` each have a chance of one in `choices`.
-    /// Otherwise it is `Wait` with the drawn number, from 3 on.
+    /// Draws a way to acquire: without waiting, with a timeout, cancelled after some polls, or by
+    /// waiting. The first three each have a chance of one in `choices`. `Wait` takes the remaining
+    /// draws, and carries the drawn number (3 or more).
     fn draw_attempt(&self, choices: usize, max_polls: usize) -> Attempt {
         match self.below(choices) {
             0 => Attempt::Try,
@@ -70,6 +72,7 @@ impl Task {
         call: impl Future<Output = Result<Option<G>, E>>,
     ) -> Option<G> {
         let _call = self.track_call(format!("to acquire {}", roots.join(", ")));
+        // Lets `check_error` accept an error if a server has refused a request in these subtrees.
         let scope = self.scope(roots);
         let no_poll_limit = usize::MAX;
         let (failure_counter, max_polls) = match attempt {

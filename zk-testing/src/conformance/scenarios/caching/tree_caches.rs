@@ -150,6 +150,7 @@ pub async fn a_whole_chroot_is_followed_from_its_root(context: TestContext) {
 /// converge on the real tree, and its events must add up to its view.
 pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestContext) {
     const EDITS: usize = 400;
+    // `client` connects through a proxy that the test can cut. `other` connects directly.
     let line = context.line();
     let client = context.connect(&line.through).await;
     let other = context.client().await;

@@ -9,6 +9,8 @@ use crate::{
     ensemble::Proxy,
 };
 
+/// `resolving_to` returns a client whose resolver maps this name to the given socket addresses, so
+/// the port here is a placeholder. `context.address()` is the working server.
 const NAME: &str = "zk.example:1";
 
 pub async fn a_name_works_if_one_of_its_addresses_does(context: TestContext) {

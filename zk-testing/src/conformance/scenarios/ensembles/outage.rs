@@ -20,6 +20,8 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
         client.create(path, b"").await.unwrap();
     }
     let (_, stat) = client.create("/own", b"").ephemeral().await.unwrap();
+    // One-shot watches on `/node` and `/missing`, a persistent one on `/kept`, and a recursive one
+    // on `/tree`.
     let mut watches = Watches::set(&client).await;
 
     for _ in 0..2 {
@@ -34,6 +36,7 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
     assert_eq!(client.session(), session);
     assert_eq!(client.exists("/own").await.unwrap(), Some(stat));
     assert_eq!(client.get_ephemerals("/").await.unwrap(), ["/own"]);
+    // `Resync` tells a persistent watcher that it may have missed events while disconnected.
     assert_eq!(next_event(&mut watches.persistent).await, (Resync, "/kept".to_string()));
     assert_eq!(next_event(&mut watches.tree).await, (Resync, "/tree".to_string()));
     let other = context.connect(&server.connect_string()).await;

@@ -55,6 +55,7 @@ pub async fn creating(context: TestContext) {
     let unknown = [Acl::new(Perms::ALL, "no-such-scheme", "somebody")];
     let invalid_ip = [Acl::new(Perms::ALL, "ip", "somewhere")];
     let invalid_digest = [Acl::new(Perms::ALL, "digest", "without a colon")];
+    // The original `create` opcode, whose reply has no `Stat`.
     let legacy_create = |path| client.request(Create(Create2::new(path, b"")));
     let with_mode = |path, mode| client.create(path, b"").mode(mode);
 
@@ -92,6 +93,7 @@ pub async fn changing_and_deleting(context: TestContext) {
     create_tree(&client).await;
     let unknown = [Acl::new(Perms::ALL, "no-such-scheme", "somebody")];
     let open = Acl::open();
+    // `client` has a chroot. This one has none, so it reaches the server's system nodes.
     let unrooted = context.connect(&context.address().to_string()).await;
 
     assert_codes! {
@@ -276,6 +278,7 @@ pub async fn watches_that_are_not_there(context: TestContext) {
         remove("/none", WatcherType::Any) => NoWatcher,
         check("/node", WatcherType::Data) => Ok,
     }
+    // Dropping the watcher removes its watch from the server.
     drop(data);
     assert_eq!(outcome_code(check("/node", WatcherType::Data).await), NoWatcher);
 }

@@ -167,6 +167,7 @@ impl Drop for Chosen {
             // A newer list contains the entry if it is still in the queue.
             let Some(list) = state.list.as_mut().filter(|list| list.generation == self.generation) else { return };
             list.insert(key);
+            // The entry is available again, so waiting tasks must see it as a new arrival.
             list.arrivals += 1;
         }
         self.backlog.waiters.wake_by_ref();
@@ -194,6 +195,7 @@ impl KeptList {
         self.entries.remove(key);
     }
 
+    /// Returns the id in an entry's name, by which an `IdQueue` can remove the item.
     fn id(&self, key: &EntryKey) -> Option<Arc<str>> {
         match self.name_format.entry(&key.name)?.label {
             Label::Id(id) => Some(id.into()),
