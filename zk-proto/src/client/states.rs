@@ -26,6 +26,7 @@ use crate::session::State;
 #[must_use = "streams do nothing unless polled"]
 pub struct States {
     shared: Arc<Shared>,
+    /// Identifies this reader among the log's subscribers.
     key: Key,
     /// The position in the log of the next state to return.
     position: u64,
@@ -70,6 +71,7 @@ impl Stream for States {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<State>> {
         let Self { shared, key, position } = &mut *self;
+        // Runs under the client's lock, and registers the waker if the log has no new state.
         shared.poll(cx, |inner, _| {
             let is_over = inner.final_end().is_some();
             inner.states.next(*key, position, is_over)

@@ -136,8 +136,9 @@ macro_rules! multi {
     };
 }
 
-/// Defines the enum of an entry's possible records. Each variant lists the opcodes that select it.
-/// The `else` variant is for opcodes without a record.
+/// Defines the enum of an entry's possible records. A variant is written as
+/// `Variant(RecordType = "wire name") = opcodes that select it`. The `else` variant is for opcodes
+/// without a record.
 macro_rules! bodies {
     (
         $(#[$meta:meta])*
@@ -220,9 +221,9 @@ macro_rules! bodies {
 bodies! {
     /// An operation of a multi or a multiRead.
     ///
-    /// Servers refuse a multi that mixes reads and writes, and one with `Exists` or any variant
-    /// after it. These variants exist so that proxies can decode them, and servers can name them in
-    /// a refusal.
+    /// Servers refuse a multi that mixes reads and writes. They also refuse `Exists`, `GetAcl`,
+    /// `SetAcl`, `GetChildren2` and `Sync` in any multi. These variants exist so that proxies can
+    /// decode them, and servers can name them in a refusal.
     pub enum MultiOp {
         /// create, create2 or createContainer, as the header says.
         Create(CreateRequest = "CreateRequest") = Create | Create2 | CreateContainer,

@@ -1,4 +1,7 @@
 //! Records that clients send.
+//!
+//! In `records!`, a field is written as `rust_name = "name in zookeeper.jute": Type`. A string,
+//! buffer or list is `None` if it is null on the wire.
 
 use alloc::vec::Vec;
 

@@ -80,10 +80,12 @@ pub(crate) trait AsValue: Sized {
     fn to_value(&self) -> Value;
     fn from_value(value: &Value) -> Result<Self, FromValueError>;
 
+    /// Appends `self` to a record's fields. An optional field overrides this to omit itself.
     fn push_field(&self, name: &'static str, fields: &mut Vec<(&'static str, Value)>) {
         fields.push((name, self.to_value()));
     }
 
+    /// Converts a record's field. `None` means that the record lacks it, by default an error.
     fn from_field(value: Option<&Value>) -> Result<Self, FromValueError> {
         Self::from_value(value.ok_or_else(|| FromValueError::expected("a field of this name"))?)
     }

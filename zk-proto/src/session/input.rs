@@ -5,6 +5,9 @@
 //! A large frame is counted in *parts* as it arrives, to detect a server that sends too slowly.
 //! [`oversize`] defines their size. A [bundle](super::requests::bundle) is a batch of reads that
 //! were sent as one `multiRead`.
+//!
+//! The *link* is the current connection. Once its handshake is done, `Ready` has its requests in
+//! flight, and `Contact` records when the server was last heard.
 
 use alloc::{boxed::Box, vec::Vec};
 
@@ -83,6 +86,7 @@ impl<T, W: Clone> Session<T, W> {
                 contact.handle_bytes(now);
                 let parts =
                     if ready.skipping.is_none() { parts(input) } else { ready.skip(input, contact, &mut self.stats) };
+                // A frame makes progress when it begins, and with each further part.
                 if !contact.is_in_frame() || was_suspended || parts > ready.parts {
                     contact.handle_frame_progress(now);
                     ready.parts = parts;

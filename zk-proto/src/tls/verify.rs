@@ -25,11 +25,11 @@ pub(super) struct Verifier {
     pub(super) revocations: Revocations,
     /// The standard verifier, with all CAs and revocation lists (CRLs). `None` without authorities.
     pub(super) webpki: Option<Arc<WebPkiServerVerifier>>,
-    /// Certificates that a server may present itself, regardless of their issuer.
+    /// Pinned end-entity certificates, which are accepted regardless of their issuer.
     pub(super) trusted: Vec<CertificateDer<'static>>,
     /// Whether to accept any name.
     pub(super) accepts_any_name: bool,
-    /// Set if the common name counts where a certificate has no alternative name.
+    /// If set, a certificate without a subject alternative name is matched by its common name.
     pub(super) common_names: Option<CommonNames>,
 }
 

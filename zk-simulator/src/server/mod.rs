@@ -158,6 +158,7 @@ impl Server {
             history: None,
             options,
         };
+        // As in ZooKeeper, session ids derive from the server's id and its start time.
         server.sessions.count_from(server.options.server_id, server.wall_ms());
         server
     }
@@ -228,6 +229,7 @@ impl Server {
             self.drop_connection(slot);
         }
         for path in self.take_overdue_nodes() {
+            // Delete the empty container or expired TTL node.
             let txn = self.decide_reaping(&path);
             // The node exists, because nothing else has run since.
             _ = self.apply_txn(txn);

@@ -33,10 +33,10 @@
 //! }
 //! ```
 //!
-//! A [`Suite`] is a test binary in which each scenario is a test on each kind of server, such as
-//! `memory::locks::a_lock_is_lost_with_its_session`, `real::…` and, for an [`AdapterWithIo`],
-//! `io::…`. Under the standard test harness, [`conformance!`](crate::conformance!) makes a
-//! `#[test]` of each.
+//! A [`Suite`] is a test binary that runs each scenario on each kind of server. A test's name
+//! begins with that kind: `memory::locks::a_lock_is_lost_with_its_session`, or `real::…`. An
+//! [`AdapterWithIo`] also gets `io::…` tests, in which the suite wraps the adapter's IO. Under the
+//! standard test harness, [`conformance!`](crate::conformance!) makes a `#[test]` of each.
 //!
 //! The in-memory server is a [`TestServer`](crate::TestServer). It can also imitate older servers
 //! and ClickHouse Keeper ([`Suite::on_imitations`]). Real servers come from

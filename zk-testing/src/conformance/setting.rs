@@ -1,4 +1,6 @@
 //! The settings in which scenarios run: a kind of server, and a way to reach it.
+//!
+//! An `Io` is the trait through which an adapter provides sockets, name lookups and timers.
 
 use std::{env, sync::OnceLock};
 
@@ -60,8 +62,9 @@ impl Setting {
         }
     }
 
-    /// Returns whether scenarios of a layer run in this setting. Recipes do no IO, so they skip the
-    /// settings that only vary the transport. They also skip `Memory38`.
+    /// Returns whether this setting runs the scenarios that test `layer`: the protocol core, the
+    /// adapter, or the recipes. Recipes do no IO, so they skip the settings that only vary the
+    /// transport. They also skip `Memory38`.
     pub(super) fn is_for(self, layer: Layer) -> bool {
         match self {
             Self::Memory | Self::Memory35 | Self::Memory34 | Self::MemoryKeeper | Self::Real => true,

@@ -101,6 +101,7 @@ fn exchange(stream: &mut TcpStream, write: impl FnOnce(&mut Encoder<'_>)) -> io:
     let mut body = BytesMut::new();
     let mut frame = BytesMut::new();
     write(&mut Encoder::new(&mut body));
+    // A frame is encoded like a buffer: a 4-byte length, then the bytes.
     Encoder::new(&mut frame).buffer(Some(&body));
     stream.write_all(&frame)?;
     let mut length = [0; 4];

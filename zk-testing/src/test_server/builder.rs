@@ -65,7 +65,7 @@ impl Builder {
         self
     }
 
-    /// Sets the release that is imitated where releases differ.
+    /// Sets the ZooKeeper release whose behaviour the server imitates.
     pub fn version(mut self, version: Version) -> Self {
         self.options.version = version;
         self
@@ -139,11 +139,11 @@ impl Builder {
     /// Begins with the tree in a snapshot of a real server, `snapshot.*` in its data folder, so
     /// that a test can run on production's nodes.
     ///
-    /// It contains ephemeral nodes too, which are deleted when the timeouts of their sessions have
-    /// passed. Every client that reaches the server can read the data, as far as the access control
-    /// lists of the nodes allow.
+    /// The snapshot contains ephemeral nodes too, which are deleted when the timeouts of their
+    /// sessions have passed. Every client that reaches the server can read the data, as far as the
+    /// access control lists of the nodes allow.
     ///
-    /// Unpack a snapshot that the server has compressed (`.gz`, `.snappy`) before:
+    /// If the snapshot is compressed (`.gz`, `.snappy`), unpack it first:
     /// `zk snapshot FILE --unpack > plain`.
     pub fn snapshot(mut self, file: impl Into<PathBuf>) -> Self {
         self.snapshot = Some(file.into());

@@ -75,6 +75,7 @@ impl<D: Dialer> Connections<D> {
         now: Instant,
         on_new_link: impl FnOnce(&mut M),
     ) -> Result<bool, End> {
+        // `Connection::link` is the id that the machine has given to a connection, even to a probe.
         let link = self.link.as_ref().map(|connection| connection.link);
         let probe = self.probe.as_ref().map(|connection| connection.link);
         if machine.links_match(link, probe) {
@@ -200,6 +201,7 @@ impl<D: Dialer> Connections<D> {
                     connection.fail(machine, &DialError::NoAddress, now);
                 }
                 Some(Ok(Resolved { mut addresses, error })) => {
+                    // Rotate the addresses, so that each attempt begins with another one.
                     order_for_attempt(&mut addresses, server);
                     // A probe looks for a server that has come back, so it does not avoid silent
                     // addresses.

@@ -26,6 +26,7 @@ pub(crate) struct Tasks(Option<Box<Slots<Task>>>);
 struct Task {
     future: BoxedTask,
     task_waker: Arc<TaskWaker>,
+    /// `task_waker`, converted to a `Waker`.
     waker: Waker,
 }
 
@@ -56,8 +57,8 @@ impl Wake for TaskWaker {
 }
 
 impl Tasks {
-    /// Polls the tasks of a batch. Returns how many have finished. Must not be called under the
-    /// lock.
+    /// Polls the tasks of a batch: the newly spawned ones (`incoming`), and the woken ones (`due`).
+    /// Returns how many have finished. Must not be called under the lock.
     pub(crate) fn run(&mut self, batch: TaskBatch, shared: &Arc<Shared>) -> usize {
         let tasks = self.0.get_or_insert_default();
         let mut due = Vec::with_capacity(batch.incoming.len() + batch.due.len());

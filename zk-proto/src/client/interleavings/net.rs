@@ -1,4 +1,7 @@
 //! Connections in memory to a server in its own thread.
+//!
+//! For tests under `shuttle`, which explores thread schedules. The *driver* is the client's event
+//! loop.
 
 use std::{
     collections::VecDeque,

@@ -6,8 +6,8 @@
 //! Recipes use two special kinds of timers:
 //!
 //! * Timers that take *turns* run one after another, which limits the rate of the recipes' periodic
-//!   checks. The timers of all caches *share* one position in that queue, so that they delay
-//!   another recipe by at most one turn. See `client/recheck_timers.rs`.
+//!   checks. Caches wait in a second queue, and *share* one position in the first. So a lock that
+//!   comes after 100 caches waits for one turn, not for 100. See `client/recheck_timers.rs`.
 //! * *Lapse* timers fire when no server has confirmed the session for so long that held locks and
 //!   other guards count as lost.
 

@@ -132,7 +132,8 @@ impl WriteBatcher {
         changed
     }
 
-    /// Returns the error of a write whose sender has ended with the client.
+    /// Returns the error for a write that was unfinished when the client ended. `sent` says whether
+    /// it may have reached a server.
     fn stopped(&self, sent: Sent) -> Error {
         match client_ended_error(&self.client) {
             error if sent == Sent::No => error,
@@ -193,6 +194,8 @@ impl Sender {
         let callers_gone = || poll_fn(|cx| self.queue.with(|queue| queue.poll_callers_gone(cx.waker())));
         loop {
             let mut batch = Batch::new(client);
+            // Fill the batch. `combines` is false while recent failures make the batcher send one
+            // request per write.
             let combines = self.queue.with(|queue| {
                 queue.take(&mut batch);
                 queue.combines()

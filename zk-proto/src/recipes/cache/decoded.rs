@@ -1,5 +1,7 @@
 //! Caches the values that a recipe decodes from a [`ChildrenCache`], so that each state of a child
 //! is decoded only once.
+//!
+//! A *view* is a snapshot of the cached children.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -67,6 +69,7 @@ impl<T: Clone> Decoded<T> {
             rebuilt
         };
 
+        // A caller may pass an older view than the stored one. Keep the newer one then.
         let is_view_outdated = latest.as_ref().is_some_and(|latest| latest.view.is_newer_than(view));
         if !is_view_outdated {
             *latest = Some(Latest { view: view.clone(), values: values.clone() });

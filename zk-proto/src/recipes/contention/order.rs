@@ -7,11 +7,11 @@
 //!   therefore compared by their wrapping difference, as in serial number arithmetic. That order is
 //!   correct as long as the existing nodes span fewer than 2³¹ numbers.
 //! * Since 3.6, the counter stays at `i32::MAX` (ZOOKEEPER-3249), so several nodes can have that
-//!   number. While the server processes several creates at once, it still wraps to negative
-//!   numbers, and returns to `i32::MAX` afterwards. A later node can then seem to precede an
-//!   earlier one. So `i32::MAX` and the numbers just past the wrap all count as equal.
+//!   number. Concurrent creates still overflow it briefly, so nodes may be numbered `MAX`, `MIN`,
+//!   `MIN + 1`, and then `MAX` again. The last one would seem to precede the two before it. So
+//!   `i32::MAX` and the numbers just past the wrap all count as equal.
 //! * If the program has chosen the name prefix, a hyphen before ten digits may be a minus sign or
-//!   the end of the prefix. Such a number counts as equal to all others.
+//!   the end of the prefix, as in `job-1000000000`. Such a number counts as equal to all others.
 //!
 //! Nodes with equal numbers are ordered by creation. The names do not show that order, so the
 //! caller has to read each node's [`Stat`](crate::record::Stat).

@@ -52,8 +52,8 @@ pub struct ServiceInstance {
     /// The template of the instance's URI.
     #[serde(default, rename = "uriSpec")]
     pub uri_spec: Option<UriSpec>,
-    /// Whether clients should use the instance. Providers also leave out an instance of Spring
-    /// Cloud whose `instance_status` is not `UP`.
+    /// Whether clients should use the instance. An instance that Spring Cloud has registered is
+    /// also skipped if the `instance_status` in its payload is not `UP`.
     #[serde(default = "enabled", deserialize_with = "or_enabled")]
     pub enabled: bool,
 }
@@ -221,7 +221,7 @@ impl ServiceInstance {
     /// Decodes an instance from JSON, as any client of Curator's layout may have written it.
     ///
     /// Like Curator, it converts values of other types, such as `"port":"8080"` or `"id":7`, takes
-    /// the last of two equal fields, and ignores what follows the object.
+    /// the last of two fields with the same name, and ignores what follows the object.
     ///
     /// # Errors
     ///

@@ -52,6 +52,8 @@ impl ServiceRegistration {
             ServiceType::Static | ServiceType::Permanent => KeptMode::Persistent,
         };
         let data = Bytes::from(instance.encode(discovery.format));
+        // A missing parent is created as a container. `on_foreign` says what to do if another
+        // session owns the node, and `on_change` what to do if another client changes its data.
         let spec = KeptNode::new(&discovery.client, &path)?.in_container().mode(mode).data(&data);
         let mut spec = spec.on_foreign(discovery.on_foreign).on_change(discovery.on_change);
         if let Some(acl) = &discovery.acl {

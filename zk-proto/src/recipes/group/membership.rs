@@ -34,9 +34,10 @@ impl Membership {
 
     /// Returns the name of the member's node.
     ///
-    /// With kazoo's layouts, the name has a unique part that depends on the session id. If you call
-    /// this before the client has a session, the name becomes final without that id. It is then
-    /// unique only if no other client has the same [seed](crate::client::Builder::random_seed).
+    /// In groups that are compatible with the Python client kazoo, the name has a unique part,
+    /// normally derived from the session id. The first call makes the name final. If the client has
+    /// no session yet, the name is unique only if no other client has the same
+    /// [seed](crate::client::Builder::random_seed).
     pub fn name(&self) -> &str {
         let client = self.kept.client();
         self.name.fix(client, client.session())

@@ -92,8 +92,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// * [`Error::Lost`]: the client cannot find out what happened. Other clients have changed the node
 ///   since, or the server refuses the read or the resend. For a `delete`, see below.
 /// * [`Error::LostRepeatedly`]: the write itself seems to cause the disconnects, as one that is too
-///   large would. It was lost with four connections, and on the last one no other request was in
-///   flight. A resend that was still queued when its connection was lost does not count.
+///   large would. Four connections broke while it was in flight, and on the last one it was the
+///   only request. A resend that was still queued when its connection was lost does not count.
 /// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) has passed. It covers all attempts
 ///   and the wait.
 /// * [`Error::Ended`]: the session has ended, and the client never resends in another session.
@@ -117,7 +117,7 @@ impl<'a, T: Send + 'a> IdempotentCall<'a, T> {
         Self { call, outcome: Box::pin(call.run(operation)) }
     }
 
-    /// As [`Call::detailed`].
+    /// Adds the operation and the path to an error, as [`Call::detailed`] does.
     pub fn detailed(self) -> impl Future<Output = Result<T, CallError>> + use<'a, T> {
         let RetriedCall { client, op, path, .. } = self.call;
         Subject::of_node(op, path, client.root()).explain(client, self)

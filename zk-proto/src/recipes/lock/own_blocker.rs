@@ -1,4 +1,7 @@
-//! Warns when an acquire waits behind a guard of its own client that is lost, or was in doubt.
+//! Warns when an acquire is blocked by an old guard that the same client still has.
+//!
+//! A guard is *in doubt* while the client cannot confirm that its node exists, as in an outage. It
+//! is *lost* once the session may have expired, although the node may survive.
 //!
 //! Typically the program has stopped its work during an outage, has kept the guard, and now calls
 //! `held = lock.acquire().await?`. That call never returns, because the old guard's node is still
@@ -74,7 +77,8 @@ async fn wait_for_doubted_guard(client: &Client, parent: &str) -> StatusReader {
     let mut wait = acquires.0.wait();
     poll_fn(|cx| {
         wait.register(cx);
-        // A disconnect puts all guards of a client in doubt, so it is enough to check the oldest.
+        // The registry lists the client's guards below `parent`. A disconnect puts all guards of a
+        // client in doubt, so it is enough to check the oldest.
         let oldest = Registry::<StatusReader>::at(client, parent).find(|guard| is_keeping_node(client, guard));
         match oldest {
             Some(guard) if guard.0.with(|shared| shared.has_ever_been_in_doubt) => Poll::Ready(guard),
@@ -88,6 +92,7 @@ async fn wait_for_doubted_guard(client: &Client, parent: &str) -> StatusReader {
 fn is_keeping_node(client: &Client, guard: &StatusReader) -> bool {
     let shared = guard.0.get();
     let is_gone = matches!(shared.status, LockStatus::Lost(Loss::SessionOver | Loss::Removed));
+    // The program has allowed the node's deletion, or the deletion has begun.
     let is_given_up = shared.is_abandoned || shared.deleter.is_some();
     !is_gone && !is_given_up && client.session() == Some(shared.session)
 }

@@ -2,6 +2,9 @@
 //!
 //! The task publishes the status here. The guard records here what the program has learned and
 //! done, from which the task decides whether to [delete](super::abandoned) a lost guard's node.
+//!
+//! The session *lapses* when no server has answered for so long that it may have expired. The guard
+//! is then *presumed lost*, although its node may still exist.
 
 use std::sync::{
     Arc,
@@ -26,9 +29,8 @@ pub(super) struct SharedState {
     pub(super) session: SessionId,
     /// The number of the connection on which a server last confirmed the node.
     pub(super) connection: Option<u64>,
-    /// When the session was last confirmed before the guard became held. The session *lapses* when
-    /// no server has answered for so long that it may have expired. The guard ignores lapses from
-    /// before this time.
+    /// The guard ignores lapses before this time, at which a server last confirmed the session
+    /// before the guard became held.
     pub(super) lapse_baseline: Instant,
     /// Whether another client has asked the holder to release the lock.
     pub(super) is_revoked: bool,
@@ -106,6 +108,7 @@ impl LossReported {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deleter {
     Guard,
+    /// The background task.
     Tracker,
 }
 

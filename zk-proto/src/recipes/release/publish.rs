@@ -1,6 +1,9 @@
 //! Publishes a release of [`ConfigReleases`](super::ConfigReleases): writes its settings, and sets
 //! the *pointer*, the node that names the current release.
 //!
+//! A *release* is a node with a set of settings below it. Its data is the *manifest*: the number of
+//! settings and their checksum.
+//!
 //! A small release takes one transaction. A large one is first written as a [`Draft`], in several.
 
 use bytes::Bytes;
@@ -77,6 +80,7 @@ impl Store {
                     attempt
                 }
             };
+            // `None` asks for another attempt. After a conflict, `conclude` backs off first.
             if let Some(outcome) = retries.conclude(attempt).await? {
                 return Ok(outcome.map(|()| name));
             }
@@ -113,6 +117,8 @@ impl Store {
         let release = self.create(&path, manifest.clone(), CreateMode::Persistent);
         let settings = batches.iter().flatten().map(|part| self.setting(part));
         let ops: Vec<_> = core::iter::once(release).chain(settings).collect();
+        // Send `ops` and the pointer's update in one multi. If the reply is lost, the published
+        // release proves that the multi was applied.
         let switch = Switch { before: pointer, name, proof: Proof::Published, session: None };
         let attempt = self.switch(retries, &switch, &ops).await?;
         if let WriteAttempt::Applied(()) = attempt {

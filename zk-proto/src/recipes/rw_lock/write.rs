@@ -56,6 +56,8 @@ impl WriteGuard {
         let number = guard.number();
         // `write` and `read` own the two nodes, and delete them if this call fails or is dropped.
         let write = guard.into_own();
+        // Name the reader's node: a reader's prefix with a unique id, then the writer's sequence
+        // number. The create is not sequential, so the node keeps the writer's place in the queue.
         let prefix = (readers.names.prefix)(tagged_name(&readers.client, write.session(), &readers.path));
         let name = number.map(|number| format!("{prefix}{}", number.for_successor()));
         let read = write.replaced_by(child(&readers.path, &name.expect("it stands in line, so it has a number")));
@@ -70,7 +72,8 @@ impl WriteGuard {
             if error.code() == Some(ErrorCode::NodeExists) {
                 break;
             }
-            // If the reply was lost, the next attempt reveals whether this attempt was applied.
+            // Retry after a disconnect or throttling, and return any other error. If the reply was
+            // lost, the next attempt reveals whether this attempt was applied.
             recover_in_session(&readers.client, error).await?;
         }
         // The transaction has deleted the writer's node.

@@ -16,6 +16,8 @@ use crate::{
 /// between, so at the moment between the two passes, all nodes were in the expected state.
 pub(super) async fn is_unchanged(client: &Client, nodes: &[(&str, Option<Stat>)]) -> Result<bool, Error> {
     let session = session(client).await?;
+    // Read after a `sync`, in case the server lags. `latest` also accepts a read-only server, which
+    // cannot sync.
     let first_pass = latest(client.sync("/").in_session(session), read_all(client, session, nodes)).await?;
     if first_pass.is_none() {
         return Ok(false);
@@ -50,8 +52,8 @@ async fn read_all(
 }
 
 /// Returns the `pzxid` of a missing node's nearest existing ancestor. That zxid changes even if the
-/// node is created and deleted again. Returns `None` when the missing node, or one between the two,
-/// was created meanwhile.
+/// node is created and deleted again. Returns `None` when the missing node, or one of its missing
+/// ancestors, was created meanwhile.
 async fn ancestor_pzxid(client: &Client, session: SessionId, path: &str) -> Result<Option<Zxid>, Error> {
     let mut missing = path;
     while let Some(parent) = path::parent(missing) {

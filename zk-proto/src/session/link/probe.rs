@@ -1,4 +1,5 @@
-//! A short second link on which the session sends a server a four-letter word.
+//! A *probe* is a short-lived second connection (*link*) on which the session sends a server a
+//! four-letter word.
 //!
 //! There are three kinds of probes, one for each [`Question`].
 
@@ -22,12 +23,12 @@ pub(in crate::session) enum Question {
     IsReadOnly,
     /// Sends `srvr`, to learn a server's last transaction.
     ///
-    /// A server closes a handshake without a response both if it has no quorum, and if it is behind
-    /// the session. Only the latter can end the session, so the session asks when all servers
-    /// close. It also asks a preferred server before it moves there.
+    /// A server closes a handshake without a response in two cases: it has no quorum, or it has not
+    /// reached the session's last zxid. Only the second can end the session. So when all servers
+    /// close, the session asks which case it is. It also asks a preferred server before it moves
+    /// there.
     LastZxid,
-    /// Sends `srvr` early in an outage, to explain in the loss report why a server closes
-    /// connections.
+    /// Sends `srvr` early in an outage, to tell the program why a server closes connections.
     IsServing,
 }
 

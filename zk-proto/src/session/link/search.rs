@@ -4,6 +4,9 @@
 //! A connected session probes for a better server: a writable or a preferred one. A disconnected
 //! session probes to learn why servers close its connections: they may have no leader, or be behind
 //! the session's last zxid.
+//!
+//! `rotation` is the server list in dial order. The *loss report* tells the program why the client
+//! is disconnected. A session is `global` if a writable server knows it.
 
 use alloc::{boxed::Box, vec::Vec};
 use core::time::Duration;
@@ -60,6 +63,7 @@ impl<T, W: Clone> Session<T, W> {
     /// The connected read-only server does not keep a session of the ensemble alive, so a writable
     /// server must be found before the session expires.
     pub(super) fn longest_search_pause(&self) -> Duration {
+        // If the list has a single host name, each of its addresses counts as a server.
         let other_servers = match self.rotation.servers_per_name() {
             1 => self.rotation.len() - 1,
             // The session does not know which address it is connected to, so it asks all of them.
@@ -105,9 +109,9 @@ impl<T, W: Clone> Session<T, W> {
     /// Asks a server that keeps closing connections whether it serves clients, in the pause after a
     /// round. The answer distinguishes a missing leader from a load balancer or a connection limit.
     ///
-    /// Servers that had no leader at first may later turn out to be behind the session.
-    /// `note_rejection` finds that out only if *all* servers close connections, and so not while
-    /// one is down. In that case, this asks again after 4, 8, 16, … rounds.
+    /// A server that had no leader at first may later turn out to be behind the session.
+    /// `note_rejection` detects that only if *all* servers close connections. If some do not, for
+    /// example because one is down, this method asks again after 4, 8, 16, … rounds.
     pub(super) fn ask_why_closed(&mut self) {
         let servers = u32::try_from(self.rotation.len()).unwrap_or(u32::MAX).max(1);
         let all_close = self.rejections.as_ref().is_some_and(|rejections| rejections.count >= servers);

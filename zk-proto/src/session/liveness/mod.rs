@@ -1,9 +1,9 @@
 //! Whether the session is certainly alive, and until when.
 //!
-//! A server heard from the client no earlier than the latest answered message was sent, and keeps
-//! the session for one timeout from then. Heartbeats, the periodic `sync` of a *holder* (a client
-//! with a lock or another guard), leaving a silent server and the pace of dials all take their
-//! deadlines from here.
+//! If a message sent at time T is answered, the server heard from the client at T or later. So it
+//! keeps the session until at least T plus the session timeout. Heartbeats, the periodic `sync` of
+//! a *holder* (a client with a lock or another guard), leaving a silent server and the pace of
+//! dials all take their deadlines from here.
 //!
 //! A follower that is cut off answers reads and heartbeats for `syncLimit` ticks, while the leader
 //! can expire the session. It cannot answer a `sync`, and replies keep their order. So after a
@@ -18,6 +18,10 @@
 //! | 8 s | `leave_at`: leave the silent server (a holder leaves at 7 s or earlier) |
 //! | 9 s | `valid_until`: guards are lost |
 //! | 12 s | `earliest_expiry`: the leader may expire the session |
+//!
+//! `Contact` records what was sent and heard on the current connection. Its `Proof` says which
+//! replies show that the session is alive: normally all, but none after a throttled `sync`, for
+//! example.
 //!
 //! Durations are `u64` nanoseconds, which are cheaper to divide than a `Duration`. The event loop
 //! asks for the deadlines in every turn.
@@ -282,6 +286,8 @@ impl Liveness {
     /// A holder that knows another server leaves earlier, to save its guards. It reserves twice the
     /// last connect time plus a sixth of the timeout before `lapses_at`. But it always tolerates
     /// silence for a third of the timeout.
+    ///
+    /// With a 12 s timeout and a connect time of 0.5 s, it reserves 3 s, and leaves at 6 s.
     #[inline]
     pub(super) fn leave_at(&self) -> Option<Instant> {
         let contact = self.contact()?;
@@ -305,7 +311,8 @@ impl Liveness {
         Some(leave.min(self.ping_at().unwrap_or(leave)).min(self.sync_at().unwrap_or(leave)))
     }
 
-    /// Returns the time that dials can share, if a server may still have the session.
+    /// Returns how much time is left for reconnect attempts, if a server may still have the
+    /// session.
     pub(super) fn remainder(&self, now: Instant) -> Option<Remainder> {
         let lost = self.suspended_at().unwrap_or(now);
         let remainder = Remainder::new(Duration::from_nanos(self.timeout), self.confirmed, lost, now)?;

@@ -16,6 +16,9 @@
 //! Any other reply to a trial *proves* that the server supports the operation and all older ones.
 //! The session remembers this per server, so it waits at most once for each ZooKeeper release whose
 //! operations it uses.
+//!
+//! Despite its name, `UnsupportedOps` serves here as a plain set of operations that older servers
+//! lack. A request's field `later` has the one that it needs.
 
 use alloc::collections::VecDeque;
 
@@ -121,7 +124,7 @@ impl Gate {
         true
     }
 
-    /// As [`admit`](Self::admit), for a request that is in flight together with no other.
+    /// As [`admit`](Self::admit), for a request that must be the only one in flight.
     pub(super) fn admit_alone<T>(&mut self, entry: &Entry<T>, is_idle: bool) -> bool {
         let is_admitted = is_idle && self.admit(entry);
         // Close the gate in either case. If `entry` was admitted, its reply opens the gate. If not,
@@ -197,6 +200,7 @@ fn is_in_flight(sent: Option<RequestId>, oldest: Option<RequestId>) -> bool {
 /// Returns whether a request can be sent again, or is not needed on the next connection. A request
 /// that leaves a watch changes nothing else, and the watch ends with the connection.
 fn is_repeatable<T>(entry: &Entry<T>) -> bool {
+    // An `Orphan` is a request whose caller has given up.
     match &entry.owner {
         Owner::Caller { watch: None, .. } | Owner::Orphan { watch: None } | Owner::Session(Internal::Close) => {
             entry.resend

@@ -1,4 +1,6 @@
 //! The identities of connections: authentication schemes, and how ACL entries match identities.
+//!
+//! The `java` helpers encode, decode and split strings exactly as the Java server does.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use sha1::{Digest, Sha1};
@@ -20,7 +22,8 @@ impl Identity {
         Self { scheme: "ip", id: address.to_string() }
     }
 
-    /// Returns whether `auth` in an ACL includes this identity.
+    /// Returns whether an ACL entry of the scheme `auth` ("the caller's identities") expands to
+    /// this identity.
     pub(crate) fn is_authenticated(&self) -> bool {
         matches!(self.scheme, "digest" | "sasl" | "x509")
     }
@@ -69,7 +72,7 @@ pub(crate) fn authenticate(
     }
 }
 
-/// Returns the id for `user:password`: the user, and the hash of the whole.
+/// Returns the id for `user:password`: `user:base64(sha1("user:password"))`.
 pub(crate) fn digest(secret: &[u8]) -> String {
     let secret = java::read_lossy(secret);
     let user = secret.split(':').next().unwrap_or_default();

@@ -83,6 +83,7 @@ mod tests {
         assert!(!is_overdue(&node, 501, None));
     }
 
+    /// Returns a childless node that was last changed at 0 ms.
     fn node(owner: Owner) -> Node {
         Node::new(None, Arc::new([]), owner, Zxid(1), 0)
     }

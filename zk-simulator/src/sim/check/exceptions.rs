@@ -2,22 +2,23 @@
 //! or an ACL change (see [`Refusal`](crate::sim::Refusal)). The checks use this log to tell an
 //! allowed exception to the guarantees from a bug.
 //!
-//! A call may fail with a refusal only if a session of the same client received it, during that
-//! call, for a node that the call uses. For a long-lived recipe, such as an election candidate or a
-//! cached view, its whole life counts as one call.
+//! For example, a lock on `/a` may fail with `NoAuth` only if a server sent that error to the same
+//! client, during that call, for a node that the lock uses. A client is identified by the number of
+//! its simulated `process`. For a long-lived recipe, such as an election candidate or a cached
+//! view, its whole life counts as one call.
 //!
 //! Some exceptions involve a *late write*. A stalled server can hold back a write, and leave a
 //! handshake of the same session unanswered. The write can then be committed after later requests.
 //!
-//! The workloads also allow these results:
-//! * An exactly-once addition or an acknowledgement may return `Unknown` after a refusal, if a late
-//!   write is possible: see `has_refused_resend`.
-//! * A sequential `KeptNode` may have a duplicate node, if one session created both nodes, one of
-//!   them by a late write.
-//! * A barrier node may appear while its client is not calling `set`, if the client abandoned an
-//!   earlier `set` of that path. After a later call has succeeded, only one late write is allowed.
-//! * A guard, such as that of a lock, may be presumed lost although a server was reachable in time,
-//!   if a server throttled that session within the last session timeout.
+//! For reference, these are the other exceptions that the checks of the recipes allow:
+//! * Adding to a counter exactly once, or acknowledging a queue's item, may return `Unknown`. The
+//!   write's reply was lost and its resend was refused, so the original may still arrive late.
+//! * A `KeptNode`, which recreates its node whenever that is missing, may have two sequential
+//!   nodes. Both must come from one session, and one of them from a late write.
+//! * A client abandons a barrier's `set`, and the barrier's node appears afterwards. Once a later
+//!   call has succeeded, only one such late write is allowed.
+//! * A holder may consider its lock (or another guard) lost although a server was reachable in
+//!   time. A server must have throttled its session within the last session timeout.
 
 use std::collections::BTreeMap;
 
@@ -78,9 +79,10 @@ impl RefusalLog {
         self.since(scope.since).any(|refused| refused.code == code && scope.covers(refused))
     }
 
-    /// Returns whether a call could not find out the outcome of a write. That takes two events in
-    /// one session during the call: a handshake goes unanswered, so that a late write is possible,
-    /// and then a quota or an ACL refuses a request.
+    /// Returns whether a server may have refused the resend of a write whose original can still
+    /// arrive. The call then cannot know the outcome. That takes two events in one session during
+    /// the call: a handshake goes unanswered, so that a late write is possible, and then a quota or
+    /// an ACL refuses a request.
     pub(crate) fn has_refused_resend(&self, scope: &Scope) -> bool {
         self.since(scope.since).any(|refused| {
             let mut handshakes = self.unanswered_handshakes.get(&refused.session).into_iter().flatten();

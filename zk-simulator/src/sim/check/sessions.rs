@@ -43,9 +43,11 @@ pub(crate) struct Expired {
     pub(crate) is_taken_over: bool,
 }
 
-/// Checks that a client did not lose a session that it could have saved: if a server was reachable
-/// for the last tenth of the session timeout, the client must have reached it. For a session that
-/// it took over, it is half of the timeout, because the client cannot know when the session ends.
+/// Checks that a client did not lose a session that it could have saved by reconnecting.
+///
+/// With a 10 s timeout, the check fails if a server was reachable for over 1 s before the expiry. A
+/// client that took the session over from another process gets 5 s, because it cannot know when the
+/// session ends.
 pub(crate) fn check_saved(process: u32, expired: Expired) -> Result<(), Violation> {
     /// The time of a dial and the handshake.
     const LATENCY: Duration = Duration::from_millis(50);
@@ -54,8 +56,8 @@ pub(crate) fn check_saved(process: u32, expired: Expired) -> Result<(), Violatio
     // restarted. So the client dials less often.
     let is_overdue = silent_for > timeout * 14 / 10;
     let time_to_reconnect = match (is_overdue, is_taken_over) {
-        // One round over all servers then takes up to 0.9 timeouts, of which 0.5 are for its
-        // longest dial. Every fourth round allows a longer dial, so add the excess.
+        // With a 10 s timeout, dialling every server once then takes up to 9 s, including 5 s for
+        // the longest dial. Every fourth round allows a longer dial: one of 7 s adds 2 s.
         (true, _) => timeout * 9 / 10 + longest_dial.saturating_sub(timeout / 2),
         (false, true) => timeout / 2,
         (false, false) => timeout / 10,

@@ -6,6 +6,9 @@
 //!
 //! This file configures each client and starts its tasks: a few `Actor`s that make the calls, and
 //! one task that polls their watches.
+//!
+//! A *process* is a simulated program with one client. The `Oracle` has the committed history. A
+//! run is *at rest* when the faults have ended and the clients have had time to finish.
 
 mod actor;
 mod ledger;
@@ -77,6 +80,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(300);
 /// State shared by all processes.
 #[derive(Default)]
 pub(super) struct Shared {
+    /// The record of calls, which is checked against the history at rest.
     ledger: Ledger,
     /// Tickets of sessions that a later process may resume.
     tickets: Vec<SessionTicket>,

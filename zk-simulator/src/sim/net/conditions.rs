@@ -182,6 +182,8 @@ impl Net {
             // The process was never paused.
             None => Instant::ORIGIN,
         };
+        // Take the latest end of anything that hindered the process, including faults of its open
+        // connections.
         let mut since = self.obstacles.all_processes_until.max(resumed).max(self.conditions.last_cut_off(process));
         since = since.max(self.obstacles.per_process_until.get(&process).copied().unwrap_or_default());
         for connection in self.connections.values().filter(|connection| connection.process == process) {

@@ -144,13 +144,14 @@ pub(crate) struct Net {
     pub(crate) event_queue: EventQueue,
     pub(crate) trace: Trace,
     pub(crate) coverage: Coverage,
+    /// The checker of all bytes that clients write and read.
     pub(crate) wire: Wire,
     pub(crate) violation: Option<Violation>,
     /// How many faults have happened.
     pub(crate) faults: usize,
     /// The kinds of refusals that have begun.
     pub(crate) refusals: Faults,
-    /// The processes that have given up a dial, and when they waited for it.
+    /// For each cancelled dial: its process, and the period in which that process waited for it.
     cancelled_dials: Vec<(u32, std::ops::Range<Instant>)>,
     /// When processes that were paused last resumed; `None` for those that are still paused.
     pub(crate) resumed: BTreeMap<u32, Option<Instant>>,

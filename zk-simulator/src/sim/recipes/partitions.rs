@@ -3,8 +3,9 @@
 //! disagree about the set of partitions.
 //!
 //! A partition must not be assigned while a member holds it, not even to that member. Writes bear
-//! fencing tokens, which must never decrease. At rest, every partition has one holder and the
-//! shares are even.
+//! fencing tokens, which must never decrease. *At rest*, after all faults have ended, every
+//! partition has one holder, and the partitions are spread evenly. A member's *dissenters* are the
+//! members that are configured with another set.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -233,6 +234,8 @@ impl Worker<Shares> {
                 }
                 self.count_if(is_blocked, "blocked");
                 let share = member.into_value().share;
+                // Leave in a random way: drop the handle, cancel `leave`, or await it. The two
+                // strings name coverage counters.
                 self.give_up(
                     &[PATH],
                     share,

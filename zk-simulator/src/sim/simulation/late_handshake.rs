@@ -9,7 +9,7 @@ use super::Simulation;
 use crate::sim::net::{Recovery, SimEvent};
 use crate::sim::workload::LateWrites;
 
-/// With [`LateWrites::Frequent`], one in this many runs has mostly stalls.
+/// With [`LateWrites::Frequent`], stalls replace most other faults in one of this many runs.
 const STALLING_RUN_ONCE_IN: u64 = 4;
 
 /// In such a run, one in this many faults is chosen as usual.
@@ -56,6 +56,8 @@ impl Simulation {
         self.schedule(stall_duration, SimEvent::Recovery(Recovery::LateHandshake));
         let until = self.now() + stall_duration;
         let mut net = self.net.borrow_mut();
+        // Tell the checks about the stall, so that they do not expect the client to reach a server
+        // before it ends.
         net.wire.oracle.stalled = Some(session);
         net.obstruct(process, until);
         net.note(|| format!("S{} stalls with the next write of P{process}", endpoint.server));
@@ -69,8 +71,9 @@ impl Simulation {
             return dialled;
         }
         if !self.ensemble.holds_write(late.server) {
-            // The stall has caught no write. End it, because recipes guarantee nothing if a client
-            // runs into it only after a successful reconnect.
+            // The client has sent no write during the stall, so end it. If it continued, it could
+            // catch a write after a successful reconnect, and recipes guarantee nothing in that
+            // case.
             self.end_late_handshake();
             return dialled;
         }

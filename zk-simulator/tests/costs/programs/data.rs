@@ -2,6 +2,10 @@
 //!
 //! `run.operator` is a client that no fault affects, and whose requests are not counted.
 //! `contend` runs a closure on several concurrent clients, several times ("turns") on each.
+//!
+//! `run.scaled(n)` multiplies `n` by the run's size factor. `run.create_tree(n, bytes)` creates
+//! `/tree` with `n` children. The `note_*` methods record the table's figures: failed calls, the
+//! longest wait, and writes that were wanted but not applied.
 
 use std::num::NonZeroU32;
 

@@ -1,5 +1,8 @@
 //! Compares a member of an ensemble that has lost its quorum with an in-memory server that imitates
 //! such a member.
+//!
+//! A `ServerPair` sends each request to both servers, and compares the replies. Its `coverage`
+//! counts the outcomes of each operation, to show that the random steps have reached them all.
 
 use std::time::Duration;
 
@@ -97,6 +100,8 @@ fn run(kind: ReadOnly, steps: usize) -> ServerPair {
     servers
 }
 
+/// Creates the same tree on both servers through client 0, with one unreadable and one read-only
+/// node.
 fn create_nodes(servers: &mut ServerPair) {
     for path in ["/a", "/a/a", "/a/b", "/b", "/b/a", "/c", "/q"] {
         servers.compare_request(0, OpCode::Create, create_body(path, CreateMode::Persistent));

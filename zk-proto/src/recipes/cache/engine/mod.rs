@@ -218,6 +218,7 @@ impl Engine {
                 self.start_round();
             }
             Input::WatchAdded(Err(error)) => self.handle_add_watch_error(error),
+            // A one-shot watch has fired.
             Input::Fired(path, read_kind) => self.shared.change(|state| match read_kind {
                 ReadKind::Children => state.mirror.touch_list(&path),
                 // A `Presence` read waits for a missing root to be created.
@@ -240,7 +241,9 @@ impl Engine {
                 state.mirror.force_removals();
                 state.mark_view_stale();
             }),
+            // The recursive watch was given up for its many irrelevant events. Try it again.
             Input::NoisePauseOver => self.start_new_recursive_watch(),
+            // The periodic `exists` has returned. Compare it, and schedule the next node's.
             Input::Checked((path, reply)) => {
                 self.shared.change(|state| state.mirror.check(&path, &reply));
                 self.sweep = sweep(&self.client, &self.shared, Some(path));

@@ -1,5 +1,9 @@
 //! Deletes the node of a [`KeptNode`](crate::recipes::KeptNode) when the caller removes it, even if
 //! a create or write is still in flight.
+//!
+//! The `Reconciler` is the background task that creates and restores the node, one *step* at a
+//! time. `is_creation_in_doubt` means that a sequential node may exist whose number is unknown. A
+//! *protected* node has a unique id in its name, by which it can be found anyway.
 
 use super::{Effect, FailedAction, Phase, Reconciler};
 use crate::{
@@ -18,7 +22,8 @@ impl Reconciler {
         // The server has refused the create, so there is no node to delete. Do not ask it to
         // confirm that: a read-only server would refuse that too.
         if self.spec.mode.is_ephemeral() && matches!(self.phase, Phase::Refused(_)) && !self.may_own_node {
-            // An earlier create, whose reply was lost, may still produce a node.
+            // An earlier create, whose reply was lost, may still produce a node. Delete that in the
+            // background if it appears: at the known path, or else with any sequence number.
             if let Some(session) = self.session {
                 let naming = if self.path.is_some() { Naming::Fixed } else { Naming::Numbered { kept: None } };
                 self.context(session).remove_late_nodes(naming);
@@ -44,7 +49,8 @@ impl Reconciler {
         if let Phase::Stepping(step) = &mut self.phase {
             match step.await.effect {
                 Effect::Numbered { path, .. } => self.path = Some(path.into()),
-                // A failed `Find` leaves open whether the node was created.
+                // If the search after a lost reply has failed, it stays unknown whether the node
+                // was created.
                 Effect::Failed { action, .. } => self.is_creation_in_doubt = action == FailedAction::Find,
                 Effect::Nothing | Effect::Wrote { .. } | Effect::Read { .. } | Effect::Touched => {}
             }

@@ -99,7 +99,9 @@ impl Store {
     ) -> Result<DeleteOutcome, Error> {
         match result {
             Ok(()) => {
-                // The caller gets the item, so only the receipt node is left to delete.
+                // The caller gets the item, so only the receipt node is left to delete. If the
+                // session has many ephemeral nodes, try that at once. The guard still deletes it
+                // too, because that attempt is not retried.
                 self.client.delete_receipt_early(receipt.path());
                 receipt.on_drop = OnDrop::Delete;
                 Ok(DeleteOutcome::Done)
@@ -115,6 +117,8 @@ impl Store {
 
     async fn send_delete_with_receipt(&self, receipt: &Receipt, item: &Item) -> Result<(), Error> {
         let multi = self.client.multi().delete(item.path(), item.version()).ops(receipt.ops());
+        // The receipt must outlast the reply: a take that is dropped before it reads the reply
+        // needs it to put the item back.
         multi.write_kind(WriteKind::WithKeptReceipt).in_session(receipt.session()).await.map(|_| ())
     }
 

@@ -1,5 +1,5 @@
-//! Creates a *claim*: an ephemeral node with the name of an entry, which reserves that entry for
-//! one worker.
+//! Creates a *claim*: an ephemeral node with the name of a queue's *entry* (the node that stores an
+//! item). It reserves that entry for one worker.
 //!
 //! All workers use the same name, so only one of them can create the node. The claim's data is a
 //! unique token, by which a worker recognizes its own claim after a lost reply. The node's session
@@ -114,6 +114,8 @@ impl<'a> ClaimTarget<'a> {
     /// Returns the guard that deletes the claim when it is dropped. Create it before sending the
     /// transaction.
     pub(super) fn guard(&self) -> OwnNode {
+        // The node at this path may be another worker's claim, so the guard deletes it only if its
+        // data is this token.
         let leftover = Leftover::ByToken { path: self.claim.clone(), token: self.token.clone() };
         OwnNode::expected(&self.store.client, self.session, self.claim.clone(), leftover)
     }
@@ -142,6 +144,8 @@ impl<'a> ClaimTarget<'a> {
         let client = &store.client;
         let session = *session;
         let mut guard = self.guard();
+        // Create the claim, and its parent if that is missing. After a lost reply, `find` checks
+        // whether the claim exists with this session and token.
         let ensure = || ensure_path_as(client, self.claims_path, store.acl(), store.name_format.parent_mode());
         let create = || with_parents(ensure, || self.create());
         let find = || async { Ok(search_shared(client, session, claim, token).await?.map(Created::found)) };
@@ -163,6 +167,7 @@ impl<'a> ClaimTarget<'a> {
     pub(super) async fn adopt(&self, guard: OwnNode, results: &[OpResult]) -> Result<Claimed, Error> {
         let client = &self.store.client;
         let read_back = self.read_back().await;
+        // If neither reply has the claim's creation zxid, look the claim up by its token.
         let czxid = match zxid_of(results).or(read_back.czxid) {
             Some(czxid) => Some(czxid),
             None => retry_throttled(client, || search_shared(client, self.session, &self.claim, &self.token)).await?,

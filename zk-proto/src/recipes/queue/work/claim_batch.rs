@@ -1,5 +1,8 @@
 //! Claims the first free one of several entries, in one round trip.
 //!
+//! An *entry* is the node that stores an item of a work queue. A worker reserves it by creating a
+//! *claim*, an ephemeral node with the entry's name.
+//!
 //! When many workers compete, the first entries of a worker's child list are usually claimed by the
 //! time its own claim arrives. Trying them one by one costs a round trip each. Claiming them all at
 //! once could give the worker several items, when it wants one.
@@ -116,6 +119,8 @@ pub(super) async fn claim_first_free(targets: &[ClaimTarget<'_>]) -> Result<Clai
         return Ok(ClaimBatchOutcome::Lost);
     };
     let marker_path = child(claims_path, &format!("marker-{token}"));
+    // Create the guards before sending, so that the marker and the claims are deleted even if this
+    // future is dropped. `forget` disarms a guard whose node was not created.
     let marker_leftover = Leftover::Node { path: marker_path.clone() };
     let marker_guard = OwnNode::expected(&store.client, *session, marker_path.clone(), marker_leftover);
     let claim_guards: Vec<_> = targets.iter().map(ClaimTarget::guard).collect();

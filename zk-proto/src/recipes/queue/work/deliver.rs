@@ -1,4 +1,5 @@
-//! Claims a given entry, and turns the claim into a [`Delivery`].
+//! Claims a given entry, and turns the claim into a [`Delivery`]. An *entry* is the node that
+//! stores an item, and a *claim* is the ephemeral node that reserves it for one worker.
 //!
 //! [`claim`](super::claim) has the requests that create a claim. This module applies the queue's
 //! [`divert_after`](WorkQueue::divert_after) setting to them. With `divert_after(3)`, for example,
@@ -56,7 +57,10 @@ impl WorkQueue {
     pub(super) fn delivery_for(&self, name: &str, claimed: Claimed) -> Option<Delivery> {
         match claimed {
             Claimed::Ours(own, item) => {
+                // Hold the claim like a lock, for as long as its node exists.
                 let guard = LockGuard::without_number(own, None);
+                // The worker's recent deliveries, by which it notices that it keeps getting one
+                // item.
                 let offers = self.worker.offers.clone();
                 Some(Delivery::new(self.store.clone(), *item, guard, self.counts_claims(), offers))
             }
@@ -84,7 +88,7 @@ impl WorkQueue {
     }
 
     pub(super) async fn move_to_dead_letters(&self, delivery: Delivery) -> Result<(), Error> {
-        // The `Settled` value does not matter: in each case, the claim or the item is gone.
+        // The outcome of the move does not matter: in each case, the claim or the item is gone.
         delivery.finish(Disposition::Move { to: &self.dead_letters().store.path }).await.map(drop)
     }
 }

@@ -4,8 +4,9 @@
 //! may still arrive, which can happen in two cases:
 //!
 //! * The write is [suspect](super): a stalled server may deliver it late.
-//! * The client could not resume its session, but that session lives on. Sessions of ClickHouse
-//!   Keeper can. So can local sessions, which a client cannot distinguish from global ones.
+//! * The client could not resume its session, but the server still has it. That happens with
+//!   ClickHouse Keeper, and with local sessions, which a client cannot distinguish from global
+//!   ones.
 //!
 //! The client then resends the write with the same conditions. For example, if both copies expect
 //! version 3, the first to arrive raises the version to 4, and the other fails.
@@ -68,6 +69,8 @@ where
     let session = client.session();
     let write = LateWriteTracker::begin(client);
     let may_have_left_session = || session.is_none() || client.session() != session;
+    // Whether a stalled server may still deliver a lost copy. That is assumed to be possible only
+    // until a deadline.
     let can_land_now = || write.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline);
     let mut transmission = Transmission::First;
     loop {

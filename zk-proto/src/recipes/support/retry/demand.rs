@@ -91,6 +91,7 @@ impl Demand {
     ) -> Result<T, Error> {
         let stored_error = |status: &mut S| extract(status).and_then(Result::err);
         if let Some(error) = status.with(stored_error) {
+            // Wait until the task clears the error, or until it is time to return it.
             first! {
                 cleared = status.find_or_end(|status| stored_error(status).is_none().then_some(())) => {
                     // `None` means that the task has ended, and the error was not cleared.

@@ -169,8 +169,8 @@ struct History {
     read_only_zxid: BTreeMap<u32, Zxid>,
     /// The sessions that a client has asked to close.
     closing: BTreeSet<SessionId>,
-    /// For each process whose last connection may have ended during a replay: that connection's
-    /// `earliest_replay`, which the next connection inherits.
+    /// If a connection may have ended during its replay, the next one may repeat that replay with
+    /// the same zxid. This keeps the old connection's `earliest_replay`, by process.
     unfinished_replay: BTreeMap<u32, Zxid>,
     /// The processes whose replay was throttled on their latest connection.
     deferred: BTreeSet<u32>,
@@ -265,8 +265,7 @@ impl Wire {
         self.history.closing.contains(&session)
     }
 
-    /// Returns whether a server has throttled a request to set watches again, on the latest
-    /// connection of a process.
+    /// Returns whether a server has throttled the replay on the latest connection of a process.
     pub(crate) fn has_deferred_watches(&self, process: u32) -> bool {
         self.history.deferred.contains(&process)
     }

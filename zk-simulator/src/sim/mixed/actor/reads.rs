@@ -3,6 +3,10 @@
 //!
 //! `check_reply_state(path, stat, data, before)` checks that the node really had that state, no
 //! earlier than `before`. A `stat` of `None` means that the node is missing.
+//!
+//! `before` has the session and the last zxid that the client knew before the call. `call` and
+//! `call_ok` make a request in a random way, which may cancel it or ignore its result. The `oracle`
+//! is the committed history.
 
 use zk_proto::{
     client::{Error, Watcher},

@@ -1,5 +1,9 @@
 //! The [`ChildrenCache`] and [`TreeCache`] workloads: clients cache the children of a node, or all
-//! or part of a tree, while others change it. A [`Replay`] checks the events of each cache.
+//! or part of a tree, while others change it. A [`Replay`] rebuilds the tree from a cache's events,
+//! and checks them.
+//!
+//! Faults end at `Phase::Settling`, and clients shut down at `Phase::Leaving`. `until_phase` awaits
+//! a future, but returns `None` if that phase begins first.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
 
@@ -183,6 +187,7 @@ impl Worker<Caches> {
             true => ChildrenCache::new(&self.client, PARENT),
             false => ChildrenCache::without_data(&self.client, PARENT),
         };
+        // `1..=1` is the range of cached depths: the children, without the parent.
         (Cache::Children(cache.expect("the path is valid")), Replay::new(PARENT, 1..=1, has_data))
     }
 

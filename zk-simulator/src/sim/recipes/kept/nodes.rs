@@ -67,7 +67,7 @@ workload! {
 enum Kind {
     /// A path of its own.
     Own,
-    /// The path that several processes want.
+    /// The path that several processes want, and what to do if another session owns its node.
     Shared(OnForeign),
     Sequential,
     Persistent,
@@ -96,6 +96,7 @@ struct StateHistory {
 
 #[derive(Default)]
 struct Keepers {
+    /// Records the reasons for deletions, and checks each committed deletion against them.
     ledger: RefCell<Ledger>,
     nodes: Registry<Node>,
     /// The keeper and the path of each current node of `Kind::Own`, by `Node::number`.
@@ -143,7 +144,8 @@ impl Script for Keepers {
 }
 
 impl Entry<Node> {
-    /// Checks the node at rest, and returns its path if it exists.
+    /// Compares the keeper's state with the committed tree after all faults have ended. Checks the
+    /// node's owner and data, and returns its path if it exists.
     fn check_at_rest(&self, oracle: &Oracle) -> Result<Option<String>, Violation> {
         let state = self.kept.state();
         let session = self.task.client.session().unwrap_or_default();
@@ -195,6 +197,7 @@ impl Worker<Keepers> {
                 self.wait_for_shutdown().await;
             }
             self.shared.owners.borrow_mut().remove(&node.number);
+            // From now on, the keeper may delete its node.
             self.shared.ledger.borrow_mut().leave(&self, &node.path);
             if stays_until_shutdown {
                 return;

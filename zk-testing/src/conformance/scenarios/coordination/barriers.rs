@@ -1,8 +1,8 @@
 //! Conformance scenarios for [`Barrier`] and [`DoubleBarrier`].
 //!
 //! Each member of a double barrier has a child of the barrier's node. The barrier opens when a
-//! member creates the child `ready`. On leaving, the member whose child sorts lowest deletes it
-//! last.
+//! member creates the child `ready`. On leaving, each member deletes its own child. The member
+//! whose child sorts lowest waits for all others first.
 //!
 //! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
 //! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.

@@ -1,4 +1,7 @@
 //! Conformance scenarios for real ensembles whose members crash, pause and restart.
+//!
+//! `in_time` panics if a future takes too long. `wait_for_resume` waits until the client has
+//! reconnected with the same session.
 
 use std::time::Duration;
 
@@ -139,6 +142,8 @@ pub async fn sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeo
         server.kill().unwrap();
     }
     let State::Suspended { valid_until, .. } = wait_for_state(&mut states, is_suspended).await else { unreachable!() };
+    // `valid_until` is a quarter of the timeout before the session could expire, so this sleeps
+    // past that expiry. The restarted ensemble gives the session a full timeout again.
     in_time(client.sleep_until(valid_until + timeout / 2)).await.unwrap();
     let queued = client.delete("/own").send();
     ensemble.start_again(&[0, 1, 2]).unwrap();

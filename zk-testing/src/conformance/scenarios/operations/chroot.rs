@@ -1,4 +1,8 @@
 //! Conformance scenarios for chroots: clients that see a node as `/`.
+//!
+//! Each scenario has a node of its own, `context.chroot()`, and `context.client()` is already
+//! chrooted to it. `received_events` does not wait: the server sends the events of a change before
+//! any later reply.
 
 use zk_proto::{
     client::Error,
@@ -107,6 +111,7 @@ pub async fn paths_in_a_multi_and_its_results_are_relative_to_the_chroot(context
             _ => None,
         })
         .collect();
+    // The sequence number is 1, because `/a` was the parent's first child.
     assert_eq!(paths, ["/a", "/n-0000000001", "/c"]);
     assert!(matches!(&read[0], ReadResult::Data(node) if node.data.as_deref() == Some(b"1")));
     assert!(matches!(&read[1], ReadResult::Children(children) if children.len() == 3));

@@ -1,4 +1,7 @@
 //! Conformance scenarios for creating a node's missing parents, and for deleting whole trees.
+//!
+//! `context.client()` is chrooted to a node of the scenario's own. `in_time` panics if a future
+//! takes too long.
 
 use zk_proto::{
     AuthInfo, SessionId,
@@ -118,6 +121,7 @@ pub async fn the_parents_of_a_read_only_node_take_other_children(context: TestCo
 
     client.create("/app/workers/w1", b"").ephemeral().acl(&read_only).parents().await.unwrap();
     ensure_path(&client, "/ensured/leaf", Some(&read_only)).await.unwrap();
+    // A third way to create parents: this recipe creates its node in a background task.
     let kept = KeptNode::new(&client, "/kept/above/node").unwrap().acl(&read_only).keep();
     in_time(kept.established()).await.unwrap();
 

@@ -2,7 +2,8 @@
 //! reconnect, and refused.
 //!
 //! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `sever`
-//! disconnects them, and `mend` allows reconnects again.
+//! disconnects them, and `mend` allows reconnects again. `proxy.cut()` only drops the current
+//! connections. `in_time` panics if a future takes too long.
 
 use zk_proto::{
     AuthInfo,
@@ -75,6 +76,7 @@ pub async fn credentials_added_while_disconnected_are_sent_on_the_next_connectio
 }
 
 pub async fn the_super_user_ignores_access_control_lists(context: TestContext) {
+    // This server's super user is `super`, with the password `test`.
     let server = context.server_with(Settings::SuperUser);
     let owner = in_time(context.builder(&server.connect_string()).auth(alice()).connect()).await.unwrap();
     owner.create("/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();

@@ -3,6 +3,9 @@
 //!
 //! A `SilentListener` completes the TCP handshake and then sends nothing. A `BlackHole` does not
 //! even complete the handshake.
+//!
+//! `in_time` panics if a future takes too long. `context.below` appends the scenario's chroot to a
+//! connect string. `link_timeout` limits one connection attempt, and `connect_timeout` all of them.
 
 use std::{
     future::Future,
@@ -132,6 +135,7 @@ pub async fn connecting_to_silent_servers_ends_at_its_timeout(context: TestConte
 }
 
 pub async fn a_server_may_be_named_by_its_ipv6_address(context: TestContext) {
+    // A proxy at `[::1]`, which forwards to the server.
     let address = hostile::ipv6(context.address());
 
     let client = context.connect(&context.below(&address.to_string())).await;

@@ -1,5 +1,8 @@
 //! Conformance scenarios for [`BulkWrites`], which batches writes into transactions of up to 1,000
 //! operations.
+//!
+//! `in_time` panics if a future takes too long. `test_server_and_client` starts an in-memory
+//! server, which can count, delay and throttle requests.
 
 use std::time::Duration;
 
@@ -212,7 +215,8 @@ pub async fn the_paths_of_ephemeral_nodes_are_counted_as_the_server_will_list_th
         Op::Create(Create2::new(&format!("/{number}-"), b"").mode(mode)).into_owned()
     };
 
-    // Repeats the first three creates. Two of them fail, and must not be counted.
+    // Repeats the first three creates. The two that are not sequential fail with `NodeExists`, and
+    // must not be counted.
     write(&client, (0..30).chain(0..3).map(create).collect()).await;
     let (single, _) = client.create("/single-", b"").ephemeral().sequential().await.unwrap();
     assert_eq!(counted(), listed());

@@ -74,10 +74,12 @@ impl ClaimedItem<'_> {
     /// Those of the reads before the transaction.
     pub(super) async fn send_once(&self, new_entry: Option<&NewEntry>) -> Result<SendOutcome, Error> {
         let Self { store, claim, item, is_counted, offers } = *self;
-        // If a client has deleted the queue's node, the sequence numbers have restarted, and
-        // another entry may have this name by now. That entry is not claimed, and must not be
-        // deleted. If claims are counted, the expected version protects it. Otherwise only a read
-        // can: `entry_exists` compares the creation zxid, after a `sync`.
+        // Suppose that a client has deleted the queue's node. Sequence numbers then restart, so an
+        // unclaimed entry may have this name by now, and must not be deleted.
+        //
+        // With `is_counted`, each claim raises the entry's version, so the version check protects
+        // that entry. Without it, a read is needed: `entry_exists` compares the creation zxid,
+        // after a `sync`.
         let version = if is_counted { item.version() } else { Version::Any };
         let may_name_be_reused = !is_counted && !store.name_format.is_unique();
         if may_name_be_reused && !store.entry_exists(item).await? {
@@ -94,6 +96,8 @@ impl ClaimedItem<'_> {
         match multi.delete(claim.path(), None).await {
             Ok(results) => {
                 if let [.., OpResult::Created { path: new_path, .. }, _claim_deleted] = results.as_slice() {
+                    // Remember the new path, so that the worker notices if it keeps getting the
+                    // item that it has requeued.
                     offers.note_move(item.path(), new_path);
                 }
                 Ok(SendOutcome::Finished(Settled::Done))
@@ -110,6 +114,9 @@ impl ClaimedItem<'_> {
     /// When the server refuses to show the claim.
     async fn begin_transaction(&self) -> Result<Option<Call<'_, Multi<'_>, Vec<OpResult>>>, Error> {
         let Self { store, claim, .. } = *self;
+        // `claim` is a lock guard. It is *presumed lost* once no server has answered for so long
+        // that the session may have expired.
+        //
         // `fenced` starts a transaction with a check of the claim's node. For a lost guard, that
         // check always fails, because another worker's claim would have the same path.
         //

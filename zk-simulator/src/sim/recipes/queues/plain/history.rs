@@ -5,6 +5,10 @@
 //! option, a take also creates a *receipt* node, which shows after a lost reply whether it has
 //! deleted the entry. If such a take is cancelled, the client *puts the item back*: it recreates
 //! the entry at the same path.
+//!
+//! The `Oracle` is the committed history: `deed(zxid)` returns a transaction, and
+//! `states(path, from, to)` the states of a node between two zxids. `Item::id` is the `czxid` of
+//! the item's entry. *Operators* delete entries directly, without the queue's API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
