@@ -57,9 +57,11 @@ mod tests {
 
     #[test]
     fn other_bytes_are_not_detected_and_half_a_character_is_refused() {
+        // Too short (twice), no zero byte, two zero bytes, and UTF-8's byte-order mark.
         for other in [&b""[..], b"\0", b"ab", b"\0\0a", b"\xef\xbb\xbfa"] {
             assert!(Utf16::detect(other).is_none(), "{other:?}");
         }
+        // An odd number of bytes, and half of a surrogate pair.
         for cut in [&b"a\0b"[..], b"a\0\x3d\xd8"] {
             assert_eq!(Utf16::detect(cut).unwrap().decode(cut), None);
         }

@@ -49,6 +49,7 @@ impl Client {
     where
         F: Future<Output = ()> + Send + 'static,
     {
+        // Mark a recipe's requests as background work, whose failures are logged at a lower level.
         let caller = match self.caller {
             Caller::User => Caller::User,
             Caller::Recipe | Caller::RecipeTask => Caller::RecipeTask,
@@ -61,6 +62,7 @@ impl Client {
         // The closure only borrows the `Option`, so a rejected future is dropped outside the lock.
         let mut future: Option<BoxedTask> = Some(Box::pin(work(background)));
         self.session_ref.shared.with(|inner, wakes| {
+            // Accept the task unless the client has ended permanently.
             if inner.final_end().is_none() {
                 inner.task_queue.add(future.take().expect("it is added once"));
                 inner.wake_driver(wakes);

@@ -41,7 +41,8 @@ use crate::{
 #[must_use = "a builder does nothing until `connect`"]
 pub struct Builder<R = ()> {
     runtime: R,
-    /// The function that starts the driver in a dedicated thread. `None` means `Runtime::start`.
+    /// The function that starts the driver, which does the client's IO, in a dedicated thread.
+    /// `None` means `Runtime::start`.
     pub(crate) start: Option<fn(&R, Driver)>,
     options: ClientOptions,
 }
@@ -270,8 +271,8 @@ impl<R> Builder<R> {
     /// new one.
     ///
     /// If that session has expired, the client starts a new one, unless
-    /// [`on_expiry`](Self::on_expiry) forbids that. To find out which happened, compare
-    /// [`Client::session`] with the id in the ticket.
+    /// [`on_expiry`](Self::on_expiry) forbids that. To find out whether the session was resumed,
+    /// compare [`Client::session`] with the id in the ticket.
     pub fn resume(mut self, credentials: SessionTicket) -> Self {
         self.config().credentials = Some(credentials);
         self
@@ -389,6 +390,7 @@ impl<R> Builder<R> {
         let watcher_queue = options.watcher_queue;
         let shared =
             Arc::new_cyclic(|shared| Shared::new(ClientState::new(shared.clone(), session, on_expiry, watcher_queue)));
+        // All clones of the client share this reference. Dropping the last one closes the session.
         let session_ref = Arc::new(SessionRef {
             shared: shared.clone(),
             by: RefKind::User,
@@ -474,6 +476,7 @@ impl Client {
     /// Waits until each server has failed once, and returns the error of `connect`.
     fn poll_failed_round(&self, cx: &Context<'_>) -> Poll<Error> {
         let failed = self.session_ref.shared.poll(cx, |inner, _| match inner.session.has_failed_round() {
+            // How long the client has been without a connection.
             true => Ok(inner.session.metrics().disconnected),
             // `Shared::poll` stores the waker in this slot, and returns `Pending`.
             false => Err(&mut inner.round_waker),

@@ -180,7 +180,8 @@ pub(super) fn encode_acl(acl: Option<&[Acl]>, out: &mut Encoder<'_>) {
         Some(acl) => {
             out.length(acl.len());
             acl.iter().for_each(|entry| out.put(entry));
-            // The server expands these entries, so the session's size check needs their number.
+            // The server replaces each `auth` entry with the client's identities, which enlarges
+            // the transaction. The session's size check therefore needs the number of such entries.
             out.auth_entries += acl.iter().filter(|entry| entry.id.scheme.as_deref() == Some("auth")).count();
         }
         // Encode the open ACL directly, without building it for every node.

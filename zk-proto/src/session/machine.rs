@@ -21,6 +21,8 @@ impl<T, W: Clone> Machine for Session<T, W> {
         if let Phase::Dialing(attempt) = &self.phase {
             if attempt.id == link {
                 let mut attempt = attempt.clone();
+                // If the host name has other addresses to try, give this one a deadline for its
+                // answer (`answer_by`).
                 attempt.expect_answer(self.now, self.dials);
                 self.enter(Phase::Handshake { attempt, sent: None });
             }
@@ -39,8 +41,9 @@ impl<T, W: Clone> Machine for Session<T, W> {
             Stage::Connect { addresses } => {
                 let before = self.rotation.servers_per_name();
                 self.rotation.note_addresses(addresses);
-                // `rejections` identifies servers by their position among the addresses, so it is
-                // invalid once their number changes.
+                // `rejections` records the servers that closed a handshake without a response. It
+                // identifies them by address index, so it is invalid once the address count
+                // changes.
                 if self.rotation.servers_per_name() != before {
                     self.rejections = None;
                 }
@@ -81,6 +84,7 @@ impl<T, W: Clone> Machine for Session<T, W> {
 
     fn handle_wall_clock(&mut self, wall: Duration, now: Instant) {
         self.advance_time(now);
+        // `history` collects facts, such as clock jumps, that explain a lost connection or session.
         self.history.wall_clock(wall, self.now, self.liveness.confirmed());
     }
 
@@ -163,8 +167,8 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// As [`handle_failure`](Machine::handle_failure), except that the loss of a ready link is
-    /// reported as [`Hangup`](DisconnectReason::Hangup), because programs match on that. `error`
+    /// As [`handle_failure`](Machine::handle_failure), except that the loss of an established link
+    /// is reported as [`Hangup`](DisconnectReason::Hangup), because programs match on that. `error`
     /// then appears only in the loss report.
     #[cfg(feature = "client")]
     pub(crate) fn handle_hangup(&mut self, link: LinkId, error: &str, now: Instant) {

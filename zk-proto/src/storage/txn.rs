@@ -1,4 +1,4 @@
-//! Transactions, as each release writes them.
+//! Decodes the records of a server's transaction log, in the formats of all ZooKeeper releases.
 
 use alloc::vec::Vec;
 
@@ -152,6 +152,7 @@ fn decode_create(input: &mut Decoder) -> Result<CreateTxn, DecodeError> {
 fn decode_close_session(input: &mut Decoder) -> Option<CloseSessionTxn> {
     let mut attempt = input.clone();
     let close: CloseSessionTxn = attempt.get().ok()?;
+    // Both the list and each path may be null, hence the two `flatten`s.
     let are_paths = close.paths.iter().flatten().flatten().all(|path| path.starts_with('/'));
     if !are_paths || !matches!(attempt.remaining(), 0 | TxnDigest::MIN_BYTES) {
         return None;
@@ -170,6 +171,7 @@ fn decode_multi(input: &mut Decoder) -> Result<Vec<SubTxn>, DecodeError> {
         let mut data = Decoder::new(input.buffer()?.unwrap_or_default());
         // When a server applies a failed multi, it changes the type of the parts before the failed
         // one to `Error`, and keeps their bytes. A follower that catches up logs them in this form.
+        // So an `Error` part that is longer than an error code has not failed itself.
         let txn = if op == OpCode::Error && data.remaining() > ErrorTxn::MIN_BYTES {
             Txn::Error(ErrorTxn { err: ErrorCode::Ok })
         } else {

@@ -255,9 +255,9 @@ impl Channel {
 /// Appends the plaintext of one record to `plain`. `ciphertext_bytes` is the amount of pending
 /// ciphertext, and so an upper bound for the capacity that is worth reserving.
 ///
-/// A record may hold the end of a large frame and the start of the next one. Growing `plain` for it
-/// would copy the large frame. So this fills `plain`, lets `consume` remove the complete frames,
-/// and only then appends the rest.
+/// A TLS record may hold the end of a large ZooKeeper frame and the start of the next one. Growing
+/// `plain` for it would copy the large frame. So this fills `plain`, lets `consume` remove the
+/// complete frames, and only then appends the rest.
 fn append(plain: &mut BytesMut, mut payload: &[u8], ciphertext_bytes: usize, consume: &mut dyn FnMut(&mut BytesMut)) {
     let room = plain.capacity() - plain.len();
     if room < payload.len() && !plain.is_empty() {

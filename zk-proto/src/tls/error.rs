@@ -99,7 +99,7 @@ fn advice(error: &rustls::Error) -> Option<&'static str> {
                 "the server uses the certificate of an authority: trust that very certificate, without revocation lists, or \
                 give the server a certificate with CA:FALSE",
             ),
-            // rustls has no variant for this error either.
+            // rustls has no variant for this webpki error, so compare its text.
             CertificateError::Other(error) if error.0.to_string() == "UnsupportedCertVersion" => Some(
                 "the certificate is of version 1, which cannot contain names: issue the server a new one by \
                 `openssl x509 -req -extfile FILE`, with the line `subjectAltName=DNS:HOST` in that file",

@@ -31,10 +31,10 @@ const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Chooses which servers to trust, and which certificate to present. Made by [`Tls::builder`].
 ///
-/// Texts are PEM, in UTF-8 or UTF-16. Their line breaks may be of any kind, written out as `\n`, or
-/// lost. Each text may contain other objects too, and the builder finds the key and the certificate
-/// that belong together. Instead of the name of a file, the text itself is accepted too. The
-/// feature `tls-stores` adds encrypted private keys, and key stores (PKCS #12 and JKS).
+/// Texts are PEM, in UTF-8 or UTF-16. Their line breaks may be of any kind, escaped as a literal
+/// `\n`, or missing. Each text may contain other objects too, and the builder finds the key and the
+/// certificate that belong together. Instead of the name of a file, the text itself is accepted
+/// too. The feature `tls-stores` adds encrypted private keys, and key stores (PKCS #12 and JKS).
 ///
 /// Files are read when the configuration is built, so errors in them are reported there. They are
 /// checked again before each connection, and a changed file takes effect from then on. If the new
@@ -80,8 +80,8 @@ enum Credentials {
 }
 
 impl TlsBuilder {
-    /// Trusts the authorities in a file, and servers that present one of its certificates
-    /// themselves, whether it is self-signed or not.
+    /// Trusts the certificate authorities in a file. Also trusts a server whose own certificate is
+    /// in the file, self-signed or not.
     ///
     /// A certificate is an authority (CA) if it has `CA:TRUE` or is of X.509 version 1. Any other
     /// certificate is trusted only if the server presents exactly that certificate. Revocation
@@ -193,8 +193,9 @@ impl TlsBuilder {
     ///
     /// The last common name of the subject counts. Case does not matter, and one `*` stands for any
     /// part of one label of a DNS name. Unlike Java, the client never looks up the name of an
-    /// address, and refuses such certificates from an authority with name constraints. They must be
-    /// of version 3, and the roots must be your own, not those of the platform.
+    /// address, and refuses such certificates from an authority with name constraints. The
+    /// certificate must be X.509 version 3, and the roots must be your own, not those of the
+    /// platform.
     pub fn accept_common_name(mut self) -> Self {
         self.accepts_common_name = true;
         self

@@ -143,8 +143,9 @@ pub struct Options {
     /// `-Dzookeeper.watchManagerName=org.apache.zookeeper.server.watch.WatchManagerOptimized`:
     /// without persistent watches, for which the server returns a marshalling error.
     pub optimized_watches: bool,
-    /// Whether a reconnecting client gets no event for a missed change of a node that it may not
-    /// read, as on ZooKeeper 3.9.6. The watch is used up. Deletions are sent in either case.
+    /// Whether to filter replayed events by ACL, as ZooKeeper 3.9.6 does. Suppose that a watched
+    /// node changes while the client is disconnected, and the client may not read it. After the
+    /// reconnect, the watch is then used up without an event. Deletions are sent in either case.
     pub withhold_replayed_events: bool,
     /// Whether hard quotas are enforced.
     pub enforce_quota: bool,

@@ -7,7 +7,8 @@
 //! The layers are `Core` (protocol logic), `Link` (the adapter's IO) and `Recipe`. Most needs name
 //! a server feature. The less obvious ones are:
 //!
-//! * `DefaultSetting`: not repeated on imitations of other servers, or with a split byte stream.
+//! * `DefaultSetting`: skipped in the extra runs that imitate other servers or split the byte
+//!   stream.
 //! * `SlowIfReal`: on real servers, runs only when it is selected explicitly.
 //! * `LaterReads`: read operations added in 3.6 and 3.7, such as `multiRead`.
 //! * `ListsAsGiven`: the server stores ACLs unchanged.

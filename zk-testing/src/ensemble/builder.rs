@@ -25,8 +25,8 @@ const PORT_TRIES: usize = 5;
 /// Settings for a [`Server`] or an [`Ensemble`].
 ///
 /// The defaults suit tests: all four-letter words, TTL nodes, no limit on connections, no fsync, a
-/// check for empty containers every second, and a tick of 500 ms, which bounds session timeouts to
-/// 1 to 60 seconds.
+/// check for empty containers every second, a tick of 500 ms, and session timeouts of 1 to 60
+/// seconds.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -112,9 +112,9 @@ impl Builder {
 
     /// Lets members of an ensemble without quorum serve read-only clients.
     ///
-    /// Read-only mode needs local sessions, so this enables them, and their upgrade when they
-    /// create an ephemeral node. If you set `localSessionsEnabled` to `false` afterwards, a
-    /// read-only server refuses every connect request.
+    /// Read-only mode needs local sessions, so this enables them. A local session is upgraded to a
+    /// global one when it creates an ephemeral node. If you set `localSessionsEnabled` to `false`
+    /// afterwards, a read-only server refuses every connect request.
     pub fn read_only(self) -> Self {
         self.system_property("readonlymode.enabled", "true")
             .property("localSessionsEnabled", "true")

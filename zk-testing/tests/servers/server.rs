@@ -90,6 +90,7 @@ fn settings_reach_the_server() -> io::Result<()> {
         assert!(text.lines().any(|other| other == line), "{line} in {text}");
     }
     assert!(server.four_letter("ruok")?.contains("not in the whitelist"));
+    // This log line shows that the server has loaded the JAAS configuration.
     assert!(server.log()?.contains("successfully logged in"), "{}", server.log()?);
     Ok(())
 }
@@ -111,6 +112,7 @@ fn the_shared_server_gives_each_test_its_own_chroot() -> io::Result<()> {
 
 #[test]
 fn an_error_names_the_script_that_installs_zookeeper() -> io::Result<()> {
+    // Runs a test that needs a server in a child process, where Java cannot be found.
     let output = Command::new(std::env::current_exe()?)
         .args(["--ignored", "--exact", "--nocapture", "server::a_process_with_a_shared_server"])
         .env("JAVA_HOME", "/nowhere")

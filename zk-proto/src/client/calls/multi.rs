@@ -25,6 +25,7 @@ impl Client {
     /// # }
     /// ```
     pub fn multi<'a>(&'a self) -> Call<'a, Multi<'a>, Vec<OpResult>> {
+        // The decoded reply is itself a `Result`. Turn a failed operation into `Error::Multi`.
         Call::new(self, Multi::default(), |outcome: Outcome<'_>| outcome.reply::<Multi<'_>>()?.map_err(Error::from))
     }
 

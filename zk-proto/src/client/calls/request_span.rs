@@ -85,6 +85,7 @@ mod on {
     /// Returns whether a failure of this caller's request could be logged, so that its paths must
     /// be copied.
     fn wants_subject(caller: Caller) -> bool {
+        // A recipe's call may warn, but its background task logs only at the debug level.
         match caller {
             Caller::User => false,
             Caller::Recipe => enabled!(target: RECIPES, Level::WARN),

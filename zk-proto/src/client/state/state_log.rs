@@ -1,4 +1,5 @@
-//! The log of the session's newest states, which all readers share.
+//! The log of the session's latest states, such as `Connected`. Its *readers* are the streams that
+//! `Client::states` returns.
 //!
 //! A reader's *position* counts all states since the log was created, including dropped ones.
 
@@ -59,6 +60,7 @@ impl StateLog {
 
     pub(crate) fn unsubscribe(&mut self, key: Key, wakes: &mut DeferredWakes) {
         let Some(log) = &mut self.0 else { return };
+        // `wakes` drops the waker after the client's lock is released.
         wakes.discard(log.readers.remove(key).flatten());
         if log.readers.len() == 0 {
             self.0 = None;

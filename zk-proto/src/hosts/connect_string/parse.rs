@@ -74,6 +74,7 @@ pub(super) fn parse_servers(text: &str) -> Result<Servers, ConnectStringError> {
     Servers::new(entries.map(parse_server).collect::<Result<Vec<_>, _>>()?)
 }
 
+/// Parses one entry of the server list. An error quotes the entry.
 pub(super) fn parse_server(entry: &str) -> Result<Server, ConnectStringError> {
     let entry = entry.trim();
     read_server(entry).map_err(|reason| ConnectStringError::new(entry, reason))
@@ -155,7 +156,8 @@ impl ConnectStringError {
     /// part from the `@` on. The original error could quote the password.
     pub(super) fn redact_credentials(self, text: &str) -> Self {
         let Some(at) = text.rfind('@') else { return self };
-        // A chroot may contain `@`. But if a port follows, the slash may be part of a password.
+        // A chroot may contain `@`. But if a port follows, as in `user:pa/ss@host:2181`, the slash
+        // may be part of a password.
         let is_in_chroot = end_of_servers(text) < at && !text[at..].contains(':');
         if is_in_chroot {
             return self;

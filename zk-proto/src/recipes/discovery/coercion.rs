@@ -1,4 +1,5 @@
-//! Converts the values of an instance's JSON to the types of its fields, as Curator's clients do.
+//! Converts the values of a service instance's JSON to the types of its fields, as Curator's
+//! clients do.
 //!
 //! They read with Jackson, which accepts a number where it expects a string, and vice versa.
 
@@ -47,6 +48,7 @@ fn text(value: &Value) -> Option<Value> {
     (value.is_number() || value.is_boolean()).then(|| value.to_string().into())
 }
 
+/// Converts `"80"` and `80.5` to `80`, and `""` and `"null"` to null.
 fn integer(value: &Value) -> Option<Value> {
     match value.as_str().map(str::trim) {
         Some("" | "null") => Some(Value::Null),
@@ -55,6 +57,7 @@ fn integer(value: &Value) -> Option<Value> {
     }
 }
 
+/// Converts a string such as `"TRUE"` to a boolean. Any integer but 0 is true.
 fn flag(value: &Value) -> Option<Value> {
     match value.as_str().map(str::trim) {
         Some("" | "null") => Some(false.into()),

@@ -1,9 +1,10 @@
 //! Service discovery: instances of a service register, and clients find one to call.
 //!
-//! A registration is a [kept node](super::KeptNode) that contains the same JSON as with Curator's
-//! discovery. A directory is a [cache](super::ChildrenCache) of a service's instances. A provider
-//! picks one of them by a [`Strategy`], a pure function, and leaves out those that are down. Begin
-//! reading at [`Discovery`].
+//! A registration is a [kept node](super::KeptNode), which the client recreates whenever it is
+//! missing. It contains the same JSON as with Curator's discovery. A directory is a
+//! [cache](super::ChildrenCache) of a service's instances. A provider picks one of them by a
+//! [`Strategy`], a pure function, and leaves out those that are down. Begin reading at
+//! [`Discovery`].
 
 mod coercion;
 mod directory;

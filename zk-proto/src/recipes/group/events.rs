@@ -126,6 +126,7 @@ mod tests {
     use super::*;
     use crate::Zxid;
 
+    /// Returns a member whose node has the `czxid` `joined` and the `mzxid` `updated`.
     fn member(id: &str, joined: i64, updated: i64) -> Member {
         Member {
             id: id.to_string(),

@@ -16,7 +16,8 @@ use crate::{
     request::{Create2, Delete, Request, SetData},
 };
 
-/// A write that [`RetriedCall::run`] can send and check.
+/// A write that [`RetriedCall::run`], the retry loop, can send and check. In the methods, `call`
+/// provides the client, the path and the reads that inspect the node.
 pub(super) trait Operation: Send + Sync {
     type Output: Clone + Send;
 
@@ -115,7 +116,7 @@ where
 
 impl<R: Request + Clone, T> Call<'_, R, T> {
     /// Returns a copy of the call for one attempt. A resend is bound to the first attempt's
-    /// session.
+    /// session, and carries `losses`, the number of disconnects that this write may have caused.
     fn attempt(&self, resend: Option<ResendOptions>) -> Self {
         match resend {
             None => self.again(),

@@ -1,4 +1,7 @@
 //! The state shared by a kept node's handle and its background task.
+//!
+//! A *kept node* is one that the task recreates whenever it is missing, as Curator's
+//! `PersistentNode` does.
 
 use std::sync::Arc;
 
@@ -12,7 +15,8 @@ use crate::{SessionId, Zxid, client::Error, recipes::support::observable::Status
 pub(super) struct SharedStatus {
     /// The data that the node should have.
     pub(super) data: Bytes,
-    /// The version number of `data`. It increases whenever the caller sets different data.
+    /// A local counter for `data`, unrelated to the node's version. It increases whenever the
+    /// caller sets different data.
     pub(super) edition: u64,
     /// How often the caller asked for a retry.
     pub(super) retry_requests: u64,
@@ -36,6 +40,7 @@ pub(super) enum EndReason {
 }
 
 impl Status for SharedStatus {
+    /// Called once no background task maintains the status any more.
     fn end(&mut self) {
         self.state = KeptState::Ended;
     }

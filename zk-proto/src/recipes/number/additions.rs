@@ -84,6 +84,7 @@ impl AdditionQueues {
 /// Adds `delta` together with the client's other additions. Returns `None` without a change if the
 /// caller must make its own update.
 pub(super) async fn add(number: &AtomicNumber, delta: i64) -> Verdict {
+    // Works like a one-shot channel: the writer sends through `publisher`, and `find` receives.
     let (publisher, verdict) = promise(None);
     let place = Place::join(number, Addition { delta, verdict: publisher })?;
     let mut verdict = pin!(verdict.find(Clone::clone));
@@ -92,6 +93,7 @@ pub(super) async fn add(number: &AtomicNumber, delta: i64) -> Verdict {
         Ok(verdict) => return verdict,
         Err(error) => error,
     };
+    // The time is up, or the client has ended. Withdraw the addition.
     match (place.leave(), error) {
         (Withdrawal::TooLate, _) => verdict.await,
         (Withdrawal::InDoubt, _) => Some(Ok(Outcome::Unknown)),
@@ -256,6 +258,7 @@ impl Writer {
             let update = number.update.run_without_deadline(sum, &not_applied);
             let result = first! {
                 result = update => result,
+                // All callers have given up, so cancel the update.
                 () = wait_until_empty(queues, path) => continue,
             };
             for (id, addition) in self.take_batch() {

@@ -57,8 +57,9 @@ fn score(member: &str, partition: &str) -> u64 {
     hash([member, partition].into_iter())
 }
 
-/// FNV-1a of all words, each followed by a byte that does not occur in UTF-8. The final mixing is
-/// that of `MurmurHash3`. It spreads the hashes of words that differ only in the last byte.
+/// FNV-1a of all words. Each is followed by `0xff`, which does not occur in UTF-8, so that
+/// `["a", "bc"]` differs from `["ab", "c"]`. The final mixing is that of `MurmurHash3`. It spreads
+/// the hashes of words that differ only in the last byte.
 fn hash<'a>(words: impl Iterator<Item = &'a str>) -> u64 {
     let bytes = words.flat_map(|word| word.bytes().chain([0xff]));
     let hash = bytes

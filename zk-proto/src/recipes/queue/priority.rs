@@ -97,5 +97,6 @@ impl PriorityQueue {
     }
 }
 
+// The methods that this type shares with `Queue`, such as `take`, `peek` and `len`.
 impl_producer_methods!(PriorityQueue);
 impl_consumer_methods!(PriorityQueue);

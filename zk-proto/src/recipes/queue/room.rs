@@ -3,7 +3,8 @@
 //! When the queue is full, each take wakes every waiting producer. If they all listed the queue
 //! again, that would be expensive. So they set a persistent watch, which needs no child list, and
 //! read the number of children from the `Stat` of the queue's node. They list the queue only to
-//! count its *foreign* children, those that are not entries, which rarely change.
+//! count its *foreign* children, those that are not entries (the nodes of items), which rarely
+//! change.
 
 use core::time::Duration;
 use std::sync::PoisonError;
@@ -43,6 +44,8 @@ impl Store {
                 self.has_fewer_entries_than(limit).await
             }
         };
+        // The request timeout applies only to this first check. The item has not been sent yet, so
+        // a timeout is reported as not applied.
         match self.client.limit_call(check_room).await {
             Ok(false) if when_full == WhenFull::Wait => {}
             Err(Error::TimedOut { .. }) => return Err(TIMED_OUT_UNAPPLIED),
@@ -68,6 +71,7 @@ impl Store {
         let watch = |session| {
             retry_in_session(client, move || client.add_watch(&self.path, AddWatchMode::Persistent).in_session(session))
         };
+        // Retries after a lost connection, and starts again in the next session after an expiry.
         match in_one_session(client, watch).await {
             Ok((_, watcher)) => Ok(Some(watcher)),
             Err(Error::Server(_)) => Ok(None),

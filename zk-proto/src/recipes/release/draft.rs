@@ -85,6 +85,8 @@ impl<'a> Draft<'a> {
             return Ok(Err(WriteAttempt::TimedOut));
         };
         let path = store.paths.marker(name);
+        // Sends nothing. This guard deletes the marker when it is dropped, in case `write` below
+        // has created it by then.
         let marker = OwnNode::expected(&store.client, session, path.clone(), Leftover::Node { path });
         let draft = Draft { store, name: name.into(), release: store.paths.release(name), marker };
         match retries.in_time(draft.write(batches)).await {
@@ -104,6 +106,8 @@ impl<'a> Draft<'a> {
     ) -> Result<(WriteAttempt, Option<Self>), Error> {
         let set = SetData { path: &self.release, data: manifest.into(), version: UNFLAGGED_VERSION };
         let ops = [Op::SetData(set), Op::Delete(Delete { path: self.marker.path(), version: Version::Any })];
+        // One transaction sets the pointer and runs `ops`. If its reply is lost, the manifest in
+        // the release's node shows whether it was applied (`Proof::Published`).
         let switch = Switch { before, name: &self.name, proof: Proof::Published, session: Some(self.marker.session()) };
         let switched = self.store.switch(retries, &switch, &ops).await;
         let attempt = switched.inspect_err(|error| self.discard_if_refused(error))?;
@@ -116,6 +120,7 @@ impl<'a> Draft<'a> {
         Ok((attempt, None))
     }
 
+    /// Deletes the draft in the background if a write was refused or is too large.
     fn discard_if_refused(&self, error: &Error) {
         if is_refusal(error) || matches!(error, Error::TooLarge { .. }) {
             clean_up(&self.store.client, self.marker.session(), RefusedDraft(self.release.clone()));
@@ -148,6 +153,7 @@ impl<'a> Draft<'a> {
             ensure_container(&store.client, &store.paths.writing, store.acl.as_deref()).await?;
             ensure_container(&store.client, &store.paths.releases, store.acl.as_deref()).await
         };
+        // `create_parents` runs only if the transaction finds a parent missing.
         with_parents(create_parents, || self.run_once(begin(), &self.release)).await?;
         for batch in batches {
             let Some((first, _)) = batch.first() else { continue };

@@ -69,6 +69,7 @@ fn parse(name: &str) -> Option<(Intent, Number)> {
     })
 }
 
+/// Parses the name of a reader's or a writer's node. Returns `None` for any other node.
 fn contender(name: &str) -> Option<Contender<'_>> {
     parse(name).map(|(_, number)| Contender { name, number })
 }
@@ -95,6 +96,7 @@ mod tests {
             );
             assert_eq!(is_writer(name), intent == Intent::Write, "{name}");
         }
+        // A plain lock's node, no number, a short number, text after the number, and no marker.
         for name in ["_c_3be498f4-lock-0000000007", "x__READ__", "x__WRIT__7", "x__rlock__0000000007-", "config"] {
             assert_eq!(parse(name), None, "{name}");
             assert!(!is_writer(name) && contender(name).is_none(), "{name}");

@@ -235,6 +235,8 @@ impl RwLock {
         self.contenders.contenders().await
     }
 
+    /// Returns the lock's queue as a reader uses it: with a reader's node name, and waiting only
+    /// for writers.
     fn readers(&self) -> ContenderQueue {
         self.queue_with_names(self.layout.readers())
     }

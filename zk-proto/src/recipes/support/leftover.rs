@@ -55,9 +55,10 @@ pub(crate) enum Leftover {
 
 impl Leftover {
     pub(super) fn by_zxid(client: &Client, path: String, reservation: NodeReservation) -> Self {
-        // One tracker covers all future deletes of this node, so that a retry can wait until no
-        // stalled server can deliver an earlier delete. The usual `lost_write::with_remedy` covers
-        // only one call, but these deletes come from several calls and tasks.
+        // A delete may be lost at a stalled server, and arrive later. A retry must wait until that
+        // is no longer possible, so track all deletes of this node from now on. The usual
+        // `lost_write::with_remedy` covers only one call, but these deletes come from several calls
+        // and tasks.
         let writes = LateWriteTracker::begin(client);
         Self::ByZxid { path, reservation: reservation.into(), writes }
     }
@@ -136,8 +137,8 @@ impl Removable for Leftover {
 /// still there: it belongs to `session`, and has the creation zxid `created`.
 ///
 /// There is a wait only if a stalled server may still deliver one of `writes`, as a
-/// [late write](super::lost_write). The node keeps its path occupied meanwhile. Otherwise a late
-/// delete could remove the next node at this path, such as another client's lock.
+/// [late write](super::lost_write). During the wait, a late delete can hit only this node. Without
+/// the wait, it could hit the next node at this path, such as another client's lock.
 ///
 /// # Errors
 ///

@@ -56,6 +56,7 @@ impl Wait {
             }
             return Some(mem::replace(waker, cx.waker().clone()));
         }
+        // This is the first registration, or a wake has emptied the table since the last one.
         table.last_key += 1;
         let key = table.last_key;
         self.key = Some(key);

@@ -19,8 +19,9 @@ use crate::{
 ///
 /// It writes UTF-8, and reads UTF-8 and UTF-16, with or without a byte-order mark.
 ///
-/// With `ConfigReleases`, each field of the value is a separate setting. JSON has no infinity and
-/// no NaN: they are written as `null`, which readers reject.
+/// `ConfigReleases` publishes a configuration as a *release*, a map of named *settings*. Each field
+/// of the value becomes one setting. JSON has no infinity and no NaN: they are written as `null`,
+/// which readers reject.
 ///
 /// ```
 /// use serde::{Deserialize, Serialize};

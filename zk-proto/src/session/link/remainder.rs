@@ -1,4 +1,5 @@
-//! The time that a session has left after it lost its link, and how the dials share it.
+//! The time that a session has left after it lost its link (its connection to a server), and how
+//! the dials share it.
 //!
 //! A server expires a session one timeout after it last heard from the client. Until then, the
 //! client can save the session by connecting to any server. The less time is left, the sooner the
@@ -9,8 +10,8 @@
 //! Guards, such as held locks, expire before the session does. Until then, the dials share the
 //! guards' time in the same way.
 //!
-//! An *attempt* is one try to connect to one server, and a *round* is one attempt at each server. A
-//! server is *silent* if its last attempt got no answer at all.
+//! An *attempt*, or *dial*, is one try to connect to one server, and a *round* is one attempt at
+//! each server. A server is *silent* if its last attempt got no answer at all.
 //! [`timeout_fractions`](super::timeout_fractions) explains the bounds, and has a worked example.
 
 use core::time::Duration;
@@ -63,8 +64,9 @@ pub(in crate::session) enum Round {
 }
 
 impl Remainder {
-    /// Returns the time left at `now`. Returns `None` if the server must have expired the session,
-    /// unless the ensemble was restarted.
+    /// Returns the time left at `now`. Returns `None` once the latest possible expiry has passed.
+    /// Only a restart of the ensemble, which resets session timers, can have saved the session
+    /// then.
     ///
     /// A server last heard from the client at `last_confirmed` or later, but not after `lost`, when
     /// the link was lost.
@@ -120,8 +122,8 @@ impl Remainder {
         if self.is_taken_over { limit.of(self.timeout) } else { Duration::MAX }
     }
 
-    /// Returns the longest pause between two probes of this many servers, one of which can save the
-    /// session.
+    /// Returns the longest pause between two probes while the client searches `servers` servers for
+    /// a writable one, which can save the session.
     pub(super) fn pause_of_search(&self, servers: usize) -> Duration {
         (WRITABLE_SEARCH_INTERVAL.of(self.timeout) / divisor(servers)).max(SHORTEST_ATTEMPT)
     }
@@ -166,8 +168,7 @@ impl Remainder {
     }
 }
 
-/// Returns how long an attempt may take if the server must have expired the session, unless the
-/// ensemble was restarted.
+/// Returns how long an attempt may take after the latest possible expiry (see `Remainder::new`).
 ///
 /// One server in each round is *favoured* with a long attempt, in case it is slow. The servers take
 /// turns, four rounds each.
@@ -180,8 +181,7 @@ pub(super) fn attempt_after_expiry(timeout: Duration, servers: usize, is_favoure
     share.max(SHORTEST_ATTEMPT)
 }
 
-/// Returns how long to wait before the next dial if the server must have expired the session,
-/// unless the ensemble was restarted.
+/// Returns how long to wait before the next dial after the latest possible expiry.
 pub(super) fn pause_after_expiry(timeout: Duration, ordinary: Duration, round: Round, rng: &mut Rng) -> Duration {
     let longest = match round {
         Round::Open { targets } => ALL_BACKOFFS_IN_ROUND.of(timeout) / divisor(targets),
@@ -232,7 +232,9 @@ mod tests {
     #[test]
     fn a_round_is_cut_to_half_of_what_is_left() {
         let over = |took_ms| Round::Over { took: Duration::from_millis(took_ms) };
-        // Times are milliseconds. Of the time left, a sixteenth of the timeout is in reserve.
+        // Times are milliseconds. With 5,000 left, the reserve of 1,000 (a sixteenth of the
+        // timeout) leaves 4,000. A round gets half of that, and jitter makes the pause 1,000 to
+        // 2,000.
         struct Case {
             left: u64,
             round: Round,

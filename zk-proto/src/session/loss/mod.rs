@@ -1,8 +1,9 @@
 //! Finds out why connections and sessions are lost.
 //!
 //! [`History`] records a few facts around an incident: whether the driver ran late or the wall
-//! clock jumped, and how each connection and each attempt ended. `obstacle.rs` says what one such
-//! end shows, `judge.rs` finds the cause in all of them, and `report.rs` contains the texts.
+//! clock jumped, and how each connection and each attempt ended. `obstacle.rs` interprets a single
+//! failed connection or attempt, `judge.rs` derives the cause from all facts, and `report.rs`
+//! contains the texts.
 
 mod history;
 mod judge;
@@ -68,12 +69,13 @@ pub(super) struct Lost {
     pub(super) at: Instant,
     /// When the server last sent something.
     pub(super) heard: Instant,
-    /// When the client last sent something that a server is known to have received.
+    /// The send time of the latest message that a server is known to have received.
     pub(super) last_confirmed: Instant,
+    /// The session timeout.
     pub(super) timeout: Duration,
     /// The number of servers.
     pub(super) servers: usize,
-    /// Whether the server's system had acknowledged what was sent, if this is known.
+    /// Whether the server's TCP stack had acknowledged the sent bytes, if this is known.
     pub(super) delivery: Option<Delivery>,
     /// Whether a server's host has acknowledged all bytes (TCP) while the server answered nothing.
     /// Not set once an attempt to connect has found a host unreachable.

@@ -28,7 +28,8 @@ pub(crate) enum Answer<'a> {
     Created(Arc<str>, Option<Stat>),
     /// An error code as the body, as in a failed result of a multi.
     Error(ErrorCode),
-    /// A failed result of a multi that has its error in the header only.
+    /// A failed result of a multi that has its error in the header only, as in ClickHouse Keeper's
+    /// `multiRead`.
     BareError(ErrorCode),
     /// The results of a multi, and its end.
     Multi(Vec<(OpCode, Answer<'a>)>),

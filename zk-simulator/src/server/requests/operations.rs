@@ -133,6 +133,7 @@ mod tests {
 
         let mut old = Harness::with(|options| options.version = Version::V3_8);
         let connection = old.connect();
+        // `exchange` returns all frames that the server sends, here none.
         assert_eq!(old.exchange(connection, OpCode::Check, &check), []);
         let failing = CheckVersionRequest { version: 7, ..check };
         assert_eq!(old.call(connection, OpCode::Check, &failing).header.err, ErrorCode::BadVersion);
@@ -145,10 +146,12 @@ mod tests {
         let mut harness = Harness::with(keeper);
         let connection = harness.connect();
         assert_eq!(harness.call(connection, OpCode::Check, &check).header.err, ErrorCode::Ok);
+        // A `getData` without a body is invalid: no reply, and a disconnect.
         assert_eq!(harness.exchange(connection, OpCode::GetData, &NO_BODY), []);
         assert!(harness.wants_close(connection));
 
         let connection = harness.connect();
+        // Refused credentials leave the connection open. `closeSession` closes it without a reply.
         let refused = AuthPacket { auth_type: 0, scheme: text("ip"), auth: Secret::from("x") };
         assert_eq!(harness.call(connection, OpCode::Auth, &refused).header.err, ErrorCode::AuthFailed);
         assert!(!harness.wants_close(connection));

@@ -89,7 +89,8 @@ pub(crate) struct Ensemble {
     options: EnsembleOptions,
     members: Vec<Member>,
     leadership: Leadership,
-    /// Since when the leader has had a majority, if it has one.
+    /// Since when the ensemble has been *deciding*: it has a leader with a majority, and can
+    /// commit.
     decides_since: Instant,
     /// The committed state, with all sessions and their deadlines.
     committed: Server,
@@ -202,8 +203,8 @@ impl Ensemble {
         members.chain([leader, arrival, self.next_state_change()]).flatten().min()
     }
 
-    /// Returns a connection that has output or is to be closed, each once for any number of
-    /// reasons.
+    /// Returns the next connection that has output or must be closed. Several pending reasons yield
+    /// the connection only once.
     pub(crate) fn poll_ready(&mut self) -> Option<Endpoint> {
         let mut members = self.members.iter_mut();
         members.find_map(|member| Some(Endpoint { server: member.index, connection: member.machine.poll_ready()? }))
@@ -276,8 +277,8 @@ impl Ensemble {
         self.members.get(server).map(|member| member.machine.connections()).unwrap_or_default()
     }
 
-    /// Returns a server that does not serve, or whose state is not the committed one although no
-    /// message is in transit to it.
+    /// Returns the first server that is not serving, or that differs from the committed state. A
+    /// difference is allowed while a message from the leader is in transit to that server.
     pub(crate) fn diverged_server(&self) -> Option<usize> {
         let state = |server: &Server| {
             let sessions = server.sessions().into_iter().map(|session| (session.id, session.ephemerals));
@@ -308,7 +309,8 @@ impl Ensemble {
     /// half of it and all of it. Messages of the leader to itself take no time.
     pub(crate) fn set_lag(&mut self, server: usize, lag: Duration) {
         if let Some(member) = self.members.get_mut(server) {
-            // Messages in transit keep the old latency.
+            // Messages in transit keep the old latency, so the server counts as stable only once
+            // they have arrived.
             member.stable_since = self.now + member.lag;
             member.lag = lag;
         }

@@ -6,6 +6,10 @@
 //! several additions of a process at once.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//!
+//! A *process* is a simulated program with one client. The `Oracle` knows the committed history. A
+//! `Scope` holds a call's paths and start time, so that its error can be checked against what the
+//! servers refused.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -268,6 +272,7 @@ impl Audit {
     fn note_stall(&mut self, path: &str, reported: Reported, effect: Effect) {
         let log = self.nodes.entry(LOG).or_default();
         log.stalled = log.stalled.max(match (reported, effect) {
+            // The held-back write may belong to an earlier call whose outcome is still open.
             _ if log.late > 0 => StalledWrite::Anything,
             _ if path != LOG => StalledWrite::Nothing,
             (Reported::Unknown | Reported::Dropped, _) | (_, Effect::AtLeastOnce) => StalledWrite::Anything,
@@ -388,7 +393,9 @@ impl Worker<Ledger> {
         self.count_addition(reported, effect, changes);
         if reported == Reported::Unknown && effect == Effect::ExactlyOnce {
             self.count("unknown, of what was to be once");
-            // Only a policy that can give up refuses a retry after an endless time.
+            // An exactly-once change may be `Unknown` only if its policy gave up, a server refused
+            // the resend, or the session or client ended. To see whether the policy can give up,
+            // ask it for a retry after an endless time.
             let may_give_up = retry.pause(1, Duration::MAX, 0).is_none();
             let was_refused = self.has_refused_resend(&scope);
             self.ensure(

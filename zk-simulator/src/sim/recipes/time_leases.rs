@@ -2,6 +2,9 @@
 //! obtain, renew and give up leases, and others take them over when they have expired.
 //!
 //! [`script`](crate::sim::recipes::script) explains the structure and the terms of a workload.
+//!
+//! A *process* is a simulated program with one client. The `Oracle` knows the committed history. A
+//! lease is stored in `<path>/lease_holder`, and written under a lock at `<path>`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -163,6 +166,8 @@ impl Worker<Holders> {
         let own_clock = clock.clone();
         let lease = TimeLease::new(&self.client, path, &name, move || own_clock.get()).expect("the path is valid");
         let random_call = async || self.make_random_call(&lease, path, &clock).await;
+        // Makes calls, up to 3 s apart, until the faults end. False means that the client has
+        // ended.
         if !self.repeat(3_000, random_call).await {
             return;
         }
@@ -254,7 +259,8 @@ impl Worker<Holders> {
         self.shared.beliefs.borrow_mut().remove(&(path, self.number())).is_some()
     }
 
-    /// Deletes nodes of waiters, as an operator might.
+    /// Deletes nodes of the lease's lock, as an operator might, until the faults end
+    /// (`is_settling`).
     async fn delete_waiters(self, path: &str) {
         while !self.is_settling() && self.sleep_up_to(10_000).await && !self.is_settling() {
             if let Some(found) = self.oracle(|oracle| waiters(oracle, path).next().map(str::to_owned)) {

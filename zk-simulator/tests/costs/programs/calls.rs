@@ -3,6 +3,10 @@
 //! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
 //! chosen so that the run's fault, such as a server restart, hits the middle of the work.
 //! `run.operator` is a client that no fault affects, and whose requests are not counted.
+//!
+//! `run.scaled(n)` is `n`, or more if the test runs with `--scale`. `run.call` times a call, and
+//! counts its failure as a cost. `run.note_writes(wanted, applied)` counts missing writes; a node's
+//! version is the number of applied ones.
 
 use std::time::Duration;
 
@@ -46,7 +50,7 @@ pub(super) async fn read_burst(run: &Run, client: &Client) -> Fallible {
     Ok(())
 }
 
-/// Reads a large index, and then 30 small nodes at once.
+/// Reads a large index, and then 30 nodes of 100 bytes at once.
 pub(super) async fn large_then_small(run: &Run, client: &Client) -> Fallible {
     run.operator.create("/index", vec![0; 900_000]).await?;
     let paths = run.create_tree(run.scaled(30), 100).await?;

@@ -3,6 +3,9 @@
 //! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
 //! chosen so that the run's fault, such as a server restart, hits the middle of the work.
 //! `run.operator` is a client that no fault affects, and whose requests are not counted.
+//!
+//! `run.scaled(n)` is `n`, or more if the test runs with `--scale`. `run.call` times a call, and
+//! counts its failure as a cost instead of ending the program.
 
 use std::time::{Duration, SystemTime};
 
@@ -99,10 +102,12 @@ pub(super) async fn fenced_writes(run: &Run) -> Fallible {
         Ok(guard.release().await?)
     })
     .await?;
+    // The node's version is the number of applied writes. Each missing one counts as a cost.
     run.note_writes(all_turns(run), run.version("/token").await?);
     Ok(())
 }
 
+/// The wall clock stands still, so the lease never expires and stays with its first holder.
 pub(super) async fn time_lease(run: &Run) -> Fallible {
     contend(run, async |client, number| {
         let lease = TimeLease::new(client, "/lease", &number.to_string(), || SystemTime::UNIX_EPOCH)?;

@@ -43,6 +43,8 @@ enum SecureKind {
 }
 
 impl SecureServer {
+    /// Starts an in-memory or a real server, as `context` requires. `certify` gets a new
+    /// certificate authority, and returns the server's certificate and key.
     pub(crate) fn start(context: &TestContext, clients: Clients, certify: impl FnOnce(&Authority) -> Identity) -> Self {
         static DIRECTORIES: AtomicUsize = AtomicUsize::new(0);
         let number = DIRECTORIES.fetch_add(1, Ordering::Relaxed);

@@ -175,6 +175,7 @@ impl ClusterState {
     /// Registers a client, and returns its number. Under `explore`, the recording assigns the
     /// number, so that it is unique among all clusters of the test.
     pub(super) fn add_client(&mut self, idling: Idling, process: Option<String>) -> usize {
+        // `idling` controls the client's periodic requests. Suspend its rechecks for now.
         idling.hold_rechecks(true);
         self.without_rechecks.push(idling);
         self.client_count += 1;
@@ -291,8 +292,9 @@ impl ClusterState {
         }
     }
 
-    /// Handles the server's due timeouts. Call it before any input: the timer task sleeps through
-    /// container checks that would find nothing, so one may be overdue.
+    /// Handles the server's due timeouts. Call it before any input, because the server's periodic
+    /// check for empty containers may be overdue. The timer task does not wake for checks that
+    /// would find nothing.
     pub(super) fn handle_server_timeouts(&mut self, now: Instant) {
         if !self.is_paused {
             self.server.handle_timeout(now);

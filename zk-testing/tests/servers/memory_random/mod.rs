@@ -3,8 +3,8 @@
 //!
 //! `ZOOKEEPER_CLASSPATH` selects the real server; otherwise the harness uses the one from packages.
 //! The in-memory server imitates its release. A full run has 20,000 operations on a few new pairs
-//! of servers with various settings. Its seed is fixed. `ZOOKEEPER_RANDOM_SEED` sets that of a
-//! second run, and `ZOOKEEPER_RANDOM_OPERATIONS` the length of both.
+//! of servers with various settings. Its seed is fixed. `ZOOKEEPER_RANDOM_SEED` adds a second run
+//! with that seed. `ZOOKEEPER_RANDOM_OPERATIONS` sets the length of both.
 //!
 //! At the end, the test prints how often each operation had each outcome, and each kind of watch
 //! got each event. A full run fails if a required combination never occurred. If the servers
@@ -86,6 +86,7 @@ fn run(seed: u64, operations: usize) {
         version = server_version;
     }
     println!("{coverage}");
+    // The required outcomes and events that occurred rarely or never, with their counts.
     let rare = coverage::rare(&coverage, version);
     println!("rare: {rare:#?}");
     if is_full_run {

@@ -30,7 +30,7 @@ pub(crate) enum Settings {
     Default,
     /// Hard quotas are enforced.
     Quotas,
-    /// Requests are short, and there are no TTL nodes.
+    /// Requests are limited to 2,000 bytes, TTL nodes are disabled, and `reconfig` is enabled.
     SmallRequests,
     /// Only clients that have authenticated are served.
     RequiredAuth,
@@ -51,6 +51,7 @@ impl Settings {
     pub(crate) fn start(self, reply_timeout: Duration) -> (ensemble::Server, ServerPair) {
         let real = self.configure(ensemble::Builder::new()).start().expect("a real server starts");
         let options = self.options(&real);
+        // The zeros are the in-memory server's seed, and the offset between the servers' zxids.
         let servers = ServerPair::new(Server::new(options, 0), real.address(), 0, reply_timeout);
         (real, servers)
     }

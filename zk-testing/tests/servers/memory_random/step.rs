@@ -57,7 +57,8 @@ impl Handshake {
 pub(crate) enum RequestedSession {
     /// A new session, with this password in the request.
     New(Option<Vec<u8>>),
-    /// An earlier session, by its number.
+    /// An earlier session, numbered in order of creation. If `has_password` is false, the request
+    /// carries a wrong password.
     Existing { number: usize, has_password: bool },
     /// A session that never existed.
     Unknown(i64),
@@ -235,6 +236,7 @@ impl Body {
 }
 
 impl Version {
+    /// Returns the version to send. `version_of` selects the data version or the ACL version.
     fn number(self, path: &Option<Text>, server: &Server, version_of: impl Fn(&Stat) -> i32) -> i32 {
         match self {
             Self::Any => -1,

@@ -211,6 +211,7 @@ impl Reader {
         let node = mirror.get(&path)?.clone();
         match self.published.insert(path.clone(), node.clone()) {
             None => Some(CacheEvent::Added { path, node }),
+            // The same node, and its data has not been set since.
             Some(old) if Revision::of(&old.stat) == Revision::of(&node.stat) => None,
             Some(old) => Some(CacheEvent::Updated { path, old, node }),
         }

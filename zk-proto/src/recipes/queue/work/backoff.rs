@@ -88,8 +88,9 @@ impl IdleBackoff<'_> {
             change.await;
             self.sleep(client).await?;
         } else {
-            // This may be the only worker, woken by its own acks. Sleeping first still limits how
-            // often it lists the queue, but does not delay an item that arrives after a quiet time.
+            // This may be the only worker, woken because it has deleted a finished item itself.
+            // Sleeping first still limits how often it lists the queue, but does not delay an item
+            // that arrives after a quiet time.
             self.sleep(client).await?;
             change.await;
         }

@@ -3,9 +3,9 @@
 //! A write that is too large for the server, for example, breaks the connection each time. But a
 //! write can also be lost through no fault of its own, and that must not use up its attempts.
 //!
-//! Only the session can tell the two apart. So each resend passes the count to the session, and if
-//! the resend is lost too, the session fails it with `Error::LostRepeatedly` if that loss counts,
-//! and with `Error::Lost` if it does not.
+//! Only the session can tell the two apart. So each resend passes the count to the session. If the
+//! resend is lost too, the error gives the session's verdict: `Error::LostRepeatedly` means that
+//! the write may be the cause, and `Error::Lost` that nothing points to it.
 
 use core::sync::atomic::{AtomicU8, Ordering::Relaxed};
 

@@ -2,6 +2,8 @@
 //!
 //! A server numbers sequential nodes with a signed 32-bit counter in their parent. "Without
 //! numbers" means that this counter has reached `i32::MAX`.
+//!
+//! `in_time` awaits a future, and panics if that takes too long.
 
 use zk_proto::{
     client::Client,
@@ -94,6 +96,8 @@ pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: Te
     let writing = context.spawn(async move { writing.write().await.unwrap() });
     while in_time(lock.contenders()).await.unwrap().len() < 3 {}
 
+    // The queue is: `writer`, a waiting reader, a waiting writer. The downgrade admits the reader,
+    // and must still block the waiting writer.
     let first = in_time(writer.downgrade()).await.unwrap();
     let second = in_time(reading).await;
     in_time(second.release()).await.unwrap();

@@ -23,6 +23,8 @@ pub async fn detecting_an_old_server_by_a_create_loses_no_request(context: TestC
     for _ in 0..CLIENTS {
         let client = context.connect(&context.servers()).await;
 
+        // The create uses `create2`, on which a server before 3.5 disconnects. The requests that
+        // are pipelined around it must still succeed, in order.
         let before = client.get_data("/").send();
         let created = client.create("/node-", b"").sequential().send();
         let after = client.get_children("/").send();
@@ -42,6 +44,7 @@ pub async fn detecting_an_old_server_by_a_watch_removal_loses_no_request(context
         let client = context.connect(&context.servers()).await;
         let (_, _, watcher) = client.get_data("/").watch().await.unwrap();
 
+        // This sends `removeWatches`, which a server before 3.5 does not support.
         drop(watcher);
 
         assert!(in_time(client.exists("/").send()).await.unwrap().is_some());
@@ -74,6 +77,7 @@ pub async fn a_tree_is_followed_though_events_do_not_name_the_node(context: Test
         view = in_time(cache.changed(&view)).await.unwrap();
     }
 
+    // The client itself refuses a recursive watch on this server.
     let refused = client.add_watch("/a", AddWatchMode::PersistentRecursive).await;
     assert_eq!(refused.err(), Some(Error::Server(ErrorCode::Unimplemented)));
 }
@@ -96,7 +100,8 @@ pub async fn a_missing_node_among_other_reads_is_an_error(context: TestContext) 
     let container = Op::Create(Create2::new("/a", b"hello").mode(CreateMode::Container));
     client.multi().ops([container]).await.unwrap();
 
-    // Reads are batched only if they are queued together, so this repeats until they were.
+    // Declaring that nodes have at most 100 bytes lets the client batch reads into a `multiRead`.
+    // It batches only reads that are queued together, so repeat until that has happened.
     let client = client.with_small_nodes(100);
     while !server.requests().contains_key(&OpCode::MultiRead) {
         let missing = client.get_data("/missing").send();

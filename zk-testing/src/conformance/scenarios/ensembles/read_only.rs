@@ -1,5 +1,7 @@
 //! Conformance scenarios for read-only mode, in which a server without a quorum serves only clients
 //! that allow it.
+//!
+//! `in_time` awaits a future, and panics if that takes too long.
 
 use std::time::Duration;
 
@@ -113,7 +115,8 @@ pub async fn the_search_for_a_writable_server_finds_it_beside_the_present_one(co
     let mut states = client.states();
     assert!(is_connected(&in_time(states.next()).await.unwrap()));
 
-    // The two others form a quorum, while the present server is kept from joining it.
+    // The two others form a quorum, while the client's server is paused, and so kept from joining
+    // it.
     ensemble.server(SURVIVOR).pause().unwrap();
     ensemble.start_again(&[1, 2]).unwrap();
     ensemble.wait_quorum(EVENT_TIMEOUT).unwrap();

@@ -8,6 +8,8 @@
 //!
 //! `losing_replies` runs a closure once for each write that the closure makes. Run `n`, counted
 //! from 0, loses the reply to write `n`. The closure gets a client, a fresh parent node, and `n`.
+//!
+//! `in_time` awaits a future, and panics if that takes too long.
 
 use std::{
     pin::pin,
@@ -125,6 +127,7 @@ pub async fn an_item_read_in_one_session_is_not_taken_in_the_next(context: TestC
             line.mend();
             wait_until(|| client.session().is_some_and(|now| Some(now) != session)).await;
 
+            // The paused take must read the item again. It must not delete "two" and return "one".
             assert_eq!(text(in_time(taking).await.unwrap().expect("there is one")), "two", "{layout:?}");
             assert_eq!(in_time(theirs.try_take()).await.unwrap(), None, "{layout:?}");
         }

@@ -1,5 +1,8 @@
 //! Sends a connect request to the in-memory server and to the real one, and compares their
 //! responses. A session has a different id and password on each.
+//!
+//! So responses are compared as lines of text, in which each server's `Normalizer` replaces the
+//! session id with a common number. In names, `memory` means the in-memory server.
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::{

@@ -149,9 +149,8 @@ impl Difference {
 }
 
 impl ServerPair {
-    /// Creates a pair of an in-memory server and a real one that has had this many more
-    /// transactions. A reply of the real one that takes longer than `reply_timeout` counts as
-    /// missing.
+    /// Pairs `memory` with the real server at `address`, whose zxids are higher by `zxid_offset`. A
+    /// reply of the real one that takes longer than `reply_timeout` counts as missing.
     pub(crate) fn new(memory: Server, address: SocketAddr, zxid_offset: i64, reply_timeout: Duration) -> Self {
         Self {
             memory_normalizer: Normalizer::new(0),
@@ -266,8 +265,8 @@ impl ServerPair {
     /// Waits until a client has received everything, by a ping.
     fn synchronize(&mut self, client: usize) -> Result<(), Difference> {
         self.flush()?;
-        // A client that has not authenticated has no watches, and the server would close its
-        // connection at a ping.
+        // If the server requires authentication, a ping would disconnect a client without it. Such
+        // a client has no watches, so it has no events to wait for.
         let may_ping = self.memory.options().required_auth.is_empty() || self.has_auth(client);
         if self.is_open(client) && may_ping {
             self.call(client, OpCode::Ping, &Body::Nothing, &Damage::None);
@@ -290,6 +289,7 @@ impl ServerPair {
         let for_memory = frame(0);
         let real_zxids_ahead = self.real_normalizer.server_zxid(0);
         let for_real = frame(real_zxids_ahead);
+        // For the coverage table, note which watches exist before the request fires them.
         let watches = if may_fire_watches(op) { self.memory.watches() } else { Vec::new() };
         self.send(client, &for_memory, &for_real);
         self.coverage.count_request(op, damage);

@@ -69,6 +69,7 @@ struct InitialListing {
     cversion: i32,
 }
 
+// A `Store` holds a queue's client, path and settings. An *entry* is the node of one item.
 impl Store {
     /// Prepares the kept list for a take. Returns false if there is none, so that the take must
     /// list the queue itself.
@@ -183,7 +184,8 @@ impl Store {
         let listed_cversion = list.reported_cversion;
 
         let mut state = self.backlog.lock();
-        // A dropped `Chosen` reinserts its entry, but only into the list of its own generation.
+        // Number the lists. A take that gives up its chosen entry puts it back, and must not put it
+        // into a newer list.
         state.last_generation += 1;
         list.generation = state.last_generation;
         // A concurrent take may have installed a list meanwhile.
