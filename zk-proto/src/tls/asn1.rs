@@ -46,7 +46,7 @@ impl<'a> Der<'a> {
         self.optional(tag)?.ok_or(Malformed)
     }
 
-    /// Reads a value that consists of others.
+    /// Reads a constructed value, such as a `SEQUENCE`, and returns a reader of its contents.
     pub(super) fn nested(&mut self, tag: u8) -> Result<Self, Malformed> {
         self.value(tag).map(Self)
     }
@@ -96,7 +96,7 @@ impl<'a> Der<'a> {
     /// and the rest of the sequence.
     pub(super) fn sequence_with_oid(&mut self) -> Result<(String, Self), Malformed> {
         let mut fields = self.nested(SEQUENCE)?;
-        // Private identifiers may exceed the limits of `der`. No caller looks for such an OID.
+        // The `der` crate cannot represent every private OID. No caller looks for such an OID.
         let id =
             ObjectIdentifier::from_bytes(fields.value(OID)?).map_or_else(|_| UNKNOWN_ID.into(), |id| id.to_string());
         Ok((id, fields))

@@ -49,6 +49,7 @@ pub struct Secured<M> {
 /// The TLS state of one link.
 struct Layer {
     link: LinkId,
+    /// The rustls connection, with its buffers.
     channel: Channel,
     /// Why the link cannot continue. Reported once TLS's last messages were sent.
     broken: Option<ChannelError>,
@@ -262,6 +263,7 @@ impl<M: Machine> Machine for Secured<M> {
         if broken.is_some() || !channel.is_established() {
             return None;
         }
+        // Take more plaintext from the machine only when the previous batch is fully encrypted.
         if !channel.has_unencrypted() {
             let Some(transmit) = machine.poll_transmit(link, now) else {
                 channel.release_encrypt_buffer();

@@ -45,7 +45,8 @@ struct Extent {
 }
 
 impl BufferPool {
-    /// As [`split_frame`](super::split_frame).
+    /// Cuts the next complete frame off `input`, like [`split_frame`](super::split_frame). Recycles
+    /// a large buffer once it is empty.
     #[inline]
     pub(crate) fn split_frame(
         &mut self,
@@ -148,6 +149,7 @@ impl BufferPool {
     /// Skips buffers of more than twice the size: a payload would keep all of that memory alive,
     /// and a read would fill it with more frames than the cache holds.
     fn take(&mut self, bytes: usize) -> PooledBuffer {
+        // `try_reclaim` fails while a frame still refers to the memory that is needed.
         let index =
             self.buffers.iter_mut().rposition(|large| large.bytes / 2 <= bytes && large.buffer.try_reclaim(bytes));
         let used = index.and_then(|index| self.buffers.remove(index));

@@ -26,8 +26,8 @@ pub(super) fn read_lossy(mut raw: &[u8]) -> String {
                 let (valid, rest) = raw.split_at(error.valid_up_to());
                 text.push_str(std::str::from_utf8(valid).unwrap_or_default());
                 text.push(char::REPLACEMENT_CHARACTER);
-                // Java replaces a surrogate, or its first two bytes, by one character. Rust writes
-                // one for each byte.
+                // `ED A0..=BF` begins an encoded surrogate. Java writes one U+FFFD for it, even if
+                // the third byte is missing. Rust would write one for each byte.
                 let skipped = match *rest {
                     [0xED, 0xA0..=0xBF, 0x80..=0xBF, ..] => 3,
                     [0xED, 0xA0..=0xBF, ..] => 2,

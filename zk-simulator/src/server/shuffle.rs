@@ -23,7 +23,8 @@ impl Shuffle {
                 }
             }
             Order::Unsorted => {
-                // Sattolo's algorithm, which moves every item.
+                // Sattolo's algorithm, which moves every item. The length is the seed, so the same
+                // list always gets the same order.
                 let mut rng = Rng::new(items.len() as u64);
                 for end in (1..items.len()).rev() {
                     items.swap(end, rng.below(end));

@@ -17,7 +17,7 @@ pub(super) struct Statistics {
     pub(super) sent: u64,
     /// The size of the largest transaction that was applied.
     pub(super) largest_transaction: usize,
-    /// The highest `ephemeral_bytes` that any session has had.
+    /// The largest total size that the encoded paths of one session's ephemeral nodes have had.
     pub(super) peak_ephemeral_bytes: usize,
     /// Request counts, indexed by the operation code minus `FIRST_OP`.
     requests: [u64; OPS],

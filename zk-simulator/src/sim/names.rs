@@ -183,8 +183,8 @@ pub fn expected(workload: &dyn Workload) -> Vec<(&'static str, &'static str)> {
     let operations: Vec<_> = OpCode::NAMED.iter().map(|op| operation(*op)).filter(|name| *name != NEVER).collect();
     class("operation", &operations);
     class("operation", &["unknown to servers"]);
-    // Not `Malformed`: servers send only valid replies. Not `Watch`, `Connect` and `ConnectString`:
-    // no call of a client fails with them.
+    // `Malformed` is not expected, because servers send only valid replies. Nor are `Watch`,
+    // `Connect` and `ConnectString`, because no call of a client fails with them.
     class(
         "error",
         &["Server", "Multi", "Lost", "TimedOut, not sent", "TimedOut, perhaps carried out", "SessionChanged"],

@@ -1,5 +1,7 @@
 //! A row of the burst table. It runs a pair of bursts of one call, the second [`FACTOR`] times as
 //! large, and checks that the cost grows as the row declares.
+//!
+//! A *burst* starts the same call many times at once. Its *cost* is its requests and bytes.
 
 use crate::burst::{Burst, Cost, Fallible, Paths, Setup};
 
@@ -41,6 +43,7 @@ pub(crate) enum Growth {
 
 pub(crate) struct Row {
     pub(crate) name: String,
+    /// Whether the calls share one path or use separate ones.
     pub(crate) paths: Paths,
     pub(crate) growth: Growth,
     pub(crate) setup: Setup,
@@ -71,7 +74,8 @@ impl Row {
         Ok(())
     }
 
-    /// Runs and prints a pair of bursts.
+    /// Runs and prints a pair of bursts. With `has_stall`, the server stalls when the calls start,
+    /// and again when half of them have returned.
     fn measure(&self, size: Size, has_stall: bool) -> Fallible<Growth> {
         let calls = size.calls;
         let cost = |calls| Burst { calls, paths: self.paths, has_stall }.measure(self.setup.clone());

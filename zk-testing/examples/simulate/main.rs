@@ -145,6 +145,7 @@ fn check_coverage(coverage: &Coverage, workload: &'static dyn Workload, needs_fu
     for (class, name) in &missing {
         println!("never seen: {class} {name}");
     }
+    // An operation, error or event for which the simulator has no counter yet.
     let saw_unclassified_case = coverage.has_undecided();
     let missed_required_case = needs_full_coverage && !missing.is_empty();
     if saw_unclassified_case || missed_required_case { ExitCode::FAILURE } else { ExitCode::SUCCESS }

@@ -101,8 +101,8 @@ pub(super) fn error_code<T: std::fmt::Debug>(outcome: Result<T, Error>) -> Error
     error.code().unwrap_or_else(|| panic!("not a server error: {error:?}"))
 }
 
-/// Waits until a condition holds, by polling it. For conditions that only the server knows and does
-/// not report.
+/// Waits until a condition holds, by polling it. Use it for server state that no watch event
+/// reports.
 #[track_caller]
 pub(super) fn wait_until(is_met: impl Fn() -> bool) -> impl Future<Output = ()> {
     in_time(async move {

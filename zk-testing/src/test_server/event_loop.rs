@@ -33,6 +33,7 @@ pub(super) struct EventLoop {
     pub(super) is_refusing: bool,
     /// The delay of replies and events.
     pub(super) delay: Duration,
+    /// The maximum size of a request (`jute.maxbuffer`).
     frame_limit: usize,
     started: std::time::Instant,
     registry: Registry,
@@ -241,6 +242,7 @@ impl EventLoop {
         }
         #[cfg(feature = "tls")]
         if let Some(subject) = socket.take_subject() {
+            // The certificate's subject becomes the connection's `x509` identity.
             self.server.certified(id, &subject);
         }
         if !socket.input.is_empty() && self.server.wants_input(id) {

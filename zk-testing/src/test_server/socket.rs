@@ -177,8 +177,8 @@ impl Socket {
         Ok(made_progress)
     }
 
-    /// Closes the connection so that written bytes still arrive. With received bytes unread, the
-    /// system would reset it and the client would lose them.
+    /// Closes the connection so that written bytes still arrive. Drains the input first: closing a
+    /// socket with unread input sends a TCP reset, and the client could lose the last replies.
     pub(super) fn close(mut self, scratch: &mut [u8]) {
         _ = self.stream.shutdown(Shutdown::Write);
         while let Ok(1..) = self.stream.read(scratch) {}

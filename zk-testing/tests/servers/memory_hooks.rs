@@ -27,6 +27,7 @@ fn connected() -> (TestServer, Client) {
 /// Asserts that the connection works: the next frame after a ping is its reply.
 #[track_caller]
 fn assert_answers_ping(client: &mut Client) {
+    // `events` sends a ping, and returns the frames that arrive before its reply.
     assert!(client.events().is_empty());
 }
 

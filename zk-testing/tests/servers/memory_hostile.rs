@@ -1,4 +1,6 @@
 //! Invalid input to the in-memory server, which must only close that connection.
+//!
+//! `sized(quick, full)` picks the number of seeds: `full` if `ZK_TEST_FULL` is set, as in CI.
 
 use bytes::BytesMut;
 use zk_proto::{

@@ -37,6 +37,7 @@ fn macros_and_suites_run_the_same_scenarios() {
             assert_eq!(tests, conformance::selected(Setting::$setting), "{}", stringify!($setting));
         })+};
     }
+    // Each name is a `Setting`: a version of the in-memory server, or a way to deliver its bytes.
     compare! {
         Memory Memory38 Memory35 Memory34 MemoryKeeper MemoryBySingleBytes MemoryInRandomPieces MemoryByIo
         MemoryByIoOfSingleBytes

@@ -86,6 +86,7 @@ impl<'a, R: Request, T> Call<'a, R, T> {
     /// # }
     /// ```
     pub fn detailed(self) -> impl Future<Output = Result<T, CallError>> + use<'a, R, T> {
+        // Copy the operation and the paths now, and attach them if the call fails.
         self.subject().explain(self.client(), self)
     }
 }

@@ -33,9 +33,9 @@ const SILENCE_LIFETIME: Duration = Duration::from_secs(600);
 ///
 /// A lookup that outlasts its dial goes on, and the next dial uses its answer. Otherwise a slow
 /// name server would be asked again and again, and its answers never used. While a name server is
-/// slow or fails, dials use the addresses found earlier, if there are any. Those addresses may
-/// belong to another ensemble by now, which would grant a new session just as well. So they are
-/// forgotten before a dial for a new session, and when the name no longer exists.
+/// slow or fails, dials use the addresses found earlier, if there are any. By now, an old address
+/// may belong to another ensemble, and a new session would silently start there. So old addresses
+/// are forgotten before a dial for a new session, and when the name no longer exists.
 pub(crate) struct Names<F> {
     names: Vec<Name<F>>,
     /// Whether a dial waits for an address, or a lookup is in progress.
@@ -213,9 +213,10 @@ impl SilentAddresses {
 
     /// Records as silent the addresses that an abandoned dial has given time to answer.
     ///
-    /// A dial starts one address every `HEAD_START`. The first address always counts as silent. A
-    /// later one counts if it has had at least three quarters of `HEAD_START`. Each is recorded
-    /// with its start time, so the next dial begins with the least recently tried address.
+    /// A dial tries one more address in parallel every 250 ms (`HEAD_START`). The first address
+    /// always counts as silent. A later one counts if it has had at least three quarters of
+    /// `HEAD_START`. Each is recorded with its start time, so the next dial begins with the least
+    /// recently tried address.
     pub(crate) fn note_dial(&mut self, dial: &DialOrder, now: Instant) {
         let mut began = dial.since;
         for address in &dial.addresses {

@@ -45,6 +45,7 @@ impl<F: Future<Output = io::Result<Servers>> + Unpin> Service<F> {
 
     /// Begins a lookup, unless one for the same service is in progress.
     pub(super) fn look_up(&mut self, service: &Server, start_lookup: impl FnOnce() -> F) {
+        // Start over if the name or port has changed.
         if !self.service.same_place(service) {
             *self = Self::new(service);
         }
@@ -55,7 +56,8 @@ impl<F: Future<Output = io::Result<Servers>> + Unpin> Service<F> {
 
     /// Makes a lookup due if the records are too old for a dial. The dial does not wait for it.
     pub(super) fn handle_dial(&mut self, now: Instant) {
-        // `due` is `REFRESH` after the last lookup, so this tests for an age of `REFRESH_FOR_DIAL`.
+        // `due` is 60 s after the last lookup. If at most 58 s remain, the records are at least 2 s
+        // old.
         let are_records_too_old = self.due <= now + (REFRESH - REFRESH_FOR_DIAL);
         if are_records_too_old {
             self.due = now;

@@ -48,6 +48,7 @@ impl Deref for DiscoveredInstance {
 }
 
 impl DiscoveredInstance {
+    /// Returns the node's name and `czxid`, which tell it from a recreated node.
     pub(super) fn identity(&self) -> Identity {
         (self.node.clone(), self.created)
     }
@@ -74,6 +75,7 @@ pub struct ServiceView {
 /// A child of the service's node: the decoded instance, or why decoding failed.
 #[derive(Debug)]
 struct Node {
+    /// The `Stat` fields that change when the node is written or recreated.
     revision: Revision,
     read: Result<Arc<DiscoveredInstance>, InstanceError>,
 }
@@ -135,6 +137,7 @@ impl ServiceDirectory {
         self.cache.changes(&from.children, &to.children)
     }
 
+    /// Decodes a snapshot of the children, reusing the results for unchanged nodes.
     fn view(&self, children: ChildrenView) -> ServiceView {
         let nodes =
             self.decoded.values(&self.cache, &children, |name, node, known| Some(Node::decode(name, node, known)));

@@ -38,6 +38,7 @@ struct MapState<T> {
 #[derive(Debug)]
 pub struct MapEntry<T> {
     value: Option<Arc<T>>,
+    /// The `Stat` fields that change when the node is written or recreated.
     revision: Revision,
     rejected: Option<CodecError>,
 }
@@ -246,6 +247,7 @@ pub(super) async fn follow<C: ValueCodec>(
         let changed = before.and_then(|before| cache.changes(&before, &view));
         let on_rejected = |path: &str| Report::ValueRejected.emit(&client, path);
         let (next, has_changed) = known.next(cache.path(), &view, changed.as_deref(), &*codec, on_rejected);
+        // Returning true wakes the callers that wait for a new view.
         published.update(|published| {
             let is_new = has_changed || published.is_initialized != view.is_initialized();
             if is_new {
@@ -255,6 +257,7 @@ pub(super) async fn follow<C: ValueCodec>(
             is_new
         });
         first! {
+            // The last handle was dropped.
             () = published.unwanted() => return,
             newer = cache.changed(&view) => match newer {
                 Ok(newer) => before = Some(std::mem::replace(&mut view, newer)),

@@ -23,6 +23,8 @@ type OfferedPartitions = VecDeque<(Arc<str>, Acquired)>;
 /// The state of one member. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct SharedStatus {
+    /// Works like a `watch` channel. `update` wakes the waiters if its closure returns true, and
+    /// `find` waits until its closure returns `Some`.
     published: Observable<Published>,
     /// Partitions that were acquired, and that [`Share::next`](super::Share::next) has not returned
     /// yet, oldest first. A partition that is released and acquired again goes to the back.
@@ -190,14 +192,14 @@ impl Published {
     }
 }
 
-/// The state of a share.
+/// The state of a member's *share*: the partitions that are assigned to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareState {
     /// The names of the partitions that the member should have, sorted. The member may work on a
     /// partition only after [`Share::next`](super::Share::next) has returned it.
     pub due: Arc<[Arc<str>]>,
-    /// The ids of the members that divide the set, sorted.
+    /// The ids of the members that divide the same set of partitions, sorted.
     pub members: Arc<[Arc<str>]>,
     /// The ids of members that divide another set, sorted. There should be none, except while a new
     /// version of a program replaces an old one.

@@ -15,6 +15,8 @@
 //! settings and their checksum. It has a child for each setting. While a client writes a release,
 //! the release contains `writing`, and an ephemeral node below `writing` shows that this client is
 //! alive. A release with the data `leaving` will be deleted.
+//!
+//! A *release* is one immutable version of a configuration. Each `<32 hex>` is a UUID.
 
 use std::fmt::Write;
 

@@ -63,6 +63,7 @@ impl WriteBudget {
             let excess = bytes.saturating_sub(allowed);
             // Never send more transactions in total than one for each operation.
             let max_spacers = ops.len() - transactions;
+            // Each spacer counts as a transaction of size zero, so it offsets `AVERAGE_BYTES`.
             let spacers = excess.div_ceil(AVERAGE_BYTES).min(max_spacers);
             // Save the unused allowance, up to the size of one full transaction.
             *credit = (allowed + spacers * AVERAGE_BYTES).saturating_sub(bytes).min(TRANSACTION_BYTES) as u32;

@@ -103,17 +103,17 @@ pub(super) const WRITABLE_SEARCH_INTERVAL: Fraction = MIN_ROUND_INTERVAL;
 /// because missing a reachable server now loses the guards.
 pub(super) const MIN_ROUND_INTERVAL_WITH_GUARDS: Fraction = Fraction::one_over(40);
 
-/// Guards shorten an attempt at a silent server, so that the other servers get their turn, but not
-/// to less than this (250 ms). The guarantee for guards in `docs/guarantees.md`, section "Outages",
-/// assumes that connecting takes at most this long.
+/// The minimum time limit for an attempt at a silent server (250 ms). A client with guards shortens
+/// such attempts, so that the other servers get their turn. The guarantee for guards in
+/// `docs/guarantees.md`, section "Outages", assumes that connecting takes at most this long.
 pub(super) const MIN_SILENT_SERVER_ATTEMPT_WITH_GUARDS: Fraction = Fraction::one_over(40);
 
 /// An attempt at the only server ends this long before the guards expire (500 ms), which leaves
 /// time for one more attempt.
 pub(super) const SINGLE_SERVER_GUARD_RESERVE: Fraction = MIN_ATTEMPT;
 
-/// Guards never shorten an attempt at the only server to less than this (2.5 s). The server may
-/// just be slow, and there is no other server that could use the saved time.
+/// A client with guards never shortens an attempt at the only server to less than this (2.5 s). The
+/// server may just be slow, and there is no other server that could use the saved time.
 pub(super) const MIN_SINGLE_SERVER_ATTEMPT_WITH_GUARDS: Fraction = Fraction::one_over(4);
 
 // After a takeover: the client resumes a session of another process. It does not know how much time

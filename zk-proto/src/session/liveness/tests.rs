@@ -3,6 +3,10 @@
 //!
 //! The default margin is 3 s, so the session is valid for 9 s after the last confirmed message. A
 //! *holder* is a client with a lock or another guard.
+//!
+//! A `Proof` is the rule for which replies confirm the session: all (`Replies`, or `Local` for a
+//! local session), only `PingsAndWrites` (ClickHouse Keeper), none (`ReadOnly`), or none until a
+//! `sync` or write succeeds (`Throttled`). A `Lapse` says why a session went unconfirmed.
 
 use super::*;
 
@@ -78,7 +82,8 @@ fn a_holder_leaves_a_silent_server_in_time_for_the_move() {
         // But at least a third of the timeout after the server was last heard.
         Case { has_holders: true, margin: None, connect_time: 3_000, leave_at: 5_500 },
         Case { has_holders: true, margin: Some(5_000), connect_time: 600, leave_at: 4_300 },
-        // The margin counts up to 6 s, and its excess over 3 s is subtracted from the 8 s.
+        // The margin is capped at 6 s. That is 3 s above the default, so the client leaves at 5 s
+        // instead of 8 s.
         Case { has_holders: false, margin: Some(11_000), connect_time: 0, leave_at: 5_000 },
     ];
     for row @ Case { has_holders, margin, connect_time, leave_at } in table {
@@ -98,6 +103,7 @@ fn a_sync_is_due_only_where_it_shows_something() {
         lapse: Lapse,
     }
     let table = [
+        // A `sync` is due after an eighth of the timeout (1.5 s), a ping after a quarter (3 s).
         Case { proof: Proof::Replies, has_holders: false, sync_at: None, lapse: Lapse::Late },
         Case { proof: Proof::Replies, has_holders: true, sync_at: Some(1_500), lapse: Lapse::Late },
         Case { proof: Proof::Throttled, has_holders: false, sync_at: Some(1_500), lapse: Lapse::Throttled },
@@ -117,6 +123,7 @@ fn a_sync_is_due_only_where_it_shows_something() {
 fn an_outage_keeps_its_beginning_and_its_cause() {
     let mut liveness = connected(Proof::Replies, None, 0);
 
+    // The flag says whether the server was silent, which is reported as `Stalled`.
     liveness.handle_disconnected(at(8_000), true);
     liveness.handle_disconnected(at(8_500), false);
 

@@ -137,6 +137,8 @@ impl UnsupportedOps {
 
     /// Returns whether a frame of this operation must be checked before it is sent.
     pub(super) fn concerns(self, op: OpCode) -> bool {
+        // A supported operation can still need something unsupported: a multi may contain a
+        // create2, and an `addWatch` may be recursive.
         let related_ops = match op {
             OpCode::Multi => Self::CREATE2,
             OpCode::AddWatch => Self::RECURSIVE,
@@ -202,9 +204,9 @@ fn into_create(mut frame: BytesMut) -> Bytes {
     frame.freeze()
 }
 
-/// Returns the operations that a server probably does not support, after it could not decode a
-/// multi with `newest` as its newest operation. For a create2, that is only create2: the session
-/// can replace it without harm, even if the multi failed for another reason.
+/// Guesses which operations a server does not support, after it has failed to decode a multi.
+/// `newest` holds the multi's operation from the latest release. If that is create2, only create2
+/// is suspected. Replacing it with create is harmless, even if the multi failed for another reason.
 pub(super) fn suspected(newest: UnsupportedOps) -> UnsupportedOps {
     match OPTIONAL_OPS.iter().find(|(op, _)| bit(*op) == newest.0) {
         Some((OpCode::Create2, _)) | None => newest,

@@ -9,7 +9,8 @@ use core::{cmp::Reverse, time::Duration};
 use super::entry::RequestId;
 use crate::Instant;
 
-/// Up to this many limits of finished requests never trigger a compaction.
+/// A limit is *stale* once its request has finished. The heap is compacted only if it has more
+/// stale limits than this.
 const MAX_IGNORED_STALE: usize = 64;
 
 /// The time limits. `None` until there is one.
@@ -81,6 +82,7 @@ impl Deadlines {
             let queues = self.0.as_mut()?;
             let Reverse((_, limit)) = queues.running.pop()?;
             match queues.last_reply.map(|reply| reply + limit.after_reply) {
+                // A recent reply has restarted the limit: see `exclude_queue_time`.
                 Some(extended) if extended > now => queues.running.push(Reverse((extended, limit))),
                 Some(_) | None => return Some(limit.request),
             }

@@ -142,6 +142,7 @@ impl<W: Clone> Registry<W> {
                 let (count, list) = &mut lists[kind as usize];
                 *count += 1;
                 Encoder::new(list).text(self.paths.text(path));
+                // Record that the server's watch list for this kind will have the path.
                 self.paths.get_mut(path).on_server |= List::of(kind).bit();
             }
             *cursor = ReplayCursor { path: next_index, kinds: 0, ..*cursor };
@@ -177,6 +178,8 @@ impl<W: Clone> Registry<W> {
 
     /// Returns whether a persistent watch shares a path with a watch of another kind.
     fn is_shared(&self, path: PathKey) -> bool {
+        // One bit for each of the server's watch lists (data, child, persistent, recursive) that
+        // has this path, or that a watch of this path needs.
         let on_server = self.paths.get(path).on_server;
         let lists = self.groups(path).fold(on_server, |lists, watch| lists | List::of(watch.kind).bit());
         lists & PERSISTENT_LISTS != 0 && lists.count_ones() > 1
@@ -187,6 +190,7 @@ impl<W: Clone> Registry<W> {
     fn kinds_to_set(&mut self, path: PathKey) -> u8 {
         let mut kinds = 0;
         let mut needs_carrier = false;
+        // `groups` skips duplicates: it yields one watch per kind, stage and `carried` flag.
         for watch in self.groups(path) {
             if watch.stage == Stage::Set {
                 kinds |= bit(watch.kind);
@@ -317,7 +321,9 @@ impl<W: Clone> Registry<W> {
             let path = watch.path;
             let kind = watch.kind;
             let kinds = persistent_kinds(self.paths.get(path).on_server) | queued_kinds.get(&path).unwrap_or(&0);
-            // These requests end with their watch flag, or with the lowest byte of their mode.
+            // `wire_mode_beside` says how to request `kind` without replacing any of `kinds`. One
+            // byte is enough to change that: these requests end with their watch flag, or with the
+            // lowest byte of their mode.
             let last_byte = match (self.wire_mode_beside(kinds, kind), entry.op) {
                 _ if watch.carried => None,
                 (

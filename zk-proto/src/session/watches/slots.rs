@@ -55,6 +55,7 @@ pub(super) enum Stage {
     Pending,
     /// As `Pending`, but its owner has given it up.
     Abandoned,
+    /// The server has confirmed it.
     Set,
 }
 
@@ -83,8 +84,9 @@ impl<W> Watch<W> {
         self.carried && !self.kind.is_persistent() && self.stage == Stage::Pending
     }
 
-    /// Returns the kind that the server sees: a carried persistent watch is requested as a
-    /// recursive one. After the reply, returns the watch's own kind.
+    /// Returns the kind that the request asks for. A persistent watch whose carrier is recursive
+    /// asks for a recursive one, because before 3.9 it would replace the carrier (ZOOKEEPER-4466).
+    /// After the reply, returns the watch's own kind.
     pub(super) fn requested_kind(&self) -> WatchKind {
         match self.kind {
             WatchKind::Persistent if self.carried && self.stage != Stage::Set => WatchKind::PersistentRecursive,
@@ -236,8 +238,8 @@ impl<W> Slots<W> {
         self.change_at(id.index, chain, change);
     }
 
-    /// Notes for the set watches of a path whether others carry them. A kind for which `is_carried`
-    /// returns `None` stays as it is.
+    /// Updates the `carried` flag of a path's watches in `Stage::Set`. A kind for which
+    /// `is_carried` returns `None` stays as it is.
     pub(super) fn set_carried(&mut self, chain: &mut Chain, is_carried: impl Fn(WatchKind) -> Option<bool>) {
         let is_outdated = |head: &Watch<W>| {
             head.stage == Stage::Set && is_carried(head.kind).is_some_and(|wanted| wanted != head.carried)

@@ -17,7 +17,7 @@ pub(crate) struct RequestFaults {
     overload: Option<Overload>,
 }
 
-/// A time in which a server of an ensemble throttles requests at random.
+/// A period in which a server of an ensemble throttles requests at random.
 struct Overload {
     percent: usize,
     until: Instant,
@@ -148,7 +148,9 @@ mod tests {
         harness.server.cut_after(OpCode::SetData);
         harness.server.cut_after(OpCode::Create2);
 
-        // `Create2` matches the first create, so no request is answered. `SetData` matches none.
+        // `create_at_once` pipelines the creates, and returns the xids of the replies. There are
+        // none, because the `Create2` fault hits the first create. The `SetData` fault hits
+        // nothing.
         assert!(harness.create_at_once(connection, &nodes).is_empty());
 
         assert!(harness.wants_close(connection));

@@ -38,6 +38,7 @@ pub(crate) struct Reader<'a, 'b> {
     pub(crate) options: &'b Options,
     pub(crate) session: Option<&'b Session>,
     pub(crate) identities: &'b [Identity],
+    /// Orders the lists in replies, for which real servers promise no order.
     pub(crate) shuffle: &'b mut Shuffle,
 }
 
@@ -113,6 +114,7 @@ impl<'a> Reader<'a, '_> {
         if path.contains('\0') {
             return Err(ErrorCode::BadArguments);
         }
+        // Of these versions, only 3.9 checks the ACL for `exists`. `Keeper` is ClickHouse Keeper.
         let node = match self.options.version {
             Version::Keeper | Version::V3_4 | Version::V3_5 | Version::V3_8 | Version::Keeper26 => {
                 self.tree.get(path).ok_or(ErrorCode::NoNode)?
@@ -141,6 +143,7 @@ impl<'a> Reader<'a, '_> {
 
     fn acl(&self, request: &GetAclRequest) -> Result<Answer<'a>, ErrorCode> {
         let node = self.node(&required_path(request.path.as_ref())?, Perms::READ | Perms::ADMIN)?;
+        // ZooKeeper hides the password hashes of `digest` entries from clients without `ADMIN`.
         let shows_hashes = self.options.version.is_keeper() || allows(&node.acl, Perms::ADMIN, self.identities);
         let list = if shows_hashes { node.acl.to_vec() } else { node.acl.iter().map(masked).collect() };
         Ok(Answer::Acl(list, node.stat()))

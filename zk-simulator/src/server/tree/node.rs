@@ -86,8 +86,8 @@ impl Node {
             ctime: self.ctime,
             mtime: self.mtime,
             version: self.version,
-            // Creations plus deletions. Since deletions = creations - children, that is 2 *
-            // creations - children.
+            // Clients see creations plus deletions. If 5 children were created and 3 remain, 2 were
+            // deleted, so they see 7 = 2 * 5 - 3.
             cversion: self.cversion.wrapping_mul(2).wrapping_sub(num_children).wrapping_add(self.child_sets),
             aversion: self.aversion,
             ephemeral_owner: match self.owner {
@@ -123,7 +123,7 @@ impl Children {
         self.0.remove(path);
     }
 
-    /// Returns the paths by name.
+    /// Returns the children's full paths, sorted.
     pub(crate) fn paths(&self) -> impl Iterator<Item = &Arc<str>> {
         self.0.iter()
     }

@@ -1,8 +1,9 @@
 //! Quotas: the limits of subtrees, and their current size.
 //!
-//! A client creates `/zookeeper/quota<path>/zookeeper_limits`, which starts the quota, and
-//! `…/zookeeper_stats`, which the server keeps up to date without events or changes of the node's
-//! `Stat`. Real servers only log violations of soft limits, so only the hard limits matter here.
+//! A client starts a quota by creating `/zookeeper/quota<path>/zookeeper_limits`. It also creates
+//! `…/zookeeper_stats`, to which the server writes the usage. These writes fire no watch and leave
+//! the `Stat` unchanged. Real servers only log violations of soft limits, so only the hard limits
+//! matter here.
 //!
 //! In this file, `covered` is that `<path>`: the root of the subtree that a quota covers.
 

@@ -53,6 +53,7 @@ impl Heartbeats {
 
     /// Records that a server has received a heartbeat of a session.
     pub(crate) fn record_heartbeat(&mut self, session: SessionId, server: usize, at: Instant) {
+        // A server that is cut off cannot report this heartbeat to the leader.
         let is_lost = self.cut_off.contains(&server);
         let Some(heartbeat) = self.by_session.get_mut(&session) else { return };
         let silence = at.saturating_since(heartbeat.at);

@@ -26,7 +26,7 @@ pub(super) enum KnownState {
     Missing(Zxid),
     /// A node's children, identified by its `czxid` and `pzxid`.
     Children(Zxid, Zxid),
-    /// All changes, for a persistent watch.
+    /// All changes, for a persistent watch. The `Stream` checks its events against the history.
     Everything(Stream),
 }
 
@@ -132,7 +132,8 @@ impl WatchSet {
     }
 
     /// Records that the owner of a persistent watch has read again, and knows all changes up to
-    /// `covered`. Ignores the read if another `Resync` has followed number `resync`.
+    /// `covered`. `resync` is the watch's count of `Resync` events that prompted the read. If
+    /// another has arrived since, the read is ignored.
     pub(super) fn read_again(&mut self, watch: u64, resync: u64, covered: Zxid, oracle: &Oracle) {
         if let Some(ActiveWatch { known: KnownState::Everything(stream), .. }) = self.active.get_mut(&watch) {
             if stream.resyncs == resync {

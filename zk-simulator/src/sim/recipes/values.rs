@@ -144,7 +144,8 @@ impl Task {
     /// until the view `is_newest`. The workload of releases uses this too.
     ///
     /// `current` and `changed` call the recipe's methods of those names. `check` gets the previous
-    /// view and the new one.
+    /// view and the new one. `scope` names the subtrees in use, so that an error can be matched
+    /// with a server's refusal.
     pub(super) async fn follow_views<V>(
         &self,
         scope: &Scope,
@@ -179,6 +180,7 @@ impl Task {
         if !self.sleep(Duration::from_secs(10)).await {
             return;
         }
+        // If the loop below never ends, the run reports this call as hung.
         let _call = self.track_call("to see the newest view");
         let mut seen = current();
         while !self.oracle(|oracle| is_newest(&seen, oracle)) {
@@ -415,6 +417,8 @@ fn was_entry_as_expected(oracle: &Oracle, path: &str, replaced_by: Zxid, expecte
     let before = Zxid(replaced_by.0 - 1);
     let Some(replaced) = oracle.node_at(path, before) else { return expected.is_none() };
     let is_expected = |node: &NodeState| has_value(node).then_some(node.mzxid) == expected;
+    // The server compares only versions. So the write is also valid if the expected node was
+    // replaced by a new one with the same version.
     let matches_before_recreation =
         |node: &NodeState| node.czxid != replaced.czxid && node.version == replaced.version && is_expected(node);
     is_expected(replaced) || oracle.states(path, Zxid(0), before).into_iter().flatten().any(matches_before_recreation)

@@ -54,6 +54,7 @@ pub(super) struct Simulation {
     rng: Rng,
     /// Makes servers reject requests for a while, through overload, a quota or an ACL.
     refusals: RefusalInjector,
+    /// The workload's program, which each process runs with its own client.
     application: Box<dyn Application>,
     /// The phase of the run, and other state that all processes share.
     common: Rc<Common>,
@@ -71,6 +72,7 @@ pub(super) struct Simulation {
     down: BTreeSet<usize>,
     /// Servers that are cut off from the others.
     isolated: BTreeSet<usize>,
+    /// An injected fault that delays a handshake until its client has abandoned the connection.
     late_handshake: Option<LateHandshake>,
 }
 
@@ -86,6 +88,7 @@ impl Simulation {
         let conditions = NetworkConditions::new((0..servers).map(|_| has_dead_address(&mut rng)).collect());
         let mut options = draw_ensemble(servers, &mut rng);
         options.server.jute_max_buffer = config.jute_max_buffer;
+        // Servers send a zxid with each watch event only since 3.9.
         let events_have_zxid = options.server.version >= Version::V3_9;
         let ensemble = Ensemble::new(options, rng.number());
         let mut net = Net::new(conditions, config.trace, rng.fork());

@@ -4,9 +4,11 @@
 //! method that is started many times at once, and how its cost is [`Expected`] to grow with the
 //! number of calls. Its closure gets the result of the setup, and a string that is unique per call.
 //!
-//! `LINEAR` and `SUPERLINEAR` describe calls on one shared path. `ALWAYS_LINEAR` and `CONFLICTS`
-//! are the same, but also require linear growth on separate paths. `HOLDS_NODE` is linear with one
-//! ephemeral node per call.
+//! `LINEAR` and `SUPERLINEAR` give the growth when all calls share one path. `ALWAYS_LINEAR` is
+//! linear on separate paths too. `CONFLICTS` is superlinear on a shared path, and linear on
+//! separate ones. `HOLDS_NODE` is linear with one ephemeral node per call.
+//!
+//! A `target` holds the client and the path to use. `Fallible` is a `Result` with a boxed error.
 
 use std::num::NonZeroU32;
 

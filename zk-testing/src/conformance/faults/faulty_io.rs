@@ -16,7 +16,7 @@ use zk_proto::{Delivery, Instant, Server, client::Io};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum IoFault {
-    /// Every name has these addresses, in this order.
+    /// Every host name resolves to these addresses, in this order.
     Addresses(Arc<[SocketAddr]>),
     /// Every read brings one byte, and every write takes one.
     SingleBytes,

@@ -34,7 +34,8 @@ const WAKE_DELAY: Duration = Duration::from_millis(1);
 /// An idle client skips its heartbeats while its driver sleeps, so that virtual time passes
 /// quickly. `poll_timer` starts the skipping, and every poll of the driver stops it.
 pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Peer>) {
-    // The driver stores one origin per type: here tokio's `Instant` and that of `std`.
+    // An origin converts the driver's time to a clock's. The driver stores one per clock type: here
+    // tokio's `Instant` and that of `std`.
     driver.set_origin(shared.clock.origin());
     driver.set_origin(shared.clock.origin().into_std());
     let clock = shared.clock;
@@ -50,6 +51,7 @@ pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Pee
     driver.set_clock(caller_clock.clone());
     let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), caller_clock: Arc::new(caller_clock) };
     let driving = pin!(client::drive(driver, io));
+    // `lifecycle.run` stops polling the driver while its simulated process is paused.
     let mut running = pin!(peer.lifecycle.run(driving, WAKE_DELAY));
     let ended = poll_fn(|cx| {
         shared.lock().resume_heartbeats(peer.number);

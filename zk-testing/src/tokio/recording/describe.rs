@@ -1,4 +1,5 @@
-//! Describes requests, replies and watch events in one line each, for the reports of `explore`.
+//! Describes requests, replies and watch events in one line each, for the reports of `explore`,
+//! which reruns a test with injected faults.
 //!
 //! The data of a node may be a secret, so it is only shown if it is a number.
 
@@ -187,6 +188,7 @@ fn describe_result(op: OpCode, frame: &mut Decoder, is_lost: bool) -> Result<Str
     })
 }
 
+/// Describes the first failed operation of a multi, if there is one.
 fn multi_failure(response: &MultiResponse) -> Option<String> {
     response.entries.iter().zip(1..).find_map(|(entry, position)| match &entry.body {
         MultiResult::Error(failed) if failed.err != ErrorCode::Ok => {

@@ -1,4 +1,6 @@
 //! The items of queues, the results of puts and takes, and Curator's format for item data.
+//!
+//! An *entry* is the node that stores an item.
 
 use bytes::{Buf, Bytes};
 
@@ -19,6 +21,7 @@ pub struct Item {
 
 impl Item {
     pub(crate) fn new(path: String, name_format: NameFormat, raw: Bytes, stat: &Stat) -> Self {
+        // Curator's `DistributedQueue` packs several items into one node: see `VERSION` below.
         let framed = if name_format.is_framed() { decode_frames(raw.clone()) } else { None };
         let parts = framed.unwrap_or_else(|| vec![raw.clone()]);
         Self { path, name_format, raw, parts, created: stat.czxid, version: stat.version }
@@ -75,6 +78,7 @@ impl Item {
         }
     }
 
+    /// Returns the priority, due time or key that is encoded in the node's name.
     pub(crate) fn label(&self) -> Label<'_> {
         self.name_format.entry(path::name(&self.path)).map_or(Label::Nothing, |entry| entry.label)
     }

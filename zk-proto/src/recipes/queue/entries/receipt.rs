@@ -77,7 +77,7 @@ pub(crate) struct Receipt {
 impl Receipt {
     /// Prepares a receipt. Sends nothing.
     pub(crate) fn new(client: &Client, session: SessionId, parent: &str, guid: &str, on_drop: OnDrop) -> Self {
-        // No `with_remedy`: that helper provides the tracker only after the reply. The receipt's
+        // The usual helper, `with_remedy`, provides the tracker only after the reply. The receipt's
         // `Drop` needs it even if the caller's future is dropped while the transaction is in
         // flight.
         let write = LateWriteTracker::begin(client);
@@ -92,7 +92,8 @@ impl Receipt {
         &self.path
     }
 
-    /// Returns the operations that create the receipt.
+    /// Returns the operations that create the receipt. Normally that is one create. If receipts
+    /// could pile up, it is create, delete and create, which fails without permission to delete.
     pub(crate) fn ops(&self) -> Vec<Op<'_>> {
         create_removable(&self.client, Op::Create(Create2::new(&self.path, b"").mode(CreateMode::Ephemeral)))
     }
@@ -126,10 +127,14 @@ impl Drop for Receipt {
         match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
             OnDrop::Nothing => {}
             OnDrop::Delete => {
+                // While the receipt exists, a late copy of the transaction fails with `NodeExists`.
+                // So delete it only when no stalled server can deliver such a copy any more.
                 let receipt = Leftover::Node { path: std::mem::take(&mut self.path) };
                 self.write.remove_when_settled(client, session, RemoveThenSweep::new(receipt, self.write));
             }
             OnDrop::PutBack(entry) => {
+                // Recreate the entry in the background. If a stalled server may still deliver the
+                // transaction, keep checking for the receipt afterwards.
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
                 clean_up(client, session, RemoveThenSweep::new(put_back, self.write));
             }

@@ -65,6 +65,7 @@ impl Store {
             // may get this name. So every attempt reads the entry, and deletes it right afterwards
             // in the same session.
             let reads = join(self.acl_for_put_back(session, name), self.read(session, name));
+            // `wait_for` yields `None` if the caller's time limit passes first.
             let Some((acl, read)) = wait_limit.wait_for(reads).await? else { return Ok(TakeOutcome::TimedOut) };
             let Some(item) = read? else { return Ok(TakeOutcome::Gone) };
             if is_overtaken() {
@@ -107,8 +108,9 @@ impl Store {
         if let Ok(Some(deleted)) = limit.wait_for(&mut deleting).await {
             return deleted;
         }
-        // Do not give up yet. Dropping the receipt would put the entry back, but only if the
-        // session survives. Otherwise the item could be lost without notice.
+        // The time is up, but the server may have deleted the entry already. Dropping `deleting`
+        // would recreate it in the background, which needs the session. If that expired, the item
+        // would be lost without notice. So keep waiting for the result.
         first! {
             deleted = deleting => deleted,
             // The session may have expired.

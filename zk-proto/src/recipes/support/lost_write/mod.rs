@@ -184,8 +184,8 @@ impl LateWriteTracker {
     /// Returns whether a call may report failure, after a lost write whose retry did not succeed.
     ///
     /// It may if the write is not suspect. A suspect write may still land, or may have landed and
-    /// made the retry fail. In that case `is_ruled_out` has to show by a read that the write was
-    /// not applied, and must fail if it arrives.
+    /// made the retry fail. In that case `is_ruled_out` decides. It has to read the nodes, and show
+    /// two things: the write was not applied so far, and the server would reject a late copy.
     pub(crate) async fn confirm_not_applied<F>(self, client: &Client, is_ruled_out: impl FnOnce() -> F) -> bool
     where
         F: Future<Output = bool>,

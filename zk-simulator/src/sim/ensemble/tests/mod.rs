@@ -71,6 +71,7 @@ impl Harness {
         true
     }
 
+    /// Opens a connection without a handshake. The `Endpoint` identifies it in later calls.
     fn dial(&mut self, server: usize) -> Option<Endpoint> {
         self.ensemble.connect(server, ([127, 0, 0, 1], 50_000).into(), self.now)
     }

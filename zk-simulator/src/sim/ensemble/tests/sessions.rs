@@ -53,6 +53,7 @@ fn writes_in_transit_are_refused_when_the_session_moves() {
     let one = harness.followers()[0];
     let other = harness.followers()[1];
     let (old, session) = harness.connect_with(one, &connect_request());
+    // The create is slow to reach the leader, so the handshake at `other` overtakes it.
     harness.ensemble.set_lag(one, Duration::from_millis(900));
     harness.ensemble.set_lag(other, Duration::from_millis(1));
     harness.send(old, OpCode::Create, &create("/a", CreateMode::Persistent));
@@ -85,6 +86,7 @@ fn an_expired_session_ends_on_all_servers() {
     assert_eq!(harness.data(witness, "/e"), None);
     for server in 0..harness.ensemble.len() {
         let (_, answer) = harness.resume_session(server, &session);
+        // Session id 0 means that the server refuses the session.
         assert_eq!(answer.unwrap().session_id, SessionId(0), "server {server}");
     }
     assert!(!harness.ensemble.expire(session.session_id));
@@ -138,6 +140,7 @@ fn a_wrong_password_is_refused_without_asking_the_leader() {
 
     let (refused, answer) = harness.resume_session(other, &session);
 
+    // A timeout of zero is how a server refuses a session.
     assert_eq!(answer.unwrap().timeout_ms, 0);
     // Asking the leader would have taken virtual time.
     assert_eq!(harness.now, before);

@@ -29,10 +29,12 @@ pub(super) async fn edit(task: Task, roots: &[&str], names: &[&str], depth: usiz
         for _ in 0..task.between(1, 4) {
             number += 1;
             let mut data = format!("{}.{number}", task.number()).into_bytes();
+            // Occasionally pad the data, by up to 1 MB.
             data.resize(data.len() + task.rng(Rng::rare_size), b' ');
             change(&task, &path, names, &data).await;
         }
     };
+    // Pauses for up to 1,500 ms between edits.
     task.repeat(1_500, edit_one_node).await;
 }
 

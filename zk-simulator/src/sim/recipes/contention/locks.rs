@@ -63,6 +63,7 @@ impl Script for Locks {
     const CHECK: &'static str = "lock";
 
     fn start(worker: Worker<Self>) {
+        // Up to three tasks each create the guarded nodes, and then repeat `lock_once`.
         spawn_contenders(&worker, 3, &GUARDED, Worker::<Self>::lock_once);
     }
 
@@ -81,6 +82,8 @@ impl Worker<Locks> {
         if stays_in_session {
             lock = lock.stay_in_session();
         }
+        // `Try`, `Timeout` and `Cancel` each have a chance of one in `choices`. `Cancel` drops the
+        // call within `max_polls` polls.
         let choices = 8;
         let max_polls = 12;
         let attempt = self.draw_attempt(choices, max_polls);

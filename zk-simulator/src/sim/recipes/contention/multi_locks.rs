@@ -42,6 +42,7 @@ impl Script for MultiLocks {
     const CHECK: &'static str = "multi-lock";
 
     fn start(worker: Worker<Self>) {
+        // Up to three tasks each create the guarded nodes, and then repeat `lock_once`.
         spawn_contenders(&worker, 3, &GUARDED, Worker::<Self>::lock_once);
     }
 
@@ -75,10 +76,11 @@ impl Worker<MultiLocks> {
         let locks = MultiLock::new(&self.client, &paths).expect("the paths are valid");
         let stays_in_session = self.once_in(5);
         let locks = if stays_in_session { locks.stay_in_session() } else { locks };
+        // Draws a number below 8: 0 is `Try`, 1 is `Timeout`, 2 is `Cancel` (within 20 polls), and
+        // any other is `Wait(number)`.
         let attempt = self.draw_attempt(8, 20);
         if matches!(attempt, Attempt::Wait(3 | 4)) {
-            // `Wait` holds the drawn number, so this happens in two of eight attempts: an operator
-            // deletes a node of one of the locks during the wait.
+            // Within 1,000 ms, another task deletes a node of a random lock, as an operator might.
             self.spawn(self.task.clone().delete_a_node(1_000, |task| vec![task.choose(&LOCKS)]));
         }
         let call = async {

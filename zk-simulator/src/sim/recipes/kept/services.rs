@@ -62,6 +62,7 @@ struct Registered {
 
 #[derive(Default)]
 struct Registrations {
+    /// Records which deletions were asked for, so that any other deletion is a violation.
     ledger: RefCell<Ledger>,
     registered: Registry<Registered>,
     directories: Registry<(&'static str, ServiceDirectory)>,
@@ -214,7 +215,7 @@ impl Worker<Registrations> {
             }
             let Registered { path, registration, wanted } = entry.into_value();
             let ServiceInstance { id, service_type, .. } = wanted.into_inner();
-            // The ledger, which justifies deletions, knows a sequential node by its id.
+            // Tell the ledger to expect the node's deletion. It knows a sequential node by its id.
             let node = if service_type == ServiceType::DynamicSequential { &id } else { &path };
             self.shared.ledger.borrow_mut().leave(&self, node);
             if stays_until_shutdown {
@@ -242,6 +243,8 @@ impl Worker<Registrations> {
             ServiceType::DynamicSequential => path::parent(path).unwrap_or(BASE),
             _ => path,
         };
+        // Depending on `exit`, `give_up` drops the registration, cancels `unregister` within
+        // `max_polls` polls, or awaits it. Only the last case can return true.
         let counters = ["dropped", "unregistered"];
         let max_polls = 6;
         let was_unregistered =

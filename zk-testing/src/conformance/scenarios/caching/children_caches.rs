@@ -1,6 +1,8 @@
 //! Conformance scenarios for [`ChildrenCache`].
 //!
 //! Expected events are written `+path=data` (added), `*path=data` (updated) and `-path` (removed).
+//!
+//! `synced` means that the cache has read all children, and `stale` that it may be out of date.
 
 use std::time::Duration;
 

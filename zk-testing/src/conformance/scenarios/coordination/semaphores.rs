@@ -212,6 +212,7 @@ pub async fn a_raised_maximum_admits_waiters_and_a_lowered_one_binds_newcomers(c
 
 /// Semaphores leak no nodes, even if the server throttles their deletions.
 pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context: TestContext) {
+    // A real server that admits five requests at a time, and refuses those that wait over 2 ms.
     let server = ensemble::Builder::new()
         .system_property("zookeeper.throttled_op_wait_time", "2")
         .system_property("zookeeper.request_throttle_max_requests", "5")
@@ -222,6 +223,8 @@ pub async fn a_server_that_throttles_is_left_with_no_node_of_a_semaphore(context
     let user = context.connect(&address).await;
     let load = context.connect(&address).await;
     let should_stop = Arc::new(AtomicBool::new(false));
+    // Each task keeps acquiring its own semaphore. Even tasks release their leases, odd ones drop
+    // them.
     let use_semaphore = |number: usize| {
         let semaphore = Semaphore::new(&user, &format!("/{number}"), 1).unwrap();
         let should_stop = should_stop.clone();

@@ -71,6 +71,8 @@ pub async fn a_node_with_a_ttl_is_deleted_when_it_is_unused(context: TestContext
 pub async fn the_create_operation_of_old_servers_works_too(context: TestContext) {
     let client = context.client().await;
 
+    // `Create` wraps the arguments of a `Create2`, but sends the old opcode, which returns no
+    // `Stat`.
     let plain = client.request(Create(Create2::new("/plain", b"1"))).await.unwrap();
     let numbered = Create2::new("/n-", b"2").mode(CreateMode::EphemeralSequential);
     let numbered = client.request(Create(numbered)).await.unwrap();

@@ -29,6 +29,7 @@ pub async fn closing_a_session_deletes_its_ephemeral_nodes_at_once(context: Test
     let mut deletion = create_watched_ephemeral(&owner, &observer).await;
     let mut watcher = owner.add_watch("/own", Persistent).await.unwrap();
 
+    // A request that is queued before `close` must still succeed.
     let before = owner.create("/before", b"").send();
     in_time(owner.close()).await;
 
@@ -97,6 +98,7 @@ pub async fn a_closed_session_cannot_be_resumed(context: TestContext) {
     let credentials = first.session_ticket().unwrap();
     in_time(first.close()).await;
 
+    // With `OnExpiry::End`, connecting fails. By default, the client starts a new session instead.
     let strict = context.builder(&servers).resume(credentials.clone()).on_expiry(OnExpiry::End);
     let error = in_time(strict.connect()).await.unwrap_err();
     let lenient = in_time(context.builder(&servers).resume(credentials.clone()).connect()).await.unwrap();

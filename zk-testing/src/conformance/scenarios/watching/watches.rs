@@ -1,5 +1,7 @@
 //! Conformance scenarios for one-shot watches, and for removing a watch from the server when its
 //! last [`Watcher`] is dropped.
+//!
+//! `received_events` returns the events that have already arrived, without waiting.
 
 use zk_proto::{
     client::{Client, Error, WatchEnd, Watcher},
@@ -113,6 +115,7 @@ pub async fn the_watch_of_a_dropped_watcher_is_removed(context: TestContext) {
     for path in paths {
         assert!(has_watch(&client, path, WatcherType::Any).await, "{path}");
     }
+    // `watched_paths` asks the server, whose paths include the client's chroot.
     let root = client.root().as_str().to_string();
     let mut expected = paths.map(|path| root.clone() + path);
     expected.sort_unstable();

@@ -114,6 +114,7 @@ impl ClaimedItem<'_> {
     /// Sends the transaction until it has a result.
     async fn send_with_retries(&self, disposition: Disposition<'_>) -> TentativeResult {
         let mut has_lost_reply = false;
+        // Only a move creates a new entry. For a delete, this is `None`.
         let new_entry = match self.prepare_new_entry(disposition).await {
             Ok(new_entry) => new_entry,
             Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {

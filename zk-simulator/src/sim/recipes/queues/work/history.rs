@@ -7,6 +7,9 @@
 //! With `max_claims`, claims are *counted*: each one increments the entry's version. An item with
 //! too many claims is *diverted* to the dead-letter queue. An *operator* is a task that deletes
 //! nodes without using the recipe.
+//!
+//! The `Oracle` holds the committed history, and `oracle.deed(zxid)` returns one transaction of it.
+//! `History` holds only the clients' reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,6 +80,7 @@ impl History {
         };
         let parent = path::parent(&change.path);
         let before = Zxid(change.zxid.0 - 1);
+        // A move creates the new node and deletes the old entry in one transaction.
         let moved_from = entry_deleted_by(change.zxid, work, oracle);
         let is_dead_letter = paths.iter().any(|queue| parent == Some(&queue.dead_letters));
         let is_entry = paths.iter().any(|queue| parent == Some(&queue.entries));
@@ -125,6 +129,7 @@ impl History {
             let queue = paths.queue;
             let entries = oracle.children(&paths.entries).map(|path| (item_text(oracle.data(path)), path));
             let entries: BTreeMap<_, _> = entries.filter(|(text, _)| self.items.contains_key(text)).collect();
+            // No worker may still be waiting in `take` while its queue has an item.
             let waiting_take = work.clients.takes.all().into_iter().find(|take| take.value == queue);
             if let (Some(take), Some((text, path))) = (waiting_take, entries.first_key_value()) {
                 return Err(take.violation("liveness", format!("waits at {queue}, where {text} is: {path}")));
