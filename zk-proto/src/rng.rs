@@ -163,8 +163,8 @@ mod tests {
 
     #[test]
     fn a_bound_near_the_limit_is_unbiased_too() {
-        // Three quarters of the range: a plain remainder would give the lowest third twice as
-        // often.
+        // The bound is three quarters of 2^64. A third of the draws must fall into its lowest
+        // third. With a plain `next_u64() % bound`, half of them would.
         let bound = 3 << 62;
         let mut rng = Rng::new([2; 32]);
 

@@ -26,14 +26,15 @@ struct Rate {
 
 impl Client {
     /// Returns the pause before a recipe's next check, or `None` if checks are turned off. It is
-    /// random, so that clients which one event has woken do not check together. In a test cluster,
-    /// the pause does not start while the server is unable to withhold events.
+    /// random, so that clients which one event has woken do not check together.
     pub(crate) fn recheck_pause(&self) -> Option<Sleep> {
         let half = self.recheck_rate()?.pause / 2;
         let mut random = [0];
         self.fill_random(&mut random);
         // Between half of the longest pause and all of it.
         let pause = half + half / 256 * u32::from(random[0]);
+        // A test cluster holds the pause back (`When::Held`) until an ACL denies a read. Before
+        // that, its server cannot withhold events.
         let shared = &self.session_ref.shared;
         #[cfg(feature = "test-hooks")]
         if shared.lock().holds_rechecks {
@@ -61,8 +62,9 @@ impl Client {
     fn recheck_rate(&self) -> Option<Rate> {
         let state = self.session_ref.shared.lock();
         Some(match state.session.config().recheck_interval? {
-            // The default. A turn (1/6 of the session timeout) and a pause (up to 1/12) add up to
-            // at most the heartbeat interval (1/4), so the checks replace the heartbeats.
+            // The default: check at least once per heartbeat interval, so that the checks replace
+            // the heartbeats. With a 12 s session timeout, that interval is 3 s: a pause of up to 1
+            // s, and a turn of 2 s.
             Config::RECHECK_BY_HEARTBEATS => {
                 let turn = match state.session.state() {
                     State::Connected { timeout, .. } => *timeout / 6,

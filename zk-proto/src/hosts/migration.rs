@@ -12,6 +12,9 @@
 //!
 //! *Odds* are probabilities, from 0 to 1. With k kept servers, the odds of moving to a kept one are
 //! k(n − m) / (m(n − k)). That raises each kept server's share of the clients from 1/n to 1/m.
+//!
+//! For example, 9 servers become 6, of which 3 are kept. A client of a removed server then moves to
+//! a kept one with odds of 1/4.
 
 use alloc::vec::{self, Vec};
 

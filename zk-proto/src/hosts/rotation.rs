@@ -158,9 +158,9 @@ impl Rotation {
         self.servers.len()
     }
 
-    /// Makes `next` return this server once. It repeats the server's `attempt` too, so that the
-    /// client dials the same address as before, such as the one that answered a probe. Returns
-    /// false if the server is no longer in the list.
+    /// Makes `next` return this server once. `Server::attempt` selects among a name's addresses, so
+    /// it is repeated too: the client dials the same address as before, such as the one that
+    /// answered a probe. Returns false if the server is no longer in the list.
     pub(crate) fn override_next(&mut self, server: &Server) -> bool {
         self.next_override = self.find(server);
         if let Some(index) = self.next_override {
@@ -206,7 +206,8 @@ impl Rotation {
         let new = Self::new(list, rng).with_preference(self.preference.clone());
         let old = core::mem::replace(self, new);
         let (kept, added) = self.inherit_dial_history(&old);
-        // Added servers reset the count, but to 1 if it was higher: 0 would mean "connected".
+        // New servers restart the back-off: the count of attempts drops to 1. It must not drop to
+        // 0, which means "connected".
         self.attempts = if added.is_empty() { old.attempts } else { old.attempts.min(1) };
 
         let Some(old_index) = old_index else { return false };

@@ -37,8 +37,8 @@ pub(super) fn pair(
     let mut key_error = None;
     for stored in &keys {
         let Some(signer) = load_key(stored, &chain, provider) else {
-            // A supported EC key that lacks its public key is not at fault. It has failed only
-            // because no certificate has that public key, which is reported below.
+            // `load_key` completes an EC key that lacks its public key from the certificates. If
+            // none of them fits, the error below blames the certificates, not the key.
             let only_lacks_public_key = BareEcKey::new(stored).is_some() && pem::uncommon_key_type(stored).is_none();
             if !only_lacks_public_key {
                 key_error.get_or_insert_with(|| unsupported(stored));

@@ -50,6 +50,7 @@ fn format_subject(mut subject: Der<'_>) -> Result<String, Malformed> {
 /// Formats an attribute as `name=text`. If its type has no name or its value is not text, the value
 /// is written as `#` and its DER in hexadecimal.
 fn attribute(oid: &str, mut value: Der<'_>) -> Result<String, Malformed> {
+    // The parser returns this placeholder for an OID that it cannot read.
     if oid == UNKNOWN_ID {
         return Err(Malformed);
     }

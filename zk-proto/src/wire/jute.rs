@@ -10,7 +10,8 @@ use super::{DecodeError, Decoder, Encoder, Text};
 /// A type that can be encoded as jute. Implemented for the primitives, for nullable ones as
 /// `Option`, and for every record.
 pub trait Jute: Sized {
-    /// The smallest encoded size. The count of a vector is checked against it.
+    /// The smallest encoded size. The decoder uses it to refuse a vector that claims more items
+    /// than the remaining bytes can hold.
     const MIN_BYTES: usize;
 
     /// Writes the value.

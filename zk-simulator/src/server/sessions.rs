@@ -22,7 +22,7 @@ pub(super) struct Session {
     /// The size of `ephemerals` in the transaction that ends the session. Each path takes its bytes
     /// and a 4-byte length.
     pub(super) ephemeral_bytes: usize,
-    /// Zero while its timer is stopped.
+    /// When the session expires. Zero while its timer is stopped, so that it cannot expire.
     expires_ms: u64,
 }
 

@@ -1,4 +1,8 @@
 //! [`TestContext`], through which a conformance scenario gets clients, servers and proxies.
+//!
+//! An *adapter* runs the client on one runtime, such as tokio. A `Setting` selects the server (real
+//! or in-memory) and how bytes reach it. Some adapters do their IO through the `Io` trait; their
+//! `start_bent` starts a client with a fault injected into that IO.
 
 use std::{
     fmt,
@@ -196,6 +200,7 @@ impl TestContext {
     /// the server's capabilities now. The detection causes a disconnect and loses the requests in
     /// flight, which would disturb a scenario if it happened later.
     async fn detect_capabilities(&self, client: &Client) {
+        // `create` sends `create2`, which 3.4 lacks. 3.5 lacks `getEphemerals`.
         let probe = match self.kind {
             Kind::Memory(Version::V3_4) => in_time(client.create("/", b"")).await.map(|_| ()),
             Kind::Memory(Version::V3_5) => in_time(client.get_ephemerals("/")).await.map(|_| ()),

@@ -33,7 +33,8 @@ pub async fn dial<I: Io>(io: &I, server: &Server) -> Result<I::Stream, DialError
     Ok(open(io, server, addresses).await?.stream)
 }
 
-/// Looks up the addresses of a server. If the `Io` connects by name, returns one placeholder.
+/// Looks up the addresses of a server. An `Io` with `CONNECTS_BY_NAME` takes the host name itself,
+/// so it needs no lookup. The result is then the placeholder `0.0.0.0`, which is never dialled.
 pub(super) async fn look_up<I: Io>(io: &I, server: &Server) -> io::Result<Vec<SocketAddr>> {
     if I::CONNECTS_BY_NAME {
         return Ok(vec![SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), server.port)]);

@@ -24,6 +24,7 @@ use crate::{
 pub(crate) struct DriverCore {
     shared: Arc<Shared>,
     tasks: Tasks,
+    /// Wakers that are collected under the lock, and called after its release.
     wakes: DeferredWakes,
     /// The loop's waker, while the loop is awake. While it sleeps, the shared state has it.
     waker: Option<Waker>,
@@ -41,6 +42,7 @@ impl DriverCore {
         let Self { shared, wakes, waker, .. } = self;
         let (result, has_leftover_tasks) = {
             let mut inner = shared.lock();
+            // The loop is running, so it takes its waker back from the shared state.
             inner.driver_awake(waker, wakes);
             let result = work(&mut inner, wakes);
             inner.distribute_events(wakes);
@@ -246,6 +248,8 @@ impl Machine for DriverCore {
             let mut inner = shared.lock();
             inner.advance_time(now);
             if !inner.task_queue.is_due() {
+                // Stores the waker and sleeps, unless another thread has made a change that the
+                // loop has not seen yet.
                 return if inner.driver_asleep(waker) { Poll::Pending } else { Poll::Ready(()) };
             }
             inner.task_queue.take()

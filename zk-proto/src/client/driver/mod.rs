@@ -1,4 +1,5 @@
-//! The driver: the half of the client that a loop drives.
+//! The driver: the half of the client that an event loop runs. It shares its state, behind one
+//! lock, with the other half: the `Client` handles. An *adapter* is a crate for one runtime.
 //!
 //! The loop itself is in `drive.rs`. Through `connections.rs`, it looks up servers (`addresses.rs`,
 //! `service.rs`) and opens connections (`dial.rs`). `pump_dialer.rs` does the same for other loops.

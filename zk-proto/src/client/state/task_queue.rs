@@ -70,7 +70,8 @@ impl TaskQueue {
         }
     }
 
-    /// Removes all tasks and returns the new ones, to be dropped after the lock is released.
+    /// Removes all tasks and returns the new ones. The caller drops them after it has unlocked the
+    /// client's state, which contains this queue.
     pub(crate) fn clear(&mut self) -> VecDeque<BoxedTask> {
         self.0.take().map(|work| work.incoming).unwrap_or_default()
     }

@@ -20,12 +20,13 @@ use super::{
 };
 use crate::{request::Op, session::Sent};
 
-/// The maximum size of the operations that are admitted and not yet taken, unless there is only
-/// one.
+/// The maximum total size of the operations that are admitted and not yet taken. A larger operation
+/// is admitted alone.
 const ADMITTED_BYTES: usize = 2 << 20;
 
-/// After a batch with a failure, this many batches are sent as single requests. So callers that
-/// keep failing cost the others at most one round trip in five.
+/// One failing write fails its whole transaction, which costs the other callers a round trip. So
+/// this many later batches are sent as single requests. Even if a caller keeps failing, at most
+/// one round trip in five is wasted.
 const SINGLE_ROUNDS: u32 = 4;
 
 /// The place of a write in the order.
@@ -40,7 +41,7 @@ pub(super) struct WriteQueue {
     /// The first ticket that is not admitted.
     admitted_until: Ticket,
     admitted_bytes: usize,
-    /// The tickets of the latest transaction.
+    /// The tickets of the latest batch.
     latest_batch: Vec<Ticket>,
     /// The first ticket that is not taken.
     taken_until: Ticket,
@@ -199,7 +200,7 @@ impl WriteQueue {
         self.latest_batch.first().is_some_and(|&first| self.writes.range(first..self.taken_until).next().is_some())
     }
 
-    /// Waits until each caller of the latest transaction has its result, or has dropped its future.
+    /// Waits until each caller of the latest batch has its result, or has dropped its future.
     pub(super) fn poll_callers_gone(&mut self, waker: &Waker) -> Poll<()> {
         if !self.latest_batch_has_callers() {
             return Poll::Ready(());

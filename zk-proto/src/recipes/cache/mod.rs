@@ -73,8 +73,9 @@ const REQUEST_BYTES: usize = 128;
 
 /// Returns the default limit on a cache's reads in flight, which is higher with batched reads.
 ///
-/// The session's window is not enough of a limit. Replies for thousands of small parents would grow
-/// that window, and the cache would then request all their large children at once.
+/// The session also limits its requests in flight, but that limit adapts to the replies. Thousands
+/// of small parents would raise it, and the cache would then request all their large children at
+/// once. (`small_nodes` is set if the client batches reads.)
 fn default_window(client: &crate::client::Client) -> usize {
     if client.small_nodes.is_some() { 4096 } else { 512 }
 }

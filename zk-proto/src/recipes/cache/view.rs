@@ -55,8 +55,8 @@ impl CacheView {
     /// * The cache has not finished reading all nodes, initially or after a reconnect.
     /// * The client is not allowed to read the root.
     /// * The server has throttled a read, which the cache has yet to retry.
-    /// * The view shows a removal while new nodes are still being read, because reading them [took
-    ///   too long](super::TreeCache#order-of-changes).
+    /// * Reading new nodes [took too long](super::TreeCache#order-of-changes), so the view shows a
+    ///   removal before it contains those nodes.
     pub fn is_stale(&self) -> bool {
         self.sync_state == SyncState::Stale
     }

@@ -1,4 +1,6 @@
 //! A set of one-shot watches. Polling it polls only the watches that were woken.
+//!
+//! As in `FuturesUnordered`, each watch has its own waker, which queues that watch for a poll.
 
 use core::{
     pin::Pin,

@@ -1,4 +1,4 @@
-//! Counts the errors of instances, to leave out those that do not work.
+//! Counts the errors of a service's instances, so that service discovery can skip failing ones.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
@@ -24,7 +24,7 @@ impl Default for DownPolicy {
     }
 }
 
-/// Identifies an instance by its node's name and creation. An instance that registers again starts
+/// Identifies an instance by its node's name and `czxid`. An instance that registers again starts
 /// without errors.
 pub(super) type Identity = (String, Zxid);
 

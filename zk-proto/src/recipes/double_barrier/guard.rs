@@ -94,6 +94,7 @@ impl DoubleBarrierGuard {
                 }
             };
 
+            // A `ready` node with another `czxid` belongs to a later round.
             let is_round_open = ready_stat.is_some_and(|stat| stat.czxid == self.round);
             match self.clear_if_last(&names, barrier_stat.version, is_round_open).await {
                 Ok(Progress::Cleared) => return Ok(()),
@@ -194,8 +195,8 @@ impl DoubleBarrierGuard {
             multi = multi.delete(own.path(), None).in_session(own.session());
         }
         let result = multi.delete(&barrier.ready, None).await;
-        // Keep the node for another attempt, unless the transaction or the session's end deleted
-        // it.
+        // If the transaction or the session's end has deleted the node, `forget` skips the delete
+        // on drop. Otherwise keep the node for another attempt.
         match (&result, own) {
             (Ok(_), Some(own)) => own.forget(),
             (Err(error), Some(own)) if ErrorClass::of(error) == ErrorClass::SessionOver => own.forget(),
@@ -208,6 +209,7 @@ impl DoubleBarrierGuard {
 impl Drop for DoubleBarrierGuard {
     fn drop(&mut self) {
         if let Some(own) = self.own.take() {
+            // Deletes the node in the background, once a lost create can no longer arrive.
             own.delete_after_stall();
         }
     }

@@ -4,6 +4,8 @@
 //! stores the latest epoch and the token of its term, as text: `7 4294967301`. The token shows
 //! whether the epoch was already incremented for this term. A retry after a lost reply therefore
 //! does not increment it twice.
+//!
+//! A *term* is one candidate's period as leader.
 
 use super::{Candidate, Term};
 use crate::{
@@ -112,6 +114,7 @@ impl Candidate {
                 }
                 Err(Error::Server(ErrorCode::NoNode)) => None,
                 Err(error) => {
+                    // Waits until a retry is possible in the same session, or returns the error.
                     recover_in_session(client, error).await?;
                     continue;
                 }

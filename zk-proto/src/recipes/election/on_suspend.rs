@@ -1,5 +1,8 @@
 //! Decides whether a candidate leads, from its `OnSuspend` policy and the status of the `LockGuard`
 //! that tracks its node.
+//!
+//! After a disconnect, the guard is `InDoubt`. Once the session may have expired, it is
+//! `Lost(Presumed)`. A *term* is one candidate's period as leader.
 
 use super::leadership::LeadershipLoss;
 use crate::recipes::lock::{LockStatus, Loss};

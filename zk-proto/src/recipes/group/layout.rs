@@ -27,7 +27,8 @@ pub enum GroupLayout {
 const PARTY: &str = "__party__";
 
 impl GroupLayout {
-    /// Returns how to make the name of a member's node from its id.
+    /// Returns the function that names a member's node, given the member's id and a unique `guid`.
+    /// `plain` formats that as 32 hexadecimal digits.
     pub(super) fn name_format(self) -> NameFormat {
         match self {
             Self::Curator => |id, _| id.to_string(),

@@ -1,4 +1,6 @@
-//! The guard of a partition that a member has.
+//! The guard of a partition that a group member owns, by holding the partition's lock.
+//!
+//! A member's *share* is the set of partitions that are assigned to it.
 
 use std::sync::Arc;
 
@@ -85,7 +87,8 @@ impl Partition {
         let released = match guard.status() {
             LockStatus::Held | LockStatus::InDoubt { .. } => first! {
                 released = client.limit_call(guard.release()) => released,
-                // The session may have expired, so the partition counts as lost.
+                // No server has confirmed the session for so long that it may have expired. The
+                // partition then counts as lost.
                 _ = client.sleep_until_lapse() => Ok(()),
             },
             LockStatus::Lost(_) => {

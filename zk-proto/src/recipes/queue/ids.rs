@@ -1,4 +1,7 @@
 //! Work queues from which items can be removed by their ids.
+//!
+//! An *entry* is the node that stores an item. A *claim* is the ephemeral node with which a worker
+//! reserves an entry.
 
 use core::time::Duration;
 

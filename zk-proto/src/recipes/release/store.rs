@@ -3,6 +3,10 @@
 //! The *pointer* is the node that names the current release (see [`layout`]). A *switch* sets it by
 //! compare-and-set, in one transaction with a write to the release's own node. After a lost reply,
 //! either node can show whether the switch was applied.
+//!
+//! A *release* is one version of a configuration, with a node for each setting. A `Found` is a
+//! node's data and `Stat`. `retry_step` retries a read across disconnects, and returns `None` when
+//! the call's time limit has passed.
 
 use std::sync::Arc;
 
@@ -200,6 +204,7 @@ impl Store {
         let Some(guid) = retries.in_time(Guid::in_any_session(&self.client)).await? else {
             return Ok(WriteAttempt::TimedOut);
         };
+        // The `guid` makes the pointer's data unique, so that it identifies this write.
         let pointer = layout::pointer(switch.name, guid);
         let send = |transmission| self.send_switch(retries, switch, &pointer, ops, transmission);
         let check = || async {
@@ -210,6 +215,8 @@ impl Store {
             }
         };
         loop {
+            // Calls `send`, and after a lost reply `check`. `Permanent` says that a successful
+            // resend makes the lost copy fail for ever, even if a stalled server delivers it.
             match conditional::write(&self.client, ResendEffect::Permanent, send, check).await? {
                 // Retry here, unless the transaction is bound to a session that has ended.
                 WriteAttempt::Retry if switch.session.is_none() || switch.session == self.client.session() => {}

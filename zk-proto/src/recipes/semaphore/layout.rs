@@ -1,4 +1,6 @@
 //! The paths and names of a semaphore's nodes, compatible with Curator or kazoo.
+//!
+//! A *lease* is one permit, held as an ephemeral node.
 
 use crate::{
     code::CreateMode,
@@ -46,6 +48,7 @@ impl SemaphoreLayout {
         fn contender(name: &str) -> Option<Contender<'_>> {
             Some(Contender { name, number: Number::parse(name.rsplit_once("lease-")?.1)? })
         }
+        // `contender` parses a lease node's sequence number. Every node with a lower number counts.
         (self == Self::Curator).then_some(Admission { contender, is_awaited: every_contender, holders: max as usize })
     }
 

@@ -19,7 +19,8 @@ pub(super) async fn eagerly<T: Send + 'static>(client: &Client, mut future: BoxF
     if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
         return Some(output);
     }
-    // The task holds `publisher`. Its `unwanted` completes when the caller drops `subscription`.
+    // `publisher` (for the task) and `subscription` (for the caller) share one `Progress` behind a
+    // mutex, which `with` locks. `unwanted` completes when the caller drops its half.
     let (publisher, subscription) = promise(Progress { future: Some(future), output: None });
     let caller = CancelOnDrop(subscription);
     client.spawn(|_| async move {
@@ -29,6 +30,7 @@ pub(super) async fn eagerly<T: Send + 'static>(client: &Client, mut future: BoxF
             output = poll_fn(|cx| poll_future(&publisher, cx)) => publisher.with(|shared| shared.output = Some(output)),
         }
     });
+    // Waits for the output. Gives `None` if the task is dropped without one.
     caller.0.find_or_end(|shared| shared.output.take()).await
 }
 
@@ -39,6 +41,7 @@ struct Progress<T> {
     output: Option<T>,
 }
 
+// `promise` requires this hook for the end of the task. There is nothing to record here.
 impl<T> Status for Progress<T> {
     fn end(&mut self) {}
 }

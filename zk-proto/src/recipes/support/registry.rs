@@ -1,4 +1,7 @@
 //! Lets the recipes of one client find each other by a path.
+//!
+//! For example, a lock guard registers under its lock's path, where later acquires find it.
+//! `Client::shared_value` gives all clones of a client the same registry for each value type.
 
 use std::{
     collections::BTreeMap,

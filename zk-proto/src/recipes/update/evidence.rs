@@ -111,6 +111,8 @@ pub(in crate::recipes) fn verdict(
     }
 }
 
+/// Decides whether a create was applied. A missing node alone proves nothing, because it may have
+/// been created and deleted again. An unchanged child list of the parent rules that out.
 fn verdict_on_create(
     children_before: Children,
     written: Option<&[u8]>,

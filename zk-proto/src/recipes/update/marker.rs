@@ -21,12 +21,14 @@ use crate::{
     request::{Create2, Op},
 };
 
-/// Returns the marker for a write to the node `target`. Dropping it deletes the node in the
-/// background.
+/// Chooses the marker's path for a write to the node `target`, and returns a guard for that path.
 pub(super) fn marker(client: &Client, session: SessionId, target: &str) -> OwnNode {
     let parent = parent(target);
+    // A unique name of 32 hexadecimal digits.
     let name = tagged_name(client, session, &parent).plain();
     let path = child(&parent, &name);
+    // The node does not exist yet. When dropped, this guard searches `parent` for the name, and
+    // deletes the node if the transaction has created it.
     OwnNode::expected(client, session, path, Leftover::MaybeCreated { parent, prefix: name })
 }
 
@@ -35,12 +37,11 @@ pub(super) fn create<'a>(marker: &'a OwnNode, acl: Option<&'a [Acl]>) -> Op<'a> 
     Op::Create(Create2 { mode: CreateMode::Ephemeral, acl, ..Create2::new(marker.path(), b"") })
 }
 
-/// Creates the marker of a lost transaction, so that the transaction fails if it *lands late*: if a
-/// stalled server still delivers it. The marker then stays until the transaction can no longer
-/// land.
+/// Keeps a transaction whose reply was lost from being applied later, by a stalled server. It
+/// creates the marker first, so that the transaction's own create would fail with `NodeExists`.
 ///
-/// This function gives the marker data, whereas the transaction creates it empty. So if the marker
-/// already exists, its data shows whether the transaction has landed.
+/// If the marker already exists, its data shows what created it: this function writes `void`, and
+/// the transaction leaves it empty.
 ///
 /// # Errors
 ///
@@ -61,10 +62,12 @@ pub(super) async fn block_late_write(
             // An earlier attempt of this function has created the marker.
             Some(stat) if stat.data_length > 0 => {}
             Some(_) => return Ok(Verdict::Applied(())),
+            // The marker was deleted just now, so its data can no longer show what created it.
             None => return Ok(Verdict::Unknown),
         },
         Err(error) => return Err(error),
     }
+    // Keep the marker until the lost transaction can no longer arrive.
     marker.delete_when_settled(write);
     Ok(Verdict::NotApplied)
 }

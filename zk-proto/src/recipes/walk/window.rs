@@ -4,6 +4,8 @@
 //! A queue holds the upcoming nodes in that order. Siblings that were not requested yet share one
 //! item, which lists their paths. Reading ahead turns the paths at the front of the queue into
 //! requested nodes.
+//!
+//! `Replies` sends the reads, and stores each node's results under a `Key`.
 
 use std::{collections::VecDeque, vec};
 
@@ -16,8 +18,8 @@ use crate::{client::Error, recipes::support::cleanup::child};
 /// How many nodes at the front of the queue are requested at most, which bounds the memory.
 const MAX_NODES_AHEAD: usize = 1024;
 
-/// When the received data and the expected size of the data in flight exceed this limit together,
-/// only the next node is requested.
+/// The limit on data that is read ahead, whether received or still in flight. Above it, only the
+/// next node is requested.
 const MAX_BYTES_AHEAD: usize = 16 << 20;
 
 /// Returns whether to read the node at a path.
@@ -67,7 +69,7 @@ impl Window {
         self.yielded >= MAX_NODES_AHEAD / 4
     }
 
-    /// Removes and returns the next node, if it is complete.
+    /// Removes and returns the next node, if all its replies have arrived. Skips deleted nodes.
     pub(super) fn next(&mut self, replies: &mut Replies) -> Option<Read> {
         loop {
             let Some(Item::Node(key)) = self.queue.front() else { return None };

@@ -150,6 +150,7 @@ impl Exchange {
         self.build_response(&challenge, Some(&realm))
     }
 
+    /// Builds the RFC's `digest-response`. `quote` appends one directive as `name="value",`.
     fn build_response(&self, challenge: &Challenge, realm: Option<&[u8]>) -> Result<(Step, State), Cow<'static, str>> {
         let login = &self.login;
         let cnonce = hex(&self.nonce);
@@ -317,6 +318,7 @@ mod tests {
 
     #[test]
     fn a_response_looks_as_the_server_expects() {
+        // The client nonce that `begin` passes in, in hexadecimal.
         let cnonce = "07".repeat(16);
         let proof = proof_of_bob(cnonce.as_bytes());
         let expected = format!(

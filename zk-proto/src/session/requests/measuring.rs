@@ -13,6 +13,9 @@
 //!    [must be sent alone](Entry::must_be_sent_alone).
 //! 3. [`Session::handle_measured`] adds up the sizes. If the sum reaches [`FATAL_REPLY_BYTES`], the
 //!    `multiRead` fails with `LostRepeatedly`. Otherwise the session resends it.
+//!
+//! A request is *lost* if its connection ends before the reply. An `Entry` is a queued request, and
+//! its `losses` count how often that has happened.
 
 use alloc::vec::Vec;
 

@@ -77,9 +77,9 @@ enum LossHistory {
 #[cold]
 pub(in crate::session) fn record_connection_loss<T>(in_flight: &mut VecDeque<Entry<T>>, cause: &DisconnectReason) {
     exempt_unlikely_writes(in_flight);
-    // The client has left the server on purpose, so this loss counts against no read. (A retried
-    // write that is still in flight does count it: `lost_repeatedly_error` does not know the
-    // cause.)
+    // The client has left the server on purpose, so this loss counts against no read. It still
+    // counts against a retried write in flight, because `lost_repeatedly_error` is not told why the
+    // connection ended.
     if *cause == DisconnectReason::Left {
         return;
     }

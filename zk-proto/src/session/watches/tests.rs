@@ -1,14 +1,16 @@
 //! Checks that the cost per watch does not grow with the number of watches on a path. The cost is
-//! the number of slot accesses, which `VISITS` counts.
+//! the number of accesses to the entries of the watch `Registry`, which `VISITS` counts.
 
 use super::{slots::tests::VISITS, *};
 use crate::session::WatchedEventKind;
 
+/// Adds a watch on `/a` whose request is not answered yet.
 fn add_unconfirmed(registry: &mut Registry<()>, kind: WatchKind) -> WatchId {
     let (mode, found) = registry.wire_mode(kind, "/a");
     registry.add_pending(kind, mode, ("/a", found), &Chroot::default(), ())
 }
 
+/// Adds a watch on `/a` that the server has set.
 fn add_confirmed(registry: &mut Registry<()>, kind: WatchKind) -> WatchId {
     let id = add_unconfirmed(registry, kind);
     registry.confirm(id, kind, Zxid(1));

@@ -4,6 +4,9 @@
 //! [`scheme`] decrypts for all of them. The containers, PBES2 and the key derivation of PKCS #12
 //! come from RustCrypto's `pkcs12`, `cms` and `pkcs5`. The crate `p12-keystore` builds on them too,
 //! but is not used: it does not limit a store's total key derivation iterations.
+//!
+//! Loading has two steps. `add_to` reads each `Input` (a file, or given bytes) into `LoadedFiles`.
+//! `roots` and `identity` then parse those bytes.
 
 mod cipher;
 mod contents;

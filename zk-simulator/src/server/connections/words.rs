@@ -118,6 +118,7 @@ impl Server {
         self.tree.len() + 1
     }
 
+    /// Writes the answer to `cons`. A connection's `record` holds its statistics.
     fn connections_text(&self, text: &mut String, requester: Slot) -> std::fmt::Result {
         for (slot, connection) in self.connections.iter() {
             text.push_str(&connection_line_start(connection, slot == requester));
@@ -189,6 +190,7 @@ impl Server {
         let ticks = self.sessions.ticks();
         writeln!(text, "SessionTracker dump:\nSession Sets ({})/({}):", ticks.len(), self.sessions.len())?;
         for (expires_ms, ids) in ticks {
+            // Converts the expiry from the server's monotonic clock to the wall clock.
             let wall_ms = self.wall_ms() - signed(self.now_ms()) + signed(*expires_ms);
             writeln!(text, "{} expire at {}:", ids.len(), java::date(wall_ms))?;
             ids.iter().try_for_each(|id| writeln!(text, "\t{id}"))?;

@@ -4,6 +4,9 @@
 //! last ACL decides. A one-shot watch is used up even if its event is withheld. Events that a
 //! reconnecting client has missed have no zxid, and their ACL is checked only with the option
 //! `withhold_replayed_events`.
+//!
+//! A `Slot` identifies a connection, and a `List` selects the data watches or the child watches.
+//! `java::read` and `java::write` convert strings as a Java server does.
 
 use std::collections::BTreeSet;
 
@@ -34,6 +37,7 @@ impl Server {
     /// Sends an event to all connections that watch a path.
     pub(crate) fn fire(&mut self, list: List, path: &str, event: EventType, acl: &AclList, zxid: Zxid) {
         if self.options.version == Version::Keeper26 {
+            // ClickHouse Keeper 26 sends one event per matching watch, with the watched path.
             for (watched, slot) in self.watches.fire_per_mode(list, path, event) {
                 self.send_event(slot, &Text::from(watched), event, NO_ZXID);
             }

@@ -10,6 +10,8 @@
 //!
 //! This module is the tables. `events` sends the events of changes, and handles requests that set
 //! or remove watches.
+//!
+//! A `Slot` identifies a connection. A `FixedMap` is a `HashMap` with a deterministic hasher.
 
 mod events;
 

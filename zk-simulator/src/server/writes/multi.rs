@@ -176,6 +176,8 @@ mod tests {
             let request = CreateRequest { path: text("/a"), data: None, acl, mode: CreateMode::Persistent };
             entry(OpCode::Create, MultiOp::Create(request))
         };
+        // Each multi is refused. `WithoutZxid` shows that the null ACL was noticed first, and
+        // `WithZxid` that the read was.
         let table = [
             (vec![read()], Refusal::WithZxid),
             (vec![read(), write(Some(Acl::open()))], Refusal::WithZxid),

@@ -4,6 +4,8 @@
 //! (`LearnerHandler`). So a handshake can overtake an earlier write from the same follower. Even if
 //! the session has moved on, the handshake makes that follower its owner again. The leader then
 //! accepts the old write instead of refusing it with `SessionMoved`.
+//!
+//! A message is a `Proposal`: a request that a server forwards for the leader to decide.
 
 use zk_proto::{Instant, SessionId};
 
@@ -50,7 +52,8 @@ impl Ensemble {
     }
 
     /// Sends what a server has held back. With `handshakes_first`, the handshakes overtake the
-    /// writes, and the resulting transactions are marked as late.
+    /// writes. The messages then go as `ToLeader::Late`, so that the run's checks can tell which
+    /// transactions a stalled server has delivered.
     pub(crate) fn end_stall(&mut self, server: usize, handshakes_first: bool, now: Instant) {
         self.advance(now);
         let member = &mut self.members[server];

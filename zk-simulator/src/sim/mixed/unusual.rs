@@ -86,6 +86,7 @@ impl Mechanism for Exchange {
         }
     }
 
+    /// Returns the future that computes a `Step::Deferred`. `None` leaves that to the application.
     fn deferred(&mut self) -> Option<Work> {
         if self.sasl != Sasl::Slow {
             return None;

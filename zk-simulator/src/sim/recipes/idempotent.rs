@@ -92,8 +92,9 @@ impl Worker<IdempotentWrites> {
             }
             Err(error) if error.is_certainly_not_applied() => {
                 self.check_unchanged(path, zxid_at_call);
-                // `check_error` rejects throttling, which recipes retry. An idempotent write may
-                // report it for its first attempt, as a plain call does.
+                // `is_refusal_in` accepts an error that the simulation made a server return to this
+                // call. That includes throttling of the first attempt, as for a plain call.
+                // `check_error` would fail the run for throttling, because recipes retry it.
                 if !self.is_refusal_in(&scope, error) {
                     self.check_error(&scope, error);
                 }

@@ -4,8 +4,11 @@
 //! how its cost is [`Expected`] to grow with the number of calls. A guard that a call returns is
 //! dropped at once.
 //!
-//! `LINEAR` and `SUPERLINEAR` describe calls on one shared path. `TRIES` and `CONTENDS` are the
-//! same, but also measure separate paths, where each call holds one ephemeral node.
+//! `LINEAR` and `SUPERLINEAR` describe calls on one shared path. `TRIES` is `LINEAR`, and
+//! `CONTENDS` is `SUPERLINEAR`, with a second measurement: each call gets its own path, and holds
+//! one ephemeral node there.
+//!
+//! `target.client` is the measured client. `target.operator` prepares nodes, and is not counted.
 
 use zk_proto::recipes::locks::*;
 

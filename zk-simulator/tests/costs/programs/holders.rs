@@ -4,6 +4,9 @@
 //! An unsuccessful `try_acquire` counts as a failed call only if the lock was free.
 //!
 //! `contend` runs a closure on several concurrent clients, several times ("turns") on each.
+//!
+//! A `Run` gives a program its clients and clock, and records its costs. `run.each` runs a closure
+//! concurrently for each item, and `run.note_call(false)` counts a failed call.
 
 use std::{cell::Cell, pin::pin, time::Duration};
 

@@ -48,6 +48,7 @@ struct ProxiedRun {
 pub async fn losing_replies(context: &TestContext, mut scenario: impl AsyncFnMut(Client, String, usize)) {
     for number in 0..MAX_WRITES {
         let path = format!("/lost-reply-{number}");
+        // Creates the run's node without the proxy. `below` appends the scenario's chroot.
         let direct = context.connect(&context.below(&context.address().to_string())).await;
         direct.create(&path, b"").await.unwrap();
         in_time(direct.close()).await;

@@ -1,4 +1,4 @@
-//! The files of a server, in a temporary directory that is deleted with the server.
+//! The files of a real ZooKeeper server, in a temporary directory that is deleted with the server.
 
 use std::collections::hash_map::RandomState;
 use std::fs::{self, DirBuilder, File};
@@ -57,6 +57,7 @@ impl Files {
         self.directory.join("jaas.conf")
     }
 
+    /// Returns the path of the hosts file that maps the other members' names to proxies.
     pub(crate) fn hosts(&self) -> PathBuf {
         self.directory.join("hosts")
     }

@@ -4,6 +4,8 @@
 //! * [`io`] connects a client's driver to it.
 //! * [`tap`] records the frames of a link under `explore`, and injects faults.
 //! * [`process`] groups clients and tasks, so that a fault can pause or crash them together.
+//!
+//! `explore` runs a test many times, and injects faults at different requests in each run.
 
 mod io;
 mod link;
@@ -151,6 +153,7 @@ impl Cluster {
         let _clock = self.runtime.enter();
         let mut state = self.shared.lock();
         let now = state.now();
+        // Idle clients must really send their heartbeats again: `action` may silence the server.
         state.resume_all_heartbeats(now);
         state.handle_server_timeouts(now);
         let outcome = action(&mut state);
@@ -184,6 +187,7 @@ impl Runtime for Cluster {
 
     fn start(&self, driver: Driver) {
         let lifecycle = self.lifecycle().unwrap_or_default();
+        // `idling` returns the hooks with which the cluster skips an idle client's heartbeats.
         let number = self.shared.lock().add_client(driver.idling(), lifecycle.name.clone());
         let fault_state = Mutex::default();
         let peer =

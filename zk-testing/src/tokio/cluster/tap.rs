@@ -4,6 +4,9 @@
 //! [`Recording`], which returns the fault that is planned for that frame, if any. `Fault` documents
 //! what each fault imitates. Most faults *sever* the connection: the tap then drops the server's
 //! frames, and the cluster closes the link.
+//!
+//! `explore` runs a test many times, with different faults. A *step* is an entry in the recording.
+//! An `Injection` is a planned fault; with `is_after`, it begins after the request was applied.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -119,6 +122,7 @@ impl Tap {
             Some(injection) => self.inject_at_request(injection, frame, server, link, now),
             None => server.handle_input(self.id, &mut frame, now),
         }
+        // `news` lists the changes to nodes since a zxid.
         let has_changed_nodes = server.news(zxid_before).next().is_some();
         let is_polling = is_repeated && !has_changed_nodes;
         link.repeated_requests = if is_polling { link.repeated_requests.saturating_add(1) } else { 0 };

@@ -44,8 +44,7 @@ enum Progress {
     /// Replies are still missing, the root is unreadable, or the client is disconnected.
     Incomplete,
     /// The server had refused to return the root, and no longer does. It may have withheld events
-    /// meanwhile, so the view, which the refusal has made stale, stays stale until a new round is
-    /// complete.
+    /// meanwhile, so the view stays stale until a new round is complete.
     RootReadableAgain,
 }
 
@@ -76,7 +75,8 @@ impl Engine {
     /// Handles a read that failed with `NoAuth`. Starts `early_retry`, a future that completes when
     /// there is a reason to retry before the back-off is over, such as a call of `add_auth`.
     fn note_denial(&mut self, path: &str) {
-        // Callers of `synced` may be waiting for the result of this read.
+        // Callers that wait for the cache to sync may be waiting for this read. `demand` is shared
+        // with them, and carries their requests for a retry.
         if *path == *self.root {
             self.demand.note_failure();
         }
@@ -148,6 +148,8 @@ impl Engine {
         if !matches!(self.watch, Watch::PerNode(_)) {
             return false;
         }
+        // Why the engine gave up the recursive watch, if it did. `Noise` means too many events for
+        // deeper nodes; a timer ends that fallback.
         match self.fallback_reason {
             // With one-shot watches, a `ChildrenCache` would reread a long child list for every new
             // or deleted child.

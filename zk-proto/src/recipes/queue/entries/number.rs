@@ -28,8 +28,9 @@ pub(crate) fn skip_numbers<'a, T>(
 /// Returns whether the sequence counter of `parent` is exhausted, or will be after `more` further
 /// numbers. After the last number, the server's numbers are negative or repeat (ZOOKEEPER-3249).
 pub(crate) fn is_counter_exhausted(parent: &Stat, more: usize) -> bool {
-    // The `cversion` that clients see also counts deletions, and wraps. It is creates plus deletes,
-    // and `num_children` is creates minus deletes, so their sum is twice the counter.
+    // The counter is the number of creates, which a `Stat` does not show directly. After 5 creates
+    // and 2 deletes, `cversion` is 7 and `num_children` is 3: their sum is twice the counter. The
+    // sum can wrap, so it is read as unsigned.
     let twice_counter = parent.cversion.wrapping_add(parent.num_children);
     let next = u32::from_be_bytes(twice_counter.to_be_bytes()) / 2;
     let left = i32::MAX.unsigned_abs().saturating_sub(next);

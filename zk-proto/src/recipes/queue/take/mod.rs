@@ -6,6 +6,9 @@
 //! * For a short queue, each take reads the child list.
 //! * For a long queue, that would be too expensive. The client caches the child list from one take
 //!   to the next, as the [*kept list*](super::entries::backlog).
+//!
+//! `Store::backlog` holds the kept list. A chosen entry is *overtaken* if another must be taken
+//! first. An entry's *rank* is the priority or due time in its name.
 
 mod delete;
 mod delete_with_receipt;
@@ -213,6 +216,7 @@ impl Store {
         }
         let due_count = entries.partition_point(|entry| options.until_due(entry).is_zero());
         for entry in with_random_start(&self.client, &entries[..due_count], options.among) {
+            // Only a choice from the kept list is checked again before the delete.
             let is_overtaken = || false;
             match self.take_entry(session, entry.name, wait_limit, is_overtaken).await {
                 Ok(TakeOutcome::Ours(item)) => return Ok(Search::Taken(Taken::Item(item))),

@@ -167,6 +167,8 @@ pub async fn a_walk_survives_lost_connections_and_sessions(context: TestContext)
 pub async fn requests_refused_by_a_busy_server_are_retried(context: TestContext) {
     let (server, client) = context.test_server_and_client().await;
     let count = create_wide_tree(&client, 2, 3).await;
+    // The server refuses the next request of each kind. `with_small_nodes` below makes the walk
+    // batch its reads, so that it sends `multiRead` too.
     for op in [OpCode::GetData, OpCode::GetChildren, OpCode::MultiRead] {
         server.throttle_request(op);
     }

@@ -79,6 +79,7 @@ pub async fn a_lease_has_kazoos_format_and_leaves_no_other_node(context: TestCon
     let expected = br#"{"version": 1, "holder": "host-7", "end": "2001-09-09T02:46:40"}"#;
     assert_eq!(data, expected.as_slice());
     assert_eq!(stat.ephemeral_owner.0, 0);
+    // `try_obtain` takes a lock below the same parent. That lock's node must be gone again.
     let children = client.get_children("/leases/job").await.unwrap().0;
     assert_eq!(children.iter().collect::<Vec<_>>(), ["lease_holder"], "the lock is released");
 }

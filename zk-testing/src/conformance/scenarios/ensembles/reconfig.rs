@@ -18,6 +18,7 @@ use crate::{
     ensemble::{Builder, Ensemble},
 };
 
+/// Starts three servers that the user `super`, with the password `test`, may reconfigure.
 fn reconfigurable() -> Ensemble {
     let builder = Builder::new().super_digest(SUPER_DIGEST).property("reconfigEnabled", "true");
     builder.start_ensemble(3).unwrap()
@@ -70,6 +71,7 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
     let client = context.connect(&ensemble.connect_string()).await;
     let (_, mut watcher) = client.exists("/config").watch().await.unwrap();
     let session = client.session();
+    // The other servers do not know the local session, so the move ends at the first server again.
     let first_port = client.server().unwrap().port;
     let mut states = client.states();
     client.move_to_another_server();

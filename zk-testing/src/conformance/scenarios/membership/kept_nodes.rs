@@ -120,6 +120,7 @@ pub async fn a_process_that_resumes_a_session_adopts_its_kept_node(context: Test
     let kept = KeptNode::new(&first, "/adopted/node").unwrap().data(b"same").keep();
     let before = wait_until_present(&kept).await;
     let mut changes = watch_tree(&other, "/adopted").await;
+    // Ends the client, but leaves its session and ephemeral node on the server.
     let credentials = first.detach().unwrap();
     wait_for_kept_state(&kept, |state| *state == KeptState::Ended).await;
 
@@ -182,6 +183,7 @@ pub async fn a_refused_creation_is_a_failure_until_a_retry_succeeds(context: Tes
         state = in_time(kept.changed(&state)).await;
     }
 
+    // With `require_parent`, a missing parent is a failure too. Here the caller asks for the retry.
     let orphan = KeptNode::new(&client, "/nowhere/node").unwrap().require_parent().keep();
     assert_eq!(in_time(orphan.established()).await.unwrap_err().code(), Some(ErrorCode::NoNode));
     owner.create("/nowhere", b"").await.unwrap();
@@ -220,6 +222,7 @@ pub async fn a_kept_node_with_a_ttl_is_refreshed_before_it_expires(context: Test
             pause(Duration::from_millis(5)).await;
         }
     };
+    // Waits for two refreshes.
     in_time(wait_for_touch_version_above(1)).await;
     assert_eq!(received_events(&mut parent), [], "the node does not change");
     let are_child_events = |events: Vec<(WatchedEventKind, String)>| {

@@ -19,6 +19,7 @@ use crate::conformance::{TestContext, follow_until, in_time, poll_once};
 const PATH: &str = "/shared";
 const PARTITIONS: [&str; 5] = ["p0", "p1", "p2", "p3", "p4"];
 
+/// Returns a partitioner that reassigns once the membership has been stable for 10 ms.
 fn partitioner(client: &Client, partitions: &[&str]) -> Partitioner {
     Partitioner::new(client, PATH, partitions).unwrap().settle(Duration::from_millis(10))
 }
@@ -153,6 +154,7 @@ pub async fn a_refused_lock_is_reported_and_retried(context: TestContext) {
     let client = context.client().await;
     let path = format!("{PATH}/locks/p0");
     ensure_path(&client, &path, None).await.unwrap();
+    // Without `CREATE`, no member can create its lock node.
     client.set_acl(&path, &[Acl::new(Perms::READ | Perms::ADMIN, "world", "anyone")]).await.unwrap();
     let single = partitioner(&client, &["p0", "p0"]);
     assert_eq!(single.partitions().collect::<Vec<_>>(), ["p0"], "each partition counts once");

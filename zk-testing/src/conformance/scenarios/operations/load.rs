@@ -24,6 +24,7 @@ pub async fn data_up_to_the_limit_is_written_and_read_and_more_is_refused(contex
     client.create("/node", b"").await.unwrap();
     let session = client.session();
     let limit = Limits::default().send_frame_bytes;
+    // The path on the wire includes the chroot.
     let path_len = client.root().to_server("/node").len();
     // The pattern has a prime period, so that misplaced chunks show in the comparison.
     let largest: Vec<u8> = (0..limit - SET_DATA_OVERHEAD - path_len).map(|index| (index % 251) as u8).collect();
@@ -34,6 +35,7 @@ pub async fn data_up_to_the_limit_is_written_and_read_and_more_is_refused(contex
     let (data, _) = in_time(client.get_data("/node")).await.unwrap();
     assert!(data == largest, "{} bytes read", data.len());
 
+    // One byte more is refused, without affecting the requests before and after it.
     let too_large = [&largest[..], b"x"].concat();
     let before = client.set_data("/node", b"before").send();
     let refused = client.set_data("/node", too_large).send();

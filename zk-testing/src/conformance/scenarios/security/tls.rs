@@ -138,6 +138,7 @@ pub async fn tls_connections_are_replaced_with_their_watches(context: TestContex
     for round in 0..3 {
         let (_, _, mut watcher) = client.get_data("/watched").watch().await.unwrap();
         let mut states = client.states();
+        // Disconnects the client, and holds back its reconnect until `allow`.
         proxy.black_hole(Direction::Both);
         proxy.cut();
         wait_for_state(&mut states, is_suspended).await;
@@ -154,6 +155,7 @@ pub async fn tls_connections_are_replaced_with_their_watches(context: TestContex
 pub async fn large_data_goes_through_tls_in_pieces_of_any_size(context: TestContext) {
     let server = start_server(&context, Clients::Anybody);
     let proxy = context.proxy_to(server.address());
+    // The proxy splits the stream into writes of random lengths. 7 is the seed.
     proxy.set_pieces(Pieces::Random(7));
     let tls = server.trusting().build().unwrap();
     // The timeout is long, because forwarding so many small pieces is slow on a busy machine.
@@ -172,6 +174,7 @@ pub async fn large_data_goes_through_tls_in_pieces_of_any_size(context: TestCont
 pub async fn a_reply_above_the_limit_fails_its_request_alone_behind_tls(context: TestContext) {
     let server = start_server(&context, Clients::Anybody);
     let builder = context.builder(&server.address().to_string()).tls(server.trusting().build().unwrap());
+    // The client accepts replies of up to 10,000 bytes, and then reads a longer child list.
     let client = in_time(builder.limits(load::limits()).connect()).await.unwrap();
     load::assert_only_large_replies_fail(&client).await;
 }
@@ -200,6 +203,7 @@ pub async fn a_client_with_tls_uses_plain_text_for_servers_listed_without_it(con
     let server = start_server(&context, Clients::Anybody);
     let tls = server.trusting().build().unwrap();
 
+    // The plain-text server that all scenarios share. `below` appends this scenario's chroot.
     let plain = context.below(&format!("tcp://{}", context.address()));
     let client = in_time(context.builder(&plain).tls(tls.clone()).connect()).await.unwrap();
     client.create("/plain", b"").await.unwrap();

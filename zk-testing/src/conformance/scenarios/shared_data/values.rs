@@ -50,6 +50,7 @@ pub async fn a_value_is_computed_from_the_current_one(context: TestContext) {
     for shared in [&one, &two, &one] {
         assert!(in_time(shared.update(add)).await.unwrap().applied().is_some());
     }
+    // A function that returns `None` declines to write.
     assert_eq!(in_time(one.update(|_| None)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
     // The count is 3, so the function fails. `Error::Full` stands for any error of the caller.
     let refused =
@@ -57,6 +58,7 @@ pub async fn a_value_is_computed_from_the_current_one(context: TestContext) {
 
     assert_eq!(refused, Err(Error::Full));
     assert_eq!(client.get_data("/count").await.unwrap().0, Count.write(&3));
+    // Data that is not a 4-byte count fails the update, and stays unchanged.
     client.set_data("/count", b"no count").await.unwrap();
     let unreadable = in_time(one.update(add)).await.unwrap_err();
     assert_eq!(unreadable.to_string(), "invalid value: 8 bytes instead of 4");

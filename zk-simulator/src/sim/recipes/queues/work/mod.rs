@@ -121,6 +121,7 @@ struct Work {
 
 impl Script for Work {
     const CHECK: &'static str = "queue";
+    // One client in eight ends when its session expires, instead of starting a new one.
     const ENDS_ONCE_IN: usize = 8;
 
     fn start(worker: Worker<Self>) {
@@ -210,6 +211,7 @@ impl Worker<Work> {
             let item = ItemRecord { queue: paths.queue, id, may_duplicate, ..ItemRecord::default() };
             self.shared.history.borrow_mut().add(self.number(), item)
         };
+        // One put in ten is cancelled, after fewer than ten polls.
         let polls = self.draw_poll_limit(10, 10);
         match queue {
             AnyQueue::Ids(queue) => {
@@ -272,6 +274,7 @@ impl Worker<Work> {
                 }
                 Err(error) => self.check_error(&scope, &error),
             }
+            // `is_settling` is about the run, not a delivery: it means that all faults have ended.
             if !self.is_settling() {
                 if self.once_in(20) {
                     self.remove_by_id(&queue).await;
