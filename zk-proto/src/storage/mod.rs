@@ -4,9 +4,12 @@
 //! A server's data folder, `version-2` in its `dataDir`, contains two kinds of files. A
 //! **snapshot** (`snapshot.ZXID`) contains the whole tree. A **transaction log** (`log.ZXID`)
 //! contains every change with its time and session. Both names end with a transaction id in
-//! hexadecimal: the last one that the snapshot certainly contains, or the first one of the log. The
-//! server writes a snapshot while it processes requests, so it may also contain some later changes.
-//! To get the tree of one moment, [apply](Tree::apply) the log from the snapshot's transaction on.
+//! hexadecimal. A snapshot is named after the last transaction that it certainly contains, and a
+//! log after its first one.
+//!
+//! The server writes a snapshot while it processes requests, so the snapshot may also contain some
+//! later changes. To get the tree of one moment, [apply](Tree::apply) the log from the snapshot's
+//! transaction on.
 //!
 //! | type | what it does |
 //! |---|---|

@@ -86,7 +86,7 @@ const LABELS: [Label; 13] = [
     Label { compact: "PKCS7", canonical: "PKCS7", description: "a PKCS #7 bundle" },
 ];
 
-/// An object in a text.
+/// One `BEGIN`/`END` block, such as a certificate or a key.
 struct Object<'a> {
     /// The canonical label. `None` if it is not one of [`LABELS`].
     label: Option<&'static str>,
@@ -291,7 +291,7 @@ fn find(text: &[u8], wanted: &[u8]) -> Option<usize> {
     text.windows(wanted.len()).position(|window| window == wanted)
 }
 
-/// Returns the kind of a private key if few providers support it.
+/// Returns the name of a private key's algorithm, if few rustls crypto providers support it.
 pub(super) fn uncommon_key_type(key: &PrivateKeyDer<'_>) -> Option<&'static str> {
     // Object identifiers with their DER prefix.
     const KINDS: [(&[u8], &str); 7] = [

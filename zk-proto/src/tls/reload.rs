@@ -25,7 +25,8 @@ struct State {
     config: Arc<ClientConfig>,
     /// The hash of the files that `config` was built from.
     built_from: u64,
-    /// The hash of the files, or of the error of reading them, at the last connection.
+    /// The hash of what the latest `reload` has read: the files, or the error message. It differs
+    /// from `built_from` while the files are unusable.
     seen: u64,
 }
 

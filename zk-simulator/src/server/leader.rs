@@ -2,6 +2,9 @@
 //! answers with a transaction or a [`Verdict`]. `replica.rs` has the follower's side.
 //!
 //! The `propose_*` methods only build the next transaction. `confirm` then applies it.
+//!
+//! `advance` updates the server's clock, and `touch` restarts a session's timeout. Unlike in Zab, a
+//! *proposal* here is the forwarded request, not the leader's broadcast.
 
 use std::sync::Arc;
 

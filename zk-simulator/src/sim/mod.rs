@@ -14,10 +14,11 @@
 //!
 //! Checks run after each event. Some apply to every run: they compare what each client writes and
 //! reads with what the ensemble has committed ([`Oracle`]), and check how long a client relies on
-//! its session, how many connections it has, and what is left when all processes have ended. Others
-//! belong to the [`Workload`]: [`Mixed`] makes every call of the client, and checks every outcome,
-//! read and watch event against the oracle. The others, such as [`Locks`], use one recipe and check
-//! its guarantees.
+//! its session, how many connections it has, and what is left when all processes have ended.
+//!
+//! Further checks belong to the [`Workload`], the program that the clients run. [`Mixed`] makes
+//! every call of the client, and checks every outcome, read and watch event against the oracle.
+//! Each other workload, such as [`Locks`], uses one recipe and checks its guarantees.
 //!
 //! # Guarantees of the client, and their checks
 //!

@@ -103,6 +103,7 @@ pub struct Oracle {
     children: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
     sessions: BTreeMap<SessionId, Life>,
     changes: Vec<Change>,
+    /// What each transaction did.
     deeds: BTreeMap<Zxid, Deed>,
     /// The transactions that wrote each non-empty value.
     payloads: BTreeMap<Bytes, Vec<Zxid>>,
@@ -244,7 +245,7 @@ impl Oracle {
         }
     }
 
-    /// Returns whether clients could not read a node at a transaction, or at a later one.
+    /// Returns whether the node was hidden at transaction `zxid`, or at any time since.
     pub(crate) fn was_hidden_since(&self, path: &str, zxid: Zxid) -> bool {
         self.hidden.contains(path) || self.hidden_until.get(path).is_some_and(|until| *until >= zxid)
     }
@@ -511,12 +512,14 @@ mod tests {
     fn an_ephemeral_node_lives_as_long_as_its_session_and_no_longer() {
         let mut oracle = oracle_with_session();
         commit(&mut oracle, 2, vec![created("/e", Some(SESSION))]).unwrap();
+        // The session ends, but its node is not deleted.
         let left = commit(&mut oracle, 3, vec![Effect::Ended]);
         assert!(left.unwrap_err().what.contains("outlives"));
 
         let mut oracle = oracle_with_session();
         commit(&mut oracle, 2, vec![created("/e", Some(SESSION))]).unwrap();
         commit(&mut oracle, 3, vec![Effect::Ended, deleted("/e")]).unwrap();
+        // The session has ended correctly, but then creates another node.
         let late = commit(&mut oracle, 4, vec![created("/f", Some(SESSION))]);
         assert!(late.unwrap_err().what.contains("not there"));
     }

@@ -70,9 +70,8 @@ pub trait Application {
         Ok(())
     }
 
-    /// Checks the invariants that hold at rest: no fault has happened for a good while, and
-    /// the applications were asked to [settle](Phase::Settling) before that. The clients still
-    /// exist.
+    /// Checks the invariants that hold *at rest*: a good while after faults have ended and the
+    /// applications were asked to [settle](Phase::Settling). The clients still exist.
     ///
     /// # Errors
     ///
@@ -172,8 +171,8 @@ impl Process {
         self.net.borrow().has_paused_since(self.number, since)
     }
 
-    /// Returns whether a [`Refusal`](super::Refusal) that has begun in this run explains an
-    /// error.
+    /// Returns whether `error` has the code of a [`Refusal`](super::Refusal) that has begun in this
+    /// run. That is a fault in which servers reject requests, for example because of a quota.
     pub fn is_refusal(&self, error: &Error) -> bool {
         self.net.borrow().refusals.refusals().any(|refusal| error.code() == Some(refusal.code()))
     }

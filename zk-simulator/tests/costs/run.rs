@@ -2,6 +2,9 @@
 //!
 //! A run has *costs*, such as requests and waiting time, which are compared with the stored table.
 //! It may also show *harm*, such as a lost lock or a wrong result, which always fails the test.
+//!
+//! A *program* is a small simulated application. A `Condition` is its environment, such as a
+//! distant server, a slow disk or a server restart.
 
 use std::{
     cell::{Cell, RefCell},
@@ -144,7 +147,7 @@ impl Run {
         self.controls.sleep(Duration::from_millis(millis as u64)).await;
     }
 
-    /// Waits until a condition holds.
+    /// Polls `holds` until it returns true.
     pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
         while !holds() {
             self.sleep_ms(10).await;

@@ -100,8 +100,9 @@ macro_rules! conformance_group {
 
 /// Expands to `$body` if a scenario runs in `$setting`, and to nothing otherwise.
 ///
-/// The lists hold the scenario's `Layer` and its `Need`s, such as `[Recipe Ensemble]`. The macro
-/// checks the first item, and then calls itself with the rest.
+/// The lists say what the scenario tests (its `Layer`) and what it requires (its `Need`s). For
+/// example, `[Recipe Ensemble]` tests a recipe and requires an ensemble. The macro checks the first
+/// item, and then calls itself with the rest.
 ///
 /// `suite::scenarios` and `Need::unsupported_reason` make the same decision; a test compares them.
 #[doc(hidden)]

@@ -33,10 +33,10 @@
 //!
 //! # Nothing is left behind
 //!
-//! Dropping a server kills it and removes its directory. When the test process ends without
-//! dropping, because the server is in a static or the process was killed, a shell that holds the
-//! reading end of a pipe sees the pipe close and does the same. Only the directory of a server that
-//! was not running at that moment stays.
+//! Dropping a server kills it and removes its directory. But a server is never dropped if it is in
+//! a static, or if the test process is killed. For these cases, a helper shell waits on a pipe from
+//! the test process, and cleans up when the pipe closes. Only the directory of a server that was
+//! not running at that moment stays.
 
 mod builder;
 mod kerberos;

@@ -35,6 +35,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 /// the end of the log is printed.
 pub struct Server {
     java: Java,
+    /// The ports and settings, which determine the server's files and command line.
     plan: Plan,
     run: Mutex<Option<Run>>,
     files: Files,
@@ -375,6 +376,7 @@ mod tests {
         };
 
         assert_eq!(start(&Builder::new()).kind(), io::ErrorKind::AddrInUse);
+        // With an invalid setting, the server exits before it tries the port.
         let error = start(&Builder::new().property("tickTime", "soon"));
         assert_eq!(error.kind(), io::ErrorKind::Other);
         assert!(error.to_string().contains("NumberFormatException"), "{error}");

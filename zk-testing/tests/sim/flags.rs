@@ -1,4 +1,7 @@
 //! Tests of the command-line flags of the `simulate` example.
+//!
+//! The example runs one simulation for each seed. `--trouble` is for how many seconds faults are
+//! injected. `is_default` says that no flag has changed the clients, servers or faults.
 
 use std::time::Duration;
 

@@ -3,6 +3,9 @@
 //!
 //! A *workload* is what the simulated clients do. A run's [`Coverage`] counts what occurred, by
 //! class and name. `sized(quick, full)` selects `full` if `ZK_TEST_FULL` is set, as in CI.
+//!
+//! `Mixed` is the workload that makes every kind of call. A run's *digest* is a hash that changes
+//! with the bytes and the timing of its requests.
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 

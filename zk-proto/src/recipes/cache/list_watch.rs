@@ -15,7 +15,8 @@ pub(super) const LONG_LIST: usize = 100;
 /// watches.
 const PERIOD: Duration = Duration::from_secs(60);
 
-/// The tolerated `Noise::surplus` of a cache without children. Each child adds one to this limit.
+/// By how many events the noise may outnumber the children's events in one period. Each cached
+/// child adds one to this limit.
 const MAX_SURPLUS: usize = 1_000;
 
 /// The longest time on one-shot watches before the cache tries the recursive watch again.

@@ -27,7 +27,8 @@ pub enum ElectionLayout {
 }
 
 impl ElectionLayout {
-    /// Returns the naming rules of this layout.
+    /// Returns how this layout builds a node's name (`prefix`), how it parses one (`contender`),
+    /// and which nodes ahead a participant waits for (`is_awaited`).
     pub(super) fn names(self) -> Names {
         match self {
             Self::Curator => {
@@ -56,6 +57,8 @@ mod tests {
         let selector = "_c_3be498f4-e420-4aaa-bb40-031367eba665-lock-0000000007";
         let kazoo = "2df2301d2b0546b1a40cb7594efb1a35__lock__0000000007";
         let strangers = ["latch-7", "latch-0000000007-x", "epoch", "_c_3be498f4-latch-", "latch0000000007"];
+        // Each layout with the names that it must accept. A sequence number is negative after
+        // overflow.
         for (layout, counted) in [
             (ElectionLayout::Curator, &[latch, "latch-0000000007", "x-latch--2147483648"][..]),
             (ElectionLayout::CuratorSelector, &[selector, kazoo]),

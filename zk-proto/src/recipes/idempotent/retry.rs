@@ -12,7 +12,8 @@
 //!    * if a resent `set_data` without a version succeeded, it fetches the current `Stat`.
 //!
 //! A write can itself cause disconnects, for example if it is too large for the server. So step 1
-//! keeps a [`LossCount`], and gives up when the write has been the suspected cause too often.
+//! counts the disconnects that the write may have caused (its *losses*, in a [`LossCount`]), and
+//! gives up when there are too many.
 
 use core::{future::pending, pin::pin, time::Duration};
 
@@ -259,9 +260,11 @@ impl<'a> RetriedCall<'a> {
 
     /// Returns whether a call whose resend has failed need not wait for a late write.
     ///
-    /// Waiting is always safe. The shortcut covers the common case: a `set_data` was lost once, and
-    /// the node has its data and the next version. (Without an expected version, `is_applied` is
-    /// never true.) A late copy expects the old version, and fails.
+    /// Waiting is always safe. The shortcut covers the common case: a `set_data` that expects
+    /// version 4 was lost once, and the node now has its data and version 5. A late copy still
+    /// expects version 4, and fails.
+    ///
+    /// For a `set_data` without an expected version, `is_applied` is never true.
     fn can_skip_wait(self, is_applied: bool, losses: u8) -> bool {
         is_applied && self.op == OpCode::SetData && losses == 1
     }

@@ -31,9 +31,10 @@ pub(super) struct GuardedNode {
     pub(super) path: String,
     /// The transaction that created the node.
     created: Zxid,
-    /// Set if the path is not unique, so that the session could own another node there later. The
-    /// tracker tells whether a stalled server may still deliver one of the holder's writes. The
-    /// node is kept during that time, so that such a write cannot hit a later node at this path.
+    /// Set if the path is not unique, so that the session could own another node there later.
+    ///
+    /// A stalled server can deliver one of the holder's writes late, and that write must not hit
+    /// the later node. So this node is kept until the tracker rules out such a write.
     shared_name: Option<LateWriteTracker>,
 }
 
@@ -72,8 +73,10 @@ impl GuardedNode {
 
     /// Reads the node, and sets a watch on it.
     pub(super) async fn read(&self, client: &Background) -> Result<NodeState, Error> {
+        // `for_holder` lets the read overtake the client's send queue.
         let error = match client.for_holder().get_data(&self.path).watch().in_session(self.session).resend().await {
             Ok((data, stat, watcher)) if self.matches(&stat) => {
+                // Also polls the node's `Stat`, in case an ACL makes the server withhold the event.
                 let watcher = CheckedWatcher::of_data(client, &self.path, Some(stat), watcher);
                 return Ok(NodeState::Watched { is_revoked: data == REVOKE, watcher });
             }
@@ -117,6 +120,7 @@ impl GuardedNode {
                 ahead += 1;
             }
         }
+        // `holders` is how many nodes may hold at once: 1 for a mutex.
         if ahead < admission.holders {
             return Ok(state);
         }
@@ -133,6 +137,7 @@ impl Removable for GuardedNode {
 
     /// Deletes the node, unless the node at its path is another one by now.
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
+        // With a reusable path, first wait until no late write can arrive (see `shared_name`).
         let is_own = match self.shared_name {
             Some(tracker) => wait_until_deletable(client, session, &self.path, self.created, tracker).await?,
             None => exists_behind_sync(client, session, &self.path).await?.is_some_and(|stat| self.matches(&stat)),

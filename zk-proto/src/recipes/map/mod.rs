@@ -109,6 +109,7 @@ pub struct SharedMap<C: ValueCodec> {
     retry: RetryPolicy,
     has_unique_writes: bool,
     codec: Arc<C>,
+    /// Receives the latest view from the background task, like the receiver of a watch channel.
     handle: Arc<Subscription<Published<C::Value>>>,
     /// Lets `ready` ask the cache to retry a read that the server has denied.
     demand: Arc<Demand>,
@@ -197,6 +198,8 @@ impl<C: ValueCodec> SharedMap<C> {
     /// view stale.
     #[doc(alias = "synced")]
     pub async fn ready(&self) -> Result<SharedMapView<C::Value>, Error> {
+        // Waits until the closure returns `Some`: all entries were read, or reading the root has
+        // failed.
         let found = self.demand.result(&self.client, &self.handle, |Published { observed, is_initialized }| {
             if *is_initialized {
                 Some(Ok(observed.clone()))
@@ -262,6 +265,7 @@ impl<C: ValueCodec> SharedMap<C> {
         value: &C::Value,
     ) -> Result<Outcome<Option<Stat>>, Error> {
         let expected = observed.entry(key);
+        // A `Revision` is the part of a `Stat` that changes when the node is created or set.
         let is_expected =
             |found: Option<&Found>| found.map(|found| Revision::of(&found.stat)) == expected.map(MapEntry::revision);
         self.write_if(key, value, Effect::AtMostOnce, is_expected).await
@@ -291,7 +295,7 @@ impl<C: ValueCodec> SharedMap<C> {
     }
 
     /// Writes `value` if `should_write` accepts the current entry, which is `None` if there is
-    /// none.
+    /// none. `effect` says whether to write again when a lost reply leaves the outcome unknown.
     async fn write_if(
         &self,
         key: &str,

@@ -1,4 +1,7 @@
 //! The handle of a member: its share of the partitions.
+//!
+//! A partitioner divides named units of work, the *partitions*, among the members of a group.
+//! Background tasks acquire this member's partitions, and pass them on through `SharedStatus`.
 
 use super::{
     Partition,

@@ -74,9 +74,11 @@ impl DelayQueue {
     ///
     /// As [`Queue::put`](super::Queue::put).
     pub async fn put(&self, due: SystemTime, data: &[u8]) -> Result<Put, Error> {
+        // The due time becomes part of the node's name, by which consumers sort the items.
         self.store.put(Label::Rank(millis(due)), &[data]).await
     }
 }
 
+// Adds the methods that the queue types share, such as `len` and `take`.
 impl_producer_methods!(DelayQueue);
 impl_consumer_methods!(DelayQueue);

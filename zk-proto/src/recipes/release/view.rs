@@ -9,7 +9,8 @@ use crate::{
 
 /// The state of [`ConfigReleases`](super::ConfigReleases) at one moment.
 ///
-/// The *pointer* is the node that names the current release.
+/// A *release* is a set of settings that are published together. The *pointer* is the node that
+/// names the current release.
 #[derive(Debug)]
 pub struct ReleaseView<T>(pub(super) SharedView<NamedRelease<T>>);
 

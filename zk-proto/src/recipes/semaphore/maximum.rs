@@ -43,7 +43,8 @@ impl Maximum {
         }
     }
 
-    /// Returns the current maximum and, unless it is fixed, a watcher that reports when it changes.
+    /// Returns the current maximum and, unless it is fixed, a one-shot watcher for its node. A
+    /// `CheckedWatcher` also polls the node, in case an ACL makes the server withhold the event.
     pub(super) async fn watch(
         &self,
         client: &Client,

@@ -93,8 +93,8 @@ pub(super) fn hex(bytes: &[u8]) -> String {
 
 /// A unique node name for a recipe that may be created before the client has a session.
 ///
-/// A `Guid` depends on the session id. So the name is provisional until [`fix`](Self::fix) makes it
-/// final. Clones share the final name.
+/// A `Guid` depends on the session id. So without a session, the name is provisional.
+/// [`fix`](Self::fix) later replaces it with a final (*fixed*) name, which all clones share.
 #[derive(Clone, Debug)]
 pub(crate) struct LateName {
     stem: String,

@@ -7,6 +7,9 @@
 //! A late create can leave a node that no guard owns, such as a second node in a lock's queue. That
 //! node would stay until the session ends. So the client *sweeps*: it looks for the node every 2 s
 //! for as long as the create can land, and deletes the node when it appears.
+//!
+//! A `Removable` describes a node to delete. Its `try_remove` makes one attempt, while `clean_up`
+//! keeps retrying in the background.
 
 use super::{
     child_path::child,
@@ -48,7 +51,8 @@ impl LateWriteTracker {
     }
 }
 
-/// The check of a sweep: removes the node if it exists.
+/// Removes the node if it exists. `run` is called every 2 s, and may fail because another call
+/// follows. `run_last` is called once the write is settled, and so has to retry.
 #[derive(Clone)]
 struct Sweep<R>(R);
 

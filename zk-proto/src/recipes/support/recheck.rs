@@ -127,8 +127,9 @@ async fn withheld_event(
         };
         let checked = first! {
             () = reconnected(&client, &mut connections) => match client.exists(&path).send().await {
-                // Periodic checks may be turned off, so there may be no next check. `Resync` makes
-                // the recipe read the node itself, with its own retries.
+                // The client or server is overloaded. A later check could make up for this one, but
+                // periodic checks may be turned off. So report `Resync`, which makes the recipe
+                // read the node itself, with its own retries.
                 Err(Error::Full | Error::Server(ErrorCode::ThrottledOp)) => break WatchedEventKind::Resync,
                 checked => checked,
             },
@@ -185,7 +186,8 @@ pub(crate) async fn pause(client: &Client) {
     _ = pause.await;
 }
 
-/// As [`next_check`], without the pause.
+/// Reads the node's `Stat` as soon as the client's rate limit for checks allows it. Waits for ever
+/// if checks are turned off, or the client has ended.
 ///
 /// # Errors
 ///

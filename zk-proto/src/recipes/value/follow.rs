@@ -1,4 +1,7 @@
 //! The background task that decodes a value when its node changes.
+//!
+//! The task and the `SharedValue` handles share a `Published`, much as through a watch channel. The
+//! task writes it through a `Publisher`, and the handles wait on its `Observable`.
 
 use std::sync::Arc;
 
@@ -81,6 +84,7 @@ pub(super) async fn follow<C: ValueCodec>(
     loop {
         publish(&view, &*codec, &published, || Report::ValueRejected.emit(&client, cache.path()));
         first! {
+            // The last handle was dropped.
             () = published.unwanted() => return,
             newer = cache.changed(&view) => match newer {
                 Ok(newer) => view = newer,
@@ -99,6 +103,7 @@ fn publish<C: ValueCodec>(
     on_rejected: impl Fn(),
 ) {
     let known = published.view();
+    // The `Stat` fields that change with the data; `None` if there is no node.
     let revision = view.revision();
     let is_known = revision == known.revision;
     // The codec runs outside the lock, and only if the node has changed.

@@ -36,7 +36,8 @@ impl<T, W: Clone> Session<T, W> {
         self.dials = self.dials.saturating_add(1);
         self.stats.dials += 1;
         self.stats.note_outage_start(self.now);
-        // A resumed session counts as disconnected until it is connected.
+        // `identity` is the id and password of a session to resume. That session counts as
+        // disconnected until a server accepts it.
         if self.identity.is_some() {
             let was_silent = false;
             self.liveness.handle_disconnected(self.now, was_silent);
@@ -50,9 +51,11 @@ impl<T, W: Clone> Session<T, W> {
         self.enter(Phase::Dialing(Box::new(attempt)));
     }
 
-    /// Skips ahead to a round with long attempts once the short ones have failed to save the
-    /// session. The silent servers may only be slow, and a new client would have reached that round
-    /// by now.
+    /// Advances the dial count to a round with long time limits, if the session's time has run out
+    /// during the last round and all servers are silent.
+    ///
+    /// The attempts so far were short, to save the session. But the servers may only be slow, and a
+    /// new client would be giving them more time by now.
     fn skip_short_rounds(&mut self) {
         let could_save = |at| self.liveness.remainder(at).is_some();
         let has_run_out = self.identity.is_some() && could_save(self.round_began) && !could_save(self.now);
@@ -120,7 +123,8 @@ impl<T, W: Clone> Session<T, W> {
         share_of_time_left.min(self.ordinary_attempt_timeout(rounds))
     }
 
-    /// Returns the time limit once the session has expired, unless the ensemble was restarted.
+    /// Returns the time limit once the session timeout has passed. The session has then normally
+    /// expired, but a restarted ensemble may still have it.
     fn attempt_timeout_after_expiry(&self, session_timeout: Duration) -> Duration {
         let servers = self.rotation.len();
         let (rounds, position) = self.round_and_position();

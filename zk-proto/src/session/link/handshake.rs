@@ -38,9 +38,10 @@ pub(in crate::session) struct Identity {
     /// Whether a writable server knows the session. All other servers refuse a session that only a
     /// read-only server knows.
     pub(in crate::session) global: bool,
-    /// Whether the session is local to the current server (`localSessionsEnabled`): that server has
-    /// resumed it after another one had refused it. Such a session is still `global` in the sense
-    /// above, because its server is writable.
+    /// Whether the session is local to the current server (`localSessionsEnabled`). The client
+    /// infers that when one server refuses the session and another then resumes it.
+    ///
+    /// This is not the opposite of `global`: a local session on a writable server has both set.
     pub(in crate::session) is_local: bool,
 }
 
@@ -62,6 +63,7 @@ pub(in crate::session) enum HandshakeOutcome {
         foreign: bool,
     },
     Expired,
+    /// The server has refused the connection, without declaring the session expired.
     TurnedAway(TurnedAway),
 }
 

@@ -38,14 +38,16 @@ impl<W: Clone> Registry<W> {
         // Only servers from 3.9 on send a zxid, and those also keep several modes per path.
         self.modes_apart |= zxid.is_some();
         self.events_have_zxid |= zxid.is_some();
-        // If `notify_parent` derived a `NodeChildrenChanged` from the previous event, this is its
-        // path. Persistent watches must not get the server's own event for that change as well.
+        // When `/a/b` is created, `notify_parent` may derive a `NodeChildrenChanged` for `/a`, and
+        // remember that path here. If the server's own event for `/a` comes next, persistent
+        // watches must not get it a second time.
         let notified_parent = self.list_notified.take();
         let removal = self.paths.find(server_path).and_then(|path| {
             if !may_be_replayed {
                 self.paths.get_mut(path).on_server &= !fired_lists(kind);
             }
             let was_derived = notified_parent == Some(path);
+            // Whether the path's persistent watches get the event, or it is a duplicate for them.
             let notifies_persistent = self.notifies_followers(kind, path, zxid, was_derived);
             let gets_event = |watch: &Watch<W>| {
                 receives(watch.kind, kind) && (notifies_persistent || watch.kind != WatchKind::Persistent)

@@ -18,7 +18,7 @@ use crate::server::{Server, WatchMode, connections::Slot};
 const PING_XID: i32 = -2;
 
 impl Server {
-    /// Carries out a request, and answers it.
+    /// Carries out a request, and answers it. `slot` is the index of the client's connection.
     pub(crate) fn dispatch(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
         if self.faults.take_throttling(op) {
             return self.refuse(slot, xid, op, self.zxid, ErrorCode::ThrottledOp);
@@ -54,6 +54,8 @@ impl Server {
         self.reply_outcome(slot, xid, op, outcome.map(|()| Answer::Nothing));
     }
 
+    /// Turns a write into a transaction (`decide`), applies it and answers, without asking a
+    /// leader.
     fn serve_write_locally(&mut self, slot: Slot, session: SessionId, xid: i32, op: OpCode, body: Bytes) {
         let identities = self.connections.get(slot).map(|connection| connection.identities.clone());
         let txn = self.decide(session, &identities.unwrap_or_default(), op, body);
@@ -84,6 +86,7 @@ impl Server {
         }
         let zxid = self.zxid;
         let reply = Reply { xid, op, zxid, err, answer: &answer };
+        // A test may have asked to drop this reply, or to close the connection instead.
         match self.faults.take_for_reply(op) {
             None => {
                 let time_ms = self.now.as_nanos() / 1_000_000;

@@ -1,5 +1,8 @@
 //! Queues replies on their connections, unless an injected fault or a quirk of the imitated version
 //! suppresses them.
+//!
+//! A `Slot` is the index of a connection. `is_keeper` says that the server imitates ClickHouse
+//! Keeper instead of a ZooKeeper release.
 
 use zk_proto::{
     Zxid,
@@ -58,6 +61,8 @@ impl Server {
         }
     }
 
+    /// Sends a reply, unless a test has asked to drop it or to close the connection instead. Keeper
+    /// also closes the connection in place of answering a malformed request.
     pub(super) fn reply(&mut self, slot: Slot, xid: i32, op: OpCode, zxid: Zxid, err: ErrorCode, answer: &Answer<'_>) {
         if self.options.version.is_keeper() && err == ErrorCode::MarshallingError {
             return self.close_connection(slot);

@@ -154,6 +154,7 @@ mod tests {
     use super::*;
     use crate::server::testing::{Harness, NO_BODY};
 
+    /// Returns a server that knows the user `bob`, and requires these authentication schemes.
     fn harness(required: &[&str]) -> Harness {
         Harness::with(|options| {
             options.sasl_users.add("bob", "secret");
@@ -161,6 +162,7 @@ mod tests {
         })
     }
 
+    /// Starts the client's side of an exchange as `bob`, with fixed bytes in place of random ones.
     fn mechanism(password: &str) -> Box<dyn Mechanism> {
         DigestMd5::new("bob", password).start(&zk_proto::Server::new("zk", 2181), [1; 16])
     }

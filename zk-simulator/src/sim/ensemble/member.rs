@@ -21,6 +21,7 @@ const MAX_HEALTHY_LAG: Duration = Duration::from_millis(20);
 
 pub(super) struct Member {
     pub(super) index: usize,
+    /// The sans-IO server, which has the tree and the client connections.
     pub(super) machine: Server,
     pub(super) state: State,
     /// Whether it is cut off from the other servers.
@@ -33,8 +34,8 @@ pub(super) struct Member {
     pub(super) report_due: Option<Instant>,
     /// The maximum latency of its messages to and from the leader.
     pub(super) lag: Duration,
-    /// Since when its state, its connectivity and its lag have been unchanged. After a change of
-    /// lag, this is in the future until the messages with the old lag have arrived.
+    /// When `state`, `is_isolated` or `lag` last changed. A new lag counts only once the messages
+    /// with the old lag have arrived, so this time can be in the future.
     pub(super) stable_since: Instant,
     /// The position in the log up to which it has applied transactions.
     pub(super) applied: Position,

@@ -94,8 +94,9 @@ impl Stream {
         let first = self.first_after(covered);
         let unreported = self.next.first().and_then(|next| self.expected.get(*next..first)).unwrap_or_default();
         self.may_catch_up = unreported.iter().any(|expected| expected.kind == WatchedEventKind::NodeChildrenChanged);
-        // The last `count` events of the resync may be for the first `count` changes after
-        // `covered`. Each `count` for which they match gives a possible position.
+        // Events that arrived during the resync may be newer than the read. If the read covers
+        // change 3, and events 3 and 4 have arrived, the watch may continue at 5. So try each
+        // `count` of such newer events, and keep the positions that match.
         let during_resync = std::mem::take(&mut self.during_resync);
         self.next.clear();
         for count in 0..=during_resync.len() {
@@ -286,6 +287,8 @@ mod tests {
     #[test]
     fn an_event_without_a_zxid_may_be_a_duplicate() {
         let oracle = Oracle::with_history_before_3_9("+/a +/a/b +/a/c =/a +/a/d =/a");
+        // After transaction 4, one child is created and the data is set. The first change may be
+        // reported twice, but the second must still be reported.
         let mut stream = Stream::new("/a", false, Zxid(4), &oracle);
 
         stream.check_event(NodeChildrenChanged, "/a", None, &oracle).unwrap();
@@ -298,6 +301,7 @@ mod tests {
 
     #[test]
     fn a_change_of_the_list_during_a_resync_may_be_reported_late_once() {
+        // Only the first history changes the children of `/a`, so only it allows a late event.
         for (history, allowed) in [("+/a +/a/b =/a", 1), ("+/a =/a =/a", 0)] {
             let oracle = Oracle::with_history_before_3_9(history);
             let mut stream = Stream::new("/a", false, Zxid(1), &oracle);

@@ -10,7 +10,7 @@ use zk_proto::Instant;
 pub(crate) enum Close {
     /// In order: the bytes that were sent before arrive.
     Fin,
-    /// At once.
+    /// Abruptly: when the reset arrives, bytes that the receiver has not read are discarded.
     Reset,
 }
 
@@ -67,7 +67,8 @@ impl Pipe {
         Some(self.last)
     }
 
-    /// Ends the direction at `at`, after `kept` of the bytes in transit. The others are lost.
+    /// Closes the pipe at time `at`. The first `kept` bytes in transit arrive then, and the rest is
+    /// lost.
     pub(crate) fn cut(&mut self, kept: usize, close: Close, at: Instant) {
         let mut left = kept;
         let sent = std::mem::take(&mut self.sent);

@@ -30,6 +30,7 @@ impl Script for Deletions {
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().delete());
+        // Keeps changing the trees, with nodes named a, b or c, up to three levels deep.
         worker.spawn(edit(worker.task.clone(), &TREES, &["a", "b", "c"], 3));
     }
 
@@ -53,6 +54,7 @@ impl Worker<Deletions> {
                 self.delete_once(tree).await;
             }
         };
+        // Pauses for up to 4 s between deletions. False means that the client has ended.
         if !self.repeat(4_000, delete).await {
             return;
         }
@@ -78,6 +80,7 @@ impl Worker<Deletions> {
             _ => "deleted several nodes",
         });
         self.expect(self.oracle(|oracle| check_deleted(oracle, tree, since, count)));
+        // If the root exists now, a writer has already created it again.
         self.count_if(self.czxid_of(tree).is_some(), "made anew since");
         true
     }

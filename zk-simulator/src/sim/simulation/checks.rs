@@ -15,8 +15,9 @@ use crate::sim::{
 };
 
 impl Simulation {
-    /// Checks a session that has ended. If it expired for lack of heartbeats, its client must not
-    /// rely on it any more, and must not have had the chance to save it.
+    /// Checks a session that has expired for lack of heartbeats. Its client must have stopped
+    /// relying on it (`check_validity`), and must have had no chance to reconnect in time
+    /// (`check_saved`).
     pub(super) fn check_ended_session(&self, session: SessionId) -> Result<(), Violation> {
         let net = self.net.borrow();
         if self.expired_by_fault.contains(&session) || net.wire.is_closing(session) {
@@ -56,6 +57,7 @@ impl Simulation {
             silent_for: net.now.saturating_since(last_heartbeat),
             reachable_for: net.now.saturating_since(reachable_since),
             longest_dial: net.longest_dial(process, reachable_since),
+            // The process has taken the session over from another one, and has never connected.
             is_taken_over: self.running.get(&process).is_some_and(|running| last_heartbeat < running.since),
         })
     }
@@ -70,6 +72,7 @@ impl Simulation {
                 running.last_ok_at = net.now;
             }
             let since_last_ok = net.now.saturating_since(running.last_ok_at);
+            // Count only the time in which the process could reach a server with a quorum.
             let disconnected_for = net.served_for(*process).min(since_last_ok);
             net.report(progress::check_reconnected(*process, disconnected_for, running.timeout));
         }

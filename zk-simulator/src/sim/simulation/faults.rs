@@ -79,6 +79,7 @@ impl Simulation {
             }),
             Fault::StallUp | Fault::StallDown => self.with_connection(Some(fault), |sim, id| {
                 let until = sim.now() + sim.rng.millis(50, 9_000);
+                // Half of the time, try to stall the server instead: see `stall_server`.
                 if fault == Fault::StallUp && sim.rng.once_in(2) && sim.begin_late_handshake(id) {
                     return;
                 }
@@ -196,6 +197,8 @@ impl Simulation {
         true
     }
 
+    /// Makes a server hold back a session's requests to the leader, so that they can commit after
+    /// the client has reconnected. Only one such stall (`late_handshake`) exists at a time.
     fn stall_server(&mut self) -> bool {
         if self.late_handshake.is_some() {
             return false;
@@ -259,7 +262,7 @@ impl Simulation {
         true
     }
 
-    /// Returns false if those servers are all down already.
+    /// Crashes a majority of the servers. Returns false if those are all down already.
     fn crash_majority(&mut self) -> bool {
         let majority = self.ensemble.len() / 2 + 1;
         let mut has_crashed_any = false;
@@ -300,7 +303,7 @@ impl Simulation {
         true
     }
 
-    /// Ends a fault.
+    /// Ends a fault. `LoseUp` is the exception: it is the second step of `delay_then_cut_off`.
     pub(super) fn recover(&mut self, recovery: Recovery) {
         let now = self.now();
         match recovery {

@@ -1,5 +1,6 @@
-//! Programs for the cost table that use queues. An item contains the time of its put, so that the
-//! consumer can measure how long it has waited.
+//! Simulated programs that use queues. Their costs, such as requests and waiting time, are compared
+//! with a stored table. An item contains the time of its put, so that the consumer can measure how
+//! long it has waited.
 //!
 //! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
 //! chosen so that the run's fault, such as a server restart, hits the middle of the work.
@@ -107,6 +108,7 @@ pub(super) async fn work(run: &Run, load: Load) -> Fallible {
 /// Many long jobs arrive at once. The program ends when each worker has one.
 pub(super) async fn flood(run: &Run) -> Fallible {
     let load = Load { workers: 40, puts: 1, items_per_put: 500, millis_between_puts: 0, millis_per_item: 1_000_000 };
+    // A run may multiply its number of clients. This is how many `serve` will start.
     let workers = run.scaled(load.workers);
     Jobs::new(run).await?.serve(load, workers).await
 }
@@ -171,6 +173,7 @@ pub(super) async fn requeue(run: &Run) -> Fallible {
                 continue;
             };
             let is_new = seen.borrow_mut().insert(delivery.item().data()[0]);
+            // Works for 10 ms, and fails if the claim on the item is lost meanwhile.
             delivery.run(work_under_guard(run, delivery.lost(), delivery.changed(LockStatus::Held))).await??;
             let settled = if is_new { delivery.requeue_at_tail().await? } else { delivery.ack().await? };
             run.note_call(settled == Settled::Done);

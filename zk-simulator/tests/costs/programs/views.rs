@@ -1,8 +1,12 @@
-//! Programs for the cost table that use caches and shared configuration.
+//! Simulated programs that use caches and shared configuration. Their costs, such as requests and
+//! waiting time, are compared with a stored table.
 //!
 //! `begin_with_fault_after_ms` ends a program's setup and starts the measurement. Its argument is
 //! chosen so that the run's fault, such as a server restart, hits the middle of the work.
 //! `run.operator` is a client that no fault affects, and whose requests are not counted.
+//!
+//! `run.create_tree(n, bytes)` creates `n` nodes of that size: `/tree/0`, `/tree/1` and so on.
+//! `run.scaled` multiplies a count by the run's load factor, and `run.timed` measures a wait.
 
 use std::time::Duration;
 
@@ -22,6 +26,7 @@ pub(super) async fn large_cache(run: &Run, client: &Client) -> Fallible {
     load_cache(run, client, run.scaled(400), 60_000).await
 }
 
+/// Declares that nodes have at most 100 bytes, which lets the client batch its reads.
 pub(super) async fn small_cache(run: &Run, client: &Client) -> Fallible {
     load_cache(run, &client.with_small_nodes(100), run.scaled(2_000), 100).await
 }

@@ -2,6 +2,9 @@
 //!
 //! This file chooses the runs. [`run`] performs one and compares it with an earlier one,
 //! [`watchdog`] detects a run that is stuck, and [`report`] formats failures.
+//!
+//! A `Plan` lists the faults to inject in one run. A `Baseline` is a run that has passed, with the
+//! faults that can be added to it. A *step* is one line of a run's report.
 
 mod report;
 mod run;
@@ -403,9 +406,8 @@ impl Exploration<'_, '_> {
         Ok(())
     }
 
-    /// A baseline is a run that has passed. This reruns each baseline with one additional, later
-    /// fault at a time, as far as the budget allows. With `keep_baselines`, returns the new runs as
-    /// baselines.
+    /// Reruns each baseline with one additional, later fault at a time, as far as the budget
+    /// allows. With `keep_baselines`, returns the new runs as baselines.
     fn run_with_one_more_fault(
         &mut self,
         baselines: &[Baseline],

@@ -78,7 +78,8 @@ impl Normalizer {
         line
     }
 
-    /// Returns a zxid of this server without its offset. −1 and 0 mean none.
+    /// Subtracts this server's offset from a zxid. Values up to the offset stay unchanged,
+    /// including −1 and 0, which mean "no zxid".
     fn normalized_zxid(&self, zxid: i64) -> i64 {
         if zxid > self.zxid_offset { zxid - self.zxid_offset } else { zxid }
     }
@@ -127,7 +128,8 @@ impl Normalizer {
         }
     }
 
-    /// Adds an error to the line if a time is not that of its transaction.
+    /// Appends an error to the line if a `Stat` pairs a zxid with another time than an earlier
+    /// `Stat` did.
     fn check_times(&mut self, value: &Value, line: &mut String) {
         for (zxid_field, time_field) in [("czxid", "ctime"), ("mzxid", "mtime")] {
             if let (Some(Value::Number(zxid)), Some(Value::Number(found))) =

@@ -1,5 +1,8 @@
-//! Compares the in-memory server with a real one on what random steps leave out: the expiry of
-//! sessions, containers and TTL nodes, and four-letter words.
+//! Compares the in-memory server with a real one on what the randomized comparison leaves out: the
+//! expiry of sessions, containers and TTL nodes, and four-letter words.
+//!
+//! `compare_request` sends a request to both servers as the client with that number, and panics if
+//! the answers differ. The flag of `read_request` sets a watch.
 
 use std::time::Duration;
 
@@ -26,6 +29,7 @@ fn sessions_and_nodes_expire_as_on_a_real_server() {
     if zk_testing::ensemble::skip::without_server() {
         return;
     }
+    // These servers check containers and TTL nodes every second, so 2 s are enough for an expiry.
     let (_real, mut servers) = Settings::Timers.start(REPLY_TIMEOUT);
     let pass_time = |servers: &mut ServerPair| {
         servers.pass_time(Duration::from_secs(2)).expect("both servers expire the same things")

@@ -1,4 +1,8 @@
 //! Which nodes of a tree are cached.
+//!
+//! Callers see a node if the scope *shows* it. The cache reads a node's children if the scope
+//! *descends* into it. Either puts the node in the scope, so a hidden node can have visible
+//! children.
 
 use core::fmt;
 use std::sync::Arc;

@@ -82,8 +82,9 @@ impl LateWriteTracker {
             if client.session() == Some(session) && !self.is_suspect(client) {
                 return Ok(Verdict::NotApplied);
             }
-            // The lost delete may still arrive: as a late write, or from an old session that lives
-            // on, as local sessions and those of ClickHouse Keeper can.
+            // The lost delete may still arrive. Either it is suspect, or the client has a new
+            // session. The old one can then still be alive, if it is a local session or one of
+            // ClickHouse Keeper.
             match client.delete(path).version(version).retry_throttled().await {
                 Ok(()) => return Ok(Verdict::Applied(())),
                 // Either the lost delete or another client has just deleted the node.

@@ -1,4 +1,6 @@
 //! Replays the events of a cache into a tree, and checks that tree against the committed history.
+//!
+//! The `Oracle` is that history: it returns the state of any node at any zxid.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

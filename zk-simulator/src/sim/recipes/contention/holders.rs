@@ -1,5 +1,6 @@
 //! The workload of long-lived lock holders: each client holds its own lock for as long as it can.
-//! It may presume that lock lost only if it had no chance to reach a server in time.
+//! A client that cannot confirm its session in time *presumes* its lock lost (`Loss::Presumed`).
+//! That is allowed only if it had no chance to reach a server.
 //!
 //! The status of some guards is also read after each simulator event, as another thread of the
 //! program might do. These reads continue while the client's driver is paused. The guard must then
@@ -137,6 +138,7 @@ impl Worker<Holding> {
         // The holder confirms its session with a `sync`. A throttled one proves no quorum, so the
         // loss is justified even though the server was reachable.
         if !self.net.borrow().wire.refusal_log().has_throttled(guard.session(), self.now() - timeout) {
+            // For how long this process has been able to reach a server with a quorum.
             let served_for = self.net.borrow().served_for(self.number());
             self.expect(check_presumed_loss(served_for, timeout));
         }

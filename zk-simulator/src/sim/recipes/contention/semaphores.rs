@@ -163,10 +163,12 @@ impl Worker<Holders> {
         let semaphore = if stays_in_session { semaphore.stay_in_session() } else { semaphore };
         let requested_after = self.last_committed();
         let count = self.draw_count(spec.max.unwrap_or(MAX_LEASES));
+        // `Try`, `Timeout` and `Cancel` (within 20 polls) each have a chance of one in nine. The
+        // other draws give `Wait(3)` to `Wait(8)`.
         let choices = 9;
         let max_polls = 20;
         let attempt = self.draw_attempt(choices, max_polls);
-        // `Wait` holds the drawn choice, so this is true in one of nine attempts.
+        // In one of nine attempts, an operator deletes one of the semaphore's nodes meanwhile.
         let operator_interferes = matches!(attempt, Attempt::Wait(3));
         if operator_interferes {
             let longest_pause_ms = 500;

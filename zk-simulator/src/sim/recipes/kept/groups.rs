@@ -172,6 +172,7 @@ fn check_member(joined: &Entry<Joined>, oracle: &Oracle) -> Result<bool, Violati
         KeptState::Present(presence) if presence.is_current && oracle.node(&presence.path).is_some_and(is_own) => {
             Ok(true)
         }
+        // Another process has the node for the contested id.
         KeptState::Blocked { owner } if *owner != session && id == COMMON_ID => Ok(false),
         _ => Err(joined.violation("group", format!("of {session} is {id} with {data:?}: {state:?}"))),
     }
@@ -244,10 +245,12 @@ impl Worker<Memberships> {
                     self.wait_for_shutdown().await;
                 }
                 let membership = joined.into_value().membership;
+                // Tells the ledger that the node's deletion is now expected.
                 self.shared.ledger.borrow_mut().leave(&self, &format!("{}/{}", group.path(), membership.name()));
                 if stays_until_shutdown {
                     return;
                 }
+                // Leaves in a random way: drops the membership, cancels `leave`, or awaits it.
                 let max_polls = 6;
                 let counters = ["dropped", "left"];
                 self.give_up(&[group.path()], membership, self.choose(&EXITS), max_polls, counters, Membership::leave)

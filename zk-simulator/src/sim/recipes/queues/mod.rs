@@ -5,8 +5,8 @@
 //! which session deleted it. In `plain`, taking removes an item from its queue. In `work`, a worker
 //! claims it first, and acknowledges it later.
 //!
-//! Both consist of what the clients do, and of a `history` with the checks on it. This module has
-//! what they share. Read `plain` next.
+//! Each of these two modules has the clients' code, and a submodule `history` that checks the
+//! committed transactions. This file has what they share. Read `plain` next.
 
 /// Evaluates an expression with the queue inside an `AnyQueue`, an enum that `plain` and `work`
 /// each define: `with_queue!(any, Fifo | Delay, queue => queue.peek().await)`.
@@ -107,8 +107,10 @@ impl Clients {
         task.sleep(Duration::from_millis(sleep_ms)).await
     }
 
-    /// Awaits `call`, which takes an item, and counts the outcome. Cancels it if `attempt` says so,
-    /// or if it still waits when the run ends. `Attempt::Wait` calls `on_poll` before each poll.
+    /// Awaits `call`, which takes an item, and counts the outcome.
+    ///
+    /// With `Attempt::Cancel`, drops the call after that many polls. With `Attempt::Wait`, runs
+    /// `on_poll` before each poll. Both give up when the run ends (`Phase::Leaving`).
     async fn take<T>(
         &self,
         task: &Task,
@@ -173,6 +175,8 @@ impl Task {
         put: impl Future<Output = Result<Put, Error>>,
         polls: usize,
     ) -> Option<Result<Put, Error>> {
+        // Lets `check_error` accept an error that a server has returned to this process, from now
+        // on, for a path below `roots`.
         let scope = self.scope(roots);
         let outcome = until_phase(self, Phase::Leaving, cancel_after_polls(put, polls)).await.flatten();
         match &outcome {

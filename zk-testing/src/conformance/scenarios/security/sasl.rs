@@ -1,5 +1,8 @@
 //! Conformance scenarios for SASL with DIGEST-MD5: authentication on every connection, before all
 //! requests, and wrong passwords.
+//!
+//! A server with `Settings::Sasl` knows the user `bob` with the password `secret`. One with
+//! `SaslRequired` also rejects clients without SASL. `in_time` panics if a future takes too long.
 
 use std::sync::Arc;
 
@@ -124,6 +127,7 @@ pub async fn every_connection_is_authenticated_before_credentials_watches_and_re
 pub async fn a_server_that_requires_sasl_ends_sessions_without_it(context: TestContext) {
     let server = context.server_with(Settings::SaslRequired);
     let servers = server.connect_string();
+    // The `digest` scheme of `addAuth` is not SASL, even with the right password.
     let by_digest = context.builder(&servers).auth(AuthInfo::digest("bob", "secret")).connect_lazy();
     let anonymous = context.builder(&servers).connect_lazy();
     for client in [by_digest, anonymous] {

@@ -7,6 +7,8 @@
 //! A [`Line`](crate::conformance::Line) is a proxy, which clients reach at `line.through`. `sever`
 //! disconnects them, `expire` disconnects a client and ends its session, and `mend` allows
 //! reconnects again.
+//!
+//! Clients at `line.direct` bypass the proxy. `in_time` panics if a future takes too long.
 
 use std::time::Duration;
 

@@ -15,6 +15,8 @@ use zk_proto::{
 
 use crate::conformance::{TestContext, in_time, next_event, received_events};
 
+/// Asserts the events that have arrived so far. It need not wait, because a server sends a change's
+/// events before any later reply.
 #[track_caller]
 fn assert_events<const N: usize>(watcher: &mut Watcher, expected: [(WatchedEventKind, &str); N]) {
     assert_eq!(received_events(watcher), expected.map(|(kind, path)| (kind, path.to_string())));
@@ -148,6 +150,7 @@ pub async fn a_dropped_one_shot_watch_leaves_the_persistent_one_on_its_path(cont
 
     drop(client.get_data("/node").watch().await.unwrap());
     drop(client.get_children("/node").watch().await.unwrap());
+    // This one is dropped without waiting for its reply.
     drop(client.get_data("/node").watch().send());
     client.sync("/").await.unwrap();
     client.set_data("/node", b"").await.unwrap();
