@@ -24,7 +24,7 @@ use crate::{
         },
         watches::{
             replay::{Replay, Throttled},
-            upkeep::RefusedRemovals,
+            upkeep::ThrottledRemovals,
         },
     },
     wire::BufferPool,
@@ -109,18 +109,17 @@ pub(in crate::session) struct Exchange {
     pub(in crate::session) deferred: bool,
 }
 
-/// What blocks all requests on a ready link: the query for the feature flags of ClickHouse Keeper,
-/// or a back-off after the server has throttled `setWatches`.
+/// Whether a ready link sends requests, or why it has paused them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::session) enum Inquiry {
-    /// The query has to be sent.
-    Due,
+pub(in crate::session) enum SendState {
+    /// The query for ClickHouse Keeper's feature flags has to be sent.
+    FeatureQueryDue,
     /// The query was sent and not answered yet.
-    Open,
+    AwaitingFeatures,
     /// The server has throttled a `setWatches`, which has to be resent first, after a back-off.
-    PutOff,
+    PausedForBackoff,
     /// Nothing blocks requests.
-    Over,
+    Running,
 }
 
 /// A link that serves the session.
@@ -141,7 +140,7 @@ pub(in crate::session) struct Ready<T> {
     /// Watches that the server was too busy to set again.
     pub(in crate::session) throttled: Option<Box<Throttled>>,
     /// Watches that the server was too busy to remove.
-    pub(in crate::session) refused_removals: Option<Box<RefusedRemovals>>,
+    pub(in crate::session) throttled_removals: Option<Box<ThrottledRemovals>>,
     /// The last transaction that the session had seen at the handshake. All watches are set again
     /// from there.
     pub(in crate::session) replay_zxid: Zxid,
@@ -168,9 +167,8 @@ pub(in crate::session) struct Ready<T> {
     /// Whether reads may be *bundled*: combined into one `multiRead`.
     pub(in crate::session) bundles_reads: bool,
     /// Whether nothing more is sent until all that is in flight has been answered.
-    pub(in crate::session) drains: bool,
-    /// Requests are sent only while this is `Over`.
-    pub(in crate::session) inquiry: Inquiry,
+    pub(in crate::session) pause_until_drained: bool,
+    pub(in crate::session) send_state: SendState,
     /// Whether the server has answered anything since the handshake.
     pub(in crate::session) has_replied: bool,
     /// The search for a writable server, while connected to a read-only one.
@@ -196,7 +194,7 @@ impl<T> Ready<T> {
             auths: VecDeque::new(),
             replay: Some(Box::new(Replay::of_all())),
             throttled: None,
-            refused_removals: None,
+            throttled_removals: None,
             replay_zxid: last_zxid,
             leaving: false,
             backpressured: false,
@@ -210,8 +208,8 @@ impl<T> Ready<T> {
             // Keeper (`foreign`) lists its features instead.
             gate: Gate::new(if outcome.foreign { UnsupportedOps::NOTHING } else { learnt.unproven }),
             bundles_reads: true,
-            drains: false,
-            inquiry: if outcome.foreign { Inquiry::Due } else { Inquiry::Over },
+            pause_until_drained: false,
+            send_state: if outcome.foreign { SendState::FeatureQueryDue } else { SendState::Running },
             has_replied: false,
             writable_search: outcome.read_only.then(|| Box::new(Search::new(now))),
             preferred_search: None,
@@ -237,7 +235,7 @@ impl<T> Ready<T> {
 
     /// Returns whether what is in flight must be answered before anything else is sent.
     pub(in crate::session) fn is_draining(&self) -> bool {
-        self.drains && !self.in_flight.is_empty()
+        self.pause_until_drained && !self.in_flight.is_empty()
     }
 
     /// Returns the position of a caller's request in flight.

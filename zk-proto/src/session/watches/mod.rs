@@ -49,7 +49,7 @@ pub(super) struct Removal {
     pub(super) path: Arc<str>,
     pub(super) watcher_type: WatcherType,
     /// The server's lists that it takes the watch off, as bits.
-    lists: u8,
+    watch_mask: u8,
 }
 
 /// How a new watch is requested.
@@ -456,11 +456,11 @@ impl<W: Clone> Registry<W> {
             self.followed.remove(&path);
         }
         let unused = self.unused_on_server(path);
-        let removal = unused.map(|(watcher_type, lists)| {
+        let removal = unused.map(|(watcher_type, watch_mask)| {
             let record = self.paths.get_mut(path);
-            record.on_server &= !lists;
-            record.left_over &= !lists;
-            Removal { path: self.paths.text(path).into(), watcher_type, lists }
+            record.on_server &= !watch_mask;
+            record.left_over &= !watch_mask;
+            Removal { path: self.paths.text(path).into(), watcher_type, watch_mask }
         });
         self.drop_if_forgotten(path);
         removal

@@ -3,7 +3,7 @@
 //! A server forgets a connection's watches when it closes. So the session sends them to the next
 //! server in `setWatches` frames, which is called the *replay*. Each frame names the last
 //! transaction whose events were all delivered (`relative`), and a change since then fires at once.
-//! Frames that a busy server refuses wait in [`Throttled`], and are resent.
+//! Frames that a busy server throttles wait in [`Throttled`], and are resent.
 //!
 //! Before 3.9, a server keeps one watch mode per path, so a new watch can replace a persistent one
 //! (ZOOKEEPER-4466). To avoid that, the session does not ask the server for a watch whose events a
@@ -229,11 +229,11 @@ pub(in crate::session) struct ReplayFrame {
 /// The watches that still have to be set again.
 #[derive(Debug, Default)]
 pub(in crate::session) struct Replay {
-    /// Frames that a busy server has refused.
-    pub(super) again: VecDeque<ReplayFrame>,
+    /// Frames that a busy server has throttled.
+    pub(super) to_resend: VecDeque<ReplayFrame>,
     /// The position in the replay of all watches, until that is complete.
     cursor: Option<ReplayCursor>,
-    /// The position in an extra replay of the shared paths, which runs after refused frames were
+    /// The position in an extra replay of the shared paths, which runs after throttled frames were
     /// resent. Resending changes the order of frames, which can break a shared path in two ways:
     ///
     /// * The resent frame replaces a persistent watch (ZOOKEEPER-4466).
@@ -244,23 +244,23 @@ pub(in crate::session) struct Replay {
 impl Replay {
     /// Starts a replay of all watches.
     pub(in crate::session) fn of_all() -> Self {
-        Self { again: VecDeque::new(), cursor: Some(ReplayCursor::default()), shared: None }
+        Self { to_resend: VecDeque::new(), cursor: Some(ReplayCursor::default()), shared: None }
     }
 
-    /// Adds frames that a busy server has refused.
-    pub(in crate::session) fn add_throttled(&mut self, mut refused: Throttled) {
-        if refused.has_replay() {
+    /// Adds frames that a busy server has throttled.
+    pub(in crate::session) fn add_throttled(&mut self, mut throttled: Throttled) {
+        if throttled.has_replay() {
             self.shared = Some(ReplayCursor { only_shared: true, ..ReplayCursor::default() });
         }
-        self.again.append(&mut refused.frames);
+        self.to_resend.append(&mut throttled.frames);
     }
 
-    /// Returns whether this sets all watches, and not only those that a busy server has refused.
+    /// Returns whether this sets all watches, and not only those that a busy server has throttled.
     pub(in crate::session) fn covers_all_watches(&self) -> bool {
         self.cursor.is_some()
     }
 
-    /// Returns whether this builds new frames from the registry, besides resending refused ones.
+    /// Returns whether this builds new frames from the registry, besides resending throttled ones.
     pub(super) fn scans_registry(&self) -> bool {
         self.cursor.is_some() || self.shared.is_some()
     }
@@ -272,8 +272,8 @@ impl Replay {
         relative: Zxid,
         limit_bytes: usize,
     ) -> Option<ReplayFrame> {
-        if let Some(again) = self.again.pop_front() {
-            return Some(again);
+        if let Some(frame) = self.to_resend.pop_front() {
+            return Some(frame);
         }
         let watches = watches?;
         let mut cursors = [&mut self.cursor, &mut self.shared].into_iter().flatten();
@@ -284,7 +284,7 @@ impl Replay {
     }
 }
 
-/// Frames that a busy server has refused, and when to send them again.
+/// Frames that a busy server has throttled, and when to resend them.
 #[derive(Debug)]
 pub(in crate::session) struct Throttled {
     pub(in crate::session) until: Instant,

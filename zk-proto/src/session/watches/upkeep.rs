@@ -6,9 +6,9 @@
 //! A *link* is one connection, and `Ready` is its state after the handshake. Two more terms recur:
 //!
 //! * The *replay* is the series of `setWatches` frames that restores all watches after a reconnect.
-//! * A *followed* child list is one that the session watches itself, with an `exists` and a
-//!   one-shot watch, because a server before 3.9 has replaced a persistent watch with a recursive
-//!   one.
+//! * A *followed* child list works around servers before 3.9. There, a recursive watch replaces a
+//!   persistent watch on the same path, which then gets no child events. To supply them, the
+//!   session sends an `exists` and sets a one-shot child watch after each change.
 
 use alloc::{
     boxed::Box,
@@ -31,7 +31,7 @@ use crate::{
         Session,
         error::Violation,
         event::{Event, WatchedEvent, WatchedEventKind},
-        link::phase::{Inquiry, Phase, Ready},
+        link::phase::{Phase, Ready, SendState},
         requests::entry::{Entry, Internal, Owner},
     },
     wire::{Decoder, Jute},
@@ -167,13 +167,13 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     #[inline(never)]
-    fn submit_removal(&mut self, Removal { path, watcher_type, lists }: Removal) {
+    fn submit_removal(&mut self, Removal { path, watcher_type, watch_mask }: Removal) {
         let Phase::Ready(ready) = &self.phase else { return };
         // `unsupported` is incomplete while the session still asks for the server's features. That
         // does no harm, because no watch is set before the answer.
         let can_remove = !ready.unsupported.contains(OpCode::RemoveWatches);
         if can_remove && !self.is_close_requested {
-            self.submit_internal(OpCode::RemoveWatches, Internal::RemoveWatches { lists }, |out| {
+            self.submit_internal(OpCode::RemoveWatches, Internal::RemoveWatches { watch_mask }, |out| {
                 out.text(&path);
                 out.put(&watcher_type);
             });
@@ -201,16 +201,16 @@ impl<T, W: Clone> Session<T, W> {
             Internal::SetWatch { since } => Some(since),
             _ => None,
         };
-        // Such a request is queued or in flight (`unanswered`), was throttled (`deferred`), or has
-        // not been built by the replay yet (`is_unfinished`).
+        // Such a request is queued or in flight (`unanswered`), was throttled, or has not been
+        // built by the replay yet (`is_unfinished`).
         let unanswered = ready.in_flight.iter().chain(self.send_queue.iter()).filter_map(|entry| match entry.owner {
             Owner::Session(internal) => Some(internal),
             Owner::Caller { .. } | Owner::Orphan { .. } => None,
         });
-        let to_resend = ready.replay.iter().flat_map(|replay| &replay.again);
-        let deferred = ready.throttled.iter().flat_map(|throttled| &throttled.frames).chain(to_resend);
+        let to_resend = ready.replay.iter().flat_map(|replay| &replay.to_resend);
+        let throttled = ready.throttled.iter().flat_map(|throttled| &throttled.frames).chain(to_resend);
         let is_unfinished = ready.replay.as_ref().is_some_and(|replay| replay.scans_registry());
-        let unset = unanswered.chain(deferred.map(|frame| frame.internal)).filter_map(since);
+        let unset = unanswered.chain(throttled.map(|frame| frame.internal)).filter_map(since);
         unset.chain(is_unfinished.then_some(ready.replay_zxid)).min()
     }
 
@@ -227,7 +227,7 @@ impl<T, W: Clone> Session<T, W> {
     /// The caller sees that event before those replies, and any reads that it then submits are sent
     /// after the resent frame.
     #[cold]
-    pub(in crate::session) fn defer_replay(&mut self, entry: &Entry<T>) {
+    pub(in crate::session) fn handle_throttled_replay(&mut self, entry: &Entry<T>) {
         let (Phase::Ready(ready), &Owner::Session(internal)) = (&mut self.phase, &entry.owner) else { return };
         let until = self.now + THROTTLE_BACKOFF;
         let throttled = ready.throttled.get_or_insert_with(|| Box::new(Throttled { until, frames: VecDeque::new() }));
@@ -239,17 +239,16 @@ impl<T, W: Clone> Session<T, W> {
         }
         throttled.until = until;
         throttled.frames.push_back(ReplayFrame { op: entry.op, internal, frame: entry.kept_frame().into() });
-        // Hold back the send queue until `run_throttled` resends the frame.
-        ready.inquiry = Inquiry::PutOff;
-        ready.drains = true;
+        ready.send_state = SendState::PausedForBackoff;
+        ready.pause_until_drained = true;
     }
 
-    /// Sends deferred frames again when their time has come, before any other request.
-    pub(in crate::session) fn run_throttled(&mut self) {
+    /// Resumes sending when the back-off is over, starting with the throttled frames.
+    pub(in crate::session) fn retry_replay_if_due(&mut self) {
         let Phase::Ready(ready) = &mut self.phase else { return };
         if let Some(throttled) = ready.throttled.take_if(|throttled| throttled.until <= self.now) {
             ready.replay.get_or_insert_default().add_throttled(*throttled);
-            ready.inquiry = Inquiry::Over;
+            ready.send_state = SendState::Running;
         }
     }
 }
@@ -267,48 +266,49 @@ impl<T> Ready<T> {
 
 /// The throttled removals of a link.
 ///
-/// Such a request cannot be sent again as it was: the path may have new watchers by then, and they
+/// Such a request cannot be resent unchanged: the path may have new watchers by then, and they
 /// would lose their watch. So the registry decides anew what no watcher uses.
 #[derive(Debug)]
-pub(in crate::session) struct RefusedRemovals {
+pub(in crate::session) struct ThrottledRemovals {
     /// When to retry the next removal. A busy server gets one per `THROTTLE_BACKOFF`.
     pub(in crate::session) due: Instant,
-    /// For each path, the bit mask of the server's watch lists to remove it from. Has at most
-    /// `Limits::watches` paths.
-    lists: BTreeMap<Arc<str>, u8>,
+    /// The watches to remove from each path. Has at most `Limits::watches` paths.
+    masks: BTreeMap<Arc<str>, u8>,
 }
 
 impl<T, W: Clone> Session<T, W> {
-    /// Notes that the server has throttled the removal of a watch from these lists.
+    /// Schedules the retry of a throttled removal. `watch_mask` has the bits of `List::bit`.
     #[cold]
-    pub(in crate::session) fn defer_removal(&mut self, entry: &Entry<T>, lists: u8) {
+    pub(in crate::session) fn handle_throttled_removal(&mut self, entry: &Entry<T>, watch_mask: u8) {
         let Phase::Ready(ready) = &mut self.phase else { return };
         // Recover the path from the sent frame, behind the 4-byte length and the header.
         let record = entry.kept_frame().iter().flatten().skip(4 + RequestHeader::MIN_BYTES).copied().collect();
         let Ok(RemoveWatchesRequest { path: Some(path), .. }) = Decoder::new(record).get() else { return };
-        let first = || Box::new(RefusedRemovals { due: self.now + THROTTLE_BACKOFF, lists: BTreeMap::new() });
-        let refused = ready.refused_removals.get_or_insert_with(first);
-        if refused.lists.len() < self.config.limits.watches {
-            *refused.lists.entry(Arc::from(&*path)).or_default() |= lists;
+        let first = || Box::new(ThrottledRemovals { due: self.now + THROTTLE_BACKOFF, masks: BTreeMap::new() });
+        let throttled = ready.throttled_removals.get_or_insert_with(first);
+        if throttled.masks.len() < self.config.limits.watches {
+            *throttled.masks.entry(Arc::from(&*path)).or_default() |= watch_mask;
         }
     }
 
-    /// Retries the throttled removals of one path: when the back-off is over, or at once when the
-    /// server has executed another removal.
-    pub(in crate::session) fn repeat_removal(&mut self, at_once: bool) {
+    pub(in crate::session) fn retry_removal_if_due(&mut self) {
+        let Phase::Ready(ready) = &self.phase else { return };
+        if ready.throttled_removals.as_ref().is_some_and(|throttled| throttled.due <= self.now) {
+            self.retry_removal();
+        }
+    }
+
+    /// Retries the throttled removals of one path, and restarts the back-off for the others.
+    pub(in crate::session) fn retry_removal(&mut self) {
         let Phase::Ready(ready) = &mut self.phase else { return };
-        let Some(refused) = &mut ready.refused_removals else { return };
-        let is_due = at_once || refused.due <= self.now;
-        if !is_due {
-            return;
+        let Some(throttled) = &mut ready.throttled_removals else { return };
+        throttled.due = self.now + THROTTLE_BACKOFF;
+        let next = throttled.masks.pop_first();
+        if throttled.masks.is_empty() {
+            ready.throttled_removals = None;
         }
-        refused.due = self.now + THROTTLE_BACKOFF;
-        let next = refused.lists.pop_first();
-        if refused.lists.is_empty() {
-            ready.refused_removals = None;
-        }
-        let Some((path, lists)) = next else { return };
-        for removal in self.watches.get_or_create().release_left_over(&path, lists) {
+        let Some((path, watch_mask)) = next else { return };
+        for removal in self.watches.get_or_create().release_left_over(&path, watch_mask) {
             self.remove_from_server(Some(removal));
         }
     }
@@ -316,12 +316,12 @@ impl<T, W: Clone> Session<T, W> {
 
 impl<W: Clone> Registry<W> {
     /// Records that the server may still watch the path, because it has throttled a removal.
-    /// `lists` has a bit for each kind of watch. Returns the removals to send now. A watch that is
-    /// in use again is removed later, when its watchers have left.
-    fn release_left_over(&mut self, server_path: &str, lists: u8) -> Vec<Removal> {
+    /// Returns the removals to send now. A watch that is in use again is removed later, when its
+    /// watchers have left.
+    fn release_left_over(&mut self, server_path: &str, watch_mask: u8) -> Vec<Removal> {
         if self.paths.has_room_for(server_path) {
             let path = self.paths.add(self.paths.locate(server_path), server_path);
-            self.paths.get_mut(path).left_over |= lists;
+            self.paths.get_mut(path).left_over |= watch_mask;
         }
         core::iter::from_fn(|| self.release_unused(self.paths.find(server_path)?)).collect()
     }
