@@ -87,7 +87,7 @@ impl<'a> Draft<'a> {
         let path = store.paths.marker(name);
         // Sends nothing. This guard deletes the marker when it is dropped, in case `write` below
         // has created it by then.
-        let marker = OwnNode::expected(&store.client, session, path.clone(), Leftover::Node { path });
+        let marker = OwnNode::before_create(&store.client, session, path.clone(), Leftover::Node { path });
         let draft = Draft { store, name: name.into(), release: store.paths.release(name), marker };
         match retries.in_time(draft.write(batches)).await {
             Ok(Some(())) => Ok(Ok(draft)),

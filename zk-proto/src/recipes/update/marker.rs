@@ -29,7 +29,7 @@ pub(super) fn marker(client: &Client, session: SessionId, target: &str) -> OwnNo
     let path = child(&parent, &name);
     // The node does not exist yet. When dropped, this guard searches `parent` for the name, and
     // deletes the node if the transaction has created it.
-    OwnNode::expected(client, session, path, Leftover::MaybeCreated { parent, prefix: name })
+    OwnNode::before_create(client, session, path, Leftover::MaybeCreated { parent, prefix: name })
 }
 
 /// Returns the operation that creates a marker.

@@ -88,7 +88,7 @@ use watching::{FallbackReason, Watch};
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Keeps the cache up to date until all its handles are dropped or the client has ended.
-pub(super) async fn follow(client: Background, shared: Publisher<CacheState>, demand: Arc<Demand>) {
+pub(super) async fn follow(client: Background, shared: Publisher<CacheState>, retry_requests: Arc<Demand>) {
     let root = shared.with(|state| state.mirror.scope.root.clone());
     let watch = match shared.with(|state| state.mirror.watching()) {
         Watching::Recursive => Watch::Recursive { watcher: None, add_watch_reply: None },
@@ -106,13 +106,13 @@ pub(super) async fn follow(client: Background, shared: Publisher<CacheState>, de
         replies: Vec::new(),
         window_share: WindowShare::default(),
         quarantine: Quarantine::default(),
-        resends_watch_reads: false,
+        is_recovering_from_lost_read: false,
         session: None,
         is_connected: false,
         connection_number: 0,
         backoff: Backoff::TREE,
         retry_timer: None,
-        demand,
+        retry_requests,
         early_retry: None,
         throttle_pause: None,
         removal_timer: None,
@@ -151,9 +151,9 @@ struct Engine {
     window_share: WindowShare,
     /// Reads that are suspended because they have repeatedly caused disconnects.
     quarantine: Quarantine,
-    /// Whether the session should resend reads that set a watch. Set from a lost read until the
-    /// mirror is complete: see [`reads`].
-    resends_watch_reads: bool,
+    /// Set until the mirror is complete. Meanwhile, the session also resends reads that set a
+    /// watch: see [`reads`].
+    is_recovering_from_lost_read: bool,
     /// The session of the latest connection, to detect a new session.
     session: Option<SessionId>,
     /// Whether the client is connected, as far as the engine knows. It sends reads only then.
@@ -167,8 +167,8 @@ struct Engine {
     retry_timer: Option<Sleep>,
     /// Receives requests to retry before the back-off is over, after a read has failed with
     /// `NoAuth`. They come from callers of the cache's `synced`, and from `Client::add_auth`.
-    demand: Arc<Demand>,
-    /// Completes when `demand` requests such a retry. Set when a read fails with `NoAuth`.
+    retry_requests: Arc<Demand>,
+    /// Completes at the next such request. Set when a read fails with `NoAuth`.
     early_retry: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     /// The pause after the server has throttled a read. The engine sends no reads while it is set.
     throttle_pause: Option<Sleep>,

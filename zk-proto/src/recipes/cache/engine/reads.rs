@@ -11,8 +11,8 @@
 //!
 //! By default, however, the client does not resend a read that sets a watch. The read fails, and
 //! the mirror queues a new one, whose count starts at zero. The session would never detect such a
-//! read. So after one is lost, the engine sets `resends_watch_reads`, which has them resent too,
-//! until the mirror has caught up with the server.
+//! read. So after one is lost, the engine sets `is_recovering_from_lost_read`, which has them
+//! resent too, until the mirror has caught up with the server.
 
 use core::task::{Context, Poll};
 
@@ -76,7 +76,7 @@ impl Engine {
                     pending.read_kind,
                     read_mode,
                     wants_data,
-                    self.resends_watch_reads,
+                    self.is_recovering_from_lost_read,
                 )
             };
             self.reads.push_back(ReadInFlight { pending, connection_number: self.connection_number, read, is_probe });
@@ -103,7 +103,7 @@ impl Engine {
                 self.shared.with(|state| state.mirror.touch(&pending.path, pending.read_kind));
             }
             if matches!(answer, Answer::Lost) {
-                self.resends_watch_reads = true;
+                self.is_recovering_from_lost_read = true;
             }
             self.replies.push(Reply { pending, connection_number, answer, watcher });
         }

@@ -1,8 +1,8 @@
 //! Applies a batch of replies to a cache's [`Mirror`], and reacts to what they have shown.
 //!
 //! The mirror is the cache's copy of the tree, and a batch becomes one change of the view that
-//! callers see. Afterwards the [`Engine`] schedules retries for throttled and refused reads, and
-//! may switch to the recursive watch.
+//! callers see. Afterwards the [`Engine`] schedules retries for refused reads, including
+//! throttled ones, and may switch to the recursive watch.
 //!
 //! A *round* checks every node against the server. The mirror is *complete* once the reads of the
 //! current round are answered. A view is *stale* while it may be out of date.
@@ -51,39 +51,40 @@ enum Progress {
 impl Engine {
     /// Applies a batch of replies, and reacts to what they have shown.
     pub(super) fn handle_replies(&mut self, replies: Vec<Reply>) {
-        self.note_failed_reads(&replies);
+        self.handle_failed_reads(&replies);
         let summary = self.apply_replies(replies);
         if summary.progress == Progress::Complete {
-            self.resends_watch_reads = false;
+            self.is_recovering_from_lost_read = false;
         }
         self.schedule_retries(&summary);
         self.adjust_watch(&summary);
     }
 
-    /// Notes the reads that were lost with the current connection, or failed with `NoAuth`.
-    fn note_failed_reads(&mut self, replies: &[Reply]) {
+    /// Handles the reads that were lost with the current connection, or failed with `NoAuth`.
+    fn handle_failed_reads(&mut self, replies: &[Reply]) {
         for reply in replies {
             match &reply.answer {
                 // Further reads would fail too, until the next connection.
                 Answer::Lost if reply.connection_number == self.connection_number => self.is_connected = false,
-                Answer::Refused(Error::Server(ErrorCode::NoAuth)) => self.note_denial(&reply.pending.path),
+                Answer::Refused(Error::Server(ErrorCode::NoAuth)) => {
+                    let path: &str = &reply.pending.path;
+                    if *path == *self.root {
+                        // Callers of `synced` may be waiting for the result of this read.
+                        self.retry_requests.note_failure();
+                    }
+                    self.listen_for_early_retry();
+                }
                 _ => {}
             }
         }
     }
 
-    /// Handles a read that failed with `NoAuth`. Starts `early_retry`, a future that completes when
-    /// there is a reason to retry before the back-off is over, such as a call of `add_auth`.
-    fn note_denial(&mut self, path: &str) {
-        // Callers that wait for the cache to sync may be waiting for this read. `demand` is shared
-        // with them, and carries their requests for a retry.
-        if *path == *self.root {
-            self.demand.note_failure();
-        }
+    /// Lets a call of `synced` or `add_auth` cut the back-off short.
+    fn listen_for_early_retry(&mut self) {
         self.early_retry.get_or_insert_with(|| {
             let client = self.client.clone();
-            let demand = self.demand.clone();
-            Box::pin(async move { demand.next_attempt(&client).await })
+            let retry_requests = self.retry_requests.clone();
+            Box::pin(async move { retry_requests.next_attempt(&client).await })
         });
     }
 
@@ -113,7 +114,7 @@ impl Engine {
         ReplySummary { progress, is_throttled, has_long_list }
     }
 
-    /// Starts the timers after which throttled and refused reads are sent again.
+    /// Starts the timers for resending refused reads: a pause if throttled, otherwise a back-off.
     fn schedule_retries(&mut self, summary: &ReplySummary) {
         let is_complete = summary.progress == Progress::Complete;
         // A complete mirror has no throttled read left to send, so it needs no pause.

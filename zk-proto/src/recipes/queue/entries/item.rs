@@ -89,7 +89,7 @@ impl Item {
 
     /// Returns the item with its version incremented. Call it after rewriting the node with the
     /// same data, which is how a work queue counts claims.
-    pub(crate) fn set_again(mut self) -> Self {
+    pub(crate) fn with_next_version(mut self) -> Self {
         self.version = self.version.wrapping_add(1);
         self
     }

@@ -49,19 +49,22 @@ pub(super) enum Claimed {
     Changed,
 }
 
-/// The result of the transaction that creates a claim.
+/// Whether the transaction has created the claim.
 enum Created {
     /// The transaction with this zxid has created the claim. Also holds the item, if it was read
     /// afterwards.
-    Done(Zxid, Option<Item>),
+    Yes(Zxid, Option<Item>),
     /// The entry cannot be claimed, for this reason. Never `Claimed::Ours`.
-    Refused(Claimed),
+    No(Claimed),
 }
 
 impl Created {
+    /// Makes [`OwnNode::create`] search for the claim, because no reply has shown its zxid.
+    const SEARCH_FOR_ZXID: Option<Self> = None;
+
     /// For a claim that a search has found by its token, for example after a lost reply.
     fn found(czxid: Zxid) -> Self {
-        Self::Done(czxid, None)
+        Self::Yes(czxid, None)
     }
 }
 
@@ -73,6 +76,19 @@ struct ReadBack {
     item: Option<Item>,
 }
 
+/// When a worker reads the entry, and whether the claim's transaction counts the claim.
+#[derive(Debug)]
+pub(super) enum Strategy {
+    /// Sends the read right behind the claim. That saves a round trip, but the read is wasted if
+    /// the claim fails. Does not count.
+    PipelineRead,
+    /// For a contested claim, which will probably fail. The winner can count it afterwards, with
+    /// [`ClaimTarget::count`].
+    ReadAfterWinning,
+    /// The caller has read this item, and the transaction rewrites its data.
+    ReadFirstAndCount(Box<Item>),
+}
+
 /// An entry to claim.
 #[derive(Debug)]
 pub(super) struct ClaimTarget<'a> {
@@ -81,11 +97,7 @@ pub(super) struct ClaimTarget<'a> {
     /// The parent of the claims.
     pub(super) claims_path: &'a str,
     pub(super) token: String,
-    /// The entry as it was read, if claims are counted. Each claim then writes the same data again,
-    /// so that the entry's version is the count.
-    pub(super) counted: Option<Item>,
-    /// Whether the claim will probably fail, so that the entry is read only after it has succeeded.
-    pub(super) is_contested: bool,
+    pub(super) strategy: Strategy,
     /// The path of the entry.
     entry: String,
     /// The path of the claim.
@@ -100,8 +112,7 @@ impl<'a> ClaimTarget<'a> {
             session,
             claims_path,
             token,
-            counted: None,
-            is_contested: false,
+            strategy: Strategy::PipelineRead,
             entry: store.child(name),
             claim: child(claims_path, name),
         }
@@ -111,30 +122,32 @@ impl<'a> ClaimTarget<'a> {
         path::name(&self.entry)
     }
 
-    /// Returns the guard that deletes the claim when it is dropped. Create it before sending the
+    /// Returns the guard that deletes the claim when it is dropped. Call this before sending the
     /// transaction.
     pub(super) fn guard(&self) -> OwnNode {
         // The node at this path may be another worker's claim, so the guard deletes it only if its
         // data is this token.
         let leftover = Leftover::ByToken { path: self.claim.clone(), token: self.token.clone() };
-        OwnNode::expected(&self.store.client, self.session, self.claim.clone(), leftover)
+        OwnNode::before_create(&self.store.client, self.session, self.claim.clone(), leftover)
     }
 
     /// Returns the transaction that creates the claim. Its first operation fails if the entry is
-    /// gone. If claims are counted, that operation also increments the count.
+    /// gone. With `ReadFirstAndCount`, that operation also increments the count.
     pub(super) fn transaction(&self) -> Call<'_, Multi<'_>, Vec<OpResult>> {
-        let condition = match &self.counted {
-            Some(item) => Op::SetData(SetData { path: &self.entry, data: item.raw().into(), version: item.version() }),
-            None => Op::Check { path: &self.entry, version: None.into() },
+        let condition = match &self.strategy {
+            Strategy::ReadFirstAndCount(item) => {
+                Op::SetData(SetData { path: &self.entry, data: item.raw().into(), version: item.version() })
+            }
+            Strategy::PipelineRead | Strategy::ReadAfterWinning => {
+                Op::Check { path: &self.entry, version: None.into() }
+            }
         };
         let mut create = Create2::new(&self.claim, self.token.as_bytes()).mode(CreateMode::Ephemeral);
         create.acl = self.store.acl();
         self.store.client.multi().op(condition).create_with(create).in_session(self.session)
     }
 
-    /// Claims the entry, unless another worker has claimed it. If the entry is not contested, its
-    /// read is pipelined behind the claim. That saves a round trip, but the read is wasted if the
-    /// claim fails.
+    /// Claims the entry, unless another worker has claimed it.
     ///
     /// # Errors
     ///
@@ -150,8 +163,8 @@ impl<'a> ClaimTarget<'a> {
         let create = || with_parents(ensure, || self.create());
         let find = || async { Ok(search_shared(client, session, claim, token).await?.map(Created::found)) };
         match guard.create(create, find).await? {
-            Created::Done(czxid, item) => self.complete(guard, czxid, item).await,
-            Created::Refused(claimed) => {
+            Created::Yes(czxid, item) => self.complete(guard, czxid, item).await,
+            Created::No(claimed) => {
                 // No claim was created, so the guard has nothing to delete.
                 guard.forget();
                 Ok(claimed)
@@ -196,9 +209,9 @@ impl<'a> ClaimTarget<'a> {
             let claim = retry_in_session(client, || client.exists(&self.claim).in_session(session)).await?;
             Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == guard.created()))
         };
-        // The item with its new version, or `None` if the claim or the entry is gone.
-        let counted = match join(retry_in_session(client, set), still_holds_claim()).await {
-            (Ok(_), Ok(true)) => Some(item.set_again()),
+        // `None` if the claim or the entry is gone.
+        let updated_item = match join(retry_in_session(client, set), still_holds_claim()).await {
+            (Ok(_), Ok(true)) => Some(item.with_next_version()),
             (Ok(_), Ok(false)) => None,
             (Ok(_), Err(error)) => return Err(error),
             // An earlier attempt of this write may have been applied, and its reply lost.
@@ -209,39 +222,39 @@ impl<'a> ClaimTarget<'a> {
             (Err(Error::Server(ErrorCode::NoNode)), _) => None,
             (Err(error), _) => return Err(error),
         };
-        match counted {
+        match updated_item {
             Some(item) => Ok(Claimed::Ours(guard, Box::new(item))),
             None => guard.delete().await.map(|()| Claimed::Changed),
         }
     }
 
-    /// Creates the claim. Returns `None` if that has succeeded but no reply has shown the claim's
-    /// zxid. The caller then searches for the claim.
+    /// Makes one attempt to create the claim.
     async fn create(&self) -> Result<Option<Created>, Error> {
         let (written, read_back) = join(self.transaction().into_future(), self.read_back()).await;
         let results = match written {
             Ok(results) => results,
             Err(error) => {
                 let Some(reason) = why_unclaimable(&error) else { return Err(error) };
-                return Ok(Some(Created::Refused(reason)));
+                return Ok(Some(Created::No(reason)));
             }
         };
-        let Some(czxid) = zxid_of(&results).or(read_back.czxid) else { return Ok(None) };
-        Ok(Some(Created::Done(czxid, read_back.item)))
+        let Some(czxid) = zxid_of(&results).or(read_back.czxid) else { return Ok(Created::SEARCH_FOR_ZXID) };
+        Ok(Some(Created::Yes(czxid, read_back.item)))
     }
 
     /// Reads the claim's zxid, and the entry unless it is contested. The server executes the
     /// requests of a session in order, so these reads see a claim that was sent just before them.
     ///
-    /// A counted claim needs neither read: the entry was read before, and its write returns the
-    /// zxid.
+    /// `ReadFirstAndCount` needs neither read, because its write returns the zxid.
     async fn read_back(&self) -> ReadBack {
-        if self.counted.is_some() {
-            return ReadBack::default();
-        }
+        let reads_entry = match self.strategy {
+            Strategy::PipelineRead => true,
+            Strategy::ReadAfterWinning => false,
+            Strategy::ReadFirstAndCount(_) => return ReadBack::default(),
+        };
         let Self { store, session, token, .. } = self;
         let read = |path| store.client.get_data(path).in_session(*session).into_future();
-        let entry = async { if self.is_contested { None } else { read(&self.entry).await.ok() } };
+        let entry = async { if reads_entry { read(&self.entry).await.ok() } else { None } };
         let (claim, entry) = join(read(&self.claim), entry).await;
         let our_claim = claim.ok().filter(|(data, stat)| stat.ephemeral_owner == *session && data == token);
         let item = entry.map(|(data, stat)| Item::new(self.entry.clone(), store.name_format, data, &stat));
@@ -251,9 +264,12 @@ impl<'a> ClaimTarget<'a> {
     /// Finishes a successful claim: reads the entry, unless the item is known already.
     async fn complete(&self, mut guard: OwnNode, czxid: Zxid, item: Option<Item>) -> Result<Claimed, Error> {
         guard.was_created(czxid);
-        let item = match item.or_else(|| self.counted.clone().map(Item::set_again)) {
-            Some(item) => Some(item),
-            None => self.store.read(self.session, self.name()).await?,
+        let item = match (item, &self.strategy) {
+            (Some(item), _) => Some(item),
+            (None, Strategy::ReadFirstAndCount(item)) => Some(Item::clone(item).with_next_version()),
+            (None, Strategy::PipelineRead | Strategy::ReadAfterWinning) => {
+                self.store.read(self.session, self.name()).await?
+            }
         };
         match item {
             Some(item) => Ok(Claimed::Ours(guard, Box::new(item))),

@@ -122,7 +122,7 @@ pub(super) async fn claim_first_free(targets: &[ClaimTarget<'_>]) -> Result<Clai
     // Create the guards before sending, so that the marker and the claims are deleted even if this
     // future is dropped. `forget` disarms a guard whose node was not created.
     let marker_leftover = Leftover::Node { path: marker_path.clone() };
-    let marker_guard = OwnNode::expected(&store.client, *session, marker_path.clone(), marker_leftover);
+    let marker_guard = OwnNode::before_create(&store.client, *session, marker_path.clone(), marker_leftover);
     let claim_guards: Vec<_> = targets.iter().map(ClaimTarget::guard).collect();
 
     let mut create_marker = Create2::new(&marker_path, b"").mode(CreateMode::Ephemeral);

@@ -8,7 +8,7 @@
 
 use super::{
     Delivery, WorkQueue,
-    claim::{ClaimTarget, Claimed},
+    claim::{ClaimTarget, Claimed, Strategy},
     finish::Disposition,
 };
 use crate::{SessionId, client::Error, recipes::lock::LockGuard};
@@ -23,7 +23,7 @@ impl WorkQueue {
             let Some(item) = self.store.read(session, name).await? else {
                 return Ok(self.delivery_for(name, Claimed::Gone));
             };
-            target.counted = Some(item);
+            target.strategy = Strategy::ReadFirstAndCount(Box::new(item));
         }
         Ok(self.delivery_for(name, target.claim().await?))
     }
@@ -34,7 +34,7 @@ impl WorkQueue {
     /// If the item was claimed too often, moves it to the dead letters and returns `None`.
     pub(super) async fn claim_contested(&self, session: SessionId, name: &str) -> Result<Option<Delivery>, Error> {
         let mut target = self.claim_target(session, name);
-        target.is_contested = true;
+        target.strategy = Strategy::ReadAfterWinning;
         let claimed = match target.claim().await? {
             Claimed::Ours(own, item) if self.counts_claims() => target.count(own, *item).await?,
             claimed => claimed,
