@@ -71,17 +71,14 @@ pub fn drive<T, W: Clone>(
                 }
                 links.written(link);
             }
-            Action::Wait { timeout, .. } => {
-                let read = target.read(&mut buffer, timeout);
-                let Some(link) = open else { continue };
-                match read {
-                    Ok(count) => {
-                        input.extend_from_slice(&buffer[..count]);
-                        session.handle_input(link, &mut input, target.now());
-                    }
-                    Err(error) => session.handle_failure(link, &error, target.now()),
+            Action::Wait { timeout, .. } => match (open, target.read(&mut buffer, timeout)) {
+                (Some(link), Ok(count)) => {
+                    input.extend_from_slice(&buffer[..count]);
+                    session.handle_input(link, &mut input, target.now());
                 }
-            }
+                (Some(link), Err(error)) => session.handle_failure(link, &error, target.now()),
+                (None, _) => {}
+            },
             Action::End(end) => return end,
         }
     }
