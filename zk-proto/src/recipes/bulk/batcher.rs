@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::{
     Batch,
     apply::Writer,
-    queue::{Ticket, WriteQueue},
+    queue::{WriteId, WriteQueue},
 };
 use crate::{
     Chroot,
@@ -98,11 +98,10 @@ impl WriteBatcher {
     /// the client's [`request_timeout`](crate::client::Builder::request_timeout),
     /// [`Error::TimedOut`]: the write may still be applied.
     pub async fn write(&self, op: Op<'_>) -> Result<OpResult, Error> {
-        self.client.limit_call(self.write_unlimited(op)).await
+        self.client.limit_call(self.write_without_timeout(op)).await
     }
 
-    /// Implements `write`, without the client's request timeout.
-    async fn write_unlimited(&self, op: Op<'_>) -> Result<OpResult, Error> {
+    async fn write_without_timeout(&self, op: Op<'_>) -> Result<OpResult, Error> {
         // An invalid operation in a transaction would force the others to be resent as single
         // requests.
         op.validate().map_err(|error| Error::Invalid(Box::new(error)))?;
@@ -111,20 +110,20 @@ impl WriteBatcher {
         // Wait until the queue has room for a copy of the operation. The copy does not include the
         // chroot, the default ACL or the session's ids, so they do not count towards its size.
         let bytes = op.logged_bytes(&Chroot::default(), None, 0);
-        let ticket = self.queue.with(|queue| queue.join(bytes));
-        let _place = Place { batcher: self, ticket };
-        let admitted = poll_fn(|cx| self.queue.with(|queue| queue.poll_admitted(ticket, cx.waker()))).await;
-        admitted.map_err(|sent| self.stopped(sent))?;
+        let id = self.queue.with(|queue| queue.push(bytes));
+        let _guard = RemoveOnDrop { batcher: self, id };
+        let admitted = poll_fn(|cx| self.queue.with(|queue| queue.poll_admitted(id, cx.waker()))).await;
+        admitted.map_err(|sent| self.ended_error(sent))?;
 
         let op = op.into_owned();
-        self.change(|queue| queue.deposit(ticket, op));
-        let result = poll_fn(|cx| self.queue.with(|queue| queue.poll_result(ticket, cx.waker()))).await;
-        result.map_err(|sent| self.stopped(sent))?
+        self.update_and_start_sender(|queue| queue.set_op(id, op));
+        let result = poll_fn(|cx| self.queue.with(|queue| queue.poll_result(id, cx.waker()))).await;
+        result.map_err(|sent| self.ended_error(sent))?
     }
 
     /// Changes the queue, and starts the sender if it has work now.
-    fn change<T>(&self, change: impl FnOnce(&mut WriteQueue) -> T) -> T {
-        let (changed, must_start_sender) = self.queue.with(|queue| (change(queue), queue.claim_start()));
+    fn update_and_start_sender<T>(&self, change: impl FnOnce(&mut WriteQueue) -> T) -> T {
+        let (changed, must_start_sender) = self.queue.with(|queue| (change(queue), queue.try_start_sender()));
         if must_start_sender {
             let sender = Sender { queue: self.queue.clone(), is_done: false };
             self.client.spawn(|client| async move { sender.run(&client).await });
@@ -134,7 +133,7 @@ impl WriteBatcher {
 
     /// Returns the error for a write that was unfinished when the client ended. `sent` says whether
     /// it may have reached a server.
-    fn stopped(&self, sent: Sent) -> Error {
+    fn ended_error(&self, sent: Sent) -> Error {
         match client_ended_error(&self.client) {
             error if sent == Sent::No => error,
             Error::AuthFailed(_) => Error::Ended { end: End::AuthFailed, sent },
@@ -158,22 +157,21 @@ impl SharedQueue {
     fn with<T>(&self, change: impl FnOnce(&mut WriteQueue) -> T) -> T {
         let mut queue = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let changed = change(&mut queue);
-        let wakes = mem::take(&mut queue.wakes);
+        let to_wake = mem::take(&mut queue.to_wake);
         drop(queue);
-        wakes.into_iter().for_each(Waker::wake);
+        to_wake.into_iter().for_each(Waker::wake);
         changed
     }
 }
 
-/// A write's place in the queue, given up on drop.
-struct Place<'a> {
+struct RemoveOnDrop<'a> {
     batcher: &'a WriteBatcher,
-    ticket: Ticket,
+    id: WriteId,
 }
 
-impl Drop for Place<'_> {
+impl Drop for RemoveOnDrop<'_> {
     fn drop(&mut self) {
-        self.batcher.change(|queue| queue.leave(self.ticket));
+        self.batcher.update_and_start_sender(|queue| queue.remove(self.id));
     }
 }
 
@@ -194,24 +192,22 @@ impl Sender {
         let callers_gone = || poll_fn(|cx| self.queue.with(|queue| queue.poll_callers_gone(cx.waker())));
         loop {
             let mut batch = Batch::new(client);
-            // Fill the batch. `combines` is false while recent failures make the batcher send one
-            // request per write.
-            let combines = self.queue.with(|queue| {
-                queue.take(&mut batch);
-                queue.combines()
+            let mode = self.queue.with(|queue| {
+                queue.fill_batch(&mut batch);
+                queue.send_mode()
             });
             if batch.ops.is_empty() {
                 break;
             }
             let written = first! {
-                written = writer.clone().write(batch.ops, combines) => written,
+                written = writer.clone().write(batch.ops, mode) => written,
                 // Abandon the batch if all its callers have dropped their futures. Otherwise it
                 // would be retried for as long as the server throttles it.
                 () = callers_gone() => continue,
             };
             // The operations are dropped outside the lock, because that may run code of a caller.
             let results: Vec<_> = written.into_iter().map(|written| written.result).collect();
-            self.queue.with(|queue| queue.answer(results));
+            self.queue.with(|queue| queue.set_results(results));
             _ = client.timeout(MAX_CALLER_WAIT, callers_gone()).await;
         }
         self.is_done = true;

@@ -18,7 +18,7 @@ use std::{iter::Peekable, vec};
 
 use futures_core::Stream;
 
-use self::apply::Writer;
+use self::apply::{SendMode, Writer};
 use crate::{
     client::{Client, Error},
     recipes::support::write_budget::WriteBudget,
@@ -93,13 +93,12 @@ const MAX_OPERATIONS: usize = 1000;
 pub struct BulkWrites<'a, I: Iterator<Item = Op<'a>>> {
     writer: Writer,
     ops: Peekable<I>,
-    /// The batch in flight.
-    running: Option<Running<'a>>,
+    in_flight: Option<BatchFuture<'a>>,
     /// The results of the last batch that the stream has not yielded yet.
     written: vec::IntoIter<Written<'a>>,
 }
 
-type Running<'a> = Pin<Box<dyn Future<Output = Vec<Written<'a>>> + Send + 'a>>;
+type BatchFuture<'a> = Pin<Box<dyn Future<Output = Vec<Written<'a>>> + Send + 'a>>;
 
 /// An operation of [`BulkWrites`], and its result.
 #[derive(Clone, Debug)]
@@ -117,7 +116,7 @@ impl<'a, I: Iterator<Item = Op<'a>>> BulkWrites<'a, I> {
     pub fn new(client: &Client, ops: impl IntoIterator<IntoIter = I>) -> Self {
         let ops = ops.into_iter().peekable();
         let writer = Writer { client: client.pipelined(), timeout: client.request_timeout() };
-        Self { writer, ops, running: None, written: Vec::new().into_iter() }
+        Self { writer, ops, in_flight: None, written: Vec::new().into_iter() }
     }
 
     /// Limits the time of each request. When one takes longer, its operations fail with
@@ -157,18 +156,16 @@ impl<'a, I: Iterator<Item = Op<'a>>> Stream for BulkWrites<'a, I> {
             if let Some(written) = self.written.next() {
                 return Poll::Ready(Some(written));
             }
-            if let Some(running) = &mut self.running {
-                self.written = ready!(running.as_mut().poll(cx)).into_iter();
-                self.running = None;
+            if let Some(in_flight) = &mut self.in_flight {
+                self.written = ready!(in_flight.as_mut().poll(cx)).into_iter();
+                self.in_flight = None;
                 continue;
             }
             let batch = self.take_batch();
             if batch.ops.is_empty() {
                 return Poll::Ready(None);
             }
-            // Try the batch as one transaction before falling back to single requests.
-            let may_combine = true;
-            self.running = Some(Box::pin(self.writer.clone().write(batch.ops, may_combine)));
+            self.in_flight = Some(Box::pin(self.writer.clone().write(batch.ops, SendMode::TransactionFirst)));
         }
     }
 }

@@ -9,7 +9,7 @@ use super::{
         store::Store,
     },
     impl_consumer_methods, impl_producer_methods,
-    take::{TakeOptions, WallClock, millis},
+    take::{TakeOptions, WallClock, unix_millis},
 };
 use crate::client::{Client, Error};
 
@@ -75,7 +75,7 @@ impl DelayQueue {
     /// As [`Queue::put`](super::Queue::put).
     pub async fn put(&self, due: SystemTime, data: &[u8]) -> Result<Put, Error> {
         // The due time becomes part of the node's name, by which consumers sort the items.
-        self.store.put(Label::Rank(millis(due)), &[data]).await
+        self.store.put(Label::Rank(unix_millis(due)), &[data]).await
     }
 }
 

@@ -52,7 +52,7 @@ impl IdQueue {
     ///
     /// [`Error::Invalid`] if `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
-        WorkQueue::of_ids(client, path).map(Self)
+        WorkQueue::for_id_queue(client, path).map(Self)
     }
 
     /// Sets the parent of the claims: see [`WorkQueue::claims_below`].

@@ -83,7 +83,7 @@ impl PriorityQueue {
             PriorityLayout::Curator => NameFormat::CuratorPriority,
             PriorityLayout::Kazoo => NameFormat::Kazoo,
         };
-        self.store = self.store.with_entries(self.store.path.clone(), name_format);
+        self.store = self.store.with_path_and_format(self.store.path.clone(), name_format);
         self
     }
 

@@ -26,7 +26,7 @@ use crate::{
 
 /// With a limit up to this, a waiting producer simply lists the queue after each change. Such a
 /// list has about a kilobyte.
-const SHORT_LIST: usize = 20;
+const MAX_LIMIT_FOR_LISTING: usize = 20;
 
 /// How long a producer reuses its count of foreign children while the queue changes.
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(60);
@@ -36,10 +36,10 @@ impl Store {
     /// to wait.
     pub(super) async fn wait_for_room(&self) -> Result<bool, Error> {
         let Some((limit, when_full)) = self.limit else { return Ok(true) };
-        let counts_by_stat = when_full == WhenFull::Wait && limit > SHORT_LIST;
+        let counts_by_stat = when_full == WhenFull::Wait && limit > MAX_LIMIT_FOR_LISTING;
         let check_room = async {
             if counts_by_stat {
-                self.shows_room(self.stat().await?, limit).await
+                self.has_room_by_stat(self.stat().await?, limit).await
             } else {
                 self.has_fewer_entries_than(limit).await
             }
@@ -53,7 +53,7 @@ impl Store {
         }
         // The queue is full, and the caller wants to wait.
         loop {
-            let watcher = if counts_by_stat { self.watch_children().await? } else { None };
+            let watcher = if counts_by_stat { self.add_persistent_watch().await? } else { None };
             let has_room = match watcher {
                 Some(watcher) => self.wait_by_stat(watcher, limit).await?,
                 None => self.wait_by_list(limit).await?,
@@ -66,12 +66,11 @@ impl Store {
 
     /// Sets a persistent watch on the queue's node. Returns `None` if the server does not support
     /// such watches, or refuses this one.
-    async fn watch_children(&self) -> Result<Option<Watcher>, Error> {
+    async fn add_persistent_watch(&self) -> Result<Option<Watcher>, Error> {
         let client = &self.client;
         let watch = |session| {
             retry_in_session(client, move || client.add_watch(&self.path, AddWatchMode::Persistent).in_session(session))
         };
-        // Retries after a lost connection, and starts again in the next session after an expiry.
         match in_one_session(client, watch).await {
             Ok((_, watcher)) => Ok(Some(watcher)),
             Err(Error::Server(_)) => Ok(None),
@@ -83,7 +82,7 @@ impl Store {
     /// watch has ended.
     async fn wait_by_stat(&self, mut watcher: Watcher, limit: usize) -> Result<bool, Error> {
         let mut stat = self.stat().await?;
-        while !self.shows_room(stat, limit).await? {
+        while !self.has_room_by_stat(stat, limit).await? {
             stat = first! {
                 event = watcher.changed() => {
                     if event.is_err() {
@@ -115,7 +114,7 @@ impl Store {
 
     /// Returns whether a queue with this `Stat` has fewer entries than `limit`. Lists the queue if
     /// that depends on the foreign children and their cached count is out of date.
-    async fn shows_room(&self, stat: Option<Stat>, limit: usize) -> Result<bool, Error> {
+    async fn has_room_by_stat(&self, stat: Option<Stat>, limit: usize) -> Result<bool, Error> {
         let children = num_children(stat);
         let Some(Stat { pzxid, .. }) = stat else { return Ok(true) };
         if children < limit {

@@ -1,11 +1,11 @@
 //! Reads a node and all nodes below it, once.
 //!
-//! [`window`] decides which nodes to read next, and [`replies`] sends the requests and collects the
-//! replies. Begin reading at [`TreeWalk`].
+//! [`traversal`] decides which nodes to read next, and [`reader`] sends the requests and collects
+//! the replies. Begin reading at [`TreeWalk`].
 
 mod contents;
-mod replies;
-mod window;
+mod reader;
+mod traversal;
 
 use core::{
     fmt,
@@ -19,8 +19,8 @@ use futures_core::Stream;
 
 use self::{
     contents::{Contents, Parts},
-    replies::Replies,
-    window::Window,
+    reader::Reader,
+    traversal::Traversal,
 };
 use crate::{
     client::{Client, Error},
@@ -81,11 +81,10 @@ use crate::{
 /// nodes. So if many large nodes follow small ones, up to 1,024 large nodes can arrive at once.
 #[must_use = "streams do nothing unless polled"]
 pub struct TreeWalk<N = NodeData> {
-    /// The nodes that the walk reads ahead. This is not the session's request window.
-    window: Window,
-    replies: Replies,
+    traversal: Traversal,
+    reader: Reader,
     /// Converts the parts that were read into the caller's node type.
-    finish: fn(Contents) -> N,
+    convert: fn(Contents) -> N,
 }
 
 /// A node that a [`TreeWalk`] has read.
@@ -112,13 +111,13 @@ impl TreeWalk {
     /// [`Error::Invalid`] when `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         path::validate(path)?;
-        let finish = |contents: Contents| contents.data.expect("the data was requested");
-        Ok(Self { window: Window::new(path), replies: Replies::new(client), finish })
+        let convert = |contents: Contents| contents.data.expect("the data was requested");
+        Ok(Self { traversal: Traversal::new(path), reader: Reader::new(client), convert })
     }
 
     /// Also reads the ACL of each node. This costs one more request for each node.
     pub fn with_acl(self) -> TreeWalk<(NodeData, Vec<Acl>)> {
-        self.reading(Parts { data: true, stat: false, acl: true }, |contents| {
+        self.with_parts(Parts { data: true, stat: false, acl: true }, |contents| {
             (contents.data.expect("the data was requested"), contents.acl)
         })
     }
@@ -126,21 +125,21 @@ impl TreeWalk {
     /// Returns only the paths. Like [`stats_only`](Self::stats_only), this reads no data unless
     /// batching makes that cheaper.
     pub fn paths_only(self) -> TreeWalk<()> {
-        self.reading(Parts { data: false, stat: false, acl: false }, |_| ())
+        self.with_parts(Parts { data: false, stat: false, acl: false }, |_| ())
     }
 
     /// Reads the `Stat` of each node, and not its data. If the client [batches
     /// reads](Client::with_small_nodes) for nodes of up to 4 KiB, the walk reads the data and
     /// discards it, because reads of only a `Stat` cannot be batched.
     pub fn stats_only(self) -> TreeWalk<Stat> {
-        self.reading(Parts { data: false, stat: true, acl: false }, |contents| {
+        self.with_parts(Parts { data: false, stat: true, acl: false }, |contents| {
             contents.stat.expect("the stat was requested")
         })
     }
 
-    fn reading<N>(mut self, parts: Parts, finish: fn(Contents) -> N) -> TreeWalk<N> {
-        self.replies.parts = parts;
-        TreeWalk { window: self.window, replies: self.replies, finish }
+    fn with_parts<N>(mut self, parts: Parts, convert: fn(Contents) -> N) -> TreeWalk<N> {
+        self.reader.parts = parts;
+        TreeWalk { traversal: self.traversal, reader: self.reader, convert }
     }
 }
 
@@ -148,27 +147,27 @@ impl<N> TreeWalk<N> {
     /// Skips a node and its descendants, without reading them, if the filter returns false for the
     /// node's path. The filter is not called for the first node.
     pub fn filter(mut self, keeps: impl FnMut(&str) -> bool + Send + 'static) -> Self {
-        self.window.filter = Some(Box::new(keeps));
+        self.traversal.filter = Some(Box::new(keeps));
         self
     }
 
     /// Limits the walk to `depth` levels below the first node. With 0, it reads only the first
     /// node.
     pub fn max_depth(mut self, depth: usize) -> Self {
-        self.replies.max_depth = depth;
+        self.reader.max_depth = depth;
         self
     }
 
     /// Returns each node after all nodes below it, for deletions and sums.
     pub fn children_first(mut self) -> Self {
-        self.window.children_first = true;
+        self.traversal.children_first = true;
         self
     }
 
     /// Limits the time of each read. The walk ends with [`Error::TimedOut`] when one takes longer.
     /// Time spent waiting for the walk's earlier reads does not count.
     pub fn request_timeout(mut self, limit: Duration) -> Self {
-        self.replies.timeout = Some(limit);
+        self.reader.timeout = Some(limit);
         self
     }
 
@@ -187,33 +186,32 @@ impl<N> Stream for TreeWalk<N> {
     type Item = Result<WalkedNode<N>, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { window, replies, finish } = &mut *self;
+        let Self { traversal, reader, convert } = &mut *self;
         loop {
             // Keep reading ahead, even while complete nodes are waiting to be returned.
-            if window.is_due() {
-                window.request_ahead(replies);
+            if traversal.needs_refill() {
+                traversal.request_ahead(reader);
             }
-            if let Some(read) = window.next(replies) {
-                let node = read.outcome.map(*finish);
-                let walked = WalkedNode { path: read.path, depth: read.depth, is_last: read.is_last, node };
+            if let Some(WalkedNode { path, depth, is_last, node }) = traversal.pop_complete(reader) {
+                let walked = WalkedNode { path, depth, is_last, node: node.map(*convert) };
                 return Poll::Ready(Some(Ok(walked)));
             }
-            if window.is_empty() {
-                replies.clear();
+            if traversal.is_empty() {
+                reader.clear();
                 return Poll::Ready(None);
             }
-            // The next node is not complete yet. `take` returns how many replies it has processed.
-            match replies.take(cx) {
+            // The next node is not complete yet.
+            match reader.process_replies(cx) {
                 Ok(0) => {}
                 Ok(_) => continue,
                 Err(error) => {
-                    window.clear();
-                    replies.clear();
+                    traversal.clear();
+                    reader.clear();
                     return Poll::Ready(Some(Err(error)));
                 }
             }
             // If this sends new requests, loop again to poll them.
-            let newly_requested = window.request_ahead(replies);
+            let newly_requested = traversal.request_ahead(reader);
             if newly_requested == 0 {
                 return Poll::Pending;
             }

@@ -12,7 +12,6 @@ use crate::{Zxid, path, record::Stat, request::Version};
 pub struct Item {
     path: String,
     name_format: NameFormat,
-    /// The node's data.
     raw: Bytes,
     parts: Vec<Bytes>,
     created: Zxid,
@@ -21,9 +20,8 @@ pub struct Item {
 
 impl Item {
     pub(crate) fn new(path: String, name_format: NameFormat, raw: Bytes, stat: &Stat) -> Self {
-        // Curator's `DistributedQueue` packs several items into one node: see `VERSION` below.
-        let framed = if name_format.is_framed() { decode_frames(raw.clone()) } else { None };
-        let parts = framed.unwrap_or_else(|| vec![raw.clone()]);
+        let unpacked = if name_format.packs_items() { unpack_items(raw.clone()) } else { None };
+        let parts = unpacked.unwrap_or_else(|| vec![raw.clone()]);
         Self { path, name_format, raw, parts, created: stat.czxid, version: stat.version }
     }
 
@@ -80,7 +78,7 @@ impl Item {
 
     /// Returns the priority, due time or key that is encoded in the node's name.
     pub(crate) fn label(&self) -> Label<'_> {
-        self.name_format.entry(path::name(&self.path)).map_or(Label::Nothing, |entry| entry.label)
+        self.name_format.parse(path::name(&self.path)).map_or(Label::Nothing, |entry| entry.label)
     }
 
     pub(crate) fn raw(&self) -> &Bytes {
@@ -95,7 +93,7 @@ impl Item {
     }
 
     /// Returns how often the data was written since the node was created.
-    pub(crate) fn changes(&self) -> i32 {
+    pub(crate) fn write_count(&self) -> i32 {
         self.version
     }
 
@@ -156,44 +154,44 @@ impl Taken {
     }
 }
 
-// The format of an entry's data in Curator's `DistributedQueue`, called "frames" here:
+// The format of an entry's data in Curator's `DistributedQueue`:
 //
-// 1. `VERSION`, in four bytes.
-// 2. For each item: the byte `ITEM`, the item's length in four bytes, and the item.
-// 3. The byte `END`.
-const VERSION: u32 = 0x0001_0001;
-const ITEM: u8 = 1;
-const END: u8 = 2;
+// 1. `FORMAT_VERSION`, in four bytes.
+// 2. For each item: the byte `ITEM_TAG`, the item's length in four bytes, and the item.
+// 3. The byte `END_TAG`.
+const FORMAT_VERSION: u32 = 0x0001_0001;
+const ITEM_TAG: u8 = 1;
+const END_TAG: u8 = 2;
 
 /// Encodes items as the data of one entry.
-pub(crate) fn encode_frames(items: &[&[u8]]) -> Vec<u8> {
-    let mut data = VERSION.to_be_bytes().to_vec();
+pub(crate) fn pack_items(items: &[&[u8]]) -> Vec<u8> {
+    let mut data = FORMAT_VERSION.to_be_bytes().to_vec();
     for item in items {
-        data.push(ITEM);
+        data.push(ITEM_TAG);
         // An item that is too long for an `i32` is too long for a request, which is refused.
         data.extend(i32::try_from(item.len()).unwrap_or(i32::MAX).to_be_bytes());
         data.extend_from_slice(item);
     }
-    data.push(END);
+    data.push(END_TAG);
     data
 }
 
-/// Decodes the items of an entry. Returns `None` when the data is not in frames.
-fn decode_frames(mut data: Bytes) -> Option<Vec<Bytes>> {
-    if data.try_get_u32().ok()? != VERSION {
+/// Decodes the items of an entry. Returns `None` when the data is not in Curator's format.
+fn unpack_items(mut data: Bytes) -> Option<Vec<Bytes>> {
+    if data.try_get_u32().ok()? != FORMAT_VERSION {
         return None;
     }
     let mut items = Vec::new();
     loop {
         match data.try_get_u8().ok()? {
-            ITEM => {
+            ITEM_TAG => {
                 let length = usize::try_from(data.try_get_i32().ok()?).ok()?;
                 if length > data.len() {
                     return None;
                 }
                 items.push(data.split_to(length));
             }
-            END => return Some(items),
+            END_TAG => return Some(items),
             _ => return None,
         }
     }
@@ -218,11 +216,11 @@ mod tests {
     }
 
     #[test]
-    fn only_well_formed_frames_of_curators_layouts_are_decoded() {
-        let framed = b"\x00\x01\x00\x01\x01\x00\x00\x00\x01a\x01\x00\x00\x00\x01b\x02";
-        assert_eq!(item(NameFormat::Curator, "queue-0000000001", framed).parts(), [&b"a"[..], b"b"]);
+    fn only_well_formed_items_of_curators_layouts_are_decoded() {
+        let packed = b"\x00\x01\x00\x01\x01\x00\x00\x00\x01a\x01\x00\x00\x00\x01b\x02";
+        assert_eq!(item(NameFormat::Curator, "queue-0000000001", packed).parts(), [&b"a"[..], b"b"]);
         assert_eq!(item(NameFormat::Curator, "queue-0000000001", b"plain").parts(), [&b"plain"[..]]);
-        assert_eq!(item(NameFormat::Simple, "qn-0000000001", framed).parts(), [&framed[..]]);
+        assert_eq!(item(NameFormat::Simple, "qn-0000000001", packed).parts(), [&packed[..]]);
         let empty = item(NameFormat::Curator, "queue-0000000001", b"\x00\x01\x00\x01\x02");
         assert_eq!((empty.parts().len(), empty.data().len()), (0, 0));
     }
@@ -233,7 +231,7 @@ mod tests {
     #[test]
     fn any_number_of_items_survives_a_round_trip() {
         for items in [vec![], vec![&b""[..]], vec![&b"one"[..], b"", b"\x02\x01"]] {
-            let decoded = decode_frames(encode_frames(&items).into());
+            let decoded = unpack_items(pack_items(&items).into());
             assert_eq!(decoded, Some(items.iter().map(|item| Bytes::copy_from_slice(item)).collect()));
         }
     }
@@ -241,7 +239,7 @@ mod tests {
     #[test]
     fn truncated_or_foreign_data_is_not_decoded() {
         for end in 0..HELLO.len() {
-            assert_eq!(decode_frames(Bytes::from_static(&HELLO[..end])), None, "{end}");
+            assert_eq!(unpack_items(Bytes::from_static(&HELLO[..end])), None, "{end}");
         }
         for other in [
             &b"hello"[..],
@@ -249,7 +247,7 @@ mod tests {
             b"\x00\x01\x00\x01\x03",
             b"\x00\x01\x00\x01\x01\xFF\xFF\xFF\xFF\x02",
         ] {
-            assert_eq!(decode_frames(Bytes::from_static(other)), None, "{other:?}");
+            assert_eq!(unpack_items(Bytes::from_static(other)), None, "{other:?}");
         }
     }
 }

@@ -46,7 +46,7 @@ impl Store {
     /// put of that entry was lost.
     ///
     /// False proves nothing: a consumer may have taken the entry, or listing the queue has failed.
-    pub(crate) async fn has_lost_put(&self, prefix: &str) -> bool {
+    pub(crate) async fn has_entry_with_prefix(&self, prefix: &str) -> bool {
         let list = self.list_since_last_disconnect();
         // Other puts can find the request for as long as any put waits for it.
         let _registered = Registry::add(&self.client, &self.path, list.clone());

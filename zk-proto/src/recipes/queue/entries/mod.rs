@@ -3,22 +3,22 @@
 //! * [`store`] represents the parent of the entries, and reads from it.
 //! * [`name_format`] writes and parses the entry names of each library.
 //! * [`item`] is an entry that was read, with its data.
-//! * [`backlog`] caches the child list of a long queue from one take to the next.
+//! * [`list_cache`] caches the child list of a long queue from one take to the next.
 //! * [`random`] spreads competing consumers over the first entries.
 //!
 //! Four modules support writes:
 //!
 //! * A [`receipt`] proves that a transaction was applied.
 //! * [`lost_puts`] looks for the entry of a put that has neither a reply nor a receipt.
-//! * [`number`] skips sequence numbers that are in use.
-//! * [`protection`] chooses the ACL of an item that is moved or put back.
+//! * [`sequence`] skips sequence numbers that are in use.
+//! * [`acl`] chooses the ACL of an item that is moved or put back.
 
-pub(super) mod backlog;
+pub(super) mod acl;
 pub(super) mod item;
+pub(super) mod list_cache;
 mod lost_puts;
 pub(super) mod name_format;
-pub(super) mod number;
-pub(super) mod protection;
 pub(super) mod random;
 pub(super) mod receipt;
+pub(super) mod sequence;
 pub(super) mod store;

@@ -80,7 +80,7 @@ impl NameFormat {
     }
 
     /// Returns whether names contain a UUID, so that no two entries ever have the same name.
-    pub(crate) fn is_unique(self) -> bool {
+    pub(crate) fn has_uuid(self) -> bool {
         match self {
             Self::Native | Self::NativePriority => true,
             Self::Simple | Self::Kazoo | Self::Curator | Self::CuratorPriority | Self::Delay | Self::Id => false,
@@ -95,7 +95,7 @@ impl NameFormat {
     /// with the same name. So such formats need a persistent parent. Kazoo's workers also fail when
     /// the node that they watch is deleted.
     pub(crate) fn parent_mode(self) -> CreateMode {
-        if self.is_unique() { CreateMode::Container } else { CreateMode::Persistent }
+        if self.has_uuid() { CreateMode::Container } else { CreateMode::Persistent }
     }
 
     /// Returns whether a new entry may come before older ones.
@@ -107,7 +107,7 @@ impl NameFormat {
     }
 
     /// Returns whether the data is in Curator's item format, which can hold several items.
-    pub(crate) fn is_framed(self) -> bool {
+    pub(crate) fn packs_items(self) -> bool {
         match self {
             Self::Curator | Self::CuratorPriority | Self::Delay | Self::Id => true,
             Self::Native | Self::NativePriority | Self::Simple | Self::Kazoo => false,
@@ -115,7 +115,7 @@ impl NameFormat {
     }
 
     /// Parses a name. Returns `None` when it is not in this format.
-    pub(crate) fn entry(self, name: &str) -> Option<Entry<'_>> {
+    pub(crate) fn parse(self, name: &str) -> Option<Entry<'_>> {
         let (label, number) = match self {
             Self::Native => (Label::Nothing, strip_guid(name.strip_prefix("e-")?)?),
             Self::NativePriority => {
@@ -152,8 +152,8 @@ impl NameFormat {
     ///
     /// When the counter is exhausted (ZOOKEEPER-3249), entries with the same number have no
     /// order.
-    pub(crate) fn in_order<'a>(self, names: impl Iterator<Item = &'a str>) -> Vec<Entry<'a>> {
-        let mut entries: Vec<_> = names.filter_map(|name| self.entry(name)).collect();
+    pub(crate) fn parse_sorted<'a>(self, names: impl Iterator<Item = &'a str>) -> Vec<Entry<'a>> {
+        let mut entries: Vec<_> = names.filter_map(|name| self.parse(name)).collect();
         let reference = entries.first().map(Entry::number);
         entries.sort_by_key(|entry| entry.sort_key(reference));
         entries
@@ -271,7 +271,7 @@ mod tests {
         ];
         for Case { name_format, label, name } in cases {
             assert_eq!(name_format.prefix(label, GUID) + "0000000007", name);
-            let entry = name_format.entry(name).unwrap_or_else(|| panic!("{name} is one of {name_format:?}"));
+            let entry = name_format.parse(name).unwrap_or_else(|| panic!("{name} is one of {name_format:?}"));
             assert_eq!((entry.label, Some(entry.number)), (label, Number::parse("0000000007")));
         }
     }
@@ -295,7 +295,7 @@ mod tests {
         ];
         for Case { name_format, label, expected } in cases {
             let name = name_format.prefix(label, GUID) + "0000000007";
-            assert_eq!(name_format.entry(&name).map(|entry| entry.label), Some(expected), "{name}");
+            assert_eq!(name_format.parse(&name).map(|entry| entry.label), Some(expected), "{name}");
         }
     }
 
@@ -320,11 +320,11 @@ mod tests {
             (NameFormat::Id, "queue-0000000007"),
         ];
         for (name_format, name) in table {
-            assert_eq!(name_format.entry(name), None, "{name_format:?}: {name}");
+            assert_eq!(name_format.parse(name), None, "{name_format:?}: {name}");
         }
         for name_format in FORMATS {
             for name in ["", "config", "receipts", "0000000007", "e-", "entry-", "queue-", "queue-|"] {
-                assert_eq!(name_format.entry(name), None, "{name_format:?}: {name}");
+                assert_eq!(name_format.parse(name), None, "{name_format:?}: {name}");
             }
         }
     }
@@ -337,21 +337,21 @@ mod tests {
             let expected: Vec<_> = ranks.iter().map(|rank| named(name_format, *rank, "0000000003")).collect();
             assert!(expected.is_sorted(), "other clients sort them as text: {expected:?}");
             let reversed = expected.iter().rev().map(String::as_str);
-            let order: Vec<_> = name_format.in_order(reversed).iter().map(|entry| entry.name).collect();
+            let order: Vec<_> = name_format.parse_sorted(reversed).iter().map(|entry| entry.name).collect();
             assert_eq!(order, expected);
         }
         // These times have eight and nine digits, so sorting them as text would give the wrong
         // order.
         let early = named(NameFormat::Delay, 0xFFFF_FFFF, "0000000009");
         let late = named(NameFormat::Delay, 1 << 32, "0000000001");
-        let order = NameFormat::Delay.in_order([late.as_str(), "config", early.as_str()].into_iter());
+        let order = NameFormat::Delay.parse_sorted([late.as_str(), "config", early.as_str()].into_iter());
         assert_eq!(order.iter().map(|entry| entry.name).collect::<Vec<_>>(), [&early, &late]);
     }
 
     #[test]
     fn a_counter_past_its_end_sorts_after_earlier_numbers() {
         let names = ["qn--2147483648", "qn-2147483647", "qn-2147483646"];
-        let order: Vec<_> = NameFormat::Simple.in_order(names.into_iter()).iter().map(|entry| entry.name).collect();
+        let order: Vec<_> = NameFormat::Simple.parse_sorted(names.into_iter()).iter().map(|entry| entry.name).collect();
         // `i32::MAX` and the wrapped, negative number both mean that the counter is exhausted. They
         // compare as equal, and so keep the order of the input.
         assert_eq!(order, ["qn-2147483646", "qn--2147483648", "qn-2147483647"]);

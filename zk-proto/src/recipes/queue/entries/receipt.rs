@@ -14,8 +14,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{
-    number::skip_numbers,
-    protection::{has_scheme, is_hidden},
+    acl::{has_masked_digest, has_scheme},
+    sequence::skip_numbers,
 };
 use crate::{
     SessionId,
@@ -46,16 +46,15 @@ pub(crate) enum OnDrop {
     Delete,
     /// If the receipt exists, the transaction has deleted an entry that no consumer got. The entry
     /// is put back, and the receipt deleted.
-    PutBack(Entry),
+    PutBack(DeletedEntry),
 }
 
-/// An entry as it was before its deletion.
 #[derive(Clone, Debug)]
-pub(crate) struct Entry {
+pub(crate) struct DeletedEntry {
     pub(crate) path: String,
     /// The prefix for a new sequential node, used if `path` is taken: the queue's node was created
     /// again, and has an entry of the same name.
-    pub(crate) prefix: String,
+    pub(crate) fallback_prefix: String,
     /// The mode of the queue's node, if that has to be created again.
     pub(crate) parent_mode: CreateMode,
     pub(crate) parent_acl: Option<Arc<[Acl]>>,
@@ -70,7 +69,7 @@ pub(crate) struct Receipt {
     session: SessionId,
     path: String,
     /// Tells whether a stalled server may still deliver the transaction after its reply was lost.
-    write: LateWriteTracker,
+    tracker: LateWriteTracker,
     pub(crate) on_drop: OnDrop,
 }
 
@@ -80,8 +79,8 @@ impl Receipt {
         // The usual helper, `with_remedy`, provides the tracker only after the reply. The receipt's
         // `Drop` needs it even if the caller's future is dropped while the transaction is in
         // flight.
-        let write = LateWriteTracker::begin(client);
-        Self { client: client.clone(), session, path: child(parent, guid), write, on_drop }
+        let tracker = LateWriteTracker::begin(client);
+        Self { client: client.clone(), session, path: child(parent, guid), tracker, on_drop }
     }
 
     pub(crate) fn session(&self) -> SessionId {
@@ -100,23 +99,23 @@ impl Receipt {
 
     /// Returns whether a lost transaction with this receipt was applied. If the receipt is missing
     /// but the transaction may still arrive, calls `resend`, so that the late copy fails.
-    /// `fix_failure` gets the error of a failed resend, and returns whether to resend again. See
+    /// `prepare_resend` gets the error of a failed resend, and returns whether to resend again. See
     /// [`LateWriteTracker::resend_with_receipt`].
     ///
     /// # Errors
     ///
     /// When the session has ended, or the server refuses.
-    pub(crate) async fn settle<S, P>(
+    pub(crate) async fn confirm_or_resend<S, P>(
         &self,
         resend: impl Fn() -> S,
-        fix_failure: impl Fn(Error) -> P,
+        prepare_resend: impl Fn(Error) -> P,
     ) -> Result<bool, Error>
     where
         S: Future<Output = Result<(), Error>>,
         P: Future<Output = Result<bool, Error>>,
     {
-        let is_there = || async { Ok(exists_now(&self.client, self.session, &self.path).await?.is_some()) };
-        Box::pin(self.write.resend_with_receipt(&self.client, is_there, resend, fix_failure)).await
+        let receipt_exists = || async { Ok(exists_now(&self.client, self.session, &self.path).await?.is_some()) };
+        Box::pin(self.tracker.resend_with_receipt(&self.client, receipt_exists, resend, prepare_resend)).await
     }
 }
 
@@ -130,13 +129,13 @@ impl Drop for Receipt {
                 // While the receipt exists, a late copy of the transaction fails with `NodeExists`.
                 // So delete it only when no stalled server can deliver such a copy any more.
                 let receipt = Leftover::Node { path: std::mem::take(&mut self.path) };
-                self.write.remove_when_settled(client, session, RemoveThenSweep::new(receipt, self.write));
+                self.tracker.remove_when_settled(client, session, RemoveThenSweep::new(receipt, self.tracker));
             }
             OnDrop::PutBack(entry) => {
                 // Recreate the entry in the background. If a stalled server may still deliver the
                 // transaction, keep checking for the receipt afterwards.
                 let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
-                clean_up(client, session, RemoveThenSweep::new(put_back, self.write));
+                clean_up(client, session, RemoveThenSweep::new(put_back, self.tracker));
             }
         }
     }
@@ -148,7 +147,7 @@ impl Drop for Receipt {
 #[derive(Clone)]
 struct PutBack {
     receipt: String,
-    entry: Entry,
+    entry: DeletedEntry,
 }
 
 impl Removable for PutBack {
@@ -163,14 +162,16 @@ impl Removable for PutBack {
 
 /// Puts an entry back in its place, if the transaction with this receipt has deleted it. If its
 /// name is taken by now, the entry gets a new number.
-async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &Entry) -> Result<(), Error> {
-    let mut mode = CreateMode::Persistent;
-    let mut skipped = 0;
+async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &DeletedEntry) -> Result<(), Error> {
+    let mut name = Name::Original;
     let queue = path::parent(&entry.path).unwrap_or("/");
     let temporary_child = format!("{}-placeholder", entry.path);
     let mut acl: Option<Vec<_>> = entry.acl.as_ref().map(|acl| acl.iter().map(replace_masked_digest).collect());
     while exists_behind_sync(client, session, receipt).await?.is_some() {
-        let path = if mode.is_sequential() { &entry.prefix } else { &entry.path };
+        let (path, mode, skipped) = match name {
+            Name::Original => (&entry.path, CreateMode::Persistent, 0),
+            Name::Sequential { skipped } => (&entry.fallback_prefix, CreateMode::PersistentSequential, skipped),
+        };
         let mut create = Create2::new(path, &entry.data).mode(mode);
         create.acl = acl.as_deref();
         let multi = skip_numbers(client.multi(), &temporary_child, skipped)
@@ -187,22 +188,39 @@ async fn put_back(client: &Client, session: SessionId, receipt: &str, entry: &En
             Some(ErrorCode::InvalidAcl) if acl.iter().flatten().any(has_auth_scheme) => {
                 acl.iter_mut().for_each(|acl| acl.retain(|acl_entry| !has_auth_scheme(acl_entry)));
             }
-            // The old name is taken, so let the server choose a new sequence number.
-            Some(ErrorCode::NodeExists) if !mode.is_sequential() => {
-                mode = CreateMode::PersistentSequential;
-            }
-            // That number is taken too. Skip it by creating and deleting `temporary_child`.
-            Some(ErrorCode::NodeExists) if skipped < MAX_SKIPPED_NUMBERS => skipped += 1,
+            Some(ErrorCode::NodeExists) => name = name.after_conflict().ok_or(error)?,
             _ => return Err(error),
         }
     }
     Ok(())
 }
 
+/// The name under which an entry is put back.
+#[derive(Clone, Copy)]
+enum Name {
+    Original,
+    /// The server appends a new sequence number, after `skipped` numbers that are in use.
+    Sequential {
+        skipped: usize,
+    },
+}
+
+impl Name {
+    fn after_conflict(self) -> Option<Self> {
+        match self {
+            Self::Original => Some(Self::Sequential { skipped: 0 }),
+            Self::Sequential { skipped } if skipped < MAX_SKIPPED_NUMBERS => {
+                Some(Self::Sequential { skipped: skipped + 1 })
+            }
+            Self::Sequential { .. } => None,
+        }
+    }
+}
+
 /// Servers mask the digests in an ACL for clients without `ADMIN`, so those cannot be copied. This
 /// grants their permissions to this consumer instead, through the `auth` scheme.
 fn replace_masked_digest(acl_entry: &Acl) -> Acl {
-    if is_hidden(acl_entry) { Acl::creator(acl_entry.perms) } else { acl_entry.clone() }
+    if has_masked_digest(acl_entry) { Acl::creator(acl_entry.perms) } else { acl_entry.clone() }
 }
 
 fn has_auth_scheme(acl_entry: &Acl) -> bool {

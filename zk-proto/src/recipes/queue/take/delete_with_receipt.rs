@@ -1,6 +1,6 @@
 //! Deletes a queue's *entry*, the node that stores an item, and leaves proof of who deleted it.
 //!
-//! One transaction deletes the entry and creates a [*receipt*](receipt): an ephemeral node with a
+//! One transaction deletes the entry and creates a [`Receipt`]: an ephemeral node with a
 //! unique name. If the reply is lost, the consumer looks for its receipt.
 //!
 //! The [`Receipt`] value is a guard, which cleans up in the background when it is dropped. This
@@ -24,9 +24,9 @@ use crate::{
     code::ErrorCode,
     recipes::{
         queue::entries::{
+            acl::acl_to_copy,
             item::Item,
-            protection::acl_to_keep,
-            receipt::{self, OnDrop, Receipt},
+            receipt::{DeletedEntry, OnDrop, Receipt},
             store::Store,
         },
         support::{
@@ -47,13 +47,13 @@ impl Store {
     /// Returns the ACL to create the entry with if it has to be [put back](OnDrop::PutBack).
     pub(super) async fn acl_for_put_back(&self, session: SessionId, name: &str) -> Result<Option<Arc<[Acl]>>, Error> {
         // No read is needed if entries are never put back, or if the queue sets the ACL itself.
-        if self.receipts.is_none() || self.acl.is_some() {
+        if self.receipts_path.is_none() || self.acl.is_some() {
             return Ok(self.acl.clone());
         }
-        let old_path = self.child(name);
+        let old_path = self.child_path(name);
         // An entry is put back under its old name, if that is still free.
         let new_path = &old_path;
-        acl_to_keep(&self.client, session, &old_path, new_path).await
+        acl_to_copy(&self.client, session, &old_path, new_path).await
     }
 
     /// Deletes an entry, and creates a receipt below the node `receipts_path`, in one transaction.
@@ -65,10 +65,9 @@ impl Store {
         receipts_path: &str,
     ) -> Result<DeleteOutcome, Error> {
         let guid = Guid::new(&self.client, session).dashed();
-        let entry = receipt::Entry {
+        let entry = DeletedEntry {
             path: item.path().to_string(),
-            // A new name in the queue's name format, in case the old one is taken by then.
-            prefix: self.child(&self.name_format.prefix(item.label(), &guid)),
+            fallback_prefix: self.child_path(&self.name_format.prefix(item.label(), &guid)),
             parent_mode: self.name_format.parent_mode(),
             parent_acl: self.acl.clone(),
             data: item.raw().clone(),
@@ -76,16 +75,14 @@ impl Store {
         };
         // If this future is dropped before the result is known, the receipt puts the entry back.
         let receipt = Receipt::new(&self.client, session, receipts_path, &guid, OnDrop::PutBack(entry));
-        // `with_remedy` runs `send`, and passes its output to `remedy`, with a tracker that knows
-        // whether a stalled server may still deliver a lost transaction. Both closures need the
-        // receipt, so it is part of that output.
+        // `resolve` gets the output of `send`. Both need the receipt, so it is part of that output.
         let send = || async move {
             let result = self.send_delete_with_receipt(&receipt, item).await;
             (receipt, result)
         };
-        let remedy =
+        let resolve =
             |tracker, (receipt, result)| self.handle_transaction_result(tracker, receipt, result, item, receipts_path);
-        with_remedy(&self.client, send, remedy).await
+        with_remedy(&self.client, send, resolve).await
     }
 
     /// Decides what the transaction has done, and tells the receipt what is left to clean up.
@@ -129,7 +126,7 @@ impl Store {
             Some((DELETE_ENTRY, ErrorCode::BadVersion)) => Ok(DeleteOutcome::Retry),
             // The parent of the receipts is missing, so create it.
             Some((CREATE_RECEIPT, ErrorCode::NoNode)) => {
-                self.ensure(receipts_path).await.map(|()| DeleteOutcome::Retry)
+                self.ensure_path(receipts_path).await.map(|()| DeleteOutcome::Retry)
             }
             None if error.code() == Some(ErrorCode::ThrottledOp) => Ok(DeleteOutcome::Throttled),
             Some(_) | None => Err(error),
@@ -145,10 +142,10 @@ impl Store {
         receipts_path: &str,
     ) -> Result<DeleteOutcome, Error> {
         let resend = || self.send_delete_with_receipt(receipt, item);
-        let fix_failure = |error| self.fix_failed_resend(error, receipts_path);
-        // `settle` looks for the receipt. If it is missing but a stalled server may still deliver
-        // the transaction, `settle` resends it, so that the late copy fails.
-        let was_applied = match receipt.settle(resend, fix_failure).await {
+        let prepare_resend = |error| self.prepare_resend(error, receipts_path);
+        // If the receipt is missing but a stalled server may still deliver
+        // the transaction, this resends it, so that the late copy fails.
+        let was_applied = match receipt.confirm_or_resend(resend, prepare_resend).await {
             Ok(was_applied) => was_applied,
             // `on_drop` stays `PutBack`: a background task finds out later, and puts the entry back
             // if it was deleted.
@@ -171,10 +168,10 @@ impl Store {
 
     /// Prepares the next resend after one has failed. Returns false if the entry is gone or has
     /// changed, so that no copy of the transaction can succeed.
-    async fn fix_failed_resend(&self, error: Error, receipts_path: &str) -> Result<bool, Error> {
+    async fn prepare_resend(&self, error: Error, receipts_path: &str) -> Result<bool, Error> {
         match failed_operation(&error) {
             Some((DELETE_ENTRY, ErrorCode::NoNode | ErrorCode::BadVersion)) => return Ok(false),
-            Some((CREATE_RECEIPT, ErrorCode::NoNode)) => self.ensure(receipts_path).await?,
+            Some((CREATE_RECEIPT, ErrorCode::NoNode)) => self.ensure_path(receipts_path).await?,
             // Accepts a lost connection, backs off after throttling, and returns other errors.
             _ => recover_in_session(&self.client, error).await?,
         }

@@ -4,11 +4,8 @@
 //! The consumer chooses from one of two lists:
 //!
 //! * For a short queue, each take reads the child list.
-//! * For a long queue, that would be too expensive. The client caches the child list from one take
-//!   to the next, as the [*kept list*](super::entries::backlog).
-//!
-//! `Store::backlog` holds the kept list. A chosen entry is *overtaken* if another must be taken
-//! first. An entry's *rank* is the priority or due time in its name.
+//! * For a long queue, that would be too expensive. The client [caches](super::entries::list_cache)
+//!   the child list from one take to the next.
 
 mod delete;
 mod delete_with_receipt;
@@ -23,15 +20,15 @@ use std::{
 };
 
 use super::entries::{
-    backlog::Choice,
     item::Taken,
+    list_cache::choose::Choice,
     name_format::{Entry, Label},
     random::with_random_start,
     store::{Store, TIMED_OUT_UNAPPLIED, WatchedChildren, in_one_session},
 };
 use crate::{
     SessionId,
-    client::{Error, WatchEnd},
+    client::Error,
     code::ErrorCode,
     recipes::{
         lock::Lock,
@@ -83,7 +80,7 @@ impl TakeOptions {
 }
 
 /// Returns the milliseconds since 1970, as they are written in names.
-pub(super) fn millis(time: SystemTime) -> i64 {
+pub(super) fn unix_millis(time: SystemTime) -> i64 {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
@@ -91,7 +88,7 @@ pub(super) fn millis(time: SystemTime) -> i64 {
 /// Returns the time from `now` to `due`, which is in milliseconds since 1970. Zero if it has
 /// passed.
 fn until(due: i64, now: SystemTime) -> Duration {
-    Duration::from_millis(u64::try_from(due.saturating_sub(millis(now))).unwrap_or(0))
+    Duration::from_millis(u64::try_from(due.saturating_sub(unix_millis(now))).unwrap_or(0))
 }
 
 /// The result of taking from a list of entries.
@@ -100,13 +97,20 @@ enum Search {
     /// Other consumers were faster, or the session of the list has ended. List again.
     Stale,
     /// There is no entry, or none is due before `until_due` has passed.
-    Nothing {
+    NoneDue {
         until_due: Option<Duration>,
-        /// The kept list's count of added entries. The take waits for it to change. Without a kept
-        /// list, it is 0 and unused.
-        arrivals: u64,
+        /// The cached list's count of added entries. The take waits for it to change. Without a
+        /// cached list, it is 0 and unused.
+        insertions: u64,
     },
     TimedOut,
+}
+
+/// What follows one attempt to take an entry or to wait for one.
+enum NextStep {
+    Return(Taken),
+    Retry,
+    TimeOut,
 }
 
 impl Store {
@@ -114,64 +118,57 @@ impl Store {
     pub(super) fn take<'a>(
         &'a self,
         options: &'a TakeOptions,
-        wait_limit: WaitLimit,
+        mut wait_limit: WaitLimit,
     ) -> BoxFuture<'a, Result<Option<Taken>, Error>> {
-        Box::pin(self.take_or_wait(options, wait_limit))
+        Box::pin(async move {
+            let _lock_guard = match &options.consumer_lock {
+                Some(lock) => match wait_limit.timeout(lock.acquire()).await? {
+                    Some(Err(error)) if may_skip_lock(&error) => None,
+                    Some(guard) => Some(guard?),
+                    None => return Ok(None),
+                },
+                None => None,
+            };
+            loop {
+                let Some(is_cached) = wait_limit.timeout(self.prepare_cached_list()).await? else { return Ok(None) };
+                let next = if is_cached? {
+                    self.take_or_wait_cached(options, &mut wait_limit).await?
+                } else {
+                    self.take_or_wait_uncached(options, &mut wait_limit).await?
+                };
+                match next {
+                    NextStep::Return(taken) => return Ok(Some(taken)),
+                    NextStep::Retry => {}
+                    NextStep::TimeOut => return Ok(None),
+                }
+            }
+        })
     }
 
-    /// The body of `take`. Each `wait_limit.wait_for` returns `None` when the caller's time is up.
-    async fn take_or_wait(&self, options: &TakeOptions, mut wait_limit: WaitLimit) -> Result<Option<Taken>, Error> {
-        let consumer_lock = match &options.consumer_lock {
-            Some(lock) => match wait_limit.wait_for(lock.acquire()).await? {
-                // Continue without the lock, which only spares other consumers a wake-up. Failing
-                // would keep consumers from draining a queue that is at its quota, and from waiting
-                // for an item on a read-only server.
-                Some(Err(Error::Server(ErrorCode::QuotaExceeded | ErrorCode::NotReadOnly))) => None,
-                Some(guard) => Some(guard?),
-                None => return Ok(None),
-            },
-            None => None,
-        };
-        let taken = loop {
-            let Some(keeps_list) = wait_limit.wait_for(self.start_or_reuse_kept_list()).await? else { return Ok(None) };
-            // A long queue: take from the kept list, or wait until it changes.
-            if keeps_list? {
-                match self.take_from_kept_list(options, &mut wait_limit).await? {
-                    Search::Taken(taken) => break taken,
-                    Search::TimedOut => return Ok(None),
-                    Search::Stale => {}
-                    Search::Nothing { until_due, arrivals } => {
-                        let changed = async {
-                            self.backlog.changed(arrivals).await;
-                            Ok(())
-                        };
-                        match wait_limit.wait_for(self.changed_or_due(until_due, changed)).await? {
-                            Some(waited) => waited?,
-                            None => return Ok(None),
-                        }
-                    }
-                }
-                continue;
+    /// Takes from the cached list, or waits until an entry is added or due.
+    async fn take_or_wait_cached(&self, options: &TakeOptions, limit: &mut WaitLimit) -> Result<NextStep, Error> {
+        match self.take_from_cached_list(options, limit).await? {
+            Search::Taken(taken) => Ok(NextStep::Return(taken)),
+            Search::TimedOut => Ok(NextStep::TimeOut),
+            Search::Stale => Ok(NextStep::Retry),
+            Search::NoneDue { until_due, insertions } => {
+                self.wait_until_changed_or_due(self.list_cache.wait_for_insertion(insertions), until_due, limit).await
             }
-            // A short queue: list it, and take from that list or wait for its watch.
-            let list = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
-            let Some(listed) = wait_limit.wait_for(list).await? else { return Ok(None) };
-            let (session, WatchedChildren { names, mut watcher }) = listed?;
-            let until_due = match self.take_from_child_list(session, names.iter(), options, &mut wait_limit).await? {
-                Search::Taken(taken) => break taken,
-                Search::TimedOut => return Ok(None),
-                Search::Stale => continue,
-                Search::Nothing { until_due, .. } => until_due,
-            };
-            let changed = self.changed_or_due(until_due, watcher.changed());
-            match wait_limit.wait_for(changed).await? {
-                Some(waited) => waited?,
-                None => return Ok(None),
-            }
+        }
+    }
+
+    /// Lists the queue and takes from that list, or waits until it changes or an entry is due.
+    async fn take_or_wait_uncached(&self, options: &TakeOptions, limit: &mut WaitLimit) -> Result<NextStep, Error> {
+        let list = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
+        let Some(listed) = limit.timeout(list).await? else { return Ok(NextStep::TimeOut) };
+        let (session, WatchedChildren { names, mut watcher }) = listed?;
+        let until_due = match self.take_from_child_list(session, names.iter(), options, limit).await? {
+            Search::Taken(taken) => return Ok(NextStep::Return(taken)),
+            Search::TimedOut => return Ok(NextStep::TimeOut),
+            Search::Stale => return Ok(NextStep::Retry),
+            Search::NoneDue { until_due, .. } => until_due,
         };
-        // Releases the lock in the background, so that the next consumer gets its turn.
-        drop(consumer_lock);
-        Ok(Some(taken))
+        self.wait_until_changed_or_due(watcher.changed(), until_due, limit).await
     }
 
     /// Takes the first entry, if there is one.
@@ -179,12 +176,12 @@ impl Store {
         Box::pin(async move {
             let mut wait_limit = WaitLimit::request_timeout(&self.client);
             loop {
-                let keeps_list = wait_limit.wait_or_fail(self.start_or_reuse_kept_list()).await?;
-                let search = if keeps_list {
-                    self.take_from_kept_list(options, &mut wait_limit).await?
+                let is_cached = wait_limit.timeout_as_error(self.prepare_cached_list()).await?;
+                let search = if is_cached {
+                    self.take_from_cached_list(options, &mut wait_limit).await?
                 } else {
                     let list = in_one_session(&self.client, |session| self.list_children(session, &self.path));
-                    let (session, Some(names)) = wait_limit.wait_or_fail(list).await? else {
+                    let (session, Some(names)) = wait_limit.timeout_as_error(list).await? else {
                         return Ok(None);
                     };
                     self.take_from_child_list(session, names.iter(), options, &mut wait_limit).await?
@@ -192,7 +189,7 @@ impl Store {
                 match search {
                     Search::Taken(taken) => return Ok(Some(taken)),
                     Search::Stale => {}
-                    Search::Nothing { .. } => return Ok(None),
+                    Search::NoneDue { .. } => return Ok(None),
                     Search::TimedOut => return Err(TIMED_OUT_UNAPPLIED),
                 }
             }
@@ -207,25 +204,25 @@ impl Store {
         options: &TakeOptions,
         wait_limit: &mut WaitLimit,
     ) -> Result<Search, Error> {
-        let entries = self.name_format.in_order(names);
-        self.backlog.note_length(entries.len(), self.keep_list_above);
-        let Some(first) = entries.first() else { return Ok(Search::Nothing { until_due: None, arrivals: 0 }) };
+        let entries = self.name_format.parse_sorted(names);
+        self.list_cache.set_listed_length(entries.len(), self.keep_list_above);
+        let Some(first) = entries.first() else { return Ok(Search::NoneDue { until_due: None, insertions: 0 }) };
         let until_due = options.until_due(first);
         if !until_due.is_zero() {
-            return Ok(Search::Nothing { until_due: Some(until_due), arrivals: 0 });
+            return Ok(Search::NoneDue { until_due: Some(until_due), insertions: 0 });
         }
         let due_count = entries.partition_point(|entry| options.until_due(entry).is_zero());
         for entry in with_random_start(&self.client, &entries[..due_count], options.among) {
-            // Only a choice from the kept list is checked again before the delete.
+            // Only a choice from the cached list is checked again before the delete.
             let is_overtaken = || false;
             match self.take_entry(session, entry.name, wait_limit, is_overtaken).await {
-                Ok(TakeOutcome::Ours(item)) => return Ok(Search::Taken(Taken::Item(item))),
+                Ok(TakeOutcome::Taken(item)) => return Ok(Search::Taken(Taken::Item(item))),
                 Ok(TakeOutcome::Unknown(item)) => return Ok(Search::Taken(Taken::Unknown(item))),
                 // The queue has changed, so a more urgent entry may have been put.
                 Ok(TakeOutcome::Gone) if self.name_format.is_ranked() => return Ok(Search::Stale),
-                // Switch to a kept list. Working through this outdated list, the consumer would
+                // Switch to a cached list. Working through this outdated list, the consumer would
                 // never catch up with the other consumers.
-                Ok(TakeOutcome::Gone) if self.backlog.wants_list(session) => return Ok(Search::Stale),
+                Ok(TakeOutcome::Gone) if self.list_cache.will_start_caching(session) => return Ok(Search::Stale),
                 Ok(TakeOutcome::Gone | TakeOutcome::Overtaken) => {}
                 Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => return Ok(Search::Stale),
@@ -235,25 +232,22 @@ impl Store {
         Ok(Search::Stale)
     }
 
-    /// Takes an entry from the kept list: the client's cached list of a long queue.
-    async fn take_from_kept_list(&self, options: &TakeOptions, wait_limit: &mut WaitLimit) -> Result<Search, Error> {
+    async fn take_from_cached_list(&self, options: &TakeOptions, wait_limit: &mut WaitLimit) -> Result<Search, Error> {
         // The event for an entry that was put just before this take may not have arrived yet. It
         // arrives before the reply to the take's first read, so the first choice is checked again
         // after that read. With `among`, the order is approximate, and no check is needed.
-        let mut is_first_choice = true;
+        let mut must_recheck = options.among <= 1;
         loop {
-            let chosen = match self.choose_from_kept_list(options.among, |entry| options.until_due(entry)) {
+            let chosen = match self.choose_from_cached_list(options.among, |entry| options.until_due(entry)) {
                 Choice::Entry(chosen) => chosen,
-                Choice::NotDue { until_due, arrivals } => {
-                    return Ok(Search::Nothing { until_due: Some(until_due), arrivals });
+                Choice::NotDue { until_due, insertions } => {
+                    return Ok(Search::NoneDue { until_due: Some(until_due), insertions });
                 }
                 Choice::NoList => return Ok(Search::Stale),
             };
-            let must_recheck = is_first_choice && options.among <= 1;
-            is_first_choice = false;
             let is_overtaken = || must_recheck && chosen.is_overtaken();
             match self.take_entry(chosen.session(), chosen.name(), wait_limit, is_overtaken).await {
-                Ok(TakeOutcome::Ours(item)) => {
+                Ok(TakeOutcome::Taken(item)) => {
                     chosen.mark_gone();
                     return Ok(Search::Taken(Taken::Item(item)));
                 }
@@ -262,27 +256,39 @@ impl Store {
                 Ok(TakeOutcome::Overtaken) => {}
                 Ok(TakeOutcome::TimedOut) => return Ok(Search::TimedOut),
                 Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
-                    self.backlog.drop_kept_list();
+                    self.list_cache.drop_cached_list();
                     return Ok(Search::Stale);
                 }
                 Err(error) => return Err(error),
             }
+            must_recheck = false;
         }
     }
 
-    /// Waits until the list changes, or an entry of it is due.
-    async fn changed_or_due<T>(
+    async fn wait_until_changed_or_due(
         &self,
+        changed: impl Future,
         until_due: Option<Duration>,
-        changed: impl Future<Output = Result<T, WatchEnd>>,
-    ) -> Result<(), Error> {
-        let mut wait_limit = match until_due {
+        caller_limit: &mut WaitLimit,
+    ) -> Result<NextStep, Error> {
+        let mut due_limit = match until_due {
             Some(until_due) => WaitLimit::after(&self.client, until_due.min(CLOCK_CHECK_INTERVAL)),
             None => WaitLimit::unlimited(),
         };
-        // If the session has ended, the next list reports it.
-        wait_limit.wait_for(changed).await.map(|_| ())
+        match caller_limit.timeout(due_limit.timeout(changed)).await? {
+            // Ignore the output of `changed`: if the session has ended, the next listing reports
+            // it.
+            Some(waited) => waited.map(|_| NextStep::Retry),
+            None => Ok(NextStep::TimeOut),
+        }
     }
+}
+
+/// Returns whether a take continues although it could not acquire the consumer lock, which only
+/// spares other consumers a wake-up. Failing would keep consumers from draining a queue that is at
+/// its quota, and from waiting for an item on a read-only server.
+fn may_skip_lock(error: &Error) -> bool {
+    matches!(error, Error::Server(ErrorCode::QuotaExceeded | ErrorCode::NotReadOnly))
 }
 
 #[cfg(test)]
@@ -295,7 +301,7 @@ mod tests {
         for (due, expected) in [(0, 0), (4_999, 0), (5_000, 0), (5_001, 1), (65_000, 60_000), (i64::MIN, 0)] {
             assert_eq!(until(due, now), Duration::from_millis(expected), "{due}");
         }
-        assert_eq!(millis(SystemTime::UNIX_EPOCH - Duration::from_secs(1)), 0, "times before 1970 become 0");
-        assert_eq!(millis(now), 5_000);
+        assert_eq!(unix_millis(SystemTime::UNIX_EPOCH - Duration::from_secs(1)), 0, "times before 1970 become 0");
+        assert_eq!(unix_millis(now), 5_000);
     }
 }

@@ -31,7 +31,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) enum TakeOutcome {
     /// This consumer has deleted the entry, so it gets the item.
-    Ours(Item),
+    Taken(Item),
     /// Another client has deleted the entry.
     Gone,
     /// The client cannot find out whether this consumer or another has deleted the entry.
@@ -64,9 +64,8 @@ impl Store {
             // If the queue's node is created again, its sequence numbers restart, and a new entry
             // may get this name. So every attempt reads the entry, and deletes it right afterwards
             // in the same session.
-            let reads = join(self.acl_for_put_back(session, name), self.read(session, name));
-            // `wait_for` yields `None` if the caller's time limit passes first.
-            let Some((acl, read)) = wait_limit.wait_for(reads).await? else { return Ok(TakeOutcome::TimedOut) };
+            let reads = join(self.acl_for_put_back(session, name), self.read_entry(session, name));
+            let Some((acl, read)) = wait_limit.timeout(reads).await? else { return Ok(TakeOutcome::TimedOut) };
             let Some(item) = read? else { return Ok(TakeOutcome::Gone) };
             if is_overtaken() {
                 return Ok(TakeOutcome::Overtaken);
@@ -74,10 +73,10 @@ impl Store {
             // Only the delete needs the ACL, so an error in reading it has not mattered until now.
             let acl = acl?;
             match self.delete_entry(session, &item, acl, wait_limit).await? {
-                DeleteOutcome::Done => return Ok(TakeOutcome::Ours(item)),
+                DeleteOutcome::Done => return Ok(TakeOutcome::Taken(item)),
                 DeleteOutcome::Gone => return Ok(TakeOutcome::Gone),
                 DeleteOutcome::Retry => {}
-                DeleteOutcome::Throttled => match wait_limit.wait_for(after_throttling(&self.client)).await? {
+                DeleteOutcome::Throttled => match wait_limit.timeout(after_throttling(&self.client)).await? {
                     Some(backed_off) => backed_off?,
                     None => return Ok(TakeOutcome::TimedOut),
                 },
@@ -97,15 +96,15 @@ impl Store {
         acl: Option<Arc<[Acl]>>,
         limit: &mut WaitLimit,
     ) -> Result<DeleteOutcome, Error> {
-        let Some(receipts) = &self.receipts else {
-            return match limit.wait_for(self.delete_without_receipt(session, item)).await {
+        let Some(receipts) = &self.receipts_path else {
+            return match limit.timeout(self.delete_without_receipt(session, item)).await {
                 Ok(Some(deleted)) => deleted,
                 // The time is up, or the driver is gone.
                 Ok(None) | Err(_) => Ok(DeleteOutcome::Unknown),
             };
         };
         let mut deleting = pin!(self.delete_with_receipt(session, item, acl, receipts));
-        if let Ok(Some(deleted)) = limit.wait_for(&mut deleting).await {
+        if let Ok(Some(deleted)) = limit.timeout(&mut deleting).await {
             return deleted;
         }
         // The time is up, but the server may have deleted the entry already. Dropping `deleting`

@@ -34,7 +34,7 @@ impl WaitLimit {
     /// # Errors
     ///
     /// When the client's driver is gone, so no timer fires any more.
-    pub(super) async fn wait_for<F: Future>(&mut self, future: F) -> Result<Option<F::Output>, Error> {
+    pub(super) async fn timeout<F: Future>(&mut self, future: F) -> Result<Option<F::Output>, Error> {
         let mut future = pin!(future);
         poll_fn(|cx| match (future.as_mut().poll(cx), &mut self.0) {
             (Poll::Ready(output), _) => Poll::Ready(Ok(Some(output))),
@@ -44,8 +44,11 @@ impl WaitLimit {
         .await
     }
 
-    /// Like [`wait_for`](Self::wait_for), but fails when the time is up first.
-    pub(super) async fn wait_or_fail<T>(&mut self, future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        self.wait_for(future).await?.unwrap_or(Err(TIMED_OUT_UNAPPLIED))
+    /// Like [`timeout`](Self::timeout), but fails when the time is up first.
+    pub(super) async fn timeout_as_error<T>(
+        &mut self,
+        future: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        self.timeout(future).await?.unwrap_or(Err(TIMED_OUT_UNAPPLIED))
     }
 }

@@ -78,9 +78,6 @@ impl IdleBackoff<'_> {
     }
 
     /// Waits for `change`, a change of the queue, and sleeps either before or after it.
-    ///
-    /// A worker with competitors sleeps after the change, so that they do not all react at once. A
-    /// lone worker sleeps while the queue is empty, so that it can react at once.
     pub(super) async fn wait_for_change(&self, client: &Client, change: impl Future<Output = ()>) -> Result<(), Error> {
         if self.state.has_competitors {
             // The change wakes all workers at the same moment. Sleeping afterwards spreads them
@@ -97,14 +94,13 @@ impl IdleBackoff<'_> {
         Ok(())
     }
 
-    /// Notes that the worker has listed the queue again, in `list_time`, and found no free entry.
-    pub(super) fn note_empty_round(&mut self, list_time: Duration) {
+    /// Call this when listing the queue again took `list_time`, and showed no free entry.
+    pub(super) fn grow_after_empty_round(&mut self, list_time: Duration) {
         self.double_and_add(list_time);
     }
 
-    /// Notes that another worker claimed the entry first. `attempt_time` covers listing and
-    /// claiming.
-    pub(super) fn note_lost_race(&mut self, attempt_time: Duration) {
+    /// `attempt_time` covers listing and claiming.
+    pub(super) fn grow_after_lost_race(&mut self, attempt_time: Duration) {
         self.state.has_competitors = true;
         self.double_and_add(attempt_time.clamp(SHORTEST_DELAY, LONGEST_DELAY) * LOST_RACE_FACTOR);
     }

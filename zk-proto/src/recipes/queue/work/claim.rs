@@ -7,9 +7,6 @@
 //!
 //! If the queue limits deliveries (`divert_after`), claims are *counted*: each one rewrites the
 //! entry's data unchanged, so the entry's version is the number of its claims.
-//!
-//! [`ClaimTarget::claim`] is the usual path. `adopt` completes a claim that a batch of transactions
-//! has created, and `count` counts a claim after it was won.
 
 use crate::{
     SessionId, Zxid,
@@ -38,11 +35,10 @@ const CREATE_CLAIM: usize = 1;
 
 /// The result of claiming an entry.
 #[derive(Debug)]
-pub(super) enum Claimed {
-    /// This worker has claimed it. Holds the guard of the claim, and the item as of that claim.
-    Ours(OwnNode, Box<Item>),
-    /// Another worker has claimed it.
-    Theirs,
+pub(super) enum ClaimOutcome {
+    /// Holds the guard of the claim, and the item as of that claim.
+    Won(OwnNode, Box<Item>),
+    HeldByOther,
     /// The entry was deleted.
     Gone,
     /// The entry has changed since it was read, or another client has deleted the claim.
@@ -51,11 +47,10 @@ pub(super) enum Claimed {
 
 /// Whether the transaction has created the claim.
 enum Created {
-    /// The transaction with this zxid has created the claim. Also holds the item, if it was read
-    /// afterwards.
-    Yes(Zxid, Option<Item>),
-    /// The entry cannot be claimed, for this reason. Never `Claimed::Ours`.
-    No(Claimed),
+    /// `item` is set if a pipelined read has returned it.
+    Yes { czxid: Zxid, item: Option<Item> },
+    /// The entry cannot be claimed, for this reason. Never `ClaimOutcome::Won`.
+    No(ClaimOutcome),
 }
 
 impl Created {
@@ -64,7 +59,7 @@ impl Created {
 
     /// For a claim that a search has found by its token, for example after a lost reply.
     fn found(czxid: Zxid) -> Self {
-        Self::Yes(czxid, None)
+        Self::Yes { czxid, item: None }
     }
 }
 
@@ -83,7 +78,7 @@ pub(super) enum Strategy {
     /// the claim fails. Does not count.
     PipelineRead,
     /// For a contested claim, which will probably fail. The winner can count it afterwards, with
-    /// [`ClaimTarget::count`].
+    /// [`ClaimTarget::count_won_claim`].
     ReadAfterWinning,
     /// The caller has read this item, and the transaction rewrites its data.
     ReadFirstAndCount(Box<Item>),
@@ -98,10 +93,8 @@ pub(super) struct ClaimTarget<'a> {
     pub(super) claims_path: &'a str,
     pub(super) token: String,
     pub(super) strategy: Strategy,
-    /// The path of the entry.
-    entry: String,
-    /// The path of the claim.
-    claim: String,
+    entry_path: String,
+    claim_path: String,
 }
 
 impl<'a> ClaimTarget<'a> {
@@ -113,38 +106,13 @@ impl<'a> ClaimTarget<'a> {
             claims_path,
             token,
             strategy: Strategy::PipelineRead,
-            entry: store.child(name),
-            claim: child(claims_path, name),
+            entry_path: store.child_path(name),
+            claim_path: child(claims_path, name),
         }
     }
 
     pub(super) fn name(&self) -> &str {
-        path::name(&self.entry)
-    }
-
-    /// Returns the guard that deletes the claim when it is dropped. Call this before sending the
-    /// transaction.
-    pub(super) fn guard(&self) -> OwnNode {
-        // The node at this path may be another worker's claim, so the guard deletes it only if its
-        // data is this token.
-        let leftover = Leftover::ByToken { path: self.claim.clone(), token: self.token.clone() };
-        OwnNode::before_create(&self.store.client, self.session, self.claim.clone(), leftover)
-    }
-
-    /// Returns the transaction that creates the claim. Its first operation fails if the entry is
-    /// gone. With `ReadFirstAndCount`, that operation also increments the count.
-    pub(super) fn transaction(&self) -> Call<'_, Multi<'_>, Vec<OpResult>> {
-        let condition = match &self.strategy {
-            Strategy::ReadFirstAndCount(item) => {
-                Op::SetData(SetData { path: &self.entry, data: item.raw().into(), version: item.version() })
-            }
-            Strategy::PipelineRead | Strategy::ReadAfterWinning => {
-                Op::Check { path: &self.entry, version: None.into() }
-            }
-        };
-        let mut create = Create2::new(&self.claim, self.token.as_bytes()).mode(CreateMode::Ephemeral);
-        create.acl = self.store.acl();
-        self.store.client.multi().op(condition).create_with(create).in_session(self.session)
+        path::name(&self.entry_path)
     }
 
     /// Claims the entry, unless another worker has claimed it.
@@ -152,84 +120,53 @@ impl<'a> ClaimTarget<'a> {
     /// # Errors
     ///
     /// When the session has ended, and the server's errors.
-    pub(super) async fn claim(&self) -> Result<Claimed, Error> {
-        let Self { store, session, claim, token, .. } = self;
+    pub(super) async fn claim(&self) -> Result<ClaimOutcome, Error> {
+        let Self { store, session, claim_path, token, .. } = self;
         let client = &store.client;
         let session = *session;
         let mut guard = self.guard();
         // Create the claim, and its parent if that is missing. After a lost reply, `find` checks
         // whether the claim exists with this session and token.
-        let ensure = || ensure_path_as(client, self.claims_path, store.acl(), store.name_format.parent_mode());
-        let create = || with_parents(ensure, || self.create());
-        let find = || async { Ok(search_shared(client, session, claim, token).await?.map(Created::found)) };
+        let create_parent = || ensure_path_as(client, self.claims_path, store.acl(), store.name_format.parent_mode());
+        let create = || with_parents(create_parent, || self.try_create());
+        let find = || async { Ok(search_shared(client, session, claim_path, token).await?.map(Created::found)) };
         match guard.create(create, find).await? {
-            Created::Yes(czxid, item) => self.complete(guard, czxid, item).await,
-            Created::No(claimed) => {
+            Created::Yes { czxid, item } => self.finish_won_claim(guard, czxid, item).await,
+            Created::No(reason) => {
                 // No claim was created, so the guard has nothing to delete.
                 guard.forget();
-                Ok(claimed)
+                Ok(reason)
             }
         }
     }
 
-    /// Completes a claim that a [`transaction`](Self::transaction) has created with these results.
-    ///
-    /// # Errors
-    ///
-    /// As [`claim`](Self::claim).
-    pub(super) async fn adopt(&self, guard: OwnNode, results: &[OpResult]) -> Result<Claimed, Error> {
-        let client = &self.store.client;
-        let read_back = self.read_back().await;
-        // If neither reply has the claim's creation zxid, look the claim up by its token.
-        let czxid = match zxid_of(results).or(read_back.czxid) {
-            Some(czxid) => Some(czxid),
-            None => retry_throttled(client, || search_shared(client, self.session, &self.claim, &self.token)).await?,
-        };
-        match czxid {
-            Some(czxid) => self.complete(guard, czxid, read_back.item).await,
-            None => Ok(Claimed::Changed),
-        }
+    /// Returns the guard that deletes the claim when it is dropped. Call this before sending the
+    /// transaction.
+    pub(super) fn guard(&self) -> OwnNode {
+        // The node at this path may be another worker's claim, so the guard deletes it only if its
+        // data is this token.
+        let leftover = Leftover::ByToken { path: self.claim_path.clone(), token: self.token.clone() };
+        OwnNode::before_create(&self.store.client, self.session, self.claim_path.clone(), leftover)
     }
 
-    /// Counts a contested claim after this worker has won it. If counting were part of the claim,
-    /// every competing worker would have to read and send the item's data.
-    ///
-    /// # Errors
-    ///
-    /// As [`claim`](Self::claim).
-    pub(super) async fn count(&self, guard: OwnNode, item: Item) -> Result<Claimed, Error> {
-        let client = &self.store.client;
-        let session = self.session;
-        let set = || {
-            let data = SetData { path: &self.entry, data: item.raw().into(), version: item.version() };
-            client.request(data).in_session(session)
-        };
-        // If the claim has lasted since the entry was read, no other worker has counted in between.
-        let still_holds_claim = || async {
-            let claim = retry_in_session(client, || client.exists(&self.claim).in_session(session)).await?;
-            Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == guard.created()))
-        };
-        // `None` if the claim or the entry is gone.
-        let updated_item = match join(retry_in_session(client, set), still_holds_claim()).await {
-            (Ok(_), Ok(true)) => Some(item.with_next_version()),
-            (Ok(_), Ok(false)) => None,
-            (Ok(_), Err(error)) => return Err(error),
-            // An earlier attempt of this write may have been applied, and its reply lost.
-            (Err(Error::Server(ErrorCode::BadVersion)), _) => {
-                let current = self.store.read(session, self.name()).await?.filter(|current| current.id() == item.id());
-                if still_holds_claim().await? { current } else { None }
+    /// Returns the transaction that creates the claim. Its first operation fails if the entry is
+    /// gone. With `ReadFirstAndCount`, that operation also increments the count.
+    pub(super) fn transaction(&self) -> Call<'_, Multi<'_>, Vec<OpResult>> {
+        let condition = match &self.strategy {
+            Strategy::ReadFirstAndCount(item) => {
+                Op::SetData(SetData { path: &self.entry_path, data: item.raw().into(), version: item.version() })
             }
-            (Err(Error::Server(ErrorCode::NoNode)), _) => None,
-            (Err(error), _) => return Err(error),
+            Strategy::PipelineRead | Strategy::ReadAfterWinning => {
+                Op::Check { path: &self.entry_path, version: None.into() }
+            }
         };
-        match updated_item {
-            Some(item) => Ok(Claimed::Ours(guard, Box::new(item))),
-            None => guard.delete().await.map(|()| Claimed::Changed),
-        }
+        let mut create = Create2::new(&self.claim_path, self.token.as_bytes()).mode(CreateMode::Ephemeral);
+        create.acl = self.store.acl();
+        self.store.client.multi().op(condition).create_with(create).in_session(self.session)
     }
 
     /// Makes one attempt to create the claim.
-    async fn create(&self) -> Result<Option<Created>, Error> {
+    async fn try_create(&self) -> Result<Option<Created>, Error> {
         let (written, read_back) = join(self.transaction().into_future(), self.read_back()).await;
         let results = match written {
             Ok(results) => results,
@@ -239,7 +176,7 @@ impl<'a> ClaimTarget<'a> {
             }
         };
         let Some(czxid) = zxid_of(&results).or(read_back.czxid) else { return Ok(Created::SEARCH_FOR_ZXID) };
-        Ok(Some(Created::Yes(czxid, read_back.item)))
+        Ok(Some(Created::Yes { czxid, item: read_back.item }))
     }
 
     /// Reads the claim's zxid, and the entry unless it is contested. The server executes the
@@ -254,27 +191,95 @@ impl<'a> ClaimTarget<'a> {
         };
         let Self { store, session, token, .. } = self;
         let read = |path| store.client.get_data(path).in_session(*session).into_future();
-        let entry = async { if reads_entry { read(&self.entry).await.ok() } else { None } };
-        let (claim, entry) = join(read(&self.claim), entry).await;
+        let entry = async { if reads_entry { read(&self.entry_path).await.ok() } else { None } };
+        let (claim, entry) = join(read(&self.claim_path), entry).await;
         let our_claim = claim.ok().filter(|(data, stat)| stat.ephemeral_owner == *session && data == token);
-        let item = entry.map(|(data, stat)| Item::new(self.entry.clone(), store.name_format, data, &stat));
+        let item = entry.map(|(data, stat)| Item::new(self.entry_path.clone(), store.name_format, data, &stat));
         ReadBack { czxid: our_claim.map(|(_, stat)| stat.czxid), item }
     }
 
-    /// Finishes a successful claim: reads the entry, unless the item is known already.
-    async fn complete(&self, mut guard: OwnNode, czxid: Zxid, item: Option<Item>) -> Result<Claimed, Error> {
+    /// Reads the entry, unless the item is known already.
+    async fn finish_won_claim(
+        &self,
+        mut guard: OwnNode,
+        czxid: Zxid,
+        item: Option<Item>,
+    ) -> Result<ClaimOutcome, Error> {
         guard.was_created(czxid);
         let item = match (item, &self.strategy) {
             (Some(item), _) => Some(item),
             (None, Strategy::ReadFirstAndCount(item)) => Some(Item::clone(item).with_next_version()),
             (None, Strategy::PipelineRead | Strategy::ReadAfterWinning) => {
-                self.store.read(self.session, self.name()).await?
+                self.store.read_entry(self.session, self.name()).await?
             }
         };
         match item {
-            Some(item) => Ok(Claimed::Ours(guard, Box::new(item))),
+            Some(item) => Ok(ClaimOutcome::Won(guard, Box::new(item))),
             // Delete the claim, or it would block a future entry with the same name.
-            None => guard.delete().await.map(|()| Claimed::Gone),
+            None => guard.delete().await.map(|()| ClaimOutcome::Gone),
+        }
+    }
+
+    /// Finishes a claim whose [`transaction`](Self::transaction) has succeeded in a batch.
+    ///
+    /// # Errors
+    ///
+    /// As [`claim`](Self::claim).
+    pub(super) async fn finish_batched_claim(
+        &self,
+        guard: OwnNode,
+        results: &[OpResult],
+    ) -> Result<ClaimOutcome, Error> {
+        let client = &self.store.client;
+        let read_back = self.read_back().await;
+        // If neither reply has the claim's creation zxid, look the claim up by its token.
+        let czxid = match zxid_of(results).or(read_back.czxid) {
+            Some(czxid) => Some(czxid),
+            None => {
+                retry_throttled(client, || search_shared(client, self.session, &self.claim_path, &self.token)).await?
+            }
+        };
+        match czxid {
+            Some(czxid) => self.finish_won_claim(guard, czxid, read_back.item).await,
+            None => Ok(ClaimOutcome::Changed),
+        }
+    }
+
+    /// Counts a contested claim after this worker has won it. If counting were part of the claim,
+    /// every competing worker would have to read and send the item's data.
+    ///
+    /// # Errors
+    ///
+    /// As [`claim`](Self::claim).
+    pub(super) async fn count_won_claim(&self, guard: OwnNode, item: Item) -> Result<ClaimOutcome, Error> {
+        let client = &self.store.client;
+        let session = self.session;
+        let rewrite_entry = || {
+            let data = SetData { path: &self.entry_path, data: item.raw().into(), version: item.version() };
+            client.request(data).in_session(session)
+        };
+        // If the claim has lasted since the entry was read, no other worker has counted in between.
+        let still_holds_claim = || async {
+            let claim = retry_in_session(client, || client.exists(&self.claim_path).in_session(session)).await?;
+            Ok::<_, Error>(claim.is_some_and(|claim| claim.czxid == guard.created()))
+        };
+        // `None` if the claim or the entry is gone.
+        let updated_item = match join(retry_in_session(client, rewrite_entry), still_holds_claim()).await {
+            (Ok(_), Ok(true)) => Some(item.with_next_version()),
+            (Ok(_), Ok(false)) => None,
+            (Ok(_), Err(error)) => return Err(error),
+            // An earlier attempt of this write may have been applied, and its reply lost.
+            (Err(Error::Server(ErrorCode::BadVersion)), _) => {
+                let current =
+                    self.store.read_entry(session, self.name()).await?.filter(|current| current.id() == item.id());
+                if still_holds_claim().await? { current } else { None }
+            }
+            (Err(Error::Server(ErrorCode::NoNode)), _) => None,
+            (Err(error), _) => return Err(error),
+        };
+        match updated_item {
+            Some(item) => Ok(ClaimOutcome::Won(guard, Box::new(item))),
+            None => guard.delete().await.map(|()| ClaimOutcome::Changed),
         }
     }
 }
@@ -289,12 +294,12 @@ fn zxid_of(results: &[OpResult]) -> Option<Zxid> {
 }
 
 /// Returns why the entry cannot be claimed, if this error of a claim's transaction gives a reason.
-pub(super) fn why_unclaimable(error: &Error) -> Option<Claimed> {
+pub(super) fn why_unclaimable(error: &Error) -> Option<ClaimOutcome> {
     let Error::Multi(failure) = error else { return None };
     match (failure.index, failure.error) {
-        (CHECK_ENTRY, ErrorCode::NoNode) => Some(Claimed::Gone),
-        (CHECK_ENTRY, ErrorCode::BadVersion) => Some(Claimed::Changed),
-        (CREATE_CLAIM, ErrorCode::NodeExists) => Some(Claimed::Theirs),
+        (CHECK_ENTRY, ErrorCode::NoNode) => Some(ClaimOutcome::Gone),
+        (CHECK_ENTRY, ErrorCode::BadVersion) => Some(ClaimOutcome::Changed),
+        (CREATE_CLAIM, ErrorCode::NodeExists) => Some(ClaimOutcome::HeldByOther),
         _ => None,
     }
 }

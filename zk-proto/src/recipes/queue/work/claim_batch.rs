@@ -39,7 +39,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use super::claim::{ClaimTarget, Claimed, why_unclaimable};
+use super::claim::{ClaimOutcome, ClaimTarget, why_unclaimable};
 use crate::{
     client::Error,
     code::CreateMode,
@@ -82,7 +82,7 @@ impl ClaimBatchSize {
 pub(super) enum ClaimBatchOutcome {
     /// The transaction for the entry at `position` succeeded. `claimed` has the claim and the item,
     /// unless another client has deleted either of them since.
-    Won { position: usize, claimed: Box<Claimed> },
+    Won { position: usize, claimed: Box<ClaimOutcome> },
     /// Every entry was claimed by another worker, or was gone.
     Lost,
     /// A transaction failed with this error, so its entry may still be free. The worker has no
@@ -141,7 +141,7 @@ pub(super) async fn claim_first_free(targets: &[ClaimTarget<'_>]) -> Result<Clai
     }
 
     if let Some(Winner { position, claim_guard, results }) = winner {
-        let claimed = targets[position].adopt(claim_guard, &results).await?;
+        let claimed = targets[position].finish_batched_claim(claim_guard, &results).await?;
         // Any unwanted claims are deleted in the background, when their guards are dropped here.
         return Ok(ClaimBatchOutcome::Won { position, claimed: Box::new(claimed) });
     }
@@ -176,7 +176,7 @@ fn evaluate(
                 let target = &targets[position];
                 match why_unclaimable(&error) {
                     // Keep the deleted entry out of the cached child list.
-                    Some(Claimed::Gone) => target.store.backlog.remove_entry(target.name()),
+                    Some(ClaimOutcome::Gone) => target.store.list_cache.remove_entry(target.name()),
                     None if is_undecided => evaluation.interruption = Some(error),
                     Some(_) | None => {}
                 }

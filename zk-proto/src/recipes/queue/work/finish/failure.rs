@@ -30,7 +30,7 @@ impl ClaimedItem<'_> {
             (DELETE_ENTRY, ErrorCode::NoNode, _) => Ok(NextStep::Return(Settled::Gone)),
             // The node of the target queue is missing, so create it.
             (CREATE_MOVED_ENTRY, ErrorCode::NoNode, Disposition::Move { to }) => {
-                self.store.ensure(to).await.map(|()| NextStep::Resend)
+                self.store.ensure_path(to).await.map(|()| NextStep::Resend)
             }
             _ => Err(error),
         }

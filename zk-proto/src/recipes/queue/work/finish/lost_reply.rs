@@ -30,27 +30,23 @@ impl ClaimedItem<'_> {
         if matches!(claim, ClaimState::Held) {
             return Ok(NextStep::Resend);
         }
-        let Ok(has_item) = self.store.entry_exists(self.item).await else {
+        let Ok(item_exists) = self.store.entry_exists(self.item).await else {
             return Ok(NextStep::Return(Settled::Unknown));
         };
-        if has_item {
-            return match claim {
-                ClaimState::Refused(error) => Err(error),
-                _ => Ok(NextStep::Return(Settled::ClaimLost)),
-            };
-        }
-        if matches!(claim, ClaimState::Missing) {
+        let settled = match (claim, item_exists) {
+            (ClaimState::Refused(error), true) => return Err(error),
+            (_, true) => Settled::ClaimLost,
             // This assumes that only the transaction deletes the claim while the session is alive.
             // If something else has deleted the claim, and another worker has finished the item
             // since, the nodes look the same.
-            return Ok(NextStep::Return(Settled::Done));
-        }
-        Ok(NextStep::Return(Settled::Unknown))
+            (ClaimState::Missing, false) => Settled::Done,
+            (_, false) => Settled::Unknown,
+        };
+        Ok(NextStep::Return(settled))
     }
 
-    /// Returns the result of all attempts, but turns a doubtful failure into [`Settled::Unknown`].
-    /// For example, the first copy of the transaction arrives late and is applied, so the resend
-    /// fails although the item was finished. The first copy may also still be on its way.
+    /// Turns a failure into [`Settled::Unknown`] if a lost copy of the transaction was, or may
+    /// still be, applied late. Such a copy makes the resend fail although the item was finished.
     pub(super) async fn account_for_late_write(
         &self,
         tracker: LateWriteTracker,

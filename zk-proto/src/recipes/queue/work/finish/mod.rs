@@ -16,7 +16,7 @@ mod failure;
 mod lost_reply;
 mod transaction;
 
-use super::offer::Offers;
+use super::offer::OfferHistory;
 use crate::{
     client::Error,
     recipes::{
@@ -70,9 +70,9 @@ pub(super) struct ClaimedItem<'a> {
     pub(super) item: &'a Item,
     /// Whether the queue counts how often an item was claimed. Each claim then raises the entry's
     /// version.
-    pub(super) is_counted: bool,
+    pub(super) counts_claims: bool,
     /// Remembers this worker's recent items by name, so a move has to report the new name.
-    pub(super) offers: &'a Offers,
+    pub(super) offers: &'a OfferHistory,
 }
 
 /// What to do after an attempt.
@@ -104,11 +104,10 @@ enum ClaimState {
 impl ClaimedItem<'_> {
     /// Deletes or moves the item and deletes the claim, if the claim is still held.
     pub(super) fn finish<'a>(&'a self, disposition: Disposition<'a>) -> BoxFuture<'a, Result<Settled, Error>> {
-        // `with_remedy` runs `send`, and then `remedy`. It also passes `remedy` a tracker, which
-        // knows whether a stalled server may still deliver a transaction whose reply was lost.
+        // The tracker knows whether a stalled server may still deliver a lost transaction.
         let send = move || self.send_with_retries(disposition);
-        let remedy = move |tracker, outcome| self.account_for_late_write(tracker, outcome);
-        Box::pin(with_remedy(&self.store.client, send, remedy))
+        let confirm = move |tracker, outcome| self.account_for_late_write(tracker, outcome);
+        Box::pin(with_remedy(&self.store.client, send, confirm))
     }
 
     /// Sends the transaction until it has a result.

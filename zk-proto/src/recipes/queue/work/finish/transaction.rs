@@ -15,7 +15,7 @@ use crate::{
     code::{CreateMode, ErrorCode},
     recipes::{
         lock::{LockStatus, Loss},
-        queue::entries::protection::{acl_to_keep, is_hidden},
+        queue::entries::acl::{acl_to_copy, has_masked_digest},
         support::{cleanup::child, guid::Guid},
     },
     record::Acl,
@@ -59,8 +59,8 @@ impl ClaimedItem<'_> {
             return Ok(Some(NewEntry { prefix, acl: store.acl.clone() }));
         }
         // The queue has no ACL of its own, so the new entry may have to take over the old one's.
-        let acl = acl_to_keep(&store.client, claim.session(), item.path(), &prefix).await?;
-        if acl.as_deref().is_some_and(|acl| acl.iter().any(is_hidden)) {
+        let acl = acl_to_copy(&store.client, claim.session(), item.path(), &prefix).await?;
+        if acl.as_deref().is_some_and(|acl| acl.iter().any(has_masked_digest)) {
             // The server has masked a digest, so the ACL cannot be copied.
             return Err(Error::Server(ErrorCode::NoAuth));
         }
@@ -73,15 +73,12 @@ impl ClaimedItem<'_> {
     ///
     /// Those of the reads before the transaction.
     pub(super) async fn send_once(&self, new_entry: Option<&NewEntry>) -> Result<SendOutcome, Error> {
-        let Self { store, claim, item, is_counted, offers } = *self;
-        // Suppose that a client has deleted the queue's node. Sequence numbers then restart, so an
-        // unclaimed entry may have this name by now, and must not be deleted.
-        //
-        // With `is_counted`, each claim raises the entry's version, so the version check protects
-        // that entry. Without it, a read is needed: `entry_exists` compares the creation zxid,
-        // after a `sync`.
-        let version = if is_counted { item.version() } else { Version::Any };
-        let may_name_be_reused = !is_counted && !store.name_format.is_unique();
+        let Self { store, claim, item, counts_claims, offers } = *self;
+        // If the queue's node was recreated, a new entry may have this name, and must survive.
+        // Counted claims raise the entry's version, so a version check tells the two apart.
+        // Otherwise `entry_exists` has to compare their creation zxids.
+        let version = if counts_claims { item.version() } else { Version::Any };
+        let may_name_be_reused = !counts_claims && !store.name_format.has_uuid();
         if may_name_be_reused && !store.entry_exists(item).await? {
             return self.explain_missing_item().await.map(SendOutcome::Finished);
         }
@@ -98,7 +95,7 @@ impl ClaimedItem<'_> {
                 if let [.., OpResult::Created { path: new_path, .. }, _claim_deleted] = results.as_slice() {
                     // Remember the new path, so that the worker notices if it keeps getting the
                     // item that it has requeued.
-                    offers.note_move(item.path(), new_path);
+                    offers.rename_entry(item.path(), new_path);
                 }
                 Ok(SendOutcome::Finished(Settled::Done))
             }

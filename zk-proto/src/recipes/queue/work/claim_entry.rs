@@ -8,7 +8,7 @@
 
 use super::{
     Delivery, WorkQueue,
-    claim::{ClaimTarget, Claimed, Strategy},
+    claim::{ClaimOutcome, ClaimTarget, Strategy},
     finish::Disposition,
 };
 use crate::{SessionId, client::Error, recipes::lock::LockGuard};
@@ -20,8 +20,8 @@ impl WorkQueue {
         if self.counts_claims() {
             // The claim increments the version by writing the entry's data again, so read that
             // first.
-            let Some(item) = self.store.read(session, name).await? else {
-                return Ok(self.delivery_for(name, Claimed::Gone));
+            let Some(item) = self.store.read_entry(session, name).await? else {
+                return Ok(self.delivery_for(name, ClaimOutcome::Gone));
             };
             target.strategy = Strategy::ReadFirstAndCount(Box::new(item));
         }
@@ -36,7 +36,9 @@ impl WorkQueue {
         let mut target = self.claim_target(session, name);
         target.strategy = Strategy::ReadAfterWinning;
         let claimed = match target.claim().await? {
-            Claimed::Ours(own, item) if self.counts_claims() => target.count(own, *item).await?,
+            ClaimOutcome::Won(claim_node, item) if self.counts_claims() => {
+                target.count_won_claim(claim_node, *item).await?
+            }
             claimed => claimed,
         };
         let Some(delivery) = self.delivery_for(name, claimed) else { return Ok(None) };
@@ -53,24 +55,22 @@ impl WorkQueue {
     }
 
     /// Returns the delivery if this worker has won the claim. If the entry `name` turned out to be
-    /// gone, removes it from the kept list (the cached child list of a long queue).
-    pub(super) fn delivery_for(&self, name: &str, claimed: Claimed) -> Option<Delivery> {
+    /// gone, removes it from the cached child list.
+    pub(super) fn delivery_for(&self, name: &str, claimed: ClaimOutcome) -> Option<Delivery> {
         match claimed {
-            Claimed::Ours(own, item) => {
+            ClaimOutcome::Won(claim_node, item) => {
                 // Hold the claim like a lock, for as long as its node exists.
-                let guard = LockGuard::without_number(own, None);
-                // The worker's recent deliveries, by which it notices that it keeps getting one
-                // item.
+                let guard = LockGuard::without_number(claim_node, None);
                 let offers = self.worker.offers.clone();
                 Some(Delivery::new(self.store.clone(), *item, guard, self.counts_claims(), offers))
             }
-            Claimed::Gone => {
-                // Do not wait for the `NodeDeleted` event to update the kept list: servers withhold
-                // it if the client may not read the node.
-                self.store.backlog.remove_entry(name);
+            ClaimOutcome::Gone => {
+                // Do not wait for the `NodeDeleted` event to update the cached list: servers
+                // withhold it if the client may not read the node.
+                self.store.list_cache.remove_entry(name);
                 None
             }
-            Claimed::Theirs | Claimed::Changed => None,
+            ClaimOutcome::HeldByOther | ClaimOutcome::Changed => None,
         }
     }
 

@@ -5,15 +5,16 @@
 //! item, which lists their paths. Reading ahead turns the paths at the front of the queue into
 //! requested nodes.
 //!
-//! `Replies` sends the reads, and stores each node's results under a `Key`.
+//! `Reader` sends the reads, and stores each node's results under a `NodeKey`.
 
 use std::{collections::VecDeque, vec};
 
 use super::{
+    WalkedNode,
     contents::Contents,
-    replies::{Key, Replies},
+    reader::{NodeKey, Reader},
 };
-use crate::{client::Error, recipes::support::cleanup::child};
+use crate::recipes::support::cleanup::child;
 
 /// How many nodes at the front of the queue are requested at most, which bounds the memory.
 const MAX_NODES_AHEAD: usize = 1024;
@@ -25,34 +26,22 @@ const MAX_BYTES_AHEAD: usize = 16 << 20;
 /// Returns whether to read the node at a path.
 type Filter = Box<dyn FnMut(&str) -> bool + Send>;
 
-pub(super) struct Window {
+pub(super) struct Traversal {
     queue: VecDeque<Item>,
     pub(super) filter: Option<Filter>,
     pub(super) children_first: bool,
-    /// How many nodes were returned since nodes were last requested.
-    yielded: usize,
+    returned_since_refill: usize,
 }
 
 enum Item {
-    /// A requested node.
-    Node(Key),
-    /// Nodes that were not requested yet.
-    Siblings { paths: vec::IntoIter<String>, depth: usize },
+    Requested(NodeKey),
+    Unrequested { paths: vec::IntoIter<String>, depth: usize },
 }
 
-/// A node that is returned next.
-pub(super) struct Read {
-    pub(super) path: String,
-    pub(super) depth: usize,
-    /// Whether the node is the last of its siblings.
-    pub(super) is_last: bool,
-    pub(super) outcome: Result<Contents, Error>,
-}
-
-impl Window {
+impl Traversal {
     pub(super) fn new(path: &str) -> Self {
-        let first = Item::Siblings { paths: vec![path.to_owned()].into_iter(), depth: 0 };
-        Self { queue: [first].into(), filter: None, children_first: false, yielded: 0 }
+        let first = Item::Unrequested { paths: vec![path.to_owned()].into_iter(), depth: 0 };
+        Self { queue: [first].into(), filter: None, children_first: false, returned_since_refill: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -63,22 +52,21 @@ impl Window {
         self.queue.clear();
     }
 
-    /// Returns whether it is time to read ahead again: the caller has consumed a quarter of the
-    /// maximum read-ahead since the last time.
-    pub(super) fn is_due(&self) -> bool {
-        self.yielded >= MAX_NODES_AHEAD / 4
+    /// Returns whether the caller has consumed enough nodes for another `request_ahead`.
+    pub(super) fn needs_refill(&self) -> bool {
+        self.returned_since_refill >= MAX_NODES_AHEAD / 4
     }
 
     /// Removes and returns the next node, if all its replies have arrived. Skips deleted nodes.
-    pub(super) fn next(&mut self, replies: &mut Replies) -> Option<Read> {
+    pub(super) fn pop_complete(&mut self, reader: &mut Reader) -> Option<WalkedNode<Contents>> {
         loop {
-            let Some(Item::Node(key)) = self.queue.front() else { return None };
+            let Some(Item::Requested(key)) = self.queue.front() else { return None };
             let key = *key;
-            let entry = replies.entry(key);
-            if !entry.is_complete() {
+            let node = reader.node_mut(key);
+            if !node.is_complete() {
                 return None;
             }
-            match self.take_children(key, replies) {
+            match self.take_children(key, reader) {
                 // The children have to be read before anything can be returned.
                 Some(children) if self.children_first => {
                     self.queue.push_front(children);
@@ -90,56 +78,56 @@ impl Window {
                     self.queue.pop_front();
                 }
             }
-            self.yielded += 1;
-            let entry = replies.remove(key);
-            if !entry.is_gone {
-                let outcome = entry.error.map_or(Ok(entry.contents), Err);
-                return Some(Read { path: entry.path, depth: entry.depth, is_last: entry.is_last, outcome });
+            self.returned_since_refill += 1;
+            let node = reader.remove(key);
+            if !node.is_deleted {
+                let contents = node.error.map_or(Ok(node.contents), Err);
+                return Some(WalkedNode { path: node.path, depth: node.depth, is_last: node.is_last, node: contents });
             }
         }
     }
 
     /// Requests nodes at the front of the queue that were not requested yet, and returns how many.
-    pub(super) fn request_ahead(&mut self, replies: &mut Replies) -> usize {
-        self.yielded = 0;
+    pub(super) fn request_ahead(&mut self, reader: &mut Reader) -> usize {
+        self.returned_since_refill = 0;
         // Requested nodes move from the queue to `scanned`, and are put back after the loop.
         let mut scanned = Vec::new();
         let mut requested = 0;
-        let max_requests = replies.room();
+        let max_requests = reader.room_for_nodes();
         while scanned.len() < MAX_NODES_AHEAD {
             let Some(item) = self.queue.pop_front() else { break };
             match item {
                 // If the node's child list has arrived, scan the children next.
-                Item::Node(key) => match self.take_children(key, replies) {
+                Item::Requested(key) => match self.take_children(key, reader) {
                     Some(children) if self.children_first => {
-                        self.queue.push_front(Item::Node(key));
+                        self.queue.push_front(Item::Requested(key));
                         self.queue.push_front(children);
                     }
                     Some(children) => {
-                        scanned.push(Item::Node(key));
+                        scanned.push(Item::Requested(key));
                         self.queue.push_front(children);
                     }
-                    None => scanned.push(Item::Node(key)),
+                    None => scanned.push(Item::Requested(key)),
                 },
-                Item::Siblings { mut paths, depth } => {
+                Item::Unrequested { mut paths, depth } => {
                     // Always request the very next node, or the walk would stall.
                     let has_room =
-                        scanned.is_empty() || (requested < max_requests && replies.bytes() < MAX_BYTES_AHEAD);
+                        scanned.is_empty() || (requested < max_requests && reader.read_ahead_bytes() < MAX_BYTES_AHEAD);
                     if !has_room {
-                        self.queue.push_front(Item::Siblings { paths, depth });
+                        self.queue.push_front(Item::Unrequested { paths, depth });
                         break;
                     }
                     let Some(path) = paths.next() else { break };
                     let is_last = paths.len() == 0;
                     if !is_last {
-                        self.queue.push_front(Item::Siblings { paths, depth });
+                        self.queue.push_front(Item::Unrequested { paths, depth });
                     }
-                    scanned.push(Item::Node(replies.request(path, depth, is_last)));
+                    scanned.push(Item::Requested(reader.request_node(path, depth, is_last)));
                     requested += 1;
                 }
             }
         }
-        replies.request_acls();
+        reader.request_acls();
         for item in scanned.into_iter().rev() {
             self.queue.push_front(item);
         }
@@ -148,15 +136,15 @@ impl Window {
 
     /// Takes a node's child list, sorted and filtered. Returns `None` if it has not arrived, was
     /// already taken, or is empty.
-    fn take_children(&mut self, key: Key, replies: &mut Replies) -> Option<Item> {
-        let entry = replies.entry(key);
-        let children = entry.children.take()?;
-        let mut paths: Vec<String> = children.iter().map(|name| child(&entry.path, name)).collect();
+    fn take_children(&mut self, key: NodeKey, reader: &mut Reader) -> Option<Item> {
+        let node = reader.node_mut(key);
+        let children = node.children.take()?;
+        let mut paths: Vec<String> = children.iter().map(|name| child(&node.path, name)).collect();
         paths.sort_unstable();
         if let Some(keeps) = &mut self.filter {
             paths.retain(|path| keeps(path));
         }
-        let depth = entry.depth + 1;
-        (!paths.is_empty()).then(|| Item::Siblings { paths: paths.into_iter(), depth })
+        let depth = node.depth + 1;
+        (!paths.is_empty()).then(|| Item::Unrequested { paths: paths.into_iter(), depth })
     }
 }

@@ -21,7 +21,7 @@ use crate::{
 /// # Errors
 ///
 /// When the session has ended, and [`NoAuth`](ErrorCode::NoAuth) when the server hides the ACL.
-pub(crate) async fn acl_to_keep(
+pub(crate) async fn acl_to_copy(
     client: &Client,
     session: SessionId,
     old: &str,
@@ -42,7 +42,7 @@ pub(crate) async fn acl_to_keep(
 
 /// Returns whether the server has replaced this entry's digest by `x`. It does that for a client
 /// without the `ADMIN` permission.
-pub(crate) fn is_hidden(entry: &Acl) -> bool {
+pub(crate) fn has_masked_digest(entry: &Acl) -> bool {
     has_scheme(entry, "digest") && entry.id.id.as_ref().is_some_and(|id| id.ends_with(":x"))
 }
 

@@ -1,0 +1,135 @@
+//! Picks entries (item nodes) from the cached child list of a long queue.
+
+use std::{sync::Arc, task::Wake, time::Duration};
+
+use super::{
+    ListCache,
+    list::{CachedList, EntryKey},
+};
+use crate::{
+    SessionId,
+    recipes::queue::entries::{name_format::Entry, random::random_below, store::Store},
+};
+
+/// The result of choosing an entry from the cached list.
+#[derive(Debug)]
+pub(crate) enum Choice {
+    /// There is no cached list, so the caller must list the queue.
+    NoList,
+    /// No entry is due yet.
+    NotDue {
+        until_due: Duration,
+        /// The argument for [`ListCache::wait_for_insertion`].
+        insertions: u64,
+    },
+    Entry(ChosenEntry),
+}
+
+/// An entry that a task is about to take. It is removed from the cached list meanwhile, so other
+/// tasks of this client do not choose it. Dropping this inserts the entry again, unless it is
+/// [marked as gone](Self::mark_gone).
+#[derive(Debug)]
+pub(crate) struct ChosenEntry {
+    list_cache: Arc<ListCache>,
+    generation: u64,
+    session: SessionId,
+    /// `None` only after `mark_gone`, so that `drop` has nothing to reinsert.
+    key: Option<EntryKey>,
+}
+
+/// The first entries of the cached list.
+pub(crate) struct ListHead {
+    /// The session of the cached list. The names must be used only in this session.
+    pub(crate) session: SessionId,
+    /// The entries' names, in queue order.
+    pub(crate) names: Vec<Arc<str>>,
+}
+
+impl Store {
+    /// Chooses the entry to take next from the cached list: a random one of the first `among`
+    /// entries that are due. `until_due` returns an entry's remaining delay, which is always zero
+    /// except in a delay queue.
+    pub(crate) fn choose_from_cached_list(&self, among: usize, until_due: impl Fn(&Entry<'_>) -> Duration) -> Choice {
+        // Drawn before `with_list`, which holds the list's lock.
+        let random = random_below(&self.client, among);
+        let delay_of =
+            |key: &EntryKey| self.name_format.parse(&key.name).map_or(Duration::ZERO, |entry| until_due(&entry));
+        let choice = self.list_cache.with_list(|list| {
+            let first_delay = delay_of(list.entries.first()?);
+            if !first_delay.is_zero() {
+                return Some(Choice::NotDue { until_due: first_delay, insertions: list.insertions });
+            }
+            let candidates = || list.entries.iter().take(among.max(1)).take_while(|key| delay_of(key).is_zero());
+            let index = random % candidates().count().max(1);
+            let key = candidates().nth(index)?.clone();
+            list.remove(&key);
+            Some(Choice::Entry(ChosenEntry {
+                list_cache: self.list_cache.clone(),
+                generation: list.generation,
+                session: list.session,
+                key: Some(key),
+            }))
+        });
+        // An empty cached list is treated like a missing one.
+        choice.flatten().unwrap_or(Choice::NoList)
+    }
+
+    /// Returns the first `count` entries of the cached list, or `None` if there is no cached list.
+    pub(crate) fn head_of_cached_list(&self, count: usize) -> Option<ListHead> {
+        self.head_of_cached_list_except(count, |_| false)
+    }
+
+    /// Like [`head_of_cached_list`](Self::head_of_cached_list), but skips the excluded names.
+    pub(crate) fn head_of_cached_list_except(
+        &self,
+        count: usize,
+        is_excluded: impl Fn(&str) -> bool,
+    ) -> Option<ListHead> {
+        self.list_cache.with_list(|list| {
+            let included = list.entries.iter().filter(|key| !is_excluded(&key.name));
+            let names = included.take(count).map(|key| key.name.clone()).collect();
+            ListHead { session: list.session, names }
+        })
+    }
+}
+
+impl ChosenEntry {
+    pub(crate) fn session(&self) -> SessionId {
+        self.session
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.key.as_ref().map_or("", |key| &key.name)
+    }
+
+    /// Returns whether another entry now comes before this one. Also returns true if the cached
+    /// list is empty, or was dropped or replaced, so that the caller chooses again.
+    pub(crate) fn is_overtaken(&self) -> bool {
+        let is_overtaken = |list: &mut CachedList| {
+            let Some(first) = list.entries.first() else { return true };
+            let is_replaced = list.generation != self.generation;
+            is_replaced || self.key.as_ref().is_some_and(|chosen| first < chosen)
+        };
+        self.list_cache.with_list(is_overtaken).unwrap_or(true)
+    }
+
+    /// Notes that the entry has left the queue, so that it is not inserted into the list again.
+    pub(crate) fn mark_gone(mut self) {
+        self.key = None;
+    }
+}
+
+impl Drop for ChosenEntry {
+    fn drop(&mut self) {
+        let Some(key) = self.key.take() else { return };
+        {
+            let mut state = self.list_cache.lock();
+            // A newer list contains the entry if it is still in the queue.
+            let Some(list) = state.list.as_mut().filter(|list| list.generation == self.generation) else { return };
+            list.insert(key);
+            // The entry is available again, so waiting tasks must choose again.
+            list.insertions += 1;
+        }
+        self.list_cache.waiters.wake_by_ref();
+    }
+}

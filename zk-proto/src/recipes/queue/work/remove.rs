@@ -1,0 +1,67 @@
+//! Removes items by their id, for an [`IdQueue`](crate::recipes::IdQueue).
+
+use std::sync::Arc;
+
+use super::{Settled, WorkQueue};
+use crate::{
+    SessionId,
+    client::Error,
+    recipes::{
+        queue::entries::{name_format::Label, store::in_one_session},
+        support::session::ErrorClass,
+    },
+    request::Children,
+};
+
+impl WorkQueue {
+    /// Deletes the items with this id that no worker has claimed, and returns how many there were.
+    pub(crate) async fn remove(&self, id: &str) -> Result<usize, Error> {
+        self.store.client.limit_call(self.remove_without_timeout(id)).await
+    }
+
+    /// Claims and acks each item, so that it never deletes an item that a worker holds.
+    async fn remove_without_timeout(&self, id: &str) -> Result<usize, Error> {
+        let mut removed = 0;
+        'list_again: loop {
+            let (session, names) = self.names_with_id(id).await?;
+            for name in names {
+                match self.claim(session, &name).await {
+                    Ok(Some(delivery)) => match delivery.ack().await? {
+                        Settled::Done => removed += 1,
+                        Settled::ClaimLost => continue 'list_again,
+                        // Only certain removals count. After `Gone`, another client has deleted the
+                        // item. After `Unknown`, the ack may not have been applied.
+                        Settled::Unknown | Settled::Gone => {}
+                    },
+                    // A worker holds the item, or it is gone.
+                    Ok(None) => {}
+                    Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {
+                        self.store.list_cache.drop_cached_list();
+                        continue 'list_again;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+            return Ok(removed);
+        }
+    }
+
+    /// Returns the names of the entries with this id, and the session in which they were listed.
+    async fn names_with_id(&self, id: &str) -> Result<(SessionId, Vec<Arc<str>>), Error> {
+        let store = &self.store;
+        if store.prepare_cached_list().await? {
+            // A round trip brings the cached list up to date: the server sends the events of all
+            // earlier changes before the reply.
+            store.stat().await?;
+            if let Some(cached) = store.list_cache.names_with_id(id) {
+                return Ok(cached);
+            }
+        }
+        let (session, names) =
+            in_one_session(&store.client, |session| store.list_children(session, &store.path)).await?;
+        let entries = store.name_format.parse_sorted(names.iter().flat_map(Children::iter));
+        store.list_cache.set_listed_length(entries.len(), store.keep_list_above);
+        let with_id = entries.iter().filter(|entry| entry.label == Label::Id(id));
+        Ok((session, with_id.map(|entry| entry.name.into()).collect()))
+    }
+}
