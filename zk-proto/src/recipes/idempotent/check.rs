@@ -13,7 +13,7 @@ use crate::{
     SessionId,
     client::Error,
     code::ErrorCode,
-    recipes::support::session::{behind_sync, exists_now, retry_in_session},
+    recipes::support::session::{exists_after_sync, retry_in_session, sync_then_read},
     record::Stat,
     request::{Create2, Version},
     wire::Payload,
@@ -88,7 +88,7 @@ impl RetriedCall<'_> {
         if refusal == Some(ErrorCode::NoNode) {
             return Ok(Finding::Applied(()));
         }
-        Ok(match exists_now(&self.client.for_recipe(), lost.session, self.path).await? {
+        Ok(match exists_after_sync(&self.client.for_recipe(), lost.session, self.path).await? {
             None => Finding::Applied(()),
             // The node is older than this call, so it was never deleted.
             Some(stat) if stat.czxid <= lost.last_zxid => Finding::NotApplied,
@@ -124,8 +124,9 @@ impl RetriedCall<'_> {
     /// Reads the node after a `sync`. Returns `None` if it does not exist.
     async fn read_node(self, session: SessionId) -> Result<Option<(Bytes, Stat)>, Error> {
         let client = &self.client.for_recipe();
-        let read =
-            || behind_sync(client.sync(self.path).in_session(session), client.get_data(self.path).in_session(session));
+        let read = || {
+            sync_then_read(client.sync(self.path).in_session(session), client.get_data(self.path).in_session(session))
+        };
         match retry_in_session(client, read).await {
             Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
             read => read.map(Some),

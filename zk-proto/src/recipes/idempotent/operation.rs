@@ -116,11 +116,11 @@ where
 
 impl<R: Request + Clone, T> Call<'_, R, T> {
     /// Returns a copy of the call for one attempt. A resend is bound to the first attempt's
-    /// session, and carries `losses`, the number of disconnects that this write may have caused.
+    /// session, and carries the number of disconnects that this write may have caused.
     fn attempt(&self, resend: Option<ResendOptions>) -> Self {
         match resend {
             None => self.again(),
-            Some(ResendOptions { session, losses }) => self.again().in_session(session).after_losses(losses),
+            Some(ResendOptions { session, disconnects }) => self.again().in_session(session).after_losses(disconnects),
         }
     }
 }

@@ -12,8 +12,7 @@
 //!    * if a resent `set_data` without a version succeeded, it fetches the current `Stat`.
 //!
 //! A write can itself cause disconnects, for example if it is too large for the server. So step 1
-//! counts the disconnects that the write may have caused (its *losses*, in a [`LossCount`]), and
-//! gives up when there are too many.
+//! counts the disconnects that the write may have caused, and gives up when there are too many.
 
 use core::{future::pending, pin::pin, time::Duration};
 
@@ -24,7 +23,7 @@ use crate::{
     code::{ErrorCode, OpCode},
     recipes::support::{
         futures::first,
-        lost_write::{AttemptError, LateWriteTracker, LossCount, in_doubt, with_remedy},
+        lost_write::{AttemptError, DisconnectCount, LateWriteTracker, mark_maybe_applied, with_late_write_tracker},
         session::{retry_in_session, retry_throttled},
     },
     request::Request,
@@ -70,7 +69,7 @@ pub(super) struct LostAttempt {
 pub(super) struct ResendOptions {
     pub(super) session: SessionId,
     /// How many lost connections this write may have caused.
-    pub(super) losses: u8,
+    pub(super) disconnects: u8,
 }
 
 /// How resending has ended.
@@ -79,7 +78,7 @@ enum ResendOutcome<T> {
     /// The server has refused the resend, or the write was lost too often.
     Failed {
         error: Error,
-        losses: u8,
+        disconnects: u8,
     },
 }
 
@@ -109,19 +108,17 @@ impl<'a> RetriedCall<'a> {
             let result = operation.send(None).await;
             (start, result)
         };
-        // `with_remedy` runs `first_attempt`, and passes its output to `remedy`, along with a
-        // tracker that knows whether a late write is possible.
-        let remedy = |tracker: LateWriteTracker, (start, result)| async move {
+        let handle_result = |tracker: LateWriteTracker, (start, result)| async move {
             match result {
-                Err(Error::Lost) => self.recover_in_time(operation, tracker, start).await,
+                Err(Error::Lost) => self.recover_within_limit(operation, tracker, start).await,
                 result => result,
             }
         };
-        with_remedy(self.client, first_attempt, remedy).await
+        with_late_write_tracker(self.client, first_attempt, handle_result).await
     }
 
     /// Recovers from the loss of the first attempt, within the call's time limit.
-    async fn recover_in_time<O: Operation>(
+    async fn recover_within_limit<O: Operation>(
         self,
         operation: &O,
         tracker: LateWriteTracker,
@@ -142,8 +139,7 @@ impl<'a> RetriedCall<'a> {
             result = Box::pin(self.recover(operation, tracker, lost)) => result?,
             elapsed = &mut time_limit => return Err(match elapsed {
                 Ok(()) => Error::TimedOut { sent: Sent::Perhaps },
-                // `in_doubt` makes an error say that the write may have been applied.
-                Err(client_ended) => in_doubt(client_ended),
+                Err(client_ended) => mark_maybe_applied(client_ended),
             }),
         };
         let applied = match success {
@@ -168,19 +164,13 @@ impl<'a> RetriedCall<'a> {
     ) -> Result<Success<O::Output>, Error> {
         match self.resend_until_answered(operation, lost.session).await? {
             ResendOutcome::Applied(applied) => {
-                let has_waited = self.wait_out_late_writes(tracker).await;
+                let has_waited = tracker.wait_out_stall(self.client).await;
                 Ok(if has_waited { Success::MayBeOutdated(applied) } else { Success::Final(applied) })
             }
-            ResendOutcome::Failed { error, losses } => {
-                self.resolve_failed_resend(operation, tracker, lost, error, losses).await.map(Success::Final)
+            ResendOutcome::Failed { error, disconnects } => {
+                self.resolve_failed_resend(operation, tracker, lost, error, disconnects).await.map(Success::Final)
             }
         }
-    }
-
-    /// Sleeps while a stalled server may still deliver a lost attempt. Returns whether it has
-    /// slept, which is rare.
-    async fn wait_out_late_writes(self, tracker: LateWriteTracker) -> bool {
-        tracker.wait(self.client).await
     }
 
     /// Resends the write until a server answers, or the write has caused too many disconnects.
@@ -199,24 +189,25 @@ impl<'a> RetriedCall<'a> {
     ) -> Result<ResendOutcome<O::Output>, Error> {
         // This client has no request timeout of its own. The caller applies the call's time limit.
         let client = &self.client.for_recipe();
-        let losses = LossCount::after_first_loss();
+        let disconnects = DisconnectCount::after_first_loss();
         loop {
-            let options = ResendOptions { session, losses: losses.get() };
+            let options = ResendOptions { session, disconnects: disconnects.get() };
             let error = match retry_throttled(client, || operation.send(Some(options))).await {
                 Ok(applied) => return Ok(ResendOutcome::Applied(applied)),
                 Err(error) => error,
             };
             let is_refused_by_server = error.code().is_some();
-            match losses.record(&error) {
+            match disconnects.count_error(&error) {
                 AttemptError::Lost => {}
                 // A balancer or a failing server may break every connection, whatever is sent. Wait
                 // until a `sync` succeeds, so that such an outage uses up no further attempts.
-                AttemptError::LostAndSuspected => {
-                    retry_in_session(client, || client.sync(self.path).in_session(session)).await.map_err(in_doubt)?;
+                AttemptError::LostMaybeByThisWrite => {
+                    let sync = || client.sync(self.path).in_session(session);
+                    retry_in_session(client, sync).await.map_err(mark_maybe_applied)?;
                 }
-                AttemptError::Other if !is_refused_by_server => return Err(in_doubt(error)),
+                AttemptError::Other if !is_refused_by_server => return Err(mark_maybe_applied(error)),
                 AttemptError::Other | AttemptError::LostTooOften => {
-                    return Ok(ResendOutcome::Failed { error, losses: losses.get() });
+                    return Ok(ResendOutcome::Failed { error, disconnects: disconnects.get() });
                 }
             }
         }
@@ -230,16 +221,16 @@ impl<'a> RetriedCall<'a> {
         tracker: LateWriteTracker,
         lost: LostAttempt,
         error: Error,
-        losses: u8,
+        disconnects: u8,
     ) -> Result<O::Output, Error> {
-        let mut finding = operation.check(self, lost, error.code()).await.map_err(in_doubt)?;
+        let mut finding = operation.check(self, lost, error.code()).await.map_err(mark_maybe_applied)?;
         let is_applied = matches!(finding, Finding::Applied(_));
 
-        if !self.can_skip_wait(is_applied, losses) {
-            let has_waited = self.wait_out_late_writes(tracker).await;
+        if !self.can_skip_wait(is_applied, disconnects) {
+            let has_waited = tracker.wait_out_stall(self.client).await;
             if has_waited && !is_applied {
                 // A late write may have been applied during the wait.
-                finding = operation.check(self, lost, error.code()).await.map_err(in_doubt)?;
+                finding = operation.check(self, lost, error.code()).await.map_err(mark_maybe_applied)?;
             }
         }
 
@@ -265,7 +256,7 @@ impl<'a> RetriedCall<'a> {
     /// expects version 4, and fails.
     ///
     /// For a `set_data` without an expected version, `is_applied` is never true.
-    fn can_skip_wait(self, is_applied: bool, losses: u8) -> bool {
-        is_applied && self.op == OpCode::SetData && losses == 1
+    fn can_skip_wait(self, is_applied: bool, disconnects: u8) -> bool {
+        is_applied && self.op == OpCode::SetData && disconnects == 1
     }
 }

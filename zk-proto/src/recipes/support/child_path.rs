@@ -7,6 +7,6 @@ pub(crate) fn child(parent: &str, name: &str) -> String {
 }
 
 /// Returns a name that a sequential node with this prefix could get.
-pub(crate) fn with_any_number(prefix: &str) -> String {
+pub(crate) fn with_dummy_sequence(prefix: &str) -> String {
     format!("{prefix}0000000000")
 }

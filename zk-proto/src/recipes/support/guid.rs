@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::session::session;
+use super::session::wait_for_session;
 use crate::{
     SessionId,
     client::{Client, Error},
@@ -47,7 +47,7 @@ impl Guid {
     pub(crate) async fn in_any_session(client: &Client) -> Result<Self, Error> {
         match client.session() {
             Some(session) => Ok(Self::new(client, session)),
-            None => Ok(Self::new(client, session(client).await?)),
+            None => Ok(Self::new(client, wait_for_session(client).await?)),
         }
     }
 
@@ -65,7 +65,7 @@ impl Guid {
     }
 
     /// Returns the name as 32 hexadecimal digits.
-    pub(crate) fn plain(self) -> String {
+    pub(crate) fn to_hex(self) -> String {
         hex(&self.0)
     }
 
@@ -94,39 +94,39 @@ pub(super) fn hex(bytes: &[u8]) -> String {
 /// A unique node name for a recipe that may be created before the client has a session.
 ///
 /// A `Guid` depends on the session id. So without a session, the name is provisional.
-/// [`fix`](Self::fix) later replaces it with a final (*fixed*) name, which all clones share.
+/// [`finalize`](Self::finalize) later replaces it with a final name, which all clones share.
 #[derive(Clone, Debug)]
-pub(crate) struct LateName {
+pub(crate) struct ProvisionalName {
     stem: String,
     format: NameFormat,
     provisional: String,
-    fixed: Arc<OnceLock<String>>,
+    final_name: Arc<OnceLock<String>>,
 }
 
 /// Makes a name from the stem, which the caller has chosen, and the unique part.
 pub(crate) type NameFormat = fn(&str, Guid) -> String;
 
-impl LateName {
-    /// Creates a name, and fixes it at once if the client has a session.
+impl ProvisionalName {
+    /// Creates a name, which is final if the client has a session.
     pub(crate) fn new(client: &Client, stem: &str, format: NameFormat) -> Self {
         let session = client.session();
         let provisional = format(stem, Guid::new(client, session.unwrap_or(SessionId(0))));
-        let fixed = if session.is_some() { OnceLock::from(provisional.clone()) } else { OnceLock::new() };
-        Self { stem: stem.to_string(), format, provisional, fixed: Arc::new(fixed) }
+        let final_name = if session.is_some() { OnceLock::from(provisional.clone()) } else { OnceLock::new() };
+        Self { stem: stem.to_string(), format, provisional, final_name: Arc::new(final_name) }
     }
 
     /// Makes the name final, unless it already is, and returns it. Without a session, the
     /// provisional name becomes final.
-    pub(crate) fn fix(&self, client: &Client, session: Option<SessionId>) -> &str {
-        self.fixed.get_or_init(|| match session {
+    pub(crate) fn finalize(&self, client: &Client, session: Option<SessionId>) -> &str {
+        self.final_name.get_or_init(|| match session {
             Some(session) => (self.format)(&self.stem, Guid::new(client, session)),
             None => self.provisional.clone(),
         })
     }
 
-    /// Returns the name if it is fixed, or else the provisional one.
+    /// Returns the name if it is final, or else the provisional one.
     pub(crate) fn as_str(&self) -> &str {
-        self.fixed.get().unwrap_or(&self.provisional)
+        self.final_name.get().unwrap_or(&self.provisional)
     }
 }
 
@@ -138,6 +138,6 @@ mod tests {
     fn formats_as_a_uuid_with_and_without_dashes() {
         let guid = Guid(*b"\x01\x23\x45\x67\x89\xAB\x4D\xEF\x80\x12\x34\x56\x78\x9A\xBC\xDE");
         assert_eq!(guid.dashed(), "01234567-89ab-4def-8012-3456789abcde");
-        assert_eq!(guid.plain(), "0123456789ab4def80123456789abcde");
+        assert_eq!(guid.to_hex(), "0123456789ab4def80123456789abcde");
     }
 }

@@ -1,22 +1,15 @@
 //! Deletes the nodes that [late writes](super::lost_write) create.
 //!
-//! A write *lands late* if a stalled server delivers it after the client has reconnected and found
-//! it not applied. It is *settled* once that can no longer happen. A `LateWriteTracker` tracks one
-//! such write.
-//!
-//! A late create can leave a node that no guard owns, such as a second node in a lock's queue. That
-//! node would stay until the session ends. So the client *sweeps*: it looks for the node every 2 s
-//! for as long as the create can land, and deletes the node when it appears.
-//!
-//! A `Removable` describes a node to delete. Its `try_remove` makes one attempt, while `clean_up`
-//! keeps retrying in the background.
+//! A stalled server can deliver a create after the client has reconnected and found it not applied.
+//! That leaves a node that no guard owns, such as a second node in a lock's queue, until the
+//! session ends. So the client looks for the node every 2 s while the stall may last.
 
 use super::{
     child_path::child,
-    cleanup::{Removable, clean_up},
-    leftover::Leftover,
+    cleanup::{Removable, remove_in_background},
     lost_write::{LateWriteTracker, PeriodicCheck},
-    search::search_for,
+    node_to_delete::NodeToDelete,
+    search::find_own_ephemeral,
 };
 use crate::{
     SessionId,
@@ -25,81 +18,80 @@ use crate::{
 };
 
 impl LateWriteTracker {
-    /// Removes `leftover` whenever it appears, for as long as the write can land.
-    pub(crate) fn sweep(self, client: &Client, session: SessionId, leftover: &(impl Removable + Clone)) {
-        self.check_until_settled(client, session, || Sweep(leftover.clone()));
+    /// Removes `node` whenever it appears, for as long as the write can land.
+    pub(crate) fn remove_if_created_late(self, client: &Client, session: SessionId, node: &(impl Removable + Clone)) {
+        self.check_during_stall(client, session, || RemoveIfPresent(node.clone()));
     }
 
-    /// Sweeps the duplicates of a sequential node.
+    /// Removes the duplicates of a sequential node.
     ///
-    /// A resend has created the node at the path `kept`. If the lost create lands late, it creates
-    /// a second node with the same unique `prefix` and another number.
-    pub(crate) fn sweep_duplicates(self, client: &Client, session: SessionId, prefix: &str, kept: &str) {
-        self.check_until_settled(client, session, || {
-            Sweep(DuplicateNode {
-                parent: path::parent(kept).unwrap_or("/").to_owned(),
+    /// A resend has created the node at the path `own_path`. If the lost create lands late, it
+    /// creates a second node with the same unique `prefix` and another number.
+    pub(crate) fn remove_late_duplicates(self, client: &Client, session: SessionId, prefix: &str, own_path: &str) {
+        self.check_during_stall(client, session, || {
+            RemoveIfPresent(DuplicateNode {
+                parent: path::parent(own_path).unwrap_or("/").to_owned(),
                 prefix: prefix.to_owned(),
-                kept_name: path::name(kept).to_owned(),
+                own_name: path::name(own_path).to_owned(),
             })
         });
     }
 
     /// Removes an ephemeral node as soon as the write can no longer land. Use it if the write would
     /// create this same node: while the node exists, the late write fails with `NodeExists`.
-    pub(crate) fn remove_when_settled(self, client: &Client, session: SessionId, node: impl Removable) {
-        self.when_settled(client, move |client| clean_up(client, session, node));
+    pub(crate) fn remove_after_longest_stall(self, client: &Client, session: SessionId, node: impl Removable) {
+        self.after_longest_stall(client, move |client| remove_in_background(client, session, node));
     }
 }
 
 /// Removes the node if it exists. `run` is called every 2 s, and may fail because another call
-/// follows. `run_last` is called once the write is settled, and so has to retry.
+/// follows. `run_last` is called when the stall is over, and so has to retry.
 #[derive(Clone)]
-struct Sweep<R>(R);
+struct RemoveIfPresent<R>(R);
 
-impl<R: Removable + Clone> PeriodicCheck for Sweep<R> {
+impl<R: Removable + Clone> PeriodicCheck for RemoveIfPresent<R> {
     async fn run(mut self, client: &Client, session: SessionId) {
         _ = self.0.try_remove(client, session).await;
     }
 
     fn run_last(self, client: &Client, session: SessionId) {
-        clean_up(client, session, self.0);
+        remove_in_background(client, session, self.0);
     }
 }
 
-/// Removes a node, and then [sweeps](LateWriteTracker::sweep) in case a late write creates it
-/// again.
+/// Removes a node, and removes it again if a late write recreates it.
 ///
 /// The order matters. The write may still be in flight when the removal begins, so the client knows
 /// only after the removal whether the write can land late.
-pub(crate) struct RemoveThenSweep<R> {
-    leftover: R,
-    write: LateWriteTracker,
+pub(crate) struct RemoveWithLateCopy<R> {
+    node: R,
+    tracker: LateWriteTracker,
 }
 
-impl<R> RemoveThenSweep<R> {
-    pub(crate) fn new(leftover: R, write: LateWriteTracker) -> Self {
-        Self { leftover, write }
+impl<R> RemoveWithLateCopy<R> {
+    pub(crate) fn new(node: R, tracker: LateWriteTracker) -> Self {
+        Self { node, tracker }
     }
 }
 
-impl<R: Removable + Clone> Removable for RemoveThenSweep<R> {
+impl<R: Removable + Clone> Removable for RemoveWithLateCopy<R> {
     fn path(&self) -> String {
-        self.leftover.path()
+        self.node.path()
     }
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
-        self.leftover.try_remove(client, session).await?;
-        self.write.sweep(client, session, &self.leftover);
+        self.node.try_remove(client, session).await?;
+        self.tracker.remove_if_created_late(client, session, &self.node);
         Ok(())
     }
 }
 
-/// A child of `parent` whose name begins with `prefix`, other than the child `kept_name`.
+/// A child of `parent` whose name begins with `prefix`, other than the child `own_name`.
 #[derive(Clone)]
 struct DuplicateNode {
     parent: String,
     prefix: String,
-    kept_name: String,
+    own_name: String,
 }
 
 impl Removable for DuplicateNode {
@@ -108,9 +100,9 @@ impl Removable for DuplicateNode {
     }
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
-        let is_duplicate = |number: &str| self.kept_name.strip_prefix(&self.prefix) != Some(number);
-        match search_for(client, session, &self.parent, &self.prefix, &is_duplicate).await? {
-            Some(path) => Leftover::Node { path }.try_remove(client, session).await,
+        let is_duplicate = |number: &str| self.own_name.strip_prefix(&self.prefix) != Some(number);
+        match find_own_ephemeral(client, session, &self.parent, &self.prefix, &is_duplicate).await? {
+            Some(path) => NodeToDelete::ByPath { path }.try_remove(client, session).await,
             None => Ok(()),
         }
     }

@@ -31,18 +31,18 @@ impl Status for () {
 }
 
 /// Returns the task's and the handle's side of a new status.
-pub(crate) fn publish<T: Status + Send + 'static>(client: &Client, value: T) -> (Publisher<T>, Subscription<T>) {
-    let (mut publisher, subscription) = promise(value);
-    // `EndHook` wakes a waker when the client ends. Waking this one ends the status: see `impl Wake
-    // for Shared`.
+pub(crate) fn status_channel<T: Status + Send + 'static>(client: &Client, value: T) -> (Publisher<T>, Subscription<T>) {
+    let (mut publisher, subscription) = standalone_channel(value);
+    // The client wakes this waker when it ends, which calls `Shared::wake` below.
     let end_status = Waker::from(publisher.observable.0.clone());
     publisher.end_hook = Some(EndHook::new(client, end_status));
     (publisher, subscription)
 }
 
-/// As [`publish`], but the status ends only when its publisher is dropped, not with the client.
-pub(crate) fn promise<T: Status>(value: T) -> (Publisher<T>, Subscription<T>) {
-    let slot = Slot { value, end: T::end, has_ended: false, is_wanted: true, publisher: None };
+/// As [`status_channel`], but the status ends only when its publisher is dropped, not with the
+/// client.
+pub(crate) fn standalone_channel<T: Status>(value: T) -> (Publisher<T>, Subscription<T>) {
+    let slot = Slot { value, end: T::end, has_ended: false, has_subscriber: true, task_waker: None };
     let observable = Observable(Arc::new(Shared { slot: Mutex::new(slot), readers: Arc::default() }));
     (Publisher { observable: observable.clone(), end_hook: None }, Subscription(observable))
 }
@@ -51,6 +51,18 @@ pub(crate) fn promise<T: Status>(value: T) -> (Publisher<T>, Subscription<T>) {
 /// `Subscription`. Readers see the newest value, and may miss earlier ones.
 #[derive(Debug)]
 pub(crate) struct Observable<T>(Arc<Shared<T>>);
+
+/// The task's side. Dropping it ends the status.
+#[derive(Debug)]
+pub(crate) struct Publisher<T> {
+    observable: Observable<T>,
+    /// Ends the status when the client ends. `None` for a [`standalone_channel`].
+    end_hook: Option<EndHook>,
+}
+
+/// The handle's side. Dropping it tells the task to [stop](Publisher::unsubscribed).
+#[derive(Debug)]
+pub(crate) struct Subscription<T>(Observable<T>);
 
 #[derive(Debug)]
 struct Shared<T> {
@@ -65,30 +77,15 @@ impl<T> Wake for Shared<T> {
     }
 }
 
-/// The task's side. Dropping it ends the status.
-#[derive(Debug)]
-pub(crate) struct Publisher<T> {
-    observable: Observable<T>,
-    /// Ends the status when the client ends. `None` for a [`promise`].
-    end_hook: Option<EndHook>,
-}
-
-/// The handle's side. Dropping it tells the task that the status is
-/// [unwanted](Publisher::unwanted).
-#[derive(Debug)]
-pub(crate) struct Subscription<T>(Observable<T>);
-
 #[derive(Debug)]
 struct Slot<T> {
     value: T,
     /// [`Status::end`] of `T`. As a pointer, it can be called without a `T: Status` bound.
     end: fn(&mut T),
-    /// Whether the status has ended.
     has_ended: bool,
-    /// Whether the subscription exists.
-    is_wanted: bool,
+    has_subscriber: bool,
     /// Wakes the task when the subscription is dropped.
-    publisher: Option<Waker>,
+    task_waker: Option<Waker>,
 }
 
 impl<T> Clone for Observable<T> {
@@ -147,15 +144,15 @@ impl<T> Observable<T> {
 
     /// Waits until `extract` returns `Some` for the value. The end of the status does not stop the
     /// wait: if `extract` returns `None` for the final value, this never completes.
-    pub(crate) async fn find<U>(&self, mut extract: impl FnMut(&T) -> Option<U>) -> U {
+    pub(crate) async fn wait_for<U>(&self, mut extract: impl FnMut(&T) -> Option<U>) -> U {
         let mut wait = self.wait();
         poll_fn(|cx| self.poll_slot(&mut wait, cx, |slot| extract(&slot.value))).await
     }
 
-    /// As [`find`](Self::find), but returns `None` when the status has ended.
-    pub(crate) async fn find_or_end<U>(&self, mut extract: impl FnMut(&mut T) -> Option<U>) -> Option<U> {
+    /// As [`wait_for`](Self::wait_for), but returns `None` when the status has ended.
+    pub(crate) async fn wait_for_or_end<U>(&self, mut extract: impl FnMut(&mut T) -> Option<U>) -> Option<U> {
         let mut wait = self.wait();
-        poll_fn(|cx| self.poll_find_or_end(&mut wait, cx, &mut extract)).await
+        poll_fn(|cx| self.poll_wait_for_or_end(&mut wait, cx, &mut extract)).await
     }
 
     /// Returns the waker registration for a reader that polls by hand.
@@ -163,8 +160,8 @@ impl<T> Observable<T> {
         self.0.readers.wait()
     }
 
-    /// One poll of [`find_or_end`](Self::find_or_end).
-    pub(crate) fn poll_find_or_end<U>(
+    /// One poll of [`wait_for_or_end`](Self::wait_for_or_end).
+    pub(crate) fn poll_wait_for_or_end<U>(
         &self,
         wait: &mut Wait,
         cx: &Context<'_>,
@@ -179,7 +176,7 @@ impl<T> Observable<T> {
 
     /// Waits until the status has ended.
     pub(crate) async fn ended(&self) {
-        self.find_or_end(|_| None::<()>).await;
+        self.wait_for_or_end(|_| None::<()>).await;
     }
 
     /// Returns what `extract` finds, or else registers the reader's waker for the next change.
@@ -202,24 +199,23 @@ impl<T> Observable<T> {
 }
 
 impl<T> Publisher<T> {
-    /// Returns whether the subscription still exists.
-    pub(crate) fn is_wanted(&self) -> bool {
-        self.slot().is_wanted
+    pub(crate) fn has_subscriber(&self) -> bool {
+        self.slot().has_subscriber
     }
 
     /// Waits until the subscription is dropped. One task at a time may wait.
-    pub(crate) async fn unwanted(&self) {
-        poll_fn(|cx| self.poll_unwanted(cx)).await;
+    pub(crate) async fn unsubscribed(&self) {
+        poll_fn(|cx| self.poll_unsubscribed(cx)).await;
     }
 
-    /// One poll of [`unwanted`](Self::unwanted).
-    pub(crate) fn poll_unwanted(&self, cx: &Context<'_>) -> Poll<()> {
+    /// One poll of [`unsubscribed`](Self::unsubscribed).
+    pub(crate) fn poll_unsubscribed(&self, cx: &Context<'_>) -> Poll<()> {
         let mut slot = self.slot();
-        if !slot.is_wanted {
+        if !slot.has_subscriber {
             return Poll::Ready(());
         }
-        if !slot.publisher.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
-            slot.publisher = Some(cx.waker().clone());
+        if !slot.task_waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            slot.task_waker = Some(cx.waker().clone());
         }
         Poll::Pending
     }
@@ -227,20 +223,22 @@ impl<T> Publisher<T> {
 
 impl<T> Drop for Publisher<T> {
     fn drop(&mut self) {
-        self.slot().publisher = None;
+        self.slot().task_waker = None;
         self.end();
     }
 }
 
 impl<T> Subscription<T> {
-    /// Tells the task that the status is unwanted.
+    /// Unsubscribes, as dropping does.
     pub(crate) fn cancel(&self) {
-        let publisher = {
+        let task_waker = {
             let mut slot = self.slot();
-            slot.is_wanted = false;
-            slot.publisher.take()
+            slot.has_subscriber = false;
+            slot.task_waker.take()
         };
-        publisher.into_iter().for_each(Waker::wake);
+        if let Some(waker) = task_waker {
+            waker.wake();
+        }
     }
 }
 

@@ -25,25 +25,29 @@ use crate::{
 ///
 /// Those of creating `path`, and [`NoAuth`](ErrorCode::NoAuth) when no such ACL would do. Nothing
 /// was created then.
-pub(super) async fn for_parent<'a>(client: &Client, path: &str, acl: &'a [Acl]) -> Result<Cow<'a, [Acl]>, Error> {
+pub(super) async fn derive_from_child<'a>(
+    client: &Client,
+    path: &str,
+    acl: &'a [Acl],
+) -> Result<Cow<'a, [Acl]>, Error> {
     let creators = || acl.iter().filter(|entry| entry.perms.contains(Perms::CREATE));
     // These two schemes always include this client, so there is no need to ask the server.
     if creators().any(|entry| matches!(entry.id.scheme.as_deref(), Some("world" | "auth"))) {
         return Ok(acl.into());
     }
     let has_creators = creators().next().is_some();
-    if has_creators && admits_children(client, path, acl).await? {
+    if has_creators && could_create_children(client, path, acl).await? {
         return Ok(acl.into());
     }
     let with_caller = [acl, &Acl::creator_all()].concat();
-    match admits_children(client, path, &with_caller).await {
+    match could_create_children(client, path, &with_caller).await {
         Ok(true) => return Ok(with_caller.into()),
         // The client has not authenticated.
         Ok(false) | Err(Error::Server(ErrorCode::InvalidAcl)) => {}
         Err(error) => return Err(error),
     }
     let widened: Vec<Acl> = acl.iter().map(|entry| Acl { perms: Perms::ALL, ..entry.clone() }).collect();
-    if !has_creators && admits_children(client, path, &widened).await? {
+    if !has_creators && could_create_children(client, path, &widened).await? {
         return Ok(widened.into());
     }
     Err(Error::Server(ErrorCode::NoAuth))
@@ -54,7 +58,7 @@ pub(super) async fn for_parent<'a>(client: &Client, path: &str, acl: &'a [Acl]) 
 /// Only the server knows who the client is. So this sends a transaction that creates `path` and a
 /// child, and checks the error. The transaction never succeeds, because its last operation creates
 /// the child a second time.
-async fn admits_children(client: &Client, path: &str, acl: &[Acl]) -> Result<bool, Error> {
+async fn could_create_children(client: &Client, path: &str, acl: &[Acl]) -> Result<bool, Error> {
     let child = format!("{path}/child");
     let parent = Create2 { acl: Some(acl), ..Create2::new(path, b"") };
     // The server could refuse the client's default ACL before it checks the permissions.

@@ -26,7 +26,7 @@ use crate::{
 
 /// After this many consecutive checks have failed with `NoAuth`, the recipe reads again and reports
 /// the error. Not after the first, so that a wait survives a short change of an ACL.
-const DENIED_CHECKS: u32 = 2;
+const MAX_DENIED_CHECKS: u32 = 2;
 
 /// A one-shot watcher that also reports a change whose event the server has withheld.
 pub(crate) struct CheckedWatcher {
@@ -35,8 +35,7 @@ pub(crate) struct CheckedWatcher {
     checks: Option<Pin<Box<dyn Future<Output = WatchedEvent> + Send + Sync>>>,
 }
 
-/// The kind of recipe that makes a check. A client limits the rate of its checks, so each check
-/// waits for its *turn*.
+/// The kind of recipe that makes a check. It sets the priority under the client's rate limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Checker {
     /// A recipe that holds or waits for something, such as a lock. Its checks go before those of
@@ -47,7 +46,7 @@ pub(crate) enum Checker {
 
 /// What the read that set a watch has shown.
 #[derive(Clone, Copy)]
-enum Seen {
+enum WatchedState {
     Absent,
     Data(Stat),
     Children(Stat),
@@ -56,21 +55,21 @@ enum Seen {
 impl CheckedWatcher {
     /// Wraps the watcher of `get_data` or `exists`, which has returned `stat`.
     pub(crate) fn of_data(client: &Client, path: &str, stat: Option<Stat>, watcher: Watcher) -> Self {
-        Self::new(client, path, stat.map_or(Seen::Absent, Seen::Data), watcher, Checker::Waiter)
+        Self::new(client, path, stat.map_or(WatchedState::Absent, WatchedState::Data), watcher, Checker::Waiter)
     }
 
     /// As [`of_data`](Self::of_data), for a cache, whose checks have a lower priority.
     pub(crate) fn of_cached(client: &Client, path: &str, stat: Option<Stat>, watcher: Watcher) -> Self {
-        Self::new(client, path, stat.map_or(Seen::Absent, Seen::Data), watcher, Checker::Cache)
+        Self::new(client, path, stat.map_or(WatchedState::Absent, WatchedState::Data), watcher, Checker::Cache)
     }
 
     /// Wraps the watcher of `get_children`, which has returned `stat`.
     pub(crate) fn of_children(client: &Client, path: &str, stat: Stat, watcher: Watcher) -> Self {
-        Self::new(client, path, Seen::Children(stat), watcher, Checker::Waiter)
+        Self::new(client, path, WatchedState::Children(stat), watcher, Checker::Waiter)
     }
 
-    fn new(client: &Client, path: &str, seen: Seen, watcher: Watcher, checker: Checker) -> Self {
-        let checks = withheld_event(client.clone(), Text::from(path), seen, client.connections(), checker);
+    fn new(client: &Client, path: &str, seen: WatchedState, watcher: Watcher, checker: Checker) -> Self {
+        let checks = poll_for_change(client.clone(), Text::from(path), seen, client.connections(), checker);
         Self { watcher, checks: Some(Box::pin(checks)) }
     }
 
@@ -93,7 +92,7 @@ impl fmt::Debug for CheckedWatcher {
     }
 }
 
-impl Seen {
+impl WatchedState {
     /// Returns the event that the watch must have got if the node is now in this state.
     fn event_for(self, now: Option<Stat>) -> Option<WatchedEventKind> {
         match (self, now) {
@@ -112,18 +111,18 @@ impl Seen {
 
 /// Checks a node until it differs from `seen`, and returns the event for that change. `connections`
 /// is the client's connection count when the watch was set.
-async fn withheld_event(
+async fn poll_for_change(
     client: Client,
     path: Text,
-    seen: Seen,
+    seen: WatchedState,
     mut connections: u64,
     checker: Checker,
 ) -> WatchedEvent {
-    let mut denied = 0;
+    let mut denied_checks = 0;
     let kind = loop {
         let check = async {
-            pause(&client).await;
-            check_in_turn(&client, &path, checker).await
+            wait_between_checks(&client).await;
+            rate_limited_check(&client, &path, checker).await
         };
         let checked = first! {
             () = reconnected(&client, &mut connections) => match client.exists(&path).send().await {
@@ -138,13 +137,13 @@ async fn withheld_event(
         match checked {
             Ok(now) => match seen.event_for(now) {
                 Some(kind) => break kind,
-                None => denied = 0,
+                None => denied_checks = 0,
             },
-            Err(Error::Server(ErrorCode::NoAuth)) => denied += 1,
+            Err(Error::Server(ErrorCode::NoAuth)) => denied_checks += 1,
             // The next check asks again, and the watcher reports the end of the session.
             Err(_) => {}
         }
-        if denied == DENIED_CHECKS {
+        if denied_checks == MAX_DENIED_CHECKS {
             break WatchedEventKind::Resync;
         }
     };
@@ -153,13 +152,9 @@ async fn withheld_event(
 
 /// Waits until a check is due, and reads the node's `Stat`. Waits for ever if checks are turned
 /// off, or the client has ended.
-///
-/// # Errors
-///
-/// Those of the read.
 pub(crate) async fn next_check(client: &Client, path: &str) -> Result<Option<Stat>, Error> {
-    pause(client).await;
-    check_in_turn(client, path, Checker::Waiter).await
+    wait_between_checks(client).await;
+    rate_limited_check(client, path, Checker::Waiter).await
 }
 
 /// As [`next_check`], until a check succeeds.
@@ -168,36 +163,32 @@ pub(crate) async fn next_check(client: &Client, path: &str) -> Result<Option<Sta
 ///
 /// When the client may no longer read the node.
 pub(crate) async fn next_answered_check(client: &Client, path: &str) -> Result<Option<Stat>, Error> {
-    let mut denied = 0;
+    let mut denied_checks = 0;
     loop {
         let checked = next_check(client, path).await;
         if checked == Err(Error::Server(ErrorCode::NoAuth)) {
-            denied += 1;
+            denied_checks += 1;
         }
-        if checked.is_ok() || denied == DENIED_CHECKS {
+        if checked.is_ok() || denied_checks == MAX_DENIED_CHECKS {
             return checked;
         }
     }
 }
 
-/// Waits for the pause between a recipe's checks; for ever if they are turned off.
-pub(crate) async fn pause(client: &Client) {
+/// Waits for ever if checks are turned off.
+pub(crate) async fn wait_between_checks(client: &Client) {
     let Some(pause) = client.recheck_pause() else { return pending().await };
     _ = pause.await;
 }
 
 /// Reads the node's `Stat` as soon as the client's rate limit for checks allows it. Waits for ever
 /// if checks are turned off, or the client has ended.
-///
-/// # Errors
-///
-/// Those of the read.
-pub(crate) async fn check_in_turn(client: &Client, path: &str, checker: Checker) -> Result<Option<Stat>, Error> {
-    while let Some(turn) = client.recheck_turn(checker == Checker::Cache) {
-        if turn.await.is_err() {
+pub(crate) async fn rate_limited_check(client: &Client, path: &str, checker: Checker) -> Result<Option<Stat>, Error> {
+    while let Some(permit) = client.recheck_turn(checker == Checker::Cache) {
+        if permit.await.is_err() {
             break;
         }
-        // While disconnected, wait for another turn. Otherwise checks would pile up in the send
+        // While disconnected, wait for another permit. Otherwise checks would pile up in the send
         // queue, and all be sent at once.
         if matches!(client.state(), State::Connected { .. }) {
             #[cfg(feature = "test-hooks")]
@@ -229,7 +220,8 @@ mod tests {
             (Some(Stat { czxid: Zxid(2), ..seen }), [Some(NodeCreated), Some(NodeDeleted), Some(NodeDeleted)]),
         ];
         for (now, expected) in table {
-            let events = [Seen::Absent, Seen::Data(seen), Seen::Children(seen)].map(|seen| seen.event_for(now));
+            let events = [WatchedState::Absent, WatchedState::Data(seen), WatchedState::Children(seen)]
+                .map(|seen| seen.event_for(now));
             assert_eq!(events, expected, "{now:?}");
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! There are two limits. Each transaction must be small enough for the servers to accept. And the
 //! average must be much smaller, because a server keeps its recent transactions in its heap. The
-//! client lowers that average by sending *spacers*: tiny transactions without effect.
+//! client lowers that average by sending padding: tiny transactions without effect.
 
 use std::sync::Arc;
 
@@ -45,31 +45,31 @@ impl WriteBudget {
         op.logged_bytes(self.client.root(), self.default_acl.as_deref(), self.auth_bytes)
     }
 
-    /// Accounts for `ops`, which a server has applied in this many `transactions`. Sends spacers
+    /// Accounts for `ops`, which a server has applied in this many `transactions`. Sends padding
     /// until the average size is down to [`AVERAGE_BYTES`], or to the size that unbatched writes
     /// would have.
     ///
-    /// A spacer is a `check` of `/zookeeper/config`. Every user may read that node, so the check
-    /// causes no failure entry in the audit log. A server without that node logs the failed check
-    /// as a transaction too.
+    /// A padding transaction is a `check` of `/zookeeper/config`. Every user may read that node, so
+    /// the check causes no failure entry in the audit log. A server without that node logs the
+    /// failed check as a transaction too.
     ///
     /// Sending smaller transactions instead would cost a round trip each. They cannot be pipelined:
     /// if one has to be resent, the next would overtake it.
-    pub(crate) fn settle(&self, ops: &[Op<'_>], transactions: usize) {
+    pub(crate) fn send_padding_transactions(&self, ops: &[Op<'_>], transactions: usize) {
         let bytes: usize = ops.iter().map(|op| self.size(op)).sum();
-        let spacers = self.client.with_write_credit(|credit| {
+        let padding_count = self.client.with_write_credit(|credit| {
             // `credit` is the allowance that earlier transactions have left unused.
             let allowed = *credit as usize + transactions * AVERAGE_BYTES;
             let excess = bytes.saturating_sub(allowed);
             // Never send more transactions in total than one for each operation.
-            let max_spacers = ops.len() - transactions;
-            // Each spacer counts as a transaction of size zero, so it offsets `AVERAGE_BYTES`.
-            let spacers = excess.div_ceil(AVERAGE_BYTES).min(max_spacers);
+            let max_padding = ops.len() - transactions;
+            // A padding transaction counts as empty, so it offsets `AVERAGE_BYTES`.
+            let padding_count = excess.div_ceil(AVERAGE_BYTES).min(max_padding);
             // Save the unused allowance, up to the size of one full transaction.
-            *credit = (allowed + spacers * AVERAGE_BYTES).saturating_sub(bytes).min(TRANSACTION_BYTES) as u32;
-            spacers
+            *credit = (allowed + padding_count * AVERAGE_BYTES).saturating_sub(bytes).min(TRANSACTION_BYTES) as u32;
+            padding_count
         });
-        for _ in 0..spacers {
+        for _ in 0..padding_count {
             self.client.multi().check(CONFIG_NODE, None).send().detach();
         }
     }

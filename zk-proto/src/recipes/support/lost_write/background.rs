@@ -1,7 +1,7 @@
 //! Schedules the background tasks that undo or prevent a late write.
 //!
 //! A write *lands late* if a stalled server delivers it after the client has reconnected and found
-//! it not applied. It is *settled* once that can no longer happen.
+//! it not applied.
 //!
 //! This file decides when the tasks run. [`late_nodes`](crate::recipes::support::late_nodes)
 //! defines what they do. No caller waits for them, so they allow for the longest stall (40 s by
@@ -32,7 +32,7 @@ impl LateWriteTracker {
     /// Stops early if `session` ends or the client closes.
     ///
     /// If the write never could land late, does nothing, and does not call `new_check`.
-    pub(in crate::recipes::support) fn check_until_settled<C: PeriodicCheck>(
+    pub(in crate::recipes::support) fn check_during_stall<C: PeriodicCheck>(
         self,
         client: &Client,
         session: SessionId,
@@ -53,7 +53,7 @@ impl LateWriteTracker {
 
     /// Calls `action` when the write can no longer land: at once if it never could land late, and
     /// otherwise from a background task. If the client closes first, `action` is dropped.
-    pub(in crate::recipes::support) fn when_settled(
+    pub(in crate::recipes::support) fn after_longest_stall(
         self,
         client: &Client,
         action: impl FnOnce(&Client) + Send + 'static,

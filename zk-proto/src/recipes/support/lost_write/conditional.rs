@@ -3,7 +3,7 @@
 //! After a lost reply, the client reads the nodes. Unchanged nodes prove nothing if the lost write
 //! may still arrive, which can happen in two cases:
 //!
-//! * The write is [suspect](super): a stalled server may deliver it late.
+//! * A stalled server delivers it [late](super).
 //! * The client could not resume its session, but the server still has it. That happens with
 //!   ClickHouse Keeper, and with local sessions, which a client cannot distinguish from global
 //!   ones.
@@ -67,37 +67,39 @@ where
     C: Future<Output = WriteAttempt<T>>,
 {
     let session = client.session();
-    let write = LateWriteTracker::begin(client);
-    let may_have_left_session = || session.is_none() || client.session() != session;
-    // Whether a stalled server may still deliver a lost copy. That is assumed to be possible only
-    // until a deadline.
-    let can_land_now = || write.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline);
+    let tracker = LateWriteTracker::begin(client);
     let mut transmission = Transmission::First;
     loop {
-        // Whether the write's conditions may still be true, so that a lost copy could succeed.
-        let conditions_may_hold = match send(transmission).await {
-            Ok(WriteAttempt::Unknown) => true,
-            answered if transmission == Transmission::First => return answered,
-            // The remaining arms handle the result of a resend.
-            applied @ Ok(WriteAttempt::Applied(_)) => return applied,
-            Ok(WriteAttempt::Retry) => continue,
+        let resend_has_conflicted = match (send(transmission).await, transmission) {
+            (Ok(WriteAttempt::Unknown), _) => false,
+            (reply, Transmission::First) => return reply,
+            (applied @ Ok(WriteAttempt::Applied(_)), Transmission::Resend) => return applied,
+            (Ok(WriteAttempt::Retry), Transmission::Resend) => continue,
             // The lost copy may have caused this conflict, so `check` has to decide.
-            Ok(WriteAttempt::Conflict) => false,
-            Ok(WriteAttempt::TimedOut) | Err(_) => return Ok(WriteAttempt::Unknown),
+            (Ok(WriteAttempt::Conflict), Transmission::Resend) => true,
+            (Ok(WriteAttempt::TimedOut) | Err(_), Transmission::Resend) => return Ok(WriteAttempt::Unknown),
         };
 
-        let shown = check().await;
-        if !matches!(shown, WriteAttempt::Retry) {
-            return Ok(shown);
+        match check().await {
+            // No copy was applied so far.
+            WriteAttempt::Retry => {}
+            outcome => return Ok(outcome),
         }
-        // No copy was applied so far.
-        if resend_effect == ResendEffect::Reversible && can_land_now() {
+        if resend_effect == ResendEffect::Reversible && can_still_land(client, tracker) {
             return Ok(WriteAttempt::Unknown);
         }
-        let can_still_be_applied = conditions_may_hold && (may_have_left_session() || write.is_suspect(client));
-        if !can_still_be_applied {
+        if resend_has_conflicted {
+            // The conditions no longer hold, so the lost copy fails too.
+            return Ok(WriteAttempt::Retry);
+        }
+        let is_same_session = session.is_some() && client.session() == session;
+        if is_same_session && !tracker.may_be_late(client) {
             return Ok(WriteAttempt::Retry);
         }
         transmission = Transmission::Resend;
     }
+}
+
+fn can_still_land(client: &Client, tracker: LateWriteTracker) -> bool {
+    tracker.landing_deadline(client).is_some_and(|deadline| client.driver_time() < deadline)
 }

@@ -15,11 +15,11 @@ use crate::client::Error;
 ///
 /// By then the write is probably the cause. The session sends the last attempt alone, so that no
 /// other write can be the cause.
-const MAX_LOSSES: u8 = 4;
+const MAX_DISCONNECTS: u8 = 4;
 
-/// The losses of one write. Atomic only so that a `Send` future can share it with a closure.
+/// One write's count. Atomic only so that a `Send` future can share it with a closure.
 #[derive(Default)]
-pub(crate) struct LossCount(AtomicU8);
+pub(crate) struct DisconnectCount(AtomicU8);
 
 /// What the error of an attempt means for the write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,12 +29,12 @@ pub(crate) enum AttemptError {
     /// The connection was lost, and nothing points to this write as the cause.
     Lost,
     /// The connection was lost, and this write may be the cause.
-    LostAndSuspected,
-    /// The write has been suspected too often. Do not resend it.
+    LostMaybeByThisWrite,
+    /// The write may have caused too many disconnects. Do not resend it.
     LostTooOften,
 }
 
-impl LossCount {
+impl DisconnectCount {
     /// Returns the count for a write whose first attempt was lost.
     pub(crate) fn after_first_loss() -> Self {
         Self(AtomicU8::new(1))
@@ -45,7 +45,7 @@ impl LossCount {
     }
 
     /// Classifies the error of an attempt, and updates the count.
-    pub(crate) fn record(&self, error: &Error) -> AttemptError {
+    pub(crate) fn count_error(&self, error: &Error) -> AttemptError {
         match error {
             // The loss of the first attempt always counts. A later `Lost` does not.
             Error::Lost => {
@@ -54,7 +54,7 @@ impl LossCount {
             }
             Error::LostRepeatedly { .. } => {
                 let count = self.0.fetch_add(1, Relaxed) + 1;
-                if count < MAX_LOSSES { AttemptError::LostAndSuspected } else { AttemptError::LostTooOften }
+                if count < MAX_DISCONNECTS { AttemptError::LostMaybeByThisWrite } else { AttemptError::LostTooOften }
             }
             _ => AttemptError::Other,
         }

@@ -23,42 +23,37 @@
 //! 4. A recovers, and delivers the abandoned handshake, which moves the session back to A. So the
 //!    leader accepts the old create, and `/a` appears.
 //!
-//! The session [detects](crate::session::late_writes) abandoned handshakes. This module uses two
-//! more terms:
-//!
-//! * A lost write is *suspect* if the client has abandoned a handshake after losing it. It stays
-//!   suspect for ever, because it may have landed after any earlier check.
-//! * A write is *settled* when it can no longer land. A suspect write is settled at its *landing
-//!   deadline*, 40 s after the loss by default. Any other write is settled at once.
+//! The session [detects](crate::session::late_writes) abandoned handshakes. A lost write may be
+//! late only if the client has abandoned a handshake after losing it. Such a write can land until
+//! 40 s after the loss, by default.
 //!
 //! # Sending a write
 //!
-//! Send it through [`with_remedy`], together with a *remedy*: the code that makes a late write
-//! harmless. The remedy gets a [`LateWriteTracker`]. It knows whether the write is suspect.
-//! The remedy calls one of its methods:
+//! Send it through [`with_late_write_tracker`]. Then make a late copy harmless with a method of the
+//! [`LateWriteTracker`]:
 //!
-//! | method | for | what it does about a suspect write | cost |
+//! | method | for | what it does if the write may be late | cost |
 //! |---|---|---|---|
 //! | [`LateWriteTracker::resend_with_receipt`], [`LateWriteTracker::resend_delete`] | a write that can succeed only once | resends it, so that the late copy fails | none |
-//! | [`LateWriteTracker::sweep`] | a create of a node that the client can recognize | deletes the node if it appears | a read every 2 s |
-//! | [`LateWriteTracker::wait`], [`LateWriteTracker::wait_to_delete`] | any other write | sleeps while the stall may last | the caller waits, and other clients may too |
+//! | [`LateWriteTracker::remove_if_created_late`] | a create of a node that the client can recognize | deletes the node if it appears | a read every 2 s |
+//! | [`LateWriteTracker::wait_out_stall`], [`LateWriteTracker::wait_to_delete`] | any other write | sleeps while the stall may last | the caller waits, and other clients may too |
 //! | [`LateWriteTracker::confirm_not_applied`] | a call that can report an unknown outcome | keeps the call from reporting failure | the caller may get that outcome |
 //!
 //! These helpers cover common cases from start to end:
 //!
 //! * [`write_once`] creates a node, and searches for it after a lost reply.
 //! * [`conditional::write`] resends a write with the same expected versions.
-//! * [`send_and_check`] returns a [`Verdict`], and leaves the remedy to its caller. For example,
+//! * [`send_and_check`] returns a [`Verdict`], and leaves a late copy to its caller. For example,
 //!   the [`update`](crate::recipes::update()) recipe then creates a node that the lost transaction
 //!   creates too, so that the transaction must fail. That costs two writes.
 //! * [`WriteSequence`] keeps a late write from overwriting the next one.
 //!
-//! If the remedy must also run when the future is dropped, or must cover the writes of several
+//! If the tracker must outlive a dropped future, or must cover the writes of several
 //! calls, store the result of [`LateWriteTracker::begin`] instead, for example in a guard.
 //!
 //! Only this module asks the session about late writes. It deletes no nodes in the background:
 //! [`cleanup`](super::cleanup) and [`late_nodes`](super::late_nodes) do, and `late_nodes` defines
-//! `LateWriteTracker::sweep`.
+//! `LateWriteTracker::remove_if_created_late`.
 
 mod background;
 pub(crate) mod conditional;
@@ -74,29 +69,28 @@ use crate::{
 };
 
 pub(super) use background::PeriodicCheck;
-pub(crate) use losses::{AttemptError, LossCount};
+pub(crate) use losses::{AttemptError, DisconnectCount};
 pub(crate) use resend::{WriteError, write_once};
 pub(crate) use wait::WriteSequence;
 
-/// Runs a write, and then its remedy. Returns the result of the remedy.
+/// Runs `send`, and passes its output to `handle_result`, which has to deal with a late copy.
 ///
-/// `remedy` gets whatever `send` returned, including an error, so a `?` in `send` cannot skip it.
-/// Its [`LateWriteTracker`] covers every request that `send` and `remedy` make. If the future is
-/// dropped, the remedy does not run, or stops where it is.
-pub(crate) async fn with_remedy<S: IntoFuture, R: Future>(
+/// `handle_result` gets errors too, so a `?` in `send` cannot skip it. Only dropping the future
+/// does. The tracker covers every request that either of them makes.
+pub(crate) async fn with_late_write_tracker<S: IntoFuture, R: Future>(
     client: &Client,
     send: impl FnOnce() -> S,
-    remedy: impl FnOnce(LateWriteTracker, S::Output) -> R,
+    handle_result: impl FnOnce(LateWriteTracker, S::Output) -> R,
 ) -> R::Output {
-    let write = LateWriteTracker::begin(client);
+    let tracker = LateWriteTracker::begin(client);
     let result = send().await;
-    remedy(write, result).await
+    handle_result(tracker, result).await
 }
 
 /// Sends a write once, and returns what is known about its effect.
 ///
 /// If the write gets no reply, `check` must read the nodes after a `sync`, and return what they
-/// show. Its `NotApplied` becomes [`Verdict::MayLand`] if the write is suspect.
+/// show. Its `NotApplied` becomes [`Verdict::MayLand`] if the write may be late.
 ///
 /// # Errors
 ///
@@ -110,14 +104,14 @@ where
     S: Future<Output = Result<T, Error>>,
     C: Future<Output = Verdict<T>>,
 {
-    with_remedy(client, send, |write, result| async move {
+    with_late_write_tracker(client, send, |tracker, result| async move {
         match result {
             Ok(applied) => return Ok(Verdict::Applied(applied)),
             Err(error) if error.is_certainly_not_applied() => return Err(error),
             Err(_) => {}
         }
         match check().await {
-            Verdict::NotApplied if write.is_suspect(client) => Ok(Verdict::MayLand(write)),
+            Verdict::NotApplied if tracker.may_be_late(client) => Ok(Verdict::MayLand(tracker)),
             verdict => Ok(verdict),
         }
     })
@@ -132,7 +126,7 @@ pub(crate) enum Verdict<T = ()> {
     Applied(T),
     /// The write was not applied, and never will be.
     NotApplied,
-    /// The write was not applied so far, but may land late. It needs a remedy.
+    /// The write was not applied so far, but may land late. The caller has to handle that.
     MayLand(LateWriteTracker),
     /// The nodes do not show whether the write was applied, or cannot be read.
     Unknown,
@@ -153,7 +147,7 @@ impl<T> Verdict<T> {
 ///
 /// For example, the resend of a lost write may time out before it is sent. Its error then says
 /// [`Sent::No`], which is true of the resend, but not of the call as a whole.
-pub(crate) fn in_doubt(error: Error) -> Error {
+pub(crate) fn mark_maybe_applied(error: Error) -> Error {
     match error {
         Error::Ended { end, .. } => Error::Ended { end, sent: Sent::Perhaps },
         Error::SessionChanged => Error::Ended { end: End::Expired, sent: Sent::Perhaps },
@@ -165,51 +159,52 @@ pub(crate) fn in_doubt(error: Error) -> Error {
     }
 }
 
-/// A handle for a write and its resends. Its methods are the remedies for a late write.
+/// Knows whether a stalled server may deliver a write, or one of its resends, late.
 ///
 /// It records only how many connections the client had lost when the write began. So it covers
-/// every write that the client queues from then on, and two handles are equal if no connection was
+/// every write that the client queues from then on, and two trackers are equal if no connection was
 /// lost between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LateWriteTracker(WriteMark);
 
 impl LateWriteTracker {
-    /// Returns the handle for a write that the caller is about to queue.
+    /// Returns the tracker for a write that the caller is about to queue.
     ///
-    /// Prefer [`with_remedy`]. Where that does not fit, say why in a comment.
+    /// Prefer [`with_late_write_tracker`]. Where that does not fit, say why in a comment.
     pub(crate) fn begin(client: &Client) -> Self {
         Self(client.write_mark())
     }
 
-    /// Returns whether a call may report failure, after a lost write whose retry did not succeed.
+    /// Returns whether a lost write, whose retry has failed, was certainly not applied.
     ///
-    /// It may if the write is not suspect. A suspect write may still land, or may have landed and
-    /// made the retry fail. In that case `is_ruled_out` decides. It has to read the nodes, and show
-    /// two things: the write was not applied so far, and the server would reject a late copy.
+    /// After a stall, the write may still land, or may have landed and made the retry fail. Then
+    /// `is_ruled_out` decides. It has to read the nodes, and show two things: the write was not
+    /// applied so far, and the server would reject a late copy.
     pub(crate) async fn confirm_not_applied<F>(self, client: &Client, is_ruled_out: impl FnOnce() -> F) -> bool
     where
         F: Future<Output = bool>,
     {
-        !self.is_suspect(client) || is_ruled_out().await
+        !self.may_be_late(client) || is_ruled_out().await
     }
 
-    /// Drops a safeguard against a late write, such as a watch, unless the write is suspect.
-    pub(crate) fn drop_safeguard_unless_suspect<T>(self, client: &Client, safeguard: &mut Option<T>) {
-        if !self.is_suspect(client) {
+    /// Drops a safeguard against a late write, such as a watch, unless the write may be late.
+    pub(crate) fn drop_safeguard_if_unneeded<T>(self, client: &Client, safeguard: &mut Option<T>) {
+        if !self.may_be_late(client) {
             *safeguard = None;
         }
     }
 
-    /// Returns whether the write may land late, or may already have done so.
+    /// Returns whether the write may land late, or may already have done so. Once true, this stays
+    /// true: the write may have landed after any earlier check.
     ///
     /// Call this only after a reply on a later connection. Until then, the client may still abandon
     /// a handshake, which changes the answer.
-    fn is_suspect(self, client: &Client) -> bool {
+    fn may_be_late(self, client: &Client) -> bool {
         self.landing_deadline(client).is_some()
     }
 
     /// Returns the time after which the write cannot land, which may be in the past. Returns `None`
-    /// if the write is not suspect.
+    /// if the write cannot be late.
     fn landing_deadline(self, client: &Client) -> Option<Instant> {
         client.stall_since(self.0).map(|stall| stall.latest_end)
     }

@@ -1,7 +1,6 @@
 //! Resends a lost write that can succeed only once.
 //!
-//! A write whose reply was lost is *suspect* if a stalled server may still deliver it. If that
-//! happens, the write *lands late*.
+//! A stalled server may still deliver a write whose reply was lost: the write lands late.
 //!
 //! If both copies of a write create the same node, or delete the same node, the copy that arrives
 //! second fails. So a successful resend makes the late copy harmless, and the caller need not wait.
@@ -21,21 +20,20 @@ impl LateWriteTracker {
     /// name. Returns true if the transaction or a resend of it was applied.
     ///
     /// * `has_receipt` checks, after a `sync`, whether the receipt exists.
-    /// * `resend` sends the same transaction again. It is only called if the lost transaction is
-    ///   [suspect](super): a stalled server may deliver it late.
-    /// * `fix_failure` gets the error of a failed resend, and removes its cause, such as a missing
+    /// * `resend` sends the same transaction again. It is only called if the lost one may be late.
+    /// * `remove_cause` gets the error of a failed resend, and removes its cause, such as a missing
     ///   parent. It returns false if the cause is permanent, so that the lost transaction must fail
     ///   too.
     ///
     /// # Errors
     ///
-    /// Those of `has_receipt` and `fix_failure`. The outcome is then unknown.
+    /// Those of `has_receipt` and `remove_cause`. The outcome is then unknown.
     pub(crate) async fn resend_with_receipt<H, S, F>(
         self,
         client: &Client,
         has_receipt: impl Fn() -> H,
         resend: impl Fn() -> S,
-        fix_failure: impl Fn(Error) -> F,
+        remove_cause: impl Fn(Error) -> F,
     ) -> Result<bool, Error>
     where
         H: Future<Output = Result<bool, Error>>,
@@ -47,8 +45,8 @@ impl LateWriteTracker {
         // has just landed.
         while !has_receipt().await? {
             let can_land = match resend_error {
-                None => self.is_suspect(client),
-                Some(error) => fix_failure(error).await?,
+                None => self.may_be_late(client),
+                Some(error) => remove_cause(error).await?,
             };
             if !can_land {
                 return Ok(false);
@@ -69,7 +67,7 @@ impl LateWriteTracker {
     ///
     /// # Errors
     ///
-    /// When the server refuses the resend, and the lost delete is not suspect.
+    /// When the server refuses the resend, and the lost delete cannot be late.
     pub(crate) async fn resend_delete<E: Future<Output = Result<bool, Error>>>(
         self,
         client: &Client,
@@ -79,20 +77,20 @@ impl LateWriteTracker {
         exists: impl Fn() -> E,
     ) -> Result<Verdict, Error> {
         while matches!(exists().await, Ok(true)) {
-            if client.session() == Some(session) && !self.is_suspect(client) {
+            if client.session() == Some(session) && !self.may_be_late(client) {
                 return Ok(Verdict::NotApplied);
             }
-            // The lost delete may still arrive. Either it is suspect, or the client has a new
-            // session. The old one can then still be alive, if it is a local session or one of
+            // The lost delete may still arrive. Either a server has stalled, or the client has a
+            // new session. The old one can then still be alive, if it is a local session or one of
             // ClickHouse Keeper.
             match client.delete(path).version(version).retry_throttled().await {
                 Ok(()) => return Ok(Verdict::Applied(())),
                 // Either the lost delete or another client has just deleted the node.
-                Err(Error::Server(ErrorCode::NoNode)) => break,
+                Err(Error::Server(ErrorCode::NoNode)) => return Ok(Verdict::Unknown),
                 // The node has changed, so the lost delete must fail too.
                 Err(Error::Server(ErrorCode::BadVersion)) => return Ok(Verdict::NotApplied),
                 // The server has refused the resend, but the lost delete may still succeed.
-                Err(error) if error.code().is_some() && self.is_suspect(client) => break,
+                Err(error) if error.code().is_some() && self.may_be_late(client) => return Ok(Verdict::Unknown),
                 Err(error) if error.code().is_some() => return Err(error),
                 // The resend got no reply either.
                 Err(_) => {}
@@ -110,12 +108,7 @@ impl LateWriteTracker {
 /// * `find` searches for the node, after a `sync`.
 ///
 /// A lost attempt can still land late. If that would create a second node, as a sequential create
-/// does, the caller has to [sweep](LateWriteTracker::sweep), which deletes that node when it
-/// appears.
-///
-/// # Errors
-///
-/// Those of `write` and of `find`.
+/// does, the caller has to [remove](LateWriteTracker::remove_if_created_late) that node.
 pub(crate) async fn write_once<T, W, F>(
     client: &Client,
     mut write: impl FnMut() -> W,
@@ -125,14 +118,14 @@ where
     W: Future<Output = Result<Option<T>, Error>>,
     F: Future<Output = Result<Option<T>, Error>>,
 {
-    let attempts = LateWriteTracker::begin(client);
+    let tracker = LateWriteTracker::begin(client);
     loop {
         match retry_throttled(client, &mut write).await {
             Ok(Some(applied)) => return Ok(applied),
             Ok(None) => {}
             Err(error) if ErrorClass::of(&error) == ErrorClass::InDoubt => {}
             // An earlier attempt may have landed late, and created the node that is in the way.
-            Err(error) if error.code() == Some(ErrorCode::NodeExists) && attempts.is_suspect(client) => {
+            Err(error) if error.code() == Some(ErrorCode::NodeExists) && tracker.may_be_late(client) => {
                 let found = retry_throttled(client, &mut find).await.map_err(WriteError::InDoubt)?;
                 return found.ok_or(WriteError::Failed(error));
             }

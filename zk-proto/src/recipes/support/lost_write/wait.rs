@@ -21,8 +21,7 @@ impl LateWriteTracker {
     /// Waits while the write can land late. Stops early when the client is asked to close.
     ///
     /// Returns whether it has waited. If so, what the caller read before may be out of date.
-    pub(crate) async fn wait(self, client: &Client) -> bool {
-        // The tracker marks when the write began. `None` means that no write since can land late.
+    pub(crate) async fn wait_out_stall(self, client: &Client) -> bool {
         let Some(stall) = client.stall_since(self.0) else { return false };
         // `usual_end` is `late_write_wait` after the connection was lost.
         let left = stall.usual_end.saturating_since(client.driver_time());
@@ -37,16 +36,12 @@ impl LateWriteTracker {
     /// is gone, or was replaced during the wait.
     ///
     /// `find` must read the node after a `sync`, and return it only if it is the caller's.
-    ///
-    /// # Errors
-    ///
-    /// Those of `find`.
     pub(crate) async fn wait_to_delete<F>(self, client: &Client, find: impl Fn() -> F) -> Result<Option<Stat>, Error>
     where
         F: Future<Output = Result<Option<Stat>, Error>>,
     {
         let Some(before) = find().await? else { return Ok(None) };
-        if !self.wait(client).await {
+        if !self.wait_out_stall(client).await {
             return Ok(Some(before));
         }
         Ok(find().await?.filter(|now| now.czxid == before.czxid))
@@ -78,27 +73,23 @@ impl WriteSequence {
         if is_needed() {
             // While the client reconnects, it is not yet known whether the write can land late.
             client.connected().await?;
-            previous.wait(client).await;
+            previous.wait_out_stall(client).await;
         }
         Ok(())
     }
 
     /// Runs a write, and remembers it for the next call.
-    ///
-    /// # Errors
-    ///
-    /// Those of `send`.
     pub(crate) async fn send<T, S>(&self, client: &Client, send: impl FnOnce() -> S) -> Result<T, Error>
     where
         S: Future<Output = Result<T, Error>>,
     {
-        let write = LateWriteTracker::begin(client);
+        let tracker = LateWriteTracker::begin(client);
         // Store the write first, so that it is remembered after an error or a dropped future too.
-        *self.lock() = Some(write);
+        *self.lock() = Some(tracker);
         let applied = send().await?;
         // Even after a success, an earlier attempt that was lost may still land late.
-        let suspect = write.is_suspect(client).then_some(write);
-        *self.lock() = suspect;
+        let maybe_late = tracker.may_be_late(client).then_some(tracker);
+        *self.lock() = maybe_late;
         Ok(applied)
     }
 

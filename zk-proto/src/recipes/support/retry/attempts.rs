@@ -2,13 +2,13 @@
 
 use core::{future::Future, time::Duration};
 
-use super::{RetryPolicy, pause::after_throttling};
+use super::{RetryPolicy, backoff::throttling_backoff};
 use crate::{
     Instant,
     client::{Client, Error},
     recipes::support::{
         outcome::{Outcome, Reason},
-        session::recover,
+        session::wait_if_retryable,
     },
 };
 
@@ -26,12 +26,12 @@ pub(crate) enum WriteAttempt<T = ()> {
     Unknown,
 }
 
-/// The attempts of one operation.
+/// The attempts of one operation. Every method that waits fails when the client has ended.
 #[derive(Debug)]
 pub(crate) struct RetryLoop<'a> {
     client: &'a Client,
     policy: RetryPolicy,
-    begun: Instant,
+    started_at: Instant,
     failures: u32,
 }
 
@@ -47,33 +47,29 @@ impl<'a> RetryLoop<'a> {
             // Have the driver read its clock: in an idle client, `driver_time` may be out of date.
             client.sleep(Duration::ZERO).await?;
         }
-        Ok(Self { client, policy, begun: client.driver_time(), failures: 0 })
+        Ok(Self { client, policy, started_at: client.driver_time(), failures: 0 })
     }
 
     /// Starts the first attempt of an operation that has no time limit, whatever the policy says.
     pub(crate) fn without_deadline(client: &'a Client, policy: RetryPolicy) -> Self {
-        Self { client, policy: RetryPolicy { deadline: None, ..policy }, begun: client.driver_time(), failures: 0 }
+        Self { client, policy: RetryPolicy { deadline: None, ..policy }, started_at: client.driver_time(), failures: 0 }
     }
 
-    fn spent(&self) -> Duration {
-        self.client.driver_time().saturating_since(self.begun)
+    fn elapsed(&self) -> Duration {
+        self.client.driver_time().saturating_since(self.started_at)
     }
 
     /// Returns the time that is left, or `None` if there is no time limit.
-    pub(crate) fn limit(&self) -> Option<Duration> {
-        self.policy.deadline.map(|limit| limit.saturating_sub(self.spent()))
+    pub(crate) fn time_left(&self) -> Option<Duration> {
+        self.policy.deadline.map(|limit| limit.saturating_sub(self.elapsed()))
     }
 
     /// Counts a failed attempt and backs off. Returns false if the policy gives up.
-    ///
-    /// # Errors
-    ///
-    /// When the client has ended.
     pub(crate) async fn backoff(&mut self) -> Result<bool, Error> {
         self.failures = self.failures.saturating_add(1);
         let mut random = [0; 8];
         self.client.fill_random(&mut random);
-        match self.policy.pause(self.failures, self.spent(), u64::from_be_bytes(random)) {
+        match self.policy.pause(self.failures, self.elapsed(), u64::from_be_bytes(random)) {
             Some(Duration::ZERO) => Ok(true),
             Some(pause) => self.client.sleep(pause).await.map(|()| true),
             None => Ok(false),
@@ -92,25 +88,22 @@ impl<'a> RetryLoop<'a> {
         mut step: impl FnMut() -> F,
     ) -> Result<Option<T>, Error> {
         loop {
-            let error = match self.in_time(step()).await {
+            let error = match self.within_deadline(step()).await {
                 Err(error) => error,
                 done => return done,
             };
-            // `recover` waits until a retry makes sense. It fails if the error is permanent, or if
-            // the client has ended.
-            if self.in_time(recover(self.client, error)).await?.is_none() {
+            if self.within_deadline(wait_if_retryable(self.client, error)).await?.is_none() {
                 return Ok(None);
             }
         }
     }
 
     /// Runs a step. Returns `None` when the time limit passes before it is done.
-    ///
-    /// # Errors
-    ///
-    /// Those of the step, and when the client has ended.
-    pub(crate) async fn in_time<T>(&self, step: impl Future<Output = Result<T, Error>>) -> Result<Option<T>, Error> {
-        let Some(limit) = self.limit() else { return step.await.map(Some) };
+    pub(crate) async fn within_deadline<T>(
+        &self,
+        step: impl Future<Output = Result<T, Error>>,
+    ) -> Result<Option<T>, Error> {
+        let Some(limit) = self.time_left() else { return step.await.map(Some) };
         match self.client.timeout(limit, step).await {
             Ok(result) => result.map(Some),
             Err(Error::TimedOut { .. }) => Ok(None),
@@ -120,39 +113,30 @@ impl<'a> RetryLoop<'a> {
 
     /// Waits for the next session, after an attempt's session has ended before anything was
     /// applied. Returns `Retry`, or `TimedOut` if the time limit passes first.
-    ///
-    /// # Errors
-    ///
-    /// When the client has ended.
     pub(crate) async fn next_session<T>(&self) -> Result<WriteAttempt<T>, Error> {
-        let connected = self.in_time(self.client.connected()).await?;
+        let connected = self.within_deadline(self.client.connected()).await?;
         Ok(if connected.is_some() { WriteAttempt::Retry } else { WriteAttempt::TimedOut })
     }
 
     /// Backs off after the server has throttled an attempt. Returns `Retry`, or `TimedOut` if the
     /// time limit passes first.
-    ///
-    /// # Errors
-    ///
-    /// When the client has ended.
-    pub(crate) async fn throttled<T>(&self) -> Result<WriteAttempt<T>, Error> {
-        let waited = self.in_time(after_throttling(self.client)).await?;
+    pub(crate) async fn back_off_after_throttling<T>(&self) -> Result<WriteAttempt<T>, Error> {
+        let waited = self.within_deadline(throttling_backoff(self.client)).await?;
         Ok(if waited.is_some() { WriteAttempt::Retry } else { WriteAttempt::TimedOut })
     }
 
     /// Returns the outcome of the operation after this attempt, or `None` if the caller must retry.
     /// Backs off first after a conflict.
-    ///
-    /// # Errors
-    ///
-    /// When the client has ended.
-    pub(crate) async fn conclude<T>(&mut self, attempt: WriteAttempt<T>) -> Result<Option<Outcome<T>>, Error> {
+    pub(crate) async fn outcome_or_retry<T>(&mut self, attempt: WriteAttempt<T>) -> Result<Option<Outcome<T>>, Error> {
         Ok(match attempt {
             WriteAttempt::Applied(result) => Some(Outcome::Applied(result)),
             WriteAttempt::Unknown => Some(Outcome::Unknown),
             WriteAttempt::Retry => None,
-            WriteAttempt::Conflict if self.backoff().await? => None,
-            WriteAttempt::Conflict | WriteAttempt::TimedOut => Some(Outcome::NotApplied(Reason::GaveUp)),
+            WriteAttempt::Conflict => {
+                let may_retry = self.backoff().await?;
+                if may_retry { None } else { Some(Outcome::NotApplied(Reason::GaveUp)) }
+            }
+            WriteAttempt::TimedOut => Some(Outcome::NotApplied(Reason::GaveUp)),
         })
     }
 }

@@ -1,12 +1,12 @@
 //! Retry policies and back-offs.
 //!
 //! * [`attempts`] retries a write within the limits of a [`RetryPolicy`].
-//! * [`pause`] has the back-off of background tasks, which never give up.
-//! * [`demand`] lets a caller cut that back-off short.
+//! * [`backoff`] has the back-off of background tasks, which never give up.
+//! * [`trigger`] lets a caller cut that back-off short.
 
 pub(crate) mod attempts;
-pub(crate) mod demand;
-pub(crate) mod pause;
+pub(crate) mod backoff;
+pub(crate) mod trigger;
 
 use core::time::Duration;
 
@@ -96,7 +96,7 @@ impl RetryPolicy {
             // No pause after the first failure, and `base` without doubling after the second.
             Pauses::Exponential { base, cap } => match failures.checked_sub(2) {
                 None => Duration::ZERO,
-                Some(doublings) => part(doubled(base, doublings).min(cap), random),
+                Some(doublings) => random_fraction(doubled(base, doublings).min(cap), random),
             },
         };
         match self.deadline {
@@ -111,11 +111,11 @@ fn doubled(base: Duration, doublings: u32) -> Duration {
 }
 
 /// Returns `whole * random / 2^64`: from zero to nearly all of `whole`.
-fn part(whole: Duration, random: u64) -> Duration {
+fn random_fraction(whole: Duration, random: u64) -> Duration {
     // 64 bits of nanoseconds are 584 years, which is long enough for any delay.
     let nanos = u64::try_from(whole.as_nanos()).unwrap_or(u64::MAX);
-    let part = (u128::from(nanos) * u128::from(random)) >> 64;
-    Duration::from_nanos(u64::try_from(part).unwrap_or(u64::MAX))
+    let fraction = (u128::from(nanos) * u128::from(random)) >> 64;
+    Duration::from_nanos(u64::try_from(fraction).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

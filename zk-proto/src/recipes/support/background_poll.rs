@@ -7,31 +7,31 @@ use std::{
 
 use super::{
     futures::{BoxFuture, first},
-    observable::{Observable, Status, Subscription, promise},
+    observable::{Observable, Status, Subscription, standalone_channel},
 };
 use crate::client::Client;
 
 /// Starts `future`, and lets a background task poll it from then on. Returns its output, or `None`
 /// if the client ends first. Dropping the call drops `future` or its output.
-pub(super) async fn eagerly<T: Send + 'static>(client: &Client, mut future: BoxFuture<'static, T>) -> Option<T> {
+pub(super) async fn poll_in_background<T: Send + 'static>(
+    client: &Client,
+    mut future: BoxFuture<'static, T>,
+) -> Option<T> {
     // The caller makes the first poll, so that the future's request is queued before any that the
     // caller makes later.
     if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await {
         return Some(output);
     }
-    // `publisher` (for the task) and `subscription` (for the caller) share one `Progress` behind a
-    // mutex, which `with` locks. `unwanted` completes when the caller drops its half.
-    let (publisher, subscription) = promise(Progress { future: Some(future), output: None });
+    let (publisher, subscription) = standalone_channel(Progress { future: Some(future), output: None });
     let caller = CancelOnDrop(subscription);
     client.spawn(|_| async move {
         first! {
-            () = publisher.unwanted() => {},
+            () = publisher.unsubscribed() => {},
             // Dropping the publisher wakes the caller.
             output = poll_fn(|cx| poll_future(&publisher, cx)) => publisher.with(|shared| shared.output = Some(output)),
         }
     });
-    // Waits for the output. Gives `None` if the task is dropped without one.
-    caller.0.find_or_end(|shared| shared.output.take()).await
+    caller.0.wait_for_or_end(|shared| shared.output.take()).await
 }
 
 /// State shared by the caller and the task.
@@ -41,7 +41,6 @@ struct Progress<T> {
     output: Option<T>,
 }
 
-// `promise` requires this hook for the end of the task. There is nothing to record here.
 impl<T> Status for Progress<T> {
     fn end(&mut self) {}
 }

@@ -2,8 +2,8 @@
 //!
 //! Usually the path is enough. But the create may never have been answered, so that the client does
 //! not know the path. Or the path may be reused, so that a delete could hit the next holder's node.
-//! Each variant of [`Leftover`] is one way to recognize the right node. [`cleanup`](super::cleanup)
-//! retries the deletion.
+//! Each variant of [`NodeToDelete`] is one way to recognize the right node.
+//! [`cleanup`](super::cleanup) retries the deletion.
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use super::{
     cleanup::Removable,
     futures::BoxFuture,
     lost_write::LateWriteTracker,
-    search::{find_unreserved, search, search_shared},
-    session::exists_behind_sync,
+    search::{find_by_prefix, find_by_token, find_unreserved},
+    session::exists_after_sync_once,
 };
 use crate::{
     SessionId, Zxid,
@@ -28,13 +28,13 @@ use crate::{
 /// client's memory, and tells the other tasks of this client that a node is in use. Only one can
 /// exist for each node.
 #[derive(Clone, Debug)]
-pub(crate) enum Leftover {
+pub(crate) enum NodeToDelete {
     /// Recognized by its path, which is unique. For example, the node of a held lock.
-    Node { path: String },
+    ByPath { path: String },
     /// Recognized by `prefix`, the unique beginning of its name. The create has not been answered,
     /// so the client searches for the node. For example, that of a cancelled acquire.
-    MaybeCreated { parent: String, prefix: String },
-    /// As `MaybeCreated`, but other callers of this client use the same `prefix`, followed by a
+    ByUniquePrefix { parent: String, prefix: String },
+    /// As `ByUniquePrefix`, but other callers of this client use the same `prefix`, followed by a
     /// sequence number. Each of them reserves its node, so any unreserved node may be deleted. For
     /// example, that of a lock with a `node_prefix`.
     ByCommonPrefix { parent: String, prefix: String },
@@ -44,30 +44,26 @@ pub(crate) enum Leftover {
         path: String,
         /// Reserves the node, and stores its creation zxid.
         reservation: Arc<NodeReservation>,
-        /// Tracks the writes that the client sends from now on, such as deletes of this node. It
-        /// knows whether a stalled server may still deliver one of them.
-        writes: LateWriteTracker,
+        /// Knows whether a stalled server may still deliver an earlier delete of this node.
+        late_writes: LateWriteTracker,
     },
     /// Recognized by its data, `token`, which no other client writes. Other clients use `path` too.
     /// For example, a work queue's claim whose create has not been answered.
     ByToken { path: String, token: String },
 }
 
-impl Leftover {
+impl NodeToDelete {
     pub(super) fn by_zxid(client: &Client, path: String, reservation: NodeReservation) -> Self {
-        // A delete may be lost at a stalled server, and arrive later. A retry must wait until that
-        // is no longer possible, so track all deletes of this node from now on. The usual
-        // `lost_write::with_remedy` covers only one call, but these deletes come from several calls
-        // and tasks.
-        let writes = LateWriteTracker::begin(client);
-        Self::ByZxid { path, reservation: reservation.into(), writes }
+        // One tracker covers all deletes of this node, which come from several calls and tasks.
+        let late_writes = LateWriteTracker::begin(client);
+        Self::ByZxid { path, reservation: reservation.into(), late_writes }
     }
 
     /// Returns the name or data by which the client recognizes the node.
     pub(super) fn name(&self) -> &str {
         match self {
-            Self::Node { path } | Self::ByZxid { path, .. } => crate::path::name(path),
-            Self::MaybeCreated { prefix, .. } | Self::ByCommonPrefix { prefix, .. } => prefix,
+            Self::ByPath { path } | Self::ByZxid { path, .. } => crate::path::name(path),
+            Self::ByUniquePrefix { prefix, .. } | Self::ByCommonPrefix { prefix, .. } => prefix,
             Self::ByToken { token, .. } => token,
         }
     }
@@ -77,10 +73,10 @@ impl Leftover {
     /// `ByZxid`, for the retries.
     async fn prepare_delete(&mut self, client: &Client, session: SessionId) -> Result<Option<String>, Error> {
         match self {
-            Self::Node { path } => Ok(Some(path.clone())),
-            Self::MaybeCreated { parent, prefix } => search(client, session, parent, prefix).await,
-            Self::ByZxid { path, reservation, writes } => {
-                let is_there = wait_until_deletable(client, session, path, reservation.created(), *writes).await?;
+            Self::ByPath { path } => Ok(Some(path.clone())),
+            Self::ByUniquePrefix { parent, prefix } => find_by_prefix(client, session, parent, prefix).await,
+            Self::ByZxid { path, reservation, late_writes } => {
+                let is_there = wait_until_deletable(client, session, path, reservation.created(), *late_writes).await?;
                 Ok(is_there.then(|| path.clone()))
             }
             Self::ByCommonPrefix { parent, prefix } => {
@@ -89,14 +85,13 @@ impl Leftover {
                 };
                 let created = reservation.created();
                 // Remember the node, so that a retry deletes the same one and no other.
-                // As in `by_zxid`, one tracker covers the deletes of all attempts.
-                let writes = LateWriteTracker::begin(client);
-                *self = Self::ByZxid { path: path.clone(), reservation: reservation.into(), writes };
-                let is_there = wait_until_deletable(client, session, &path, created, writes).await?;
+                let late_writes = LateWriteTracker::begin(client);
+                *self = Self::ByZxid { path: path.clone(), reservation: reservation.into(), late_writes };
+                let is_there = wait_until_deletable(client, session, &path, created, late_writes).await?;
                 Ok(is_there.then_some(path))
             }
             Self::ByToken { path, token } => {
-                let Some(created) = search_shared(client, session, path, token).await? else { return Ok(None) };
+                let Some(created) = find_by_token(client, session, path, token).await? else { return Ok(None) };
                 let path = path.clone();
                 // The search has just compared the token, so delete the node at once. A retry
                 // continues as `ByZxid`. If the node cannot be reserved, it compares the token
@@ -110,11 +105,11 @@ impl Leftover {
     }
 }
 
-impl Removable for Leftover {
+impl Removable for NodeToDelete {
     fn path(&self) -> String {
         match self {
-            Self::Node { path } | Self::ByZxid { path, .. } | Self::ByToken { path, .. } => path.clone(),
-            Self::MaybeCreated { parent, prefix } | Self::ByCommonPrefix { parent, prefix } => child(parent, prefix),
+            Self::ByPath { path } | Self::ByZxid { path, .. } | Self::ByToken { path, .. } => path.clone(),
+            Self::ByUniquePrefix { parent, prefix } | Self::ByCommonPrefix { parent, prefix } => child(parent, prefix),
         }
     }
 
@@ -124,10 +119,10 @@ impl Removable for Leftover {
             Ok(()) | Err(Error::Server(ErrorCode::NoNode)) => Ok(()),
             // Servers check the parent's ACL before the node's existence, so the node may be gone
             // in spite of `NoAuth`.
-            Err(error @ Error::Server(ErrorCode::NoAuth)) => match exists_behind_sync(client, session, &path).await {
-                Ok(None) => Ok(()),
-                Ok(Some(_)) | Err(_) => Err(error),
-            },
+            Err(error @ Error::Server(ErrorCode::NoAuth)) => {
+                let is_gone = matches!(exists_after_sync_once(client, session, &path).await, Ok(None));
+                if is_gone { Ok(()) } else { Err(error) }
+            }
             Err(error) => Err(error),
         }
     }
@@ -136,25 +131,21 @@ impl Removable for Leftover {
 /// Waits until it is safe to delete a node whose path can be reused. Returns whether the node is
 /// still there: it belongs to `session`, and has the creation zxid `created`.
 ///
-/// There is a wait only if a stalled server may still deliver one of `writes`, as a
-/// [late write](super::lost_write). During the wait, a late delete can hit only this node. Without
+/// There is a wait only if a stalled server may still deliver an earlier write
+/// [late](super::lost_write). During the wait, a late delete can hit only this node. Without
 /// the wait, it could hit the next node at this path, such as another client's lock.
-///
-/// # Errors
-///
-/// Connection errors and server errors.
 pub(crate) fn wait_until_deletable<'a>(
     client: &'a Client,
     session: SessionId,
     path: &'a str,
     created: Zxid,
-    writes: LateWriteTracker,
+    late_writes: LateWriteTracker,
 ) -> BoxFuture<'a, Result<bool, Error>> {
     Box::pin(async move {
         let find = || async {
-            let stat = exists_behind_sync(client, session, path).await?;
+            let stat = exists_after_sync_once(client, session, path).await?;
             Ok(stat.filter(|stat| stat.ephemeral_owner == session && stat.czxid == created))
         };
-        Ok(writes.wait_to_delete(client, find).await?.is_some())
+        Ok(late_writes.wait_to_delete(client, find).await?.is_some())
     })
 }

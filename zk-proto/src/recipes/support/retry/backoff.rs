@@ -3,7 +3,7 @@
 
 use core::time::Duration;
 
-use super::part;
+use super::random_fraction;
 use crate::{
     Instant,
     client::{Client, Sleep},
@@ -20,7 +20,7 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// For throttled requests (see [`after_throttling`]), and for workers that compete for the
+    /// For throttled requests (see [`throttling_backoff`]), and for workers that compete for the
     /// items of a queue.
     pub(crate) const THROTTLED: Self = Self::new(Duration::from_millis(20), Duration::from_secs(1));
     /// For the task that checks a lock holder's node. The lock is in doubt until a retry succeeds.
@@ -30,7 +30,7 @@ impl Backoff {
     /// For a task that may repeat a request for each of many nodes.
     pub(crate) const TREE: Self = Self::new(Duration::from_secs(1), Duration::from_secs(64));
     /// For a read that causes several disconnects each time.
-    pub(crate) const COSTLY: Self = Self::new(Duration::from_secs(30), Duration::from_secs(960));
+    pub(crate) const DISCONNECTING_READ: Self = Self::new(Duration::from_secs(30), Duration::from_secs(960));
 
     const fn new(first: Duration, longest: Duration) -> Self {
         Self { first, longest, last: None }
@@ -38,20 +38,21 @@ impl Backoff {
 
     /// Counts a failure, and returns the wait before the next attempt.
     pub(crate) fn wait(&mut self, client: &Client) -> Sleep {
-        client.sleep(jittered(client, self.count(client.driver_time())))
+        client.sleep(jittered(client, self.next_delay(client.driver_time())))
     }
 
     /// Counts a failure, and returns the delay without jitter.
-    pub(crate) fn count(&mut self, now: Instant) -> Duration {
+    pub(crate) fn next_delay(&mut self, now: Instant) -> Duration {
+        let is_recent = |delay_end: Instant| now.saturating_since(delay_end) <= self.longest;
         let delay = match self.last {
-            Some((began, delay)) if now.saturating_since(began + delay) <= self.longest => self.longest.min(delay * 2),
+            Some((began, delay)) if is_recent(began + delay) => self.longest.min(delay * 2),
             _ => self.first,
         };
         self.last = Some((now, delay));
         delay
     }
 
-    /// Notes a success.
+    /// Restarts the delays after a success.
     pub(crate) fn reset(&mut self) {
         self.last = None;
     }
@@ -68,7 +69,7 @@ pub(crate) fn throttling_delay(client: &Client) -> Duration {
         // throttled in that time belongs to the same failure, so the delay does not double.
         let delay = match *last {
             Some((began, delay)) if now < began + delay / 2 => delay,
-            _ => backoff.count(now),
+            _ => backoff.next_delay(now),
         };
         *last = backoff.last;
         delay
@@ -77,7 +78,7 @@ pub(crate) fn throttling_delay(client: &Client) -> Duration {
 }
 
 /// Counts a throttled request, and returns the wait before it is sent again.
-pub(crate) fn after_throttling(client: &Client) -> Sleep {
+pub(crate) fn throttling_backoff(client: &Client) -> Sleep {
     client.sleep(throttling_delay(client))
 }
 
@@ -86,8 +87,7 @@ pub(crate) fn after_throttling(client: &Client) -> Sleep {
 pub(crate) fn jittered(client: &Client, delay: Duration) -> Duration {
     let mut random = [0; 8];
     client.fill_random(&mut random);
-    // A random duration below `delay / 2`.
-    let jitter = part(delay / 2, u64::from_be_bytes(random));
+    let jitter = random_fraction(delay / 2, u64::from_be_bytes(random));
     delay - jitter
 }
 
@@ -101,12 +101,12 @@ mod tests {
         let mut now = Instant::ORIGIN;
         let mut delays = Vec::new();
         for _ in 0..8 {
-            let delay = backoff.count(now);
+            let delay = backoff.next_delay(now);
             delays.push(delay.as_millis());
             now = now + delay;
         }
 
         assert_eq!(delays, [20, 40, 80, 160, 320, 640, 1000, 1000]);
-        assert_eq!(backoff.count(now + Duration::from_secs(2)).as_millis(), 20);
+        assert_eq!(backoff.next_delay(now + Duration::from_secs(2)).as_millis(), 20);
     }
 }

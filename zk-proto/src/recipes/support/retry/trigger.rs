@@ -9,11 +9,11 @@
 //! So a call that finds a stored error waits before it returns the error. After `NoAuth`, it also
 //! asks the task to read again, and waits for the result:
 //!
-//! | step | the caller, in [`Demand::result`] | the task |
+//! | step | the caller, in [`RetryTrigger::wait_for_result`] | the task |
 //! |---|---|---|
-//! | 1 | finds `NoAuth`, and requests a retry | backs off, and also waits in [`Demand::next_attempt`] |
+//! | 1 | finds `NoAuth`, and requests a retry | backs off, and also waits in [`RetryTrigger::triggered`] |
 //! | 2 | waits | reads again |
-//! | 3 | | publishes the data, or calls [`Demand::note_failure`] |
+//! | 3 | | publishes the data, or calls [`RetryTrigger::report_failed_read`] |
 //! | 4 | returns the data, or the error | |
 
 use core::{future::poll_fn, task::Poll, time::Duration};
@@ -31,7 +31,7 @@ use crate::{
 
 /// The only error for which a caller triggers a retry. After other errors, a retry can cause a
 /// disconnect: a read whose reply is too large, for example, breaks the connection each time.
-pub(crate) const DENIED: Error = Error::Server(ErrorCode::NoAuth);
+pub(crate) const NO_AUTH: Error = Error::Server(ErrorCode::NoAuth);
 
 /// The minimum time between two retries that the callers of one task trigger.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,14 +44,14 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 const ERROR_DELAY: Duration = Duration::from_millis(100);
 
 /// Waits for [`ERROR_DELAY`], or until `error_cleared` completes. For calls that return a stored
-/// error, and have no [`Demand`].
+/// error, and have no [`RetryTrigger`].
 pub(crate) async fn delay_error(client: &Client, error_cleared: impl Future) {
     _ = client.timeout(ERROR_DELAY, error_cleared).await;
 }
 
-/// Retry requests for a task whose read was [denied](DENIED). The task and its callers share it.
+/// Retry requests for a task whose read was [denied](NO_AUTH). The task and its callers share it.
 #[derive(Debug)]
-pub(crate) struct Demand {
+pub(crate) struct RetryTrigger {
     retries: Mutex<Retries>,
     /// The task and the callers that wait for `retries` to change.
     waiters: Arc<Wakers>,
@@ -73,7 +73,7 @@ struct Retries {
     auth_count: u32,
 }
 
-impl Demand {
+impl RetryTrigger {
     pub(crate) fn new(client: &Client) -> Arc<Self> {
         let retries = Retries { auth_count: client.auth_count(), ..Retries::default() };
         Arc::new(Self { retries: Mutex::new(retries), waiters: Arc::default() })
@@ -83,7 +83,7 @@ impl Demand {
     /// the caller's side.
     ///
     /// An error that was stored before this call is returned only after a retry or a delay.
-    pub(crate) async fn result<S, T>(
+    pub(crate) async fn wait_for_result<S, T>(
         &self,
         client: &Client,
         status: &Observable<S>,
@@ -93,22 +93,22 @@ impl Demand {
         if let Some(error) = status.with(stored_error) {
             // Wait until the task clears the error, or until it is time to return it.
             first! {
-                cleared = status.find_or_end(|status| stored_error(status).is_none().then_some(())) => {
+                cleared = status.wait_for_or_end(|status| stored_error(status).is_none().then_some(())) => {
                     // `None` means that the task has ended, and the error was not cleared.
                     cleared.ok_or_else(|| client_ended_error(client))?;
                 },
-                // Boxed, to keep the future of `result` small. Only a call that finds an error
-                // allocates.
+                // Boxed, to keep the future of `wait_for_result` small. Only a call that finds an
+                // error allocates.
                 () = Box::pin(self.retry_or_delay(client, error)) => {},
             }
         }
-        status.find_or_end(&extract).await.ok_or_else(|| client_ended_error(client))?
+        status.wait_for_or_end(&extract).await.ok_or_else(|| client_ended_error(client))?
     }
 
-    /// Waits until the caller may return the stored `error`. After [`DENIED`], that is when a new
+    /// Waits until the caller may return the stored `error`. After [`NO_AUTH`], that is when a new
     /// retry has failed or timed out.
     async fn retry_or_delay(&self, client: &Client, error: Error) {
-        if error != DENIED {
+        if error != NO_AUTH {
             _ = client.sleep(ERROR_DELAY).await;
             return;
         }
@@ -128,7 +128,7 @@ impl Demand {
 
     /// Waits until a caller requests a retry, or the client gets new credentials. The task calls
     /// this, and must then read again. Cancel safe.
-    pub(crate) async fn next_attempt(&self, client: &Client) {
+    pub(crate) async fn triggered(&self, client: &Client) {
         let known_auth_count = self.lock().auth_count;
         first! {
             () = self.wait_until(|retries| retries.is_requested) => {},
@@ -144,7 +144,7 @@ impl Demand {
     }
 
     /// Records that the task's read has failed, and wakes the callers that wait for it.
-    pub(crate) fn note_failure(&self) {
+    pub(crate) fn report_failed_read(&self) {
         self.update(|retries| retries.last_failed = retries.last_started);
     }
 
